@@ -67,7 +67,7 @@ cargo xtask COMMAND
                    a small directory at rest: every bit, sector, length, file and old version that can be wrong
   fuzz [TARGET ...] [--seconds N] [--jobs N]
                    the targets of `fuzz/`, 15 s each, one line each; a run that breaks one says where its input is
-  bench [SCENARIO ...] [--full] [--nodes 3]
+  bench [SCENARIO ...] [--full] [--nodes 3] [--rtt-ms MS] [--bandwidth-mbit N] [--baseline PATH]
                    workloads against the release build, one JSON line each, with the machine's floor beside them
   profile [push-1|push-100|push-pop-ack|txn-3q]
                      what a message costs: instructions, allocations, system calls, and where

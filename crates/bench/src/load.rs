@@ -42,7 +42,7 @@ pub(crate) enum Shape {
 pub(crate) enum End {
     /// After this time.
     After(Duration),
-    /// When each of its lanes has this many messages; only with `Spread`.
+    /// When each of its lanes has this many messages; with `OneLane`, a multiple of its count.
     PerLane(u64),
     /// Open loop: this many requests a second over all connections for this time; only with `OneLane`.
     Paced(f64, Duration),

@@ -26,6 +26,8 @@ mod node;
 mod options;
 mod plot;
 mod profile;
+mod proxy;
+mod rng;
 mod scenarios;
 mod site;
 mod soak;

@@ -60,6 +60,23 @@ impl Line {
         }
     }
 
+    /// Names the case that the line measures and summarises the result.
+    pub(crate) fn case(&mut self, case: &str, measured: &str) {
+        self.add("case", case);
+        self.add("measured", measured);
+    }
+
+    /// Adds the requirement of the case and whether it is met.
+    pub(crate) fn require(&mut self, required: &str, is_met: bool) {
+        self.add("required", required);
+        self.add("met", is_met);
+    }
+
+    /// Whether the requirement is met; `None` for a line without one.
+    pub(crate) fn is_met(&self) -> Option<bool> {
+        self.map.get("met").and_then(Value::as_bool)
+    }
+
     /// Adds what the content check found.
     pub(crate) fn verdict(&mut self, verdict: Verdict) {
         self.add("missing", verdict.missing);

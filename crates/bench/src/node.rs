@@ -51,6 +51,8 @@ impl Drop for Scratch {
 pub(crate) enum Program<'a> {
     /// The broker with settings.
     Broker { binary: &'a Path, settings: &'a [(String, String)] },
+    /// The broker with its data directory on a tmpfs of `mib` MiB, which disappears with the process.
+    OnVolume { binary: &'a Path, settings: &'a [(String, String)], mib: u32 },
     /// This program's own floor.
     Floor,
 }
@@ -81,19 +83,23 @@ impl Node {
 
     /// Starts a server without waiting.
     pub(crate) fn launch(program: &Program<'_>, scratch: &Path) -> anyhow::Result<Self> {
-        Self::launch_at(program, scratch, free_port()?)
+        Self::launch_at(program, scratch, free_port()?, &[])
     }
 
-    /// The same on a port that others were told.
+    /// The same on a port that others were told, with the settings of a cluster member.
     pub(crate) fn launch_at(
         program: &Program<'_>,
         scratch: &Path,
         port: u16,
+        member: &[(&str, String)],
     ) -> anyhow::Result<Self> {
         let log = OpenOptions::new().create(true).append(true).open(scratch.join("log"))?;
         let mut command = match program {
-            Program::Broker { binary, settings } => {
-                let mut command = Command::new(binary);
+            Program::Broker { binary, settings } | Program::OnVolume { binary, settings, .. } => {
+                let mut command = match program {
+                    Program::OnVolume { mib, .. } => on_volume(binary, *mib),
+                    _ => Command::new(binary),
+                };
                 command
                     .env_clear()
                     .env("PATH", std::env::var_os("PATH").unwrap_or_default())
@@ -102,7 +108,8 @@ impl Node {
                     // This machine may be fuller than one that runs a broker.
                     .env("QUEEN_RAFT_DISK_HIGH_PCT", "100")
                     .env("QUEEN_RAFT_DIR", scratch.join("data"))
-                    .envs(settings.iter().map(|(name, value)| (name, value)));
+                    .envs(settings.iter().map(|(name, value)| (name, value)))
+                    .envs(member.iter().cloned());
                 command
             }
             Program::Floor => {
@@ -113,7 +120,7 @@ impl Node {
         };
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().with_context(|| command.get_program().display().to_string())?;
-        let is_broker = matches!(program, Program::Broker { .. });
+        let is_broker = !matches!(program, Program::Floor);
         Ok(Self { child, port, is_broker, scratch: scratch.to_owned() })
     }
 
@@ -149,13 +156,26 @@ impl Node {
 
     /// Asks it to stop; it must end well.
     pub(crate) fn stop(mut self) -> anyhow::Result<()> {
-        let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw).context("no id")?;
-        kill_process(pid, Signal::TERM)?;
+        self.signal(Signal::TERM)?;
         let status = self.child.wait()?;
         if self.is_broker && !status.success() {
             bail!("the server stopped with {status}\n{}", self.log_tail());
         }
         Ok(())
+    }
+
+    /// Sends a signal to the process.
+    pub(crate) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
+    /// How full the volume of the data directory is, seen from the mount namespace of the process.
+    pub(crate) fn volume_used_pct(&self) -> anyhow::Result<f64> {
+        let data = fs::canonicalize(self.scratch.join("data"))?;
+        let volume = rustix::fs::statvfs(format!("/proc/{}/root{}", self.pid(), data.display()));
+        let volume =
+            volume.with_context(|| format!("cannot inspect the volume\n{}", self.log_tail()))?;
+        Ok(100.0 * (1.0 - volume.f_bavail as f64 / volume.f_blocks as f64))
     }
 
     fn log_tail(&self) -> String {
@@ -187,6 +207,15 @@ impl Node {
         }
         Ok(())
     }
+}
+
+/// Runs `binary` in a mount namespace of its own, which needs no privileges and leaves no mount behind.
+fn on_volume(binary: &Path, mib: u32) -> Command {
+    const SCRIPT: &str = r#"mkdir -p "$QUEEN_RAFT_DIR" && mount -t tmpfs -o "size=$1" tmpfs "$QUEEN_RAFT_DIR" && exec "$0""#;
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--mount", "sh", "-c", SCRIPT]);
+    command.arg(binary).arg(format!("{mib}m"));
+    command
 }
 
 /// A port of loopback that nobody listened on a moment ago.

@@ -1,9 +1,14 @@
 //! What the caller asked for.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+
+use crate::proxy::Link;
+use crate::scenarios::compare::RATES;
+use crate::scenarios::network::ROWS;
 
 /// All scenarios, in the order in which they run.
 pub(crate) const SCENARIOS: &[&str] = &[
@@ -40,10 +45,8 @@ pub(crate) const SCENARIOS: &[&str] = &[
 ];
 
 /// Scenarios that run with three nodes too, and those that need them.
-const CLUSTERED: &[&str] = &["push-1", "push-100", "push-pop-ack", "txn-3q", "kv-put", FAILOVER];
-
-/// Only with three nodes.
-const FAILOVER: &str = "failover";
+const CLUSTERED: &[&str] =
+    &["push-1", "push-100", "push-pop-ack", "txn-3q", "kv-put", "failover", "network"];
 
 const HELP: &str = "\
 cargo xtask bench [SCENARIO ...] [OPTION ...]
@@ -56,7 +59,15 @@ scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 dedup 
            kv-put kv-incr-hot locks timers-1m ephemeral
            ladder memory starts: curves, a line for each point
   --nodes 3       push-1 push-100 push-pop-ack txn-3q kv-put failover: on one node, then through the leader and through a
-                  follower of three
+                  follower of three; and network: slow links, lost leaders and full volumes, each with its requirement
+  --rtt-ms MS     round-trip time between the three nodes, added by a proxy in front of each
+  --bandwidth-mbit N
+                  bandwidth of each node's link in Mbit/s, in each direction (unlimited)
+  --connect-ms MS time that a new connection between nodes takes (one round trip)
+  --rows A,B      rows of the network scenario (all): latency kill kill-proxied silent rtt-45 rtt-200 connect-120
+                  large-push volumes work-2 work-20
+  --baseline PATH compare the throughput with that of another broker binary: push-1 push-100 push-pop-ack txn-3q kv-put
+  --pairs N       runs of each binary in a comparison (5)
   --full          the large sizes too: lanes at 1,000,000, dedup of 1,000,000, backlogs five times as large,
                   an overload of 60 s in place of 6 s, 1,000,000 keys and timers in place of 100,000
   --prealloc      preallocation as the broker has it by default; otherwise off
@@ -71,11 +82,20 @@ scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 dedup 
 ";
 
 /// The options.
+#[derive(Clone)]
 pub(crate) struct Options {
     pub(crate) scenarios: Vec<String>,
     pub(crate) is_full: bool,
     /// Whether three nodes are measured beside one.
     pub(crate) has_three: bool,
+    /// The link between the three; `None` is plain loopback.
+    pub(crate) link: Option<Link>,
+    /// The selected rows of the `network` scenario.
+    pub(crate) rows: Vec<String>,
+    /// The broker binary to compare with.
+    pub(crate) baseline: Option<PathBuf>,
+    /// Runs of each binary in a comparison.
+    pub(crate) pairs: usize,
     /// How often all of it runs.
     pub(crate) runs: u32,
     pub(crate) time: Duration,
@@ -96,6 +116,10 @@ impl Options {
             scenarios: Vec::new(),
             is_full: false,
             has_three: false,
+            link: None,
+            rows: Vec::new(),
+            baseline: None,
+            pairs: 5,
             runs: 1,
             time: Duration::from_secs(4),
             partitions: None,
@@ -116,6 +140,14 @@ impl Options {
                     other => bail!("--nodes is 1 or 3, not {other}"),
                 },
                 "--seconds" => options.time = Duration::from_secs_f64(value()?.parse()?),
+                "--rtt-ms" => options.link_mut().round_trip = delay(&arg, &value()?)?,
+                "--connect-ms" => options.link_mut().connect = Some(delay(&arg, &value()?)?),
+                "--bandwidth-mbit" => {
+                    options.link_mut().mbit_s = Some(number(&arg, &value()?, 0.1..=1e6)?);
+                }
+                "--rows" => options.rows.extend(value()?.split(',').map(str::to_owned)),
+                "--baseline" => options.baseline = Some(value()?.into()),
+                "--pairs" => options.pairs = number(&arg, &value()?, 1.0..=1000.0)? as usize,
                 "--runs" => options.runs = value()?.parse()?,
                 "--partitions" => options.partitions = Some(value()?.parse()?),
                 "--bin" => options.binary = value()?.into(),
@@ -130,7 +162,7 @@ impl Options {
                     print!("{HELP}");
                     return Ok(None);
                 }
-                name if SCENARIOS.contains(&name) || name == FAILOVER => {
+                name if SCENARIOS.contains(&name) || CLUSTERED.contains(&name) => {
                     options.scenarios.push(arg);
                 }
                 other => bail!("no scenario or option {other:?}\n{HELP}"),
@@ -139,6 +171,12 @@ impl Options {
         if !prealloc {
             options.settings.push(("QUEEN_RAFT_QLOG_PREALLOC_KB".to_owned(), "0".to_owned()));
         }
+        ensure!(
+            options.has_three || options.link.is_none(),
+            "--rtt-ms, --bandwidth-mbit and --connect-ms need --nodes 3"
+        );
+        options.select_rows()?;
+        options.select_compared()?;
         if options.scenarios.is_empty() {
             let all = if options.has_three { CLUSTERED } else { SCENARIOS };
             options.scenarios = all.iter().map(ToString::to_string).collect();
@@ -149,5 +187,78 @@ impl Options {
             bail!("{other} does not run with {} nodes", if options.has_three { 3 } else { 1 });
         }
         Ok(Some(options))
+    }
+
+    fn link_mut(&mut self) -> &mut Link {
+        self.link.get_or_insert_default()
+    }
+
+    /// Checks `--rows`, which implies the `network` scenario.
+    fn select_rows(&mut self) -> anyhow::Result<()> {
+        if let Some(row) = self.rows.iter().find(|row| !ROWS.contains(&row.as_str())) {
+            bail!("unknown row {row:?}: use {}", ROWS.join(", "));
+        }
+        if self.rows.is_empty() {
+            self.rows = ROWS.iter().map(ToString::to_string).collect();
+        } else if !self.scenarios.iter().any(|name| name == "network") {
+            self.scenarios.push("network".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Restricts a run with `--baseline` to the scenarios that measure a throughput.
+    fn select_compared(&mut self) -> anyhow::Result<()> {
+        if self.baseline.is_none() {
+            return Ok(());
+        }
+        let compared = RATES.map(|(name, _)| name.to_owned());
+        if let Some(other) = self.scenarios.iter().find(|name| !compared.contains(name)) {
+            bail!("--baseline cannot compare {other}: use {}", compared.join(", "));
+        }
+        if self.scenarios.is_empty() {
+            self.scenarios = compared.into();
+        }
+        Ok(())
+    }
+}
+
+fn delay(option: &str, millis: &str) -> anyhow::Result<Duration> {
+    Ok(Duration::from_secs_f64(number(option, millis, 0.0..=10_000.0)? / 1e3))
+}
+
+fn number(option: &str, text: &str, range: RangeInclusive<f64>) -> anyhow::Result<f64> {
+    let (min, max) = (range.start(), range.end());
+    let number = text.parse().ok().filter(|number| range.contains(number));
+    number.with_context(|| format!("invalid {option} {text:?}: use a number from {min} to {max}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(args: &str) -> anyhow::Result<Options> {
+        Options::parse(args.split(' ').map(str::to_owned)).map(Option::unwrap)
+    }
+
+    #[test]
+    fn link_and_row_options_are_read() {
+        let options = parse("--nodes 3 --rtt-ms 20 --bandwidth-mbit 100 --rows kill").unwrap();
+        let link = Link { mbit_s: Some(100.0), ..Link::with_round_trip_ms(20) };
+        assert_eq!(options.link, Some(link));
+        assert_eq!([options.scenarios, options.rows], [["network"], ["kill"]]);
+    }
+
+    #[test]
+    fn invalid_options_are_named() {
+        for (args, expected) in [
+            ("--rtt-ms 20", "need --nodes 3"),
+            ("--nodes 3 --rtt-ms NaN", "invalid --rtt-ms"),
+            ("--nodes 3 --bandwidth-mbit 0", "invalid --bandwidth-mbit"),
+            ("--nodes 3 --rows kil", "unknown row"),
+            ("--baseline old restart", "cannot compare restart"),
+        ] {
+            let error = parse(args).err().unwrap().to_string();
+            assert!(error.contains(expected), "{args}: {error}");
+        }
     }
 }

@@ -4,12 +4,14 @@ mod autopilot;
 mod binary;
 mod checkpoint;
 mod cold;
+pub(crate) mod compare;
 mod consume;
 mod curves;
 mod ephemeral;
 mod failover;
 mod fanout;
 mod lanes;
+pub(crate) mod network;
 mod overload;
 mod parked;
 mod push;
@@ -28,6 +30,7 @@ use crate::load::{End, Load, Pushed, Shape};
 use crate::measure::Line;
 use crate::node::{Node, Program, Scratch};
 use crate::options::Options;
+use crate::proxy::Link;
 use crate::site::{Site, Through};
 use crate::wire::{Form, Lane, Pad};
 
@@ -41,15 +44,26 @@ const REST: Duration = Duration::from_millis(1500);
 /// # Errors
 /// The server does not start or refuses a request.
 pub(crate) async fn run(scenario: &str, options: &Options) -> anyhow::Result<Vec<Line>> {
+    if let Some(baseline) = &options.baseline {
+        return compare::compare(scenario, options, baseline).await;
+    }
     let mut bed = Bed::new(options);
-    if scenario == "failover" {
-        return Ok(vec![failover::failover(&bed).await?]);
+    let with_link = |mut line: Line| {
+        if let Some(link) = options.link {
+            link.report(&mut line);
+        }
+        line
+    };
+    match scenario {
+        "failover" => return Ok(vec![with_link(failover::failover(&bed).await?)]),
+        "network" => return Ok(network::network(&bed).await),
+        _ => {}
     }
     let mut lines = on(&bed, scenario).await?;
     if options.has_three {
         for through in [Through::Leader, Through::Follower] {
             bed.through = Some(through);
-            lines.extend(on(&bed, scenario).await?);
+            lines.extend(on(&bed, scenario).await?.into_iter().map(with_link));
         }
     }
     Ok(lines)
@@ -97,7 +111,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
         "cold-read" => cold::read(bed, bed.sized(500_000, 4_000_000)).await?,
         "kv-put" => {
             let mut line = state::put(bed).await?;
-            if bed.through.is_none() {
+            if bed.through.is_none() && options.baseline.is_none() {
                 let rows = bed.sized(100_000, 1_000_000);
                 line.adopt("memory_", state::memory(bed, rows).await?);
             }
@@ -113,16 +127,19 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
 }
 
 /// What scenarios share.
+#[derive(Clone)]
 pub(crate) struct Bed<'a> {
     pub(crate) options: &'a Options,
     pad: Arc<Pad>,
     /// The member of three that the load talks to; none for a node alone.
     through: Option<Through>,
+    /// The link between the three; `None` is plain loopback.
+    link: Option<Link>,
 }
 
 impl<'a> Bed<'a> {
     pub(crate) fn new(options: &'a Options) -> Self {
-        Self { options, pad: Arc::new(Pad::new()), through: None }
+        Self { options, pad: Arc::new(Pad::new()), through: None, link: options.link }
     }
 
     pub(crate) fn scratch(&self) -> anyhow::Result<Scratch> {
@@ -151,10 +168,8 @@ impl<'a> Bed<'a> {
         scratch: &Scratch,
     ) -> anyhow::Result<Site> {
         match (program, self.through) {
-            (Program::Broker { binary, settings }, Some(through)) => {
-                Site::three(binary, settings, scratch.path(), through).await
-            }
-            _ => Site::alone(program, scratch.path()).await,
+            (Program::Floor, _) | (_, None) => Site::alone(program, scratch.path()).await,
+            (_, Some(through)) => Site::three(program, scratch.path(), through, self.link).await,
         }
     }
 

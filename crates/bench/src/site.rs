@@ -1,5 +1,6 @@
 //! Where a load goes: a server alone, or one of three brokers that are one.
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Deref;
 use std::path::Path;
 use std::process::Command;
@@ -10,12 +11,13 @@ use serde_json::Value;
 
 use crate::http::Client;
 use crate::measure::Line;
-use crate::node::{Metrics, Node, Program, free_port};
+use crate::node::{Metrics, Node, Program};
+use crate::proxy::{Link, Proxy};
 use crate::usage;
 use crate::wire::PAYLOAD_BYTES;
 
 const MEMBERS: usize = 3;
-const LIMIT: Duration = Duration::from_mins(1);
+const LIMIT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// The member that a load talks to.
@@ -30,6 +32,8 @@ pub(crate) struct Site {
     nodes: Vec<Node>,
     /// Of each member, where the others reach it.
     raft_ports: Vec<u16>,
+    /// One in front of each member; empty on plain loopback.
+    proxies: Vec<Proxy>,
     front: usize,
     leader: usize,
 }
@@ -38,6 +42,7 @@ pub(crate) struct Site {
 struct Health {
     is_serving: bool,
     is_leader: bool,
+    term: u64,
     applied: u64,
     commit: u64,
 }
@@ -46,39 +51,49 @@ impl Site {
     /// A server alone.
     pub(crate) async fn alone(program: &Program<'_>, scratch: &Path) -> anyhow::Result<Self> {
         let nodes = vec![Node::start(program, scratch).await?];
-        Ok(Self { nodes, raft_ports: Vec::new(), front: 0, leader: 0 })
+        Ok(Self { nodes, raft_ports: Vec::new(), proxies: Vec::new(), front: 0, leader: 0 })
     }
 
-    /// Three brokers that have elected.
+    /// Three brokers that have elected. With a link they reach each other through proxies; the load always connects directly.
     pub(crate) async fn three(
-        binary: &Path,
-        settings: &[(String, String)],
+        program: &Program<'_>,
         scratch: &Path,
         through: Through,
+        link: Option<Link>,
     ) -> anyhow::Result<Self> {
-        let mut ports = Vec::new();
-        for _ in 0..MEMBERS {
-            ports.push((free_port()?, free_port()?));
+        // The nodes' ports stay bound until the proxies have theirs, so that no port is chosen twice.
+        let mut reserved = Vec::new();
+        let mut reserve = || {
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+            let port = listener.local_addr()?.port();
+            reserved.push(listener);
+            anyhow::Ok(port)
+        };
+        let (mut ports, mut peers, mut proxies) = (Vec::new(), Vec::new(), Vec::new());
+        for id in 1..=MEMBERS {
+            let (mut http, mut raft) = (reserve()?, reserve()?);
+            ports.push((http, raft));
+            if let Some(mut proxy) = link.map(Proxy::new) {
+                (http, raft) = (proxy.listen(http)?, proxy.listen(raft)?);
+                proxies.push(proxy);
+            }
+            peers.push(format!("{id}=127.0.0.1:{raft}/127.0.0.1:{http}"));
         }
-        let peers = (1..).zip(&ports);
-        let peers: Vec<String> = peers
-            .map(|(id, (http, raft))| format!("{id}=127.0.0.1:{raft}/127.0.0.1:{http}"))
-            .collect();
+        drop(reserved);
         let mut nodes = Vec::new();
         for (id, (http, raft)) in (1..).zip(&ports) {
-            let mut settings = settings.to_vec();
-            let mut set = |name: &str, value: String| settings.push((name.to_owned(), value));
-            set("QUEEN_RAFT_REPLICATOR", "openraft".to_owned());
-            set("QUEEN_RAFT_NODE_ID", id.to_string());
-            set("QUEEN_RAFT_PEERS", peers.join(","));
-            set("QUEEN_RAFT_LISTEN", format!("127.0.0.1:{raft}"));
+            let member = [
+                ("QUEEN_RAFT_REPLICATOR", "openraft".to_owned()),
+                ("QUEEN_RAFT_NODE_ID", id.to_string()),
+                ("QUEEN_RAFT_PEERS", peers.join(",")),
+                ("QUEEN_RAFT_LISTEN", format!("127.0.0.1:{raft}")),
+            ];
             let home = scratch.join(format!("node{id}"));
             std::fs::create_dir_all(&home)?;
-            let program = Program::Broker { binary, settings: &settings };
-            nodes.push(Node::launch_at(&program, &home, *http)?);
+            nodes.push(Node::launch_at(program, &home, *http, &member)?);
         }
         let raft_ports = ports.into_iter().map(|(_, raft)| raft).collect();
-        let mut site = Self { nodes, raft_ports, front: 0, leader: 0 };
+        let mut site = Self { nodes, raft_ports, proxies, front: 0, leader: 0 };
         site.leader = site.equal().await?;
         site.front = match through {
             Through::Leader => site.leader,
@@ -88,7 +103,7 @@ impl Site {
     }
 
     /// Waits until all serve and have the same entries; who leads.
-    async fn equal(&mut self) -> anyhow::Result<usize> {
+    pub(crate) async fn equal(&mut self) -> anyhow::Result<usize> {
         let until = Instant::now() + LIMIT;
         loop {
             let mut healths = Vec::new();
@@ -105,19 +120,60 @@ impl Site {
             if is_equal && let Some(leader) = healths.iter().position(|health| health.is_leader) {
                 return Ok(leader);
             }
-            ensure!(Instant::now() < until, "three brokers do not become one");
+            ensure!(Instant::now() < until, "the cluster is not healthy after {LIMIT:?}");
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Takes the leader out of the cluster, to be ended in some way.
-    pub(crate) fn take_leader(&mut self) -> anyhow::Result<Node> {
+    /// Takes the leader and its proxy out of the cluster, to be ended in some way.
+    pub(crate) fn take_leader(&mut self) -> anyhow::Result<(Node, Option<Proxy>)> {
         ensure!(self.front != self.leader, "the load talks to the leader");
         let node = self.nodes.remove(self.leader);
         if self.front > self.leader {
             self.front -= 1;
         }
-        Ok(node)
+        Ok((node, (!self.proxies.is_empty()).then(|| self.proxies.remove(self.leader))))
+    }
+
+    pub(crate) fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    /// The highest term of any member.
+    pub(crate) async fn term(&self) -> anyhow::Result<u64> {
+        let mut term = 0;
+        for node in &self.nodes {
+            term = term.max(health(node).await?.term);
+        }
+        Ok(term)
+    }
+
+    /// Waits until one of the members serves as the leader.
+    pub(crate) async fn wait_for_leader(&self) -> anyhow::Result<()> {
+        let until = Instant::now() + LIMIT;
+        while Instant::now() < until {
+            for node in &self.nodes {
+                let health = health(node).await?;
+                if health.is_leader && health.is_serving {
+                    return Ok(());
+                }
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        bail!("no leader after {LIMIT:?}")
+    }
+
+    /// Bytes that the proxies have carried to all members.
+    pub(crate) fn proxied_bytes(&self) -> u64 {
+        self.proxies.iter().map(Proxy::inbound_bytes).sum()
+    }
+
+    /// Bytes that the other members have sent to one member.
+    fn received(&self, at: usize) -> anyhow::Result<u64> {
+        match self.proxies.get(at) {
+            Some(proxy) => Ok(proxy.inbound_bytes()),
+            None => sent_to(self.raft_ports[at]),
+        }
     }
 
     /// Stops all; each must end well.
@@ -137,11 +193,11 @@ impl Site {
             return Ok(None);
         }
         let mut members = Vec::new();
-        for (node, port) in self.nodes.iter().zip(&self.raft_ports) {
+        for (at, node) in self.nodes.iter().enumerate() {
             members.push(Seen {
                 metrics: node.metrics().await?,
                 cpu_s: usage::usage(node.pid()).cpu_s,
-                received: sent_to(*port)?,
+                received: self.received(at)?,
             });
         }
         Ok(Some(Watch(members)))
@@ -179,7 +235,7 @@ impl Site {
             let syncs = since("queen_raft_log_syncs_total");
             line.number(&format!("{name}_syncs_per_group"), syncs / groups.max(1.0));
             if at != self.leader {
-                let received = sent_to(self.raft_ports[at])? - before.received;
+                let received = self.received(at)?.saturating_sub(before.received);
                 line.number(
                     &format!("{name}_wire_bytes_per_payload_byte"),
                     received as f64 / payload_bytes,
@@ -217,7 +273,13 @@ async fn health(node: &Node) -> anyhow::Result<Health> {
     let raft = text.get("raft").context("no raft in the health")?;
     let number = |name: &str| raft.get(name).and_then(Value::as_u64).unwrap_or_default();
     let is_leader = raft.get("role").and_then(Value::as_str) == Some("leader");
-    Ok(Health { is_serving, is_leader, applied: number("applied"), commit: number("commit") })
+    Ok(Health {
+        is_serving,
+        is_leader,
+        term: number("term"),
+        applied: number("applied"),
+        commit: number("commit"),
+    })
 }
 
 /// Bytes that were sent over connections that are open now to a port of this machine, as the kernel counts them: with the

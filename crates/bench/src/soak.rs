@@ -17,7 +17,6 @@ mod ledger;
 mod load;
 mod plan;
 mod remake;
-mod rng;
 mod watch;
 
 use std::path::Path;

@@ -118,7 +118,24 @@ const APART: [&str; 6] = ["batch", "workers", "partitions", "messages", "share_o
 pub(crate) fn of_file(file: &Path) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     let lines = text.lines().filter(|line| line.starts_with('{')).map(Line::read);
-    of_lines(&lines.collect::<anyhow::Result<Vec<_>>>()?)
+    let lines = lines.collect::<anyhow::Result<Vec<_>>>()?;
+    let (cases, others): (Vec<_>, Vec<_>) =
+        lines.into_iter().partition(|line| line.is_met().is_some());
+    if cases.is_empty() {
+        return of_lines(&others);
+    }
+    let mut out = if others.is_empty() { String::new() } else { of_lines(&others)? + "\n" };
+    out.push_str("| case | measured | required | met |\n| --- | --- | --- | --- |\n");
+    for case in &cases {
+        writeln!(out, "{}", requirement_row(case))?;
+    }
+    Ok(out)
+}
+
+/// The table row of a line that has a requirement.
+pub(crate) fn requirement_row(line: &Line) -> String {
+    let cells = ["case", "measured", "required"].map(|name| line.text_of(name)).join(" | ");
+    format!("| {cells} | {} |", if line.is_met() == Some(true) { "yes" } else { "NO" })
 }
 
 fn of_lines(lines: &[Line]) -> anyhow::Result<String> {
@@ -167,13 +184,13 @@ fn of_lines(lines: &[Line]) -> anyhow::Result<String> {
 }
 
 /// The values of a figure, ascending.
-fn sorted(runs: &[&Line], field: &str) -> Vec<f64> {
+pub(crate) fn sorted(runs: &[&Line], field: &str) -> Vec<f64> {
     let mut values: Vec<f64> = runs.iter().filter_map(|line| line.get(field)).collect();
     values.sort_by(f64::total_cmp);
     values
 }
 
-fn median(sorted: &[f64]) -> f64 {
+pub(crate) fn median(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;
     match sorted {
         [] => 0.0,

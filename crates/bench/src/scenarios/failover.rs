@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use rustix::process::Signal;
 
 use crate::drain::{Ask, Drain, Goal, Work};
 use crate::http::Client;
 use crate::load::{End, Load, Shape, micros};
 use crate::measure::Line;
 use crate::node::Node;
+use crate::proxy::Proxy;
 use crate::scenarios::{Bed, WARM_UP};
 use crate::site::{Site, Through};
 use crate::wire::{self, Form, Item, Lane, Pusher};
@@ -30,11 +32,10 @@ const AFTER: Duration = Duration::from_millis(500);
 pub(super) async fn failover(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let mut line = Line::default();
     line.add("rounds", ROUNDS);
-    for is_kill in [true, false] {
-        let name = if is_kill { "kill" } else { "term" };
+    for (name, fault) in [("kill", Fault::Kill), ("term", Fault::Terminate)] {
         let mut took = Vec::new();
         for _ in 0..ROUNDS {
-            took.push(round(bed, is_kill, &mut line).await?);
+            took.push(round(bed, fault, &mut line).await?.write_us);
         }
         took.sort_unstable();
         line.number(&format!("{name}_p50_ms"), f64::from(took[took.len() / 2]) / 1e3);
@@ -43,31 +44,52 @@ pub(super) async fn failover(bed: &Bed<'_>) -> anyhow::Result<Line> {
     Ok(line)
 }
 
-async fn round(bed: &Bed<'_>, is_kill: bool, line: &mut Line) -> anyhow::Result<u32> {
+/// How the leader is lost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// SIGKILL. Its proxy closes too, so that connections are refused.
+    Kill,
+    /// SIGKILL. Its proxy still accepts connections and then closes them, like a load balancer.
+    KillBehindProxy,
+    /// SIGTERM.
+    Terminate,
+    /// SIGSTOP: connections stay open and nothing responds.
+    Freeze,
+}
+
+/// The effect of one lost leader.
+pub(super) struct Outage {
+    /// The longest wait for a confirmed push.
+    pub(super) write_us: u32,
+    /// From the signal until another node serves as the leader.
+    pub(super) leader_us: u32,
+}
+
+/// Starts a cluster, loses its leader under load, and checks every confirmed message.
+pub(super) async fn round(bed: &Bed<'_>, fault: Fault, line: &mut Line) -> anyhow::Result<Outage> {
     let scratch = bed.scratch()?;
-    let (options, through) = (bed.options, Through::Follower);
-    let mut site = Site::three(&options.binary, &options.settings, scratch.path(), through).await?;
+    let mut site = Site::three(&bed.broker(), scratch.path(), Through::Follower, bed.link).await?;
     site.configure("work").await?;
     let load = bed.load("work", CONNECTIONS, Shape::OneLane(1));
     // A request that the leader took with it ends its producer.
     let load = Load { may_fail: true, end: End::After(WARM_UP * 3), ..load };
-    let leader = site.take_leader()?;
+    let (leader, proxy) = site.take_leader()?;
     let pushing = load.run(&site);
     let ending = async {
         tokio::time::sleep(WARM_UP).await;
         let (sent, is_ended) = (Instant::now(), Arc::new(AtomicBool::new(false)));
         let told = is_ended.clone();
         let ended = tokio::task::spawn_blocking(move || {
-            let ended = end(leader, is_kill);
+            let ended = end(leader, proxy, fault);
             told.store(true, Ordering::SeqCst);
             ended
         });
-        let gap = longest_gap(bed, site.port, sent, &is_ended).await;
-        (gap, ended)
+        let elected = async { site.wait_for_leader().await.map(|()| micros(sent.elapsed())) };
+        (tokio::try_join!(longest_gap(bed, site.port, sent, &is_ended), elected), ended)
     };
-    let (pushed, (gap, ended)) = tokio::join!(pushing, ending);
+    let (pushed, (times, ended)) = tokio::join!(pushing, ending);
     ended.await??;
-    let (pushed, gap) = (pushed?, gap?);
+    let (pushed, (write_us, leader_us)) = (pushed?, times?);
     ensure!(pushed.messages > 0, "nothing was pushed before the leader went");
     let drain = Drain {
         queue: load.queue.clone(),
@@ -81,15 +103,26 @@ async fn round(bed: &Bed<'_>, is_kill: bool, line: &mut Line) -> anyhow::Result<
     line.verdict(drained.check.verdict(&pushed.confirmed));
     ensure!(!line.is_wrong, "what was confirmed is missing, doubled or out of order");
     site.stop()?;
-    Ok(gap)
+    Ok(Outage { write_us, leader_us })
 }
 
-fn end(mut leader: Node, is_kill: bool) -> anyhow::Result<()> {
-    if is_kill {
-        leader.kill();
-        return Ok(());
+/// Applies the fault. Returns the process and the proxy if they must stay until the round is over.
+fn end(
+    mut leader: Node,
+    proxy: Option<Proxy>,
+    fault: Fault,
+) -> anyhow::Result<Option<(Node, Option<Proxy>)>> {
+    match fault {
+        Fault::Kill => {
+            drop(proxy);
+            leader.kill();
+            return Ok(None);
+        }
+        Fault::Terminate => return leader.stop().map(|()| None),
+        Fault::KillBehindProxy => leader.kill(),
+        Fault::Freeze => leader.signal(Signal::STOP)?,
     }
-    leader.stop()
+    Ok(Some((leader, proxy)))
 }
 
 /// Sends one push after the other, also for a while after the leader has ended; the longest wait for a confirmed one.

@@ -16,7 +16,7 @@ const DEDUP_LANES: u32 = 64;
 pub(super) async fn push(bed: &Bed<'_>, connections: u32, shape: Shape) -> anyhow::Result<Line> {
     let load = bed.load("push", connections, shape);
     let mut line = timed(bed, &bed.broker(), &load).await?;
-    if bed.through.is_none() {
+    if bed.through.is_none() && bed.options.baseline.is_none() {
         line.adopt("floor_", timed(bed, &Program::Floor, &load).await?);
         line.number("over_floor", line.value("push_msg_s") / line.value("floor_push_msg_s"));
     }

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::drain::{Ask, Drain, Goal, Work};
 use crate::http::Client;
-use crate::load::{fill, micros};
+use crate::load::{End, Load, Shape, fill, micros};
 use crate::measure::{Line, Window};
 use crate::node::Node;
 use crate::scenarios::{Bed, drain_limit};
@@ -93,9 +93,8 @@ async fn transactions(bed: &Bed<'_>, messages: u64, plan: Plan) -> anyhow::Resul
     for queue in plan.outputs.iter().chain([&INPUT]) {
         node.configure(queue).await?;
     }
-    let counts = [messages / LANES as u64; LANES];
+    let counts = [fill_input(bed, &node, messages, plan).await?; LANES];
     let messages = counts.iter().sum();
-    fill(&node, INPUT, &bed.pad, &counts).await?;
     let (window, watch) = (Window::open(&node).await?, node.watch().await?);
     let done = work(bed, &node, messages, plan).await?;
     let mut line = Line::default();
@@ -125,6 +124,22 @@ async fn transactions(bed: &Bed<'_>, messages: u64, plan: Plan) -> anyhow::Resul
     }
     node.stop()?;
     Ok(line)
+}
+
+/// Fills the input queue and returns the number of messages in each partition.
+async fn fill_input(bed: &Bed<'_>, node: &Node, messages: u64, plan: Plan) -> anyhow::Result<u64> {
+    let Some(link) = bed.through.and(bed.link) else {
+        let count = messages / LANES as u64;
+        fill(node, INPUT, &bed.pad, &[count; LANES]).await?;
+        return Ok(count);
+    };
+    // A pop and a transaction take a round trip each, so a delayed link limits the work that fits into `--seconds`.
+    let turns = bed.options.time.div_duration_f64(2 * link.round_trip);
+    let batches = ((turns * f64::from(plan.workers)) as u64).min(messages / u64::from(plan.batch));
+    let count = batches.div_ceil(LANES as u64) * u64::from(plan.batch);
+    let load = bed.load(INPUT, LANES as u32, Shape::OneLane(plan.batch));
+    Load { lanes: LANES as u32, end: End::PerLane(count), ..load }.run(node).await?;
+    Ok(count)
 }
 
 /// What workers did.

@@ -8,8 +8,8 @@ use anyhow::{Context, bail, ensure};
 
 use crate::http::Client;
 use crate::load::micros;
+use crate::rng::Rng;
 use crate::soak::ledger::SharedLedger;
-use crate::soak::rng::Rng;
 use crate::wire::{self, Form, Item, Lane, Pad, Popped, Pusher, ack_body, now_us};
 
 /// Messages of one request, at most.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 
-use crate::soak::rng::Rng;
+use crate::rng::Rng;
 
 const HELP: &str = "\
 cargo xtask soak [OPTION ...]
