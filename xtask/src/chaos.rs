@@ -10,6 +10,7 @@ mod oracle;
 mod stalls;
 mod state;
 mod three;
+pub(crate) mod upgrade;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -103,6 +103,13 @@ impl Cluster {
         }
     }
 
+    /// Replaces the program that a member runs from its next start on.
+    pub(crate) fn set_binary(&mut self, at: usize, binary: &Path) {
+        if let Some(options) = self.options.get_mut(at) {
+            binary.clone_into(&mut options.binary);
+        }
+    }
+
     /// What a member was started with.
     pub(crate) fn options(&self, at: usize) -> anyhow::Result<&NodeOptions> {
         self.options.get(at).context("no such member")
@@ -248,6 +255,14 @@ impl Cluster {
                         && health.commit == health.applied
                 })
         })
+    }
+
+    /// Requires that all members compute the same digest of their state.
+    pub(crate) fn check_digests(&mut self) -> anyhow::Result<()> {
+        let (leader, path) = (self.leader()?, "/api/v1/system/raft/digest");
+        let compared = self.ask(leader, "POST", path, &Value::Null, WAIT_MAX)?.json();
+        ensure!(compared.get("ok") == Some(&json!(true)), "the digests do not agree: {compared}");
+        Ok(())
     }
 
     /// Waits until something holds.

@@ -5,6 +5,7 @@
 #![expect(clippy::print_stdout, reason = "this program talks to the person who called it")]
 
 mod args;
+mod baseline;
 mod bench;
 mod chaos;
 mod ci;
@@ -14,6 +15,7 @@ mod dashboard;
 mod decode;
 mod demo;
 mod dist;
+mod fixtures;
 mod fuzz;
 mod http;
 mod monitoring;
@@ -53,6 +55,12 @@ cargo xtask COMMAND
                    place, such as one that does not sync, shows what the checks find
   chaos --nodes 3 [--power] [--only FAULT,..] [--seconds N] [--seed N] [--binary PATH]
                    three nodes in networks of their own: killed, stopped, paused, cut off, deaf, slow, replaced
+  upgrade [--baseline PATH] [--binary PATH] [--seed N]
+                   a rolling upgrade under load from the released commit, which is built unless --baseline names its binary
+  fixtures [--binary PATH]
+                   open and check the data directories and the backup that the released commit wrote
+  fixtures --generate [--baseline PATH]
+                   write those fixtures again
   clients [--seconds N] [--every N] [--seed N]
                    two workloads through the published client while the leader of three nodes is killed every 20 s
   schema [--seconds N]
@@ -121,6 +129,8 @@ fn run() -> anyhow::Result<()> {
         Some("test") => test::test(args),
         Some("demo") => demo::demo(args),
         Some("chaos") => chaos::chaos(args),
+        Some("upgrade") => chaos::upgrade::upgrade(args),
+        Some("fixtures") => fixtures::fixtures(args),
         Some("clients") => clients::clients(args),
         Some("schema") => schema::schema(args),
         Some("crash") => sim::run("crash", &args.rest()),

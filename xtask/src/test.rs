@@ -14,7 +14,8 @@ use crate::python::Python;
 use crate::rng::Rng;
 use crate::shell::{self, capture, tail};
 use crate::{
-    dashboard, decode, demo, fuzz, monitoring, node, procedures, readme, schema, sim, suite, tidy,
+    baseline, dashboard, decode, demo, fixtures, fuzz, monitoring, node, procedures, readme,
+    schema, sim, suite, tidy,
 };
 
 /// How long the workspace's tests may take, building included.
@@ -65,6 +66,7 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
             });
             parts.run("README", || readme::run(&binary));
             parts.run("procedures", || procedures::run(&binary));
+            parts.run("fixtures of the release", || Ok(fixtures::run(&binary)));
             suite::parts(&mut parts, &binary, &python, is_slow);
             decode::parts(&mut parts, &binary, &python);
             dashboard::parts(&mut parts, &binary, &python, is_slow);
@@ -77,6 +79,9 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
                 parts.run("chaos", || chaos::run(&binary, &options));
                 let options = ChaosOptions { seconds: 180, nodes: 3, ..ChaosOptions::default() };
                 parts.run("chaos, three nodes", || chaos::run(&binary, &options));
+                parts.run("rolling upgrade", || {
+                    chaos::upgrade::run(&baseline::binary(None)?, &binary, Rng::fresh_seed())
+                });
                 let options = ClientsOptions { seconds: 60, every: 15, seed: Rng::fresh_seed() };
                 parts.run("clients, killed leaders", || clients::run(&binary, &python, &options));
             }

@@ -231,13 +231,13 @@ fn settle(nemesis: &mut Nemesis<'_>, shared: &Shared) -> anyhow::Result<()> {
 }
 
 /// The log as members hold it.
-struct Logs {
-    first: Vec<(u64, Delivered)>,
-    differences: Vec<String>,
+pub(super) struct Logs {
+    pub(super) first: Vec<(u64, Delivered)>,
+    pub(super) differences: Vec<String>,
 }
 
 /// Reads the whole log of every member: a member that leads reads its own files.
-fn read_everywhere(cluster: &mut Cluster, shared: &Shared) -> anyhow::Result<Logs> {
+pub(super) fn read_everywhere(cluster: &mut Cluster, shared: &Shared) -> anyhow::Result<Logs> {
     let mut logs: Vec<Option<Vec<(u64, Delivered)>>> = vec![None; MEMBERS];
     for _ in 0..TURNS_MAX {
         cluster.wait_equal()?;
@@ -272,7 +272,7 @@ fn read_everywhere(cluster: &mut Cluster, shared: &Shared) -> anyhow::Result<Log
 }
 
 /// Stops all members and compares what their checkpoints hold, row by row, after `queen doctor` read every byte.
-fn compare_rows(mut cluster: Cluster, binary: &Path) -> anyhow::Result<()> {
+pub(super) fn compare_rows(mut cluster: Cluster, binary: &Path) -> anyhow::Result<()> {
     cluster.wait_equal()?;
     cluster.stop_members()?;
     let mut first: Option<String> = None;

@@ -1,0 +1,215 @@
+//! `cargo xtask upgrade`: a rolling upgrade from the released build, under the load and the rules of `chaos`.
+//!
+//! Every mix of builds serves for a while: each build leads followers of the other and sends one of them a snapshot.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use serde_json::Value;
+
+use super::load::{self, Load, Shared};
+use super::{SHOWN_MAX, oracle, state, three};
+use crate::args::Args;
+use crate::cluster::{Cluster, MEMBERS};
+use crate::rng::Rng;
+use crate::shell::Scratch;
+use crate::test::Tally;
+use crate::{baseline, node};
+
+/// Entries that the cluster commits in each stage.
+const STAGE_ENTRIES: u64 = 300;
+/// Leader restarts before the attempt to elect a certain member is given up.
+const ELECTIONS_MAX: usize = 30;
+const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+/// Files roll and entries are purged within seconds.
+const SETTINGS: [(&str, &str); 4] = [
+    ("QUEEN_RAFT_SEGMENT_BYTES", "262144"),
+    ("QUEEN_RAFT_DURABLE_EVERY_MS", "200"),
+    ("QUEEN_RAFT_LOG_KEEP", "512"),
+    ("QUEEN_RAFT_PURGE_HOLD_S", "2"),
+];
+
+/// The command.
+pub(crate) fn upgrade(mut args: Args) -> anyhow::Result<()> {
+    let (old, new) = (args.value("--baseline")?, args.value::<PathBuf>("--binary")?);
+    let seed = args.value("--seed")?.unwrap_or_else(Rng::fresh_seed);
+    args.end()?;
+    run(&baseline::binary(old)?, &new.map_or_else(node::build, Ok)?, seed).map(drop)
+}
+
+/// Upgrades a cluster from `old` to `new`. After a failure its directories and logs are kept.
+pub(crate) fn run(old: &Path, new: &Path, seed: u64) -> anyhow::Result<Tally> {
+    let mut scratch = Scratch::new("upgrade")?;
+    run_in(scratch.path(), old, new, seed).with_context(|| {
+        scratch.keep();
+        format!("the upgrade failed (seed {seed}, data in {})", scratch.path().display())
+    })?;
+    Ok(Tally::one(true))
+}
+
+fn run_in(base: &Path, old: &Path, new: &Path, seed: u64) -> anyhow::Result<()> {
+    let mut cluster = Cluster::new(base, old, None)?;
+    for (name, value) in SETTINGS {
+        cluster.set(name, value);
+    }
+    cluster.launch_all()?;
+    cluster.wait_equal()?;
+    let shared = Arc::new(Shared::new(cluster.addresses()));
+    load::configure(&shared)?;
+    let load = Load::start(&shared, seed);
+    let rolled = roll(&mut cluster, old, new);
+    shared.is_calm.store(true, Ordering::SeqCst);
+    let settled = rolled.and_then(|()| cluster.wait("a drained load", |_| shared.is_settled()));
+    shared.is_over.store(true, Ordering::SeqCst);
+    let (histories, seen) = load.join()?;
+    settled?;
+
+    let logs = three::read_everywhere(&mut cluster, &shared)?;
+    let verdict = oracle::judge(&histories, &logs.first);
+    let rest = state::read(&shared, &seen)?;
+    let of_state = state::judge(&seen, &rest, &load::ids_of(&logs.first));
+    let mut violations = [verdict.violations, of_state, logs.differences].concat();
+    println!("{}", seen.summary());
+    println!(
+        "acknowledged pushes {}, deliveries {}, violations {}, seed {seed}",
+        verdict.acknowledged,
+        verdict.deliveries,
+        violations.len()
+    );
+    violations.truncate(SHOWN_MAX);
+    ensure!(violations.is_empty(), "{}", violations.join("\n"));
+    ensure!(verdict.acknowledged > 0, "no push was acknowledged");
+    three::compare_rows(cluster, new)
+}
+
+fn roll(cluster: &mut Cluster, old: &Path, new: &Path) -> anyhow::Result<()> {
+    let last = cluster.leader()?;
+    let (first, second) = ((last + 1) % MEMBERS, (last + 2) % MEMBERS);
+    let version = raft_field(cluster, last, "kinds")?;
+    stage(cluster, "old build", last, version)?;
+
+    restart(cluster, first, new)?;
+    stage(cluster, "old leader, one new follower", last, version)?;
+    stage(cluster, "new leader, two old followers", first, version)?;
+    fall_behind(cluster, second)?;
+    stage(cluster, "snapshot from a new leader to an old follower", first, version)?;
+
+    restart(cluster, first, old)?;
+    stage(cluster, "rolled back to the old build", last, version)?;
+
+    restart(cluster, first, new)?;
+    restart(cluster, second, new)?;
+    stage(cluster, "old leader, two new followers", last, version)?;
+    fall_behind(cluster, second)?;
+    stage(cluster, "snapshot from an old leader to a new follower", last, version)?;
+
+    cluster.stop(last)?;
+    let leader = cluster.leader()?;
+    commit_entries(cluster, leader)?;
+    check_version(cluster, version).context("while the last old member is down")?;
+    restart(cluster, last, old)?;
+    stage(cluster, "new leader, one old follower", leader, version)?;
+
+    restart(cluster, last, new)?;
+    let newest = raft_field(cluster, last, "kinds")?;
+    cluster.wait("the new cluster version", |cluster| check_version(cluster, newest).is_ok())?;
+    stage(cluster, "new build", leader, newest)
+}
+
+/// Lets the cluster work under `leader`, then checks the digests and the cluster version.
+fn stage(cluster: &mut Cluster, name: &str, leader: usize, version: u64) -> anyhow::Result<()> {
+    lead(cluster, leader)
+        .and_then(|()| cluster.check_digests())
+        .and_then(|()| check_version(cluster, version))
+        .with_context(|| format!("stage \"{name}\""))?;
+    println!("{name}: digests agree, cluster version {version}");
+    Ok(())
+}
+
+/// Restarts leaders until `wanted` has led for the length of a stage.
+fn lead(cluster: &mut Cluster, wanted: usize) -> anyhow::Result<()> {
+    for _ in 0..ELECTIONS_MAX {
+        let leader = cluster.leader()?;
+        if leader == wanted {
+            let term = cluster.health(leader)?.term;
+            commit_entries(cluster, leader)?;
+            if cluster.health(leader)?.term == term {
+                return Ok(());
+            }
+        } else {
+            // With the third member behind, only the wanted one can win.
+            let third = (0..MEMBERS).find(|at| *at != leader && *at != wanted);
+            let third = third.context("no third member")?;
+            cluster.stop(third)?;
+            let commit = cluster.health(leader)?.commit;
+            wait_applied(cluster, commit + 10)?;
+            cluster.stop(leader)?;
+            cluster.launch(third)?;
+            cluster.leader()?;
+            cluster.launch(leader)?;
+            wait_applied(cluster, commit + 10)?;
+        }
+    }
+    bail!("node {} does not become and stay the leader", wanted + 1)
+}
+
+fn restart(cluster: &mut Cluster, at: usize, binary: &Path) -> anyhow::Result<()> {
+    cluster.stop(at)?;
+    cluster.set_binary(at, binary);
+    cluster.launch(at)?;
+    catch_up(cluster)
+}
+
+/// Keeps a follower down until the leader has purged entries that it lacks, so that it needs a snapshot.
+fn fall_behind(cluster: &mut Cluster, at: usize) -> anyhow::Result<()> {
+    cluster.stop(at)?;
+    let leader = cluster.leader()?;
+    let missed = cluster.health(leader)?.commit + 100;
+    let state = cluster.options(leader)?.directory.join("raft/state.json");
+    let purged = || {
+        let state: Value = serde_json::from_slice(&fs::read(&state).ok()?).ok()?;
+        state.pointer("/purged/index")?.as_u64()
+    };
+    cluster.wait("a purge past the stopped member", |_| purged() > Some(missed))?;
+    cluster.launch(at)?;
+    catch_up(cluster)
+}
+
+fn catch_up(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let leader = cluster.leader()?;
+    wait_applied(cluster, cluster.health(leader)?.commit)
+}
+
+fn commit_entries(cluster: &mut Cluster, leader: usize) -> anyhow::Result<()> {
+    wait_applied(cluster, cluster.health(leader)?.commit + STAGE_ENTRIES)
+}
+
+fn wait_applied(cluster: &mut Cluster, index: u64) -> anyhow::Result<()> {
+    cluster.wait(&format!("entry {index} on every running member"), |cluster| {
+        running(cluster).all(|at| {
+            cluster.health(at).is_ok_and(|health| health.is_serving && health.applied >= index)
+        })
+    })
+}
+
+fn check_version(cluster: &Cluster, expected: u64) -> anyhow::Result<()> {
+    for at in running(cluster) {
+        let found = raft_field(cluster, at, "clusterVersion")?;
+        ensure!(found == expected, "node {} has cluster version {found}, not {expected}", at + 1);
+    }
+    Ok(())
+}
+
+fn running(cluster: &Cluster) -> impl Iterator<Item = usize> {
+    (0..MEMBERS).filter(|at| cluster.is_running(*at))
+}
+
+fn raft_field(cluster: &Cluster, at: usize, name: &str) -> anyhow::Result<u64> {
+    let health = cluster.ask(at, "GET", "/health", &Value::Null, REQUEST_LIMIT)?.json();
+    let field = health.pointer(&format!("/raft/{name}")).and_then(Value::as_u64);
+    field.with_context(|| format!("no {name} in {health}"))
+}

@@ -1,0 +1,156 @@
+//! `cargo xtask fixtures`: the current build opens data that the released build wrote.
+//!
+//! A fixture is an archive in `tests/fixtures/<commit>/`. It holds data directories or a backup, and `checks.json`: requests
+//! with the responses that the data must produce ([`checks`]). [`content`] describes the data.
+
+mod checks;
+mod content;
+mod generate;
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+
+use self::checks::Checks;
+use crate::args::Args;
+use crate::baseline;
+use crate::cluster::{Cluster, MEMBERS};
+use crate::node::{self, Node, NodeOptions};
+use crate::shell::{self, Scratch};
+use crate::test::Tally;
+
+const LIMIT: Duration = Duration::from_mins(2);
+const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
+const BACKUP: &str = "backup.tar";
+const SETTINGS: [(&str, &str); 4] = [
+    ("QUEEN_ENCRYPTION_KEY", KEY),
+    ("QUEEN_RAFT_SEGMENT_BYTES", "65536"),
+    ("QUEEN_TIMERS_MAX_HORIZON_S", "3153600000"),
+    // Old history is pruned when a row is written, which must not happen before it is checked.
+    ("METRICS_FLUSH_MS", "3600000"),
+];
+/// The membership in the cluster's log names these addresses.
+const MEMBER_IPS: [Ipv4Addr; MEMBERS] =
+    [Ipv4Addr::new(127, 53, 0, 1), Ipv4Addr::new(127, 53, 0, 2), Ipv4Addr::new(127, 53, 0, 3)];
+const LOCK_PORT: u16 = 7399;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fixture {
+    Stopped,
+    Killed,
+    SharedLogs,
+    Backup,
+    Cluster,
+}
+
+const FIXTURES: [(Fixture, &str); 5] = [
+    (Fixture::Stopped, "stopped"),
+    (Fixture::Killed, "killed"),
+    (Fixture::SharedLogs, "shared-logs"),
+    (Fixture::Backup, "backup"),
+    (Fixture::Cluster, "cluster"),
+];
+
+/// The command.
+pub(crate) fn fixtures(mut args: Args) -> anyhow::Result<()> {
+    let binary = if args.flag("--generate") {
+        let given = args.value("--baseline")?;
+        args.end()?;
+        let released = baseline::binary(given)?;
+        for (fixture, name) in FIXTURES {
+            generate::generate(fixture, &released, &archive(name)).context(name)?;
+        }
+        released
+    } else {
+        let given = args.value("--binary")?;
+        args.end()?;
+        given.map_or_else(|| node::tested("queen"), Ok)?
+    };
+    let Tally { passed, failed } = run(&binary);
+    ensure!(failed == 0, "{failed} fixtures failed");
+    println!("{passed} fixtures passed");
+    Ok(())
+}
+
+/// Opens and checks a copy of every fixture.
+pub(crate) fn run(binary: &Path) -> Tally {
+    let mut tally = Tally::default();
+    for (fixture, name) in FIXTURES {
+        let checked = check(fixture, binary, &archive(name));
+        let checked = checked.inspect_err(|error| println!("fixture {name}: {error:#}"));
+        tally.add(Tally::one(checked.is_ok()));
+    }
+    tally
+}
+
+fn archive(name: &str) -> PathBuf {
+    shell::root().join(format!("tests/fixtures/{}/{name}.tar.gz", baseline::COMMIT))
+}
+
+fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> {
+    let scratch = Scratch::new("fixture")?;
+    let base = scratch.path();
+    shell::must(Command::new("tar").arg("-xzf").arg(archive).current_dir(base), LIMIT)?;
+    let checks = Checks::load(base)?;
+    if fixture == Fixture::Cluster {
+        let (_lock, mut cluster) = start_cluster(base, binary)?;
+        checks.verify(&cluster.addresses())?;
+        cluster.check_digests()?;
+        for at in 0..MEMBERS {
+            cluster.kill(at);
+        }
+        return (0..MEMBERS).try_for_each(|at| doctor(cluster.options(at)?));
+    }
+    let options = node_options(fixture, base, binary)?;
+    if fixture == Fixture::Backup {
+        let mut restore = tool(binary, "restore");
+        restore.arg("--from").arg(base.join(BACKUP)).arg("--to").arg(&options.directory);
+        shell::must(&mut restore, LIMIT)?;
+    }
+    let node = Node::start(&options)?;
+    checks.verify(&[options.address])?;
+    node.stop()?;
+    doctor(&options)
+}
+
+/// Verifies every byte of a directory that both builds have written to.
+fn doctor(options: &NodeOptions) -> anyhow::Result<()> {
+    shell::must(tool(&options.binary, "doctor").arg(&options.directory), LIMIT).map(drop)
+}
+
+fn tool(binary: &Path, subcommand: &str) -> Command {
+    let mut command = Command::new(binary);
+    command.env_clear().env("QUEEN_ENCRYPTION_KEY", KEY).arg(subcommand);
+    command
+}
+
+fn node_options(fixture: Fixture, base: &Path, binary: &Path) -> anyhow::Result<NodeOptions> {
+    let layout = (fixture == Fixture::SharedLogs).then_some(("QUEEN_QLOG_SHARDS", "2"));
+    let settings = SETTINGS.into_iter().chain(layout);
+    let options = NodeOptions::below(base, binary)?;
+    Ok(settings.fold(options, |options, (name, value)| options.set(name, value)))
+}
+
+/// Starts the cluster. The listener is a lock that keeps other test runs on this machine off its fixed addresses.
+fn start_cluster(base: &Path, binary: &Path) -> anyhow::Result<(TcpListener, Cluster)> {
+    let until = Instant::now() + LIMIT;
+    let lock = loop {
+        match TcpListener::bind((MEMBER_IPS[0], LOCK_PORT)) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < until => {
+                shell::pause(Duration::from_millis(100));
+            }
+            bound => break bound.context("cannot reserve the addresses of the cluster fixture")?,
+        }
+    };
+    let mut cluster = Cluster::on(base, binary, MEMBER_IPS)?;
+    for (name, value) in SETTINGS {
+        cluster.set(name, value);
+    }
+    cluster.launch_all()?;
+    cluster.wait_equal()?;
+    Ok((lock, cluster))
+}
