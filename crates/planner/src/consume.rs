@@ -28,7 +28,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 use queen_model::Effect;
-use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use smallvec::SmallVec;
 
@@ -84,6 +84,8 @@ pub struct Engine {
     fresh: Table<EngineGroup, u64>,
     /// The same for single cursors.
     forgotten: Table<PartKey, u64>,
+    /// Log starts that retention raises in flight, each with its plan.
+    log_starts: Table<PartitionId, (u64, Offset)>,
     woken: Vec<(EngineGroup, PartitionId)>,
     polls: Polls,
 }
@@ -161,6 +163,14 @@ impl Engine {
     /// `in_use` says which have callers.
     pub fn collect(&mut self, in_use: impl Fn(EngineGroup) -> bool) {
         let mut gone: HashSet<EngineGroup, FixedState> = HashSet::default();
+        // A deletion in flight refers to its group by number, so the number must not be reused yet.
+        let deleting: HashSet<EngineGroup, FixedState> = self
+            .fresh
+            .keys()
+            .chain(self.forgotten.keys().map(|(_, group)| group))
+            .copied()
+            .collect();
+        let in_use = |group: EngineGroup| in_use(group) || deleting.contains(&group);
         for at in 0..self.groups.len() {
             let group = EngineGroup(u32::try_from(at).unwrap_or(u32::MAX));
             let state = self.state_of_mut(group);
@@ -345,6 +355,7 @@ impl Engine {
     pub fn applied(&mut self, plan: u64) {
         self.fresh.retain(|_, deleted| *deleted > plan);
         self.forgotten.retain(|_, deleted| *deleted > plan);
+        self.log_starts.retain(|_, (raised, _)| *raised > plan);
         while let Some((first, _)) = self.in_flight.front()
             && *first <= plan
             && let Some((_, keys)) = self.in_flight.pop_front()
@@ -587,8 +598,9 @@ impl Engine {
             let gone =
                 |key: PartKey| self.fresh.contains_key(&group) || self.forgotten.contains_key(&key);
             let cursor = cursor.filter(|_| !gone((id, group)));
-            let behind = match cursor {
-                Some(cursor) => cursor.committed < row.last_offset,
+            let planned = self.parts.get(&(id, group)).map(|part| part.committed);
+            let behind = match planned.or(cursor.map(|cursor| cursor.committed)) {
+                Some(committed) => committed < row.last_offset,
                 None => part::may_have_messages(row, &name, subscription),
             };
             if behind {

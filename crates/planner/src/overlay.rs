@@ -161,7 +161,10 @@ impl Overlay {
         if !self.queues.is_empty()
             && let Some(tagged) = self.queues.get(&(tenant, Arc::from(name)))
         {
-            return tagged.value.as_ref().map(|(view, _)| *view);
+            let (view, _) = tagged.value.as_ref()?;
+            // The entry that created the queue may be applied while a later change is still in flight.
+            let in_flight = state.queue(tenant, name).is_none_or(|applied| applied.id != view.id);
+            return Some(QueueView { in_flight, ..*view });
         }
         let queue = state.queue(tenant, name)?;
         Some(QueueView::new(queue.route, queue.id, queue.created, &queue.options, false))
@@ -280,8 +283,7 @@ impl Overlay {
             return tagged.value;
         }
         if !self.queues.is_empty()
-            && let Some(tagged) = self.queues.get(&(tenant, Arc::from(queue)))
-            && tagged.value.as_ref().is_none_or(|(view, _)| view.in_flight)
+            && self.queue(state, tenant, queue).is_none_or(|view| view.in_flight)
         {
             return None;
         }

@@ -333,7 +333,8 @@ pub(super) fn judge(
     {
         return repeated(part, presented, (call, facts), known_from);
     }
-    let end = live.map_or(row.last_offset, |lease| signed(lease.batch_end));
+    // A lease may cover messages whose entry is still in flight. No consumer has those yet, and the log may not either.
+    let end = live.map_or(row.last_offset, |lease| signed(lease.batch_end).min(row.last_offset));
     let unique = queue.dedup_window_us > 0;
     let conflated = live.is_some_and(|lease| lease.conflated);
     let places = match places(part, (call, facts), (known_from, end), (unique, conflated)) {
@@ -443,7 +444,9 @@ fn places(
     for item in &call.items {
         let place = if let Some(at) = batch.next(item.hash) {
             let offset = Offset(low + at as u64);
-            if signed(offset) > part.committed {
+            if signed(offset) > end {
+                Place::Unknown
+            } else if signed(offset) > part.committed {
                 Place::InRange(offset)
             } else {
                 Place::Below(offset)

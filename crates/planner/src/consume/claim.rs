@@ -245,7 +245,7 @@ impl Engine {
                     partition: key.0,
                     route,
                     from,
-                    start: row.log_start(),
+                    start: self.log_start(key.0, row),
                     messages_max: if request.conflates { 1 } else { available.min(left) },
                     deliver_until: (delay_us > 0).then_some(Micros(request.now.0 - delay_us)),
                 })
@@ -298,12 +298,13 @@ impl Engine {
         if part.lease.is_some_and(|lease| lease.expires < request.now) {
             self.end_lease(key);
         }
+        let log_start = self.log_start(key.0, row);
         let Some(part) = self.parts.get_mut(&key) else { return Readiness::Idle };
         if part.is_taken() {
             return Readiness::Idle;
         }
         let behind = row.last_offset - part.committed;
-        let wanted = part.wanted().max(row.log_start());
+        let wanted = part.wanted().max(log_start);
         let since = part.seed_time;
         // Whatever keeps a pinned group from taking something now: the next time it must not begin later.
         if part.created == Micros(0) && own && start != Start::All && since.is_none() {
@@ -352,20 +353,20 @@ impl Engine {
         (now, delay_us, terms): (Micros, i64, LeaseTerms),
     ) -> Taken {
         let key = (claim.partition, group);
-        let (Some(row), Some(part)) = (
-            state.partition(claim.partition),
+        let (Some(log_start), Some(part)) = (
+            state.partition(claim.partition).map(|row| self.log_start(claim.partition, row)),
             self.parts.get_mut(&key).filter(|part| part.reserved == Some(token)),
         ) else {
             return Taken::Lost;
         };
         part.reserved = None;
-        if delivered.first < row.log_start() && !delivered.hashes.is_empty() {
+        if delivered.first < log_start && !delivered.hashes.is_empty() {
             // Removed while it was read: the rest is claimed anew.
             self.unload_if_idle(key);
             self.offer_rest(state, key);
             return Taken::Nothing;
         }
-        pass_removed(part, row.log_start());
+        pass_removed(part, log_start);
         if part.created == Micros(0) {
             part.created = now;
         }

@@ -11,6 +11,16 @@ use crate::overlay::{Overlay, Subscription};
 use crate::retention::Holds;
 
 impl Engine {
+    /// Records that this plan removes a partition's messages below `start`. Later plans do not deliver them (T4).
+    pub fn raise_log_start(&mut self, plan: u64, id: PartitionId, start: Offset) {
+        self.log_starts.insert(id, (plan, start));
+    }
+
+    /// The oldest retained offset, as of everything planned.
+    pub(super) fn log_start(&self, id: PartitionId, row: &Partition) -> Offset {
+        self.log_starts.get(&id).map_or(row.log_start(), |(_, start)| *start)
+    }
+
     /// Adds what every group of a partition has yet to do, until that is everything.
     pub(crate) fn add_holds(
         &self,
