@@ -217,9 +217,9 @@ settings! {
         digest_every_s: u64 = ["QUEEN_RAFT_DIGEST_EVERY_S"], "3600", (0, 31_536_000), "s",
             "How often the members of a cluster compare their states; 0 turns it off";
         heartbeat_ms: u64 = ["QUEEN_RAFT_HEARTBEAT_MS"], "0", (0, 60_000), "ms",
-            "Time between two heartbeats of a leader; 0 is 100, and 50 for a single voter";
+            "Time between two heartbeats of a leader; 0 is 100";
         election_ms: u64 = ["QUEEN_RAFT_ELECTION_MS"], "0", (0, 600_000), "ms",
-            "Least silence of the leader after which a member elects, twice that is the most; 0 is 1000, and 150 for a single voter";
+            "Timeout of a heartbeat or a vote request. A leader that is silent for 1.5 times this long is replaced. Use at least four round trips; 0 is 1000";
         ready_lag_entries: u64 = ["QUEEN_RAFT_READY_LAG_ENTRIES"], "1000", (0, 1 << 40), "entries",
             "How far a member may be behind its leader before the age of what it shows counts";
         ready_lag_ms: u64 = ["QUEEN_RAFT_READY_LAG_MS"], "2000", (0, 31_536_000_000), "ms",

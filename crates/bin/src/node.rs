@@ -168,11 +168,9 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
         return Ok(None);
     }
     let peers = settings.peers.0.clone();
-    let is_alone = peers.len() < 2 && !settings.raft_join;
-    let or = |given: u64, alone: u64, together: u64| {
-        let default = if is_alone { alone } else { together };
-        Duration::from_millis(if given == 0 { default } else { given })
-    };
+    // A single voter has the same defaults, because members may be added while it runs.
+    let or =
+        |given: u64, default: u64| Duration::from_millis(if given == 0 { default } else { given });
     let listen = settings.raft_address()?;
     let token = settings.raft_token.text().unwrap_or_default().to_owned();
     let node = settings.node_number()?;
@@ -190,8 +188,8 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
         token,
         join: settings.raft_join,
         force_recover: settings.force_recover.0.is_some(),
-        heartbeat: or(settings.heartbeat_ms, 50, 100),
-        election: or(settings.election_ms, 150, 1000),
+        heartbeat: or(settings.heartbeat_ms, 100),
+        election: or(settings.election_ms, 1000),
         promote_lag_max: settings.promote_max_lag,
         log_keep: settings.log_keep,
         purge_hold: Duration::from_secs(settings.purge_hold_s),

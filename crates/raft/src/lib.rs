@@ -6,11 +6,14 @@
 //! R4. After a failed write or sync nothing more commits.
 #![forbid(unsafe_code)]
 
+mod basis;
 mod cluster;
 mod local;
 mod payloads;
 mod replay;
 mod skip;
+
+use std::time::Duration;
 
 use queen_model::Entry;
 use queen_qlog::Fault;
@@ -19,8 +22,8 @@ use queen_record::ids::{EntryIndex, LogId};
 pub use cluster::{
     Change, Cluster, ClusterError, ClusterOptions, ClusterParts, ClusterReplicator, Compared, DIR,
     Digested, DiskId, Errands, FilesError, Link, Listen, Member, MemberView, Network, NotChanged,
-    NotRun, Owners, STAGED, STATE, Snapshot, SnapshotSource, Tasks, View, check_files, load_staged,
-    promote, start, start_here,
+    NotRun, Owners, PeerStats, STAGED, STATE, Snapshot, SnapshotSource, Tasks, Traffic, View,
+    WINDOW_ENTRIES_MAX, check_files, load_staged, promote, start, start_here,
 };
 pub use local::LocalReplicator;
 pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, replay};
@@ -53,7 +56,7 @@ pub enum Step {
     Committed {
         /// The entry.
         committed: Committed,
-        /// Whether it is the one that was proposed last.
+        /// Whether it is the oldest entry that this node has in flight.
         is_own: bool,
     },
     /// An entry that changes no state has this place.
@@ -76,7 +79,7 @@ pub trait Replicator: Send {
     /// Whether this node plans from the start, before any step.
     fn leads_at_start(&self) -> bool;
 
-    /// Hands in an entry for the next place; one at a time, and only between [`Step::Lead`] and [`Step::Follow`].
+    /// Hands in an entry for the next place; one per round, and only between [`Step::Lead`] and [`Step::Follow`].
     ///
     /// # Errors
     /// After a fault the node must stop: what was written may or may not be there after a restart.
@@ -95,6 +98,21 @@ pub trait Replicator: Send {
     /// As [`Replicator::commit`].
     fn try_commit(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
         self.commit(steps).map(|()| true)
+    }
+
+    /// Zero if another entry may be proposed now. Otherwise the limit to pass to [`Replicator::wait`] before asking again.
+    fn proposal_delay(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Waits until something happens or `limit` has passed, and appends what happened. Entries may remain in flight.
+    ///
+    /// The default is for a replicator without a pipeline: it commits what was proposed, whatever the limit.
+    ///
+    /// # Errors
+    /// As [`Replicator::commit`].
+    fn wait(&mut self, steps: &mut Vec<Step>, _limit: Duration) -> Result<(), Fault> {
+        self.commit(steps)
     }
 
     /// Appends what happened since the last call. From here to [`Replicator::end_round`] no entry but a proposed one gets a

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! - K1: an entry is left out whole: its messages go from the logs, its place stays and holds a mark.
-//! - K2: nothing that was applied is left out, and nothing that others were planned on.
+//! - K2: nothing that was applied is left out. Entries planned while a skipped entry was in flight depend on it, were never
+//!   acknowledged, and are skipped with it. An entry planned after it was applied prevents the skip.
 //! - K3: whatever interrupts it, the next start finishes it, also without the setting.
 
 use std::fmt;
@@ -258,7 +259,10 @@ impl Skips {
             for entry in qlog.entries(&mut reader, next, last.next(), PIECE)? {
                 next = entry.index.next();
                 let (index, term) = (entry.index.0, entry.term);
-                let is_due = due.iter().any(|(skip, _)| skip.index == entry.index);
+                let is_dependent =
+                    |entry: Entry| crate::basis::was_planned_before_applying(&entry, first.index);
+                let is_due = due.iter().any(|(skip, _)| skip.index == entry.index)
+                    || Entry::decode(&entry.bytes).is_ok_and(is_dependent);
                 if is_due {
                     let digest = digest(&entry.bytes);
                     let at_ms = self.now_ms;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use queen_model::{AppendPayload, Effect};
+use queen_model::{AppendPayload, Effect, Entry};
 
 use super::types::{LogEntry, Payload};
 
@@ -93,13 +93,27 @@ impl Cache {
 /// About what an entry takes in memory and on the wire.
 pub(crate) fn size(entry: &LogEntry) -> usize {
     let Payload::Normal(command) = &entry.payload else { return 256 };
+    planned_size(&command.0)
+}
+
+/// The same for a planned entry.
+pub(crate) fn planned_size(entry: &Entry) -> usize {
     let effect = |effect: &Effect| match effect {
         Effect::Append(append) => {
             let AppendPayload::Stored { bytes, .. } = &append.payload else { return 128 };
             128 + bytes.len() + 16 * append.hashes.len()
         }
         Effect::DlqInsert(letter) => 256 + letter.payload.len(),
+        Effect::KvPut(put) => 256 + put.value.len(),
+        Effect::TimerSet(timer) => 256 + timer.payload.len(),
+        Effect::QueryStatePut(put) => 256 + put.value.len(),
         _ => 256,
     };
-    64 + command.0.effects.iter().map(effect).sum::<usize>()
+    let outcomes = entry.commands.iter().filter_map(|command| command.outcome.as_ref());
+    64 + entry
+        .effects
+        .iter()
+        .map(effect)
+        .chain(outcomes.map(|outcome| outcome.body.len()))
+        .sum::<usize>()
 }

@@ -116,7 +116,7 @@ impl Cluster {
         {
             self.ask_new(&view, ids).await?;
         }
-        let Ok(_rest) = tokio::time::timeout(DRAIN_MAX, self.turn.lock()).await else {
+        let Ok(_rest) = tokio::time::timeout(DRAIN_MAX, self.turn.write()).await else {
             return not("busy", "writes in flight did not come to rest: ask again");
         };
         let same = Precondition::LastMembershipLogId { last_membership_log_id: checked };

@@ -13,19 +13,23 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
-use super::network::{CallFailed, Caller, Peer, kind};
+use super::network::{CallFailed, Caller, Channel, Peer, kind};
+use super::replicator::PIPELINE_ROUND_TRIP_MIN;
+use super::store::Shared;
 use super::types::Raft;
 use super::wire::{Wire, WireError, blob_of, list, put_blob};
 
 /// Connections that errands go over; while one is under way, what comes gathers for the next.
 pub(crate) const LANES: usize = 4;
+/// Requests in flight on each connection when the leader is far away.
+const PIPELINE_MAX: usize = 16;
 /// Errands of one call, and their bytes: a larger one goes alone.
 const TOGETHER_MAX: usize = 256;
 const TOGETHER_BYTES_MAX: usize = 1 << 20;
-/// The leader answers by itself after less.
+/// Timeout without progress. The leader times a request out sooner.
 const ANSWER_MAX: Duration = Duration::from_secs(40);
 /// What a leader that was followed by another one has to answer what it still can.
-const DEPOSED_GRACE: Duration = Duration::from_secs(1);
+const DEPOSED_GRACE: Duration = Duration::from_millis(300);
 
 /// Carries out what other members ask of this one while it leads.
 pub trait Errands: Send + Sync {
@@ -74,6 +78,17 @@ impl Outbox {
         }
     }
 
+    /// Waits for a batch that is not empty. Cancel safe.
+    async fn next(&self) -> Vec<Waiting> {
+        loop {
+            let taken = self.take();
+            if !taken.is_empty() {
+                return taken;
+            }
+            self.told.notified().await;
+        }
+    }
+
     /// All that fits one call.
     fn take(&self) -> Vec<Waiting> {
         let mut waiting = self.waiting.lock();
@@ -115,7 +130,7 @@ pub(crate) struct Runner {
     pub(crate) node: u64,
     pub(crate) raft: Raft,
     pub(crate) caller: Caller,
-    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) store: Arc<Shared>,
     /// The leader and its term: one that has started again has no old connections.
     pub(crate) leader: Option<(u64, u64, Peer)>,
 }
@@ -129,35 +144,55 @@ impl Runner {
             () = self.run_all() => {}
         }
         // Whoever waits learns that nobody comes.
-        self.outbox.waiting.lock().clear();
+        self.store.outbox.waiting.lock().clear();
     }
 
     async fn run_all(&mut self) {
+        let outbox = self.store.outbox.clone();
         loop {
-            let taken = self.outbox.take();
-            if taken.is_empty() {
-                self.outbox.told.notified().await;
-                continue;
-            }
-            let (errands, waiting): (Vec<_>, Vec<_>) =
-                taken.into_iter().map(|waiting| (waiting.errand, waiting.done)).unzip();
-            let count = errands.len();
-            let answers = self.send(Together(errands)).await.and_then(|answers| {
-                let is_all = answers.0.len() == count;
-                let other = || NotRun::Unknown("the leader answers something else".to_owned());
-                if is_all { Ok(answers.0) } else { Err(other()) }
-            });
-            // Whoever has left needs no answer.
-            match answers {
-                Ok(answers) => waiting.into_iter().zip(answers).for_each(|(done, answer)| {
-                    drop(done.send(Ok(answer)));
-                }),
-                Err(why) => waiting.into_iter().for_each(|done| drop(done.send(Err(why.clone())))),
+            let first = outbox.next().await;
+            match self.connect().await {
+                Ok(()) => self.exchange(first).await,
+                Err(unsent) => complete(first, Err(unsent)),
             }
         }
     }
 
-    async fn send(&mut self, errands: Together) -> Result<Together, NotRun> {
+    /// Sends `first`, and further batches while any is in flight. Returns when all have their result.
+    async fn exchange(&mut self, first: Vec<Waiting>) {
+        let Self { leader: Some((leader, _, peer)), raft, store, .. } = self else {
+            return complete(first, Err(NotRun::Unsent("there is no leader".to_owned())));
+        };
+        let mut deposed = std::pin::pin!(deposed(raft, *leader));
+        let mut in_flight = VecDeque::from([send(peer, first)]);
+        while !in_flight.is_empty() {
+            let may_send = peer.has_room(PIPELINE_MAX, TOGETHER_BYTES_MAX)
+                && store
+                    .network
+                    .round_trip(*leader)
+                    .is_some_and(|time| time >= PIPELINE_ROUND_TRIP_MIN)
+                && raft.server_metrics().borrow_watched().current_leader == Some(*leader);
+            let result = tokio::select! {
+                biased;
+                response = peer.receive::<Together>(ANSWER_MAX) => response.map_err(|failed| match failed {
+                    CallFailed::Broken { .. } => NotRun::Unknown(failed.to_string()),
+                    _ => NotRun::Unsent(failed.to_string()),
+                }),
+                () = &mut deposed => Err(NotRun::Unknown("another node leads now".to_owned())),
+                batch = store.outbox.next(), if may_send => {
+                    in_flight.push_back(send(peer, batch));
+                    continue;
+                }
+            };
+            if matches!(result, Err(NotRun::Unknown(_))) {
+                return complete(in_flight.into_iter().flatten().collect(), result);
+            }
+            complete(in_flight.pop_front().unwrap_or_default(), result);
+        }
+    }
+
+    /// Connects to the current leader.
+    async fn connect(&mut self) -> Result<(), NotRun> {
         let unsent = |reason: &str| NotRun::Unsent(reason.to_owned());
         let (id, term, address) = {
             let metrics = self.raft.server_metrics();
@@ -174,21 +209,41 @@ impl Runner {
             self.leader = Some((id, term, Peer::new(self.caller.clone(), id, address)));
         }
         let Some((.., peer)) = &mut self.leader else { return Err(unsent("there is no leader")) };
-        let raft = self.raft.clone();
-        let answered = tokio::select! {
+        tokio::select! {
             biased;
-            answered = peer.call::<Together>(kind::ERRANDS, |out| errands.put(out), ANSWER_MAX) => answered,
-            () = deposed(&raft, id) => return Err(NotRun::Unknown("another node leads now".to_owned())),
-        };
-        answered.map_err(|failed| match failed {
-            CallFailed::Broken { .. } => NotRun::Unknown(failed.to_string()),
-            _ => NotRun::Unsent(failed.to_string()),
-        })
+            connected = peer.connect() => connected.map_err(|failed| unsent(&failed.to_string())),
+            () = deposed(&self.raft, id) => Err(unsent("another node leads now")),
+        }
+    }
+}
+
+/// Queues a batch as one request, and returns it without its bodies.
+fn send(peer: &mut Peer, mut batch: Vec<Waiting>) -> Vec<Waiting> {
+    let errands =
+        Together(batch.iter_mut().map(|waiting| std::mem::take(&mut waiting.errand)).collect());
+    peer.send(Channel::Forward, kind::ERRANDS, |out| errands.put(out));
+    batch
+}
+
+/// Gives each caller of a batch its result. A caller that has left needs none.
+fn complete(batch: Vec<Waiting>, result: Result<Together, NotRun>) {
+    let failure = match result {
+        Ok(Together(responses)) if responses.len() == batch.len() => {
+            for (waiting, response) in batch.into_iter().zip(responses) {
+                drop(waiting.done.send(Ok(response)));
+            }
+            return;
+        }
+        Ok(_) => NotRun::Unknown("the leader answers something else".to_owned()),
+        Err(failure) => failure,
+    };
+    for waiting in batch {
+        drop(waiting.done.send(Err(failure.clone())));
     }
 }
 
 /// Completes some time after another member has come to lead.
-async fn deposed(raft: &Raft, leader: u64) {
+pub(super) async fn deposed(raft: &Raft, leader: u64) {
     let mut metrics = raft.server_metrics();
     loop {
         let now = metrics.borrow_watched().current_leader;

@@ -306,7 +306,7 @@ impl Identity {
         stored.membership().nodes().filter_map(|(_, member)| member.disk).collect()
     }
 
-    fn disk_of(&self, node: u64) -> Option<DiskId> {
+    pub(crate) fn disk_of(&self, node: u64) -> Option<DiskId> {
         let memberships = self.store.memberships.lock();
         memberships.last()?.membership().get_node(&node)?.disk
     }

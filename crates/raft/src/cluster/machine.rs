@@ -102,6 +102,7 @@ impl Machine {
     async fn take(&mut self, id: LogId, payload: Payload) -> io::Result<()> {
         let (index, term) = (entry_index(id.index), id.leader_id.term);
         self.flushed(index).await?;
+        self.store.committed_term.store(term, Ordering::SeqCst);
         match payload {
             Payload::Normal(command) => {
                 self.core.tell(Event::Entry { index, term, entry: command.0 });

@@ -17,7 +17,7 @@ use super::changes::Rules;
 use super::errands::NotRun;
 use super::identity::Identity;
 use super::machine::{Core, Event};
-use super::network::Caller;
+use super::network::{Caller, PeerStats};
 use super::start::ClusterOptions;
 use super::store::Shared;
 use super::types::{Member, Raft, entry_index, log_id, raft_index};
@@ -41,8 +41,8 @@ pub struct Cluster {
     pub(crate) changing: tokio::sync::Semaphore,
     /// Held while directories are named in the membership.
     pub(crate) naming: Arc<tokio::sync::Mutex<()>>,
-    /// Held by whoever may append entries: the core for a round, or a change of the membership.
-    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
+    /// Shared by the core's entries in flight; exclusive during a change of the membership.
+    pub(crate) turn: Arc<tokio::sync::RwLock<()>>,
     /// When the lead was last given away for a client.
     pub(crate) passed_on: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     /// What changes are held against.
@@ -61,7 +61,7 @@ pub(crate) struct Handles {
     pub(crate) raft: Raft,
     pub(crate) caller: Caller,
     pub(crate) naming: Arc<tokio::sync::Mutex<()>>,
-    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) turn: Arc<tokio::sync::RwLock<()>>,
 }
 
 /// What a member knows of its cluster.
@@ -243,10 +243,32 @@ impl Cluster {
         ready.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Where the leader is reached, if this member knows one that is not itself.
+    /// How long this leader has been unable to commit its entries; `None` while it makes progress, and on other nodes.
+    pub fn commit_stall(&self) -> Option<Duration> {
+        self.shared.status.lock().stalled_since.map(|since| since.elapsed())
+    }
+
+    /// The number of leaders that this node has seen since it started, the first one included.
+    pub fn leader_changes(&self) -> u64 {
+        self.shared.status.lock().leader_changes
+    }
+
+    /// Round-trip time and traffic for each other member.
+    pub fn peers(&self) -> Vec<PeerStats> {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let others = membership.nodes().filter(|(node, _)| **node != self.node);
+        others.map(|(node, _)| self.shared.network.of(*node)).collect()
+    }
+
+    /// Where the leader is reached, if it is another node. The stored vote is not enough: this node must be a member and must
+    /// have heard from a leader since it started, which a removed node or one with the wrong token has not.
     pub fn leader(&self) -> Option<Member> {
+        let has_heard = self.shared.heard.lock().is_some();
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
+        if !has_heard || metrics.membership_config.get_node(&self.node).is_none() {
+            return None;
+        }
         let leader = metrics.current_leader.filter(|leader| *leader != self.node)?;
         metrics.membership_config.get_node(&leader).cloned()
     }
@@ -288,20 +310,21 @@ impl Cluster {
         else {
             return;
         };
-        let until = Instant::now() + HAND_OVER_MAX;
-        let mut is_told = false;
-        while Instant::now() < until {
+        let began = Instant::now();
+        let mut successor = None;
+        while began.elapsed() < HAND_OVER_MAX {
             let view = self.view();
             if !view.is_leader {
-                if is_told {
-                    tracing::info!("leadership handed off");
+                if let Some(to) = successor {
+                    let ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                    tracing::info!(to = view.leader.unwrap_or(to), ms, "leadership handed off");
                 }
                 return;
             }
             let Some(to) = view.successor(EntryIndex(0)) else { return };
             let raft = self.raft.clone();
             runtime.spawn(async move { raft.trigger().transfer_leader(to).await });
-            is_told = true;
+            successor = Some(to);
             std::thread::park_timeout(HAND_OVER_EVERY);
         }
         tracing::warn!("nobody took the lead in time: the others will elect");

@@ -5,8 +5,10 @@
 //! with the reads.
 //!
 //! - L1: a question that answers a read began after the read did.
+//! - L2: it also began after the leader's first entry of its term had committed (T6 of `network/append.rs`).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -14,11 +16,10 @@ use openraft::raft::ReadPolicy;
 use queen_record::ids::EntryIndex;
 use tokio::sync::watch;
 
+use super::errands::deposed;
 use super::network::{Caller, Peer, kind};
+use super::store::Shared;
 use super::types::{LogId, Raft, entry_index};
-
-/// How long a member waits for the leader's answer, and that one for a majority.
-const ASK_MAX: Duration = Duration::from_secs(2);
 
 /// What a question came to: the entry to wait for.
 type Found = Result<EntryIndex, String>;
@@ -92,24 +93,42 @@ impl Asker {
             (leader, member.ok_or("the leader is no member that is known here")?.raft.clone())
         };
         if id == self.node {
-            return confirmed(&self.raft).await.map(|id| entry_index(id.index));
+            return confirmed(&self.raft, &self.caller.store, self.caller.timing.lease())
+                .await
+                .map(|id| entry_index(id.index));
         }
         if self.leader.as_ref().is_none_or(|(known, peer)| *known != id || peer.address != address)
         {
             self.leader = Some((id, Peer::new(self.caller.clone(), id, address)));
         }
         let Some((_, peer)) = &mut self.leader else { return Err("there is no leader".to_owned()) };
-        let found = peer.call::<LogId>(kind::READ_INDEX, |_| (), ASK_MAX).await;
+        let found = tokio::select! {
+            biased;
+            found = peer.call::<LogId>(kind::READ_INDEX, |_| (), self.caller.timing.idle_max()) => found,
+            () = deposed(&self.raft, id) => return Err("the leader has changed".to_owned()),
+        };
         found.map(|id| entry_index(id.index)).map_err(|error| error.to_string())
     }
 }
 
 /// Asks a majority whether this member still leads; the entry that whoever reads now must have applied.
-pub(crate) async fn confirmed(raft: &Raft) -> Result<LogId, String> {
-    let confirmed = tokio::time::timeout(ASK_MAX, raft.get_read_linearizer(ReadPolicy::ReadIndex));
-    match confirmed.await {
-        Ok(Ok(confirmed)) => Ok(*confirmed.read_log_id().log_id()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("no majority answers".to_owned()),
+pub(crate) async fn confirmed(
+    raft: &Raft,
+    store: &Shared,
+    lease: Duration,
+) -> Result<LogId, String> {
+    loop {
+        let committed_term = store.committed_term.load(Ordering::SeqCst);
+        // openraft waits for the majority for one lease.
+        let confirmed = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+        let id = *confirmed.map_err(|error| error.to_string())?.read_log_id().log_id();
+        if committed_term >= id.leader_id.term {
+            return Ok(id);
+        }
+        let mut applied = store.applied.subscribe();
+        let first_commit = applied.wait_for(|applied| *applied >= entry_index(id.index));
+        if tokio::time::timeout(lease, first_commit).await.is_err() {
+            return Err("the new leader has not committed an entry yet".to_owned());
+        }
     }
 }

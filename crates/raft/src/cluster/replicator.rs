@@ -1,41 +1,51 @@
-//! The core's side of a cluster: proposes one entry at a time and learns, in order, what was committed.
+//! The core's side of a cluster: proposes a window of entries and learns, in order, what was committed.
 //!
-//! - P1: a proposal is out only while this member leads, and only one is. So nothing is planned on an entry whose outcome
-//!   is open, and an entry is never refused behind one that was accepted.
+//! - P1: an entry is planned on the applied state plus all entries in flight, and enters the log only behind them. So an
+//!   entry never commits without the entries it was planned on (`proposer.rs`).
 //! - P2: it leads only after an entry of its own term is applied: the state is complete then, and the next index is known.
 //!   And only under a membership that names the directories of a majority (I3 of `identity`).
-//! - P3: a proposal whose fate is unknown ends the lead of the plan it was made on. When it is committed after all, it
-//!   comes as any entry of another leader does. Until that is known this member does not plan again in the same term.
+//! - P3: when the outcome of one entry in flight becomes unknown, all of them are abandoned. Those that commit after all
+//!   arrive like entries of another leader. This member does not plan again until the outcome of each is known.
+//! - P4: the entries in flight are bounded in count and bytes (`window.rs`).
+//! - P5: a membership change waits for the entries in flight, and no entry is planned while one waits or runs.
 
+mod proposer;
+mod window;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, TryRecvError};
-use openraft::async_runtime::WatchReceiver;
-use openraft::impls::ProgressResponder;
+use crossbeam_channel::Receiver;
 use queen_model::Entry;
 use queen_qlog::Fault;
-use queen_record::ids::EntryIndex;
-use tokio::runtime::Handle;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use queen_record::ids::{EntryIndex, Micros};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+use tokio::time::Instant;
 
+use super::cache::planned_size;
 use super::machine::{Core, Event};
+use super::network::PIPELINE_VERSION;
 use super::runtime::spawn;
 use super::store::Shared;
-use super::types::{Command, Raft, Types};
+use super::types::Raft;
 use crate::payloads::without_payloads;
-use crate::{Committed, Proposal, Replicator, Step};
-
-/// Between two tries of a leader that was refused although it leads: its lease will be renewed, or it will be deposed.
-const AGAIN: Duration = Duration::from_millis(10);
+use crate::{Committed, Proposal, Replicator, Step, basis};
+use proposer::{Proposer, Submission};
+pub(crate) use window::PIPELINE_ROUND_TRIP_MIN;
+pub use window::WINDOW_ENTRIES_MAX;
+use window::Window;
 
 /// How long a stopping node waits for what it proposed.
 const STOP_MAX: Duration = Duration::from_secs(3);
 
+/// How often the core checks whether a membership change has ended.
+const CHANGE_POLL: Duration = Duration::from_millis(2);
+
 /// The replicator of a member of a cluster.
 pub struct ClusterReplicator {
-    raft: Raft,
-    runtime: Handle,
+    submissions: UnboundedSender<Submission>,
     core: Core,
     events: Receiver<Event>,
     store: Arc<Shared>,
@@ -45,17 +55,27 @@ pub struct ClusterReplicator {
     seen_term: u64,
     /// The term in which the core plans.
     leading: Option<u64>,
-    /// The proposal that is out: its number and what it is.
-    pending: Option<(u64, Arc<Entry>)>,
-    /// One whose plan was given up while its fate is open, and its term: until it is known nothing is planned there.
-    open: Option<(u64, Arc<Entry>, u64)>,
+    /// Oldest first.
+    in_flight: VecDeque<Proposed>,
+    /// Abandoned proposals whose outcome is unknown (P3).
+    abandoned: Vec<Proposed>,
     proposals: u64,
     /// When a stopping node waits no longer for a majority.
     stop_by: Option<Instant>,
-    turn: Arc<Mutex<()>>,
-    /// The turn, while a round runs that may propose.
-    held: Option<OwnedMutexGuard<()>>,
+    turn: Arc<RwLock<()>>,
+    /// The turn, during a round that may propose and while entries are in flight.
+    held: Option<OwnedRwLockReadGuard<()>>,
     node: u64,
+}
+
+struct Proposed {
+    number: u64,
+    /// Term and time. Times rise from entry to entry, so these identify it.
+    id: (u64, Micros),
+    /// The index that it was planned for.
+    index: EntryIndex,
+    bytes: usize,
+    at: Instant,
 }
 
 impl Replicator for ClusterReplicator {
@@ -68,46 +88,78 @@ impl Replicator for ClusterReplicator {
     }
 
     fn propose(&mut self, proposal: Proposal) -> Result<(), Fault> {
-        assert!(self.pending.is_none(), "one proposal is out at a time");
         let Some(term) = self.leading else { return Ok(()) };
+        assert!(self.in_flight.len() < WINDOW_ENTRIES_MAX, "P4: the window is full");
+        let (mut entry, applied) = (proposal.entry, *self.store.applied.borrow());
+        let has_predecessor = !self.in_flight.is_empty();
+        if has_predecessor {
+            basis::record(&mut entry, applied);
+        }
         self.proposals += 1;
-        let (number, entry) = (self.proposals, Arc::new(proposal.entry));
-        self.pending = Some((number, entry.clone()));
-        let (raft, core) = (self.raft.clone(), self.core.clone());
-        let _entered = self.runtime.enter();
-        spawn(async move {
-            if !propose(&raft, term, Command(entry)).await {
-                core.tell(Event::Lost(number));
-            }
+        let number = self.proposals;
+        self.in_flight.push_back(Proposed {
+            number,
+            id: (term, entry.now),
+            index: self.in_flight.back().map_or(applied, |last| last.index).next(),
+            bytes: planned_size(&entry),
+            at: Instant::now(),
         });
+        let submission = Submission { number, has_predecessor, term, entry: Arc::new(entry) };
+        if self.submissions.send(submission).is_err() {
+            self.core.tell(Event::Lost(number));
+        }
         Ok(())
     }
 
     fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
         while !self.try_commit(steps)? {
-            let left = self.stop_by.map(|by| by.saturating_duration_since(Instant::now()));
-            let event = match left {
-                None => self.events.recv().ok(),
-                Some(left) => self.events.recv_timeout(left).ok(),
-            };
-            match event {
-                Some(event) => self.take(event, steps),
-                // No majority will answer in time.
-                None => self.lose(steps),
-            }
+            self.wait(steps, Duration::MAX)?;
         }
         Ok(())
     }
 
     fn try_commit(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
         self.drain(steps);
-        Ok(self.pending.is_none())
+        Ok(self.in_flight.is_empty())
+    }
+
+    fn proposal_delay(&self) -> Duration {
+        if self.leading.is_some() && self.turn.try_read().is_err() {
+            return CHANGE_POLL;
+        }
+        let Some(newest) = self.in_flight.back() else { return Duration::ZERO };
+        // An older member cannot skip a failed entry that others were planned on (K2 of `skip`).
+        if self.stop_by.is_some() || self.others_read().min(self.store.catalogue) < PIPELINE_VERSION
+        {
+            return Duration::MAX;
+        }
+        let flushed = *self.store.flushed.borrow();
+        let window = Window {
+            entries: self.in_flight.len(),
+            bytes: self.in_flight.iter().map(|proposed| proposed.bytes).sum(),
+            unsynced: self.in_flight.iter().filter(|proposed| proposed.index > flushed).count(),
+            newest_age: newest.at.elapsed(),
+            round_trip: self.store.status.lock().quorum_round_trip,
+        };
+        window.delay()
+    }
+
+    fn wait(&mut self, steps: &mut Vec<Step>, limit: Duration) -> Result<(), Fault> {
+        let stop_by = self.stop_by.filter(|_| !self.in_flight.is_empty());
+        let limit = stop_by.map_or(limit, |by| limit.min(by - Instant::now()));
+        if !limit.is_zero()
+            && let Ok(event) = self.events.recv_timeout(limit)
+        {
+            self.take(event, steps);
+        }
+        self.drain(steps);
+        Ok(())
     }
 
     fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        if !self.try_begin_round(steps)? {
-            self.held = Some(self.turn.clone().blocking_lock_owned());
-            self.drain(steps);
+        while !self.try_begin_round(steps)? {
+            self.end_round();
+            self.wait(steps, self.proposal_delay())?;
         }
         Ok(())
     }
@@ -115,16 +167,18 @@ impl Replicator for ClusterReplicator {
     fn try_begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
         self.drain(steps);
         if self.leading.is_some() && self.held.is_none() {
-            let Ok(turn) = self.turn.clone().try_lock_owned() else { return Ok(false) };
+            let Ok(turn) = self.turn.clone().try_read_owned() else { return Ok(false) };
             self.held = Some(turn);
             // A change of the membership that ran has told all of its entries when it let go.
             self.drain(steps);
         }
-        Ok(true)
+        Ok(self.proposal_delay().is_zero())
     }
 
     fn end_round(&mut self) {
-        self.held = None;
+        if self.in_flight.is_empty() {
+            self.held = None;
+        }
     }
 
     fn applied(&mut self, index: EntryIndex) {
@@ -136,23 +190,24 @@ impl ClusterReplicator {
     /// A member that does not lead yet; `seen_term` is the term of the last entry that the state covers.
     pub(crate) fn new(
         node: u64,
-        (raft, runtime): (Raft, Handle),
+        raft: Raft,
         (core, events): (Core, Receiver<Event>),
         store: Arc<Shared>,
         seen_term: u64,
-        turn: Arc<Mutex<()>>,
+        turn: Arc<RwLock<()>>,
     ) -> Self {
+        let (submissions, submitted) = unbounded_channel();
+        spawn(Proposer { raft, store: store.clone(), core: core.clone() }.run(submitted));
         Self {
-            raft,
-            runtime,
+            submissions,
             core,
             events,
             store,
             role: None,
             seen_term,
             leading: None,
-            pending: None,
-            open: None,
+            in_flight: VecDeque::new(),
+            abandoned: Vec::new(),
             proposals: 0,
             stop_by: None,
             turn,
@@ -162,11 +217,12 @@ impl ClusterReplicator {
     }
 
     fn drain(&mut self, steps: &mut Vec<Step>) {
-        loop {
-            match self.events.try_recv() {
-                Ok(event) => self.take(event, steps),
-                Err(TryRecvError::Empty | TryRecvError::Disconnected) => return,
-            }
+        while let Ok(event) = self.events.try_recv() {
+            self.take(event, steps);
+        }
+        if !self.in_flight.is_empty() && self.stop_by.is_some_and(|by| by <= Instant::now()) {
+            // No majority will answer in time.
+            self.lose(steps);
         }
     }
 
@@ -175,20 +231,19 @@ impl ClusterReplicator {
             Event::Entry { index, term, entry } => self.entry(index, term, &entry, steps),
             Event::Own { index, term } => {
                 // It has the place that the plan was made for, as when a change was given up on and came after all.
-                if self.pending.is_some() {
+                if !self.in_flight.is_empty() {
                     self.lose(steps);
                 }
                 steps.push(Step::Passed { index, term });
                 self.seen_term = term;
-                self.open.take_if(|(.., of)| *of < term);
+                self.abandoned.retain(|proposed| proposed.id.0 >= term);
             }
             Event::Role(term) => self.role = term,
             Event::Lost(number) => {
-                if self.pending.as_ref().is_some_and(|(pending, _)| *pending == number) {
+                if self.in_flight.iter().any(|proposed| proposed.number == number) {
                     self.lose(steps);
                 }
-                // Nothing of this term is taken any more.
-                self.open.take_if(|(open, ..)| *open == number);
+                self.abandoned.retain(|proposed| proposed.number != number);
             }
             Event::Stop => self.stop_by = Some(Instant::now() + STOP_MAX),
         }
@@ -197,15 +252,17 @@ impl ClusterReplicator {
 
     fn entry(&mut self, index: EntryIndex, term: u64, entry: &Arc<Entry>, steps: &mut Vec<Step>) {
         self.seen_term = term;
-        // Times rise from entry to entry, so within a term they name them: what was read back is another allocation.
-        self.open.take_if(|(_, open, of)| *of < term || *of == term && open.now == entry.now);
-        let is_same = |(_, pending): &(u64, Arc<Entry>)| pending.now == entry.now;
-        let is_own = self.leading == Some(term) && self.pending.as_ref().is_some_and(is_same);
-        if is_own {
-            self.pending = None;
-        } else {
+        let id = (term, entry.now);
+        let is_own = self.in_flight.pop_front_if(|oldest| oldest.id == id).is_some();
+        if !is_own {
             // Of another leader, or given up: the plan that is being made does not know it.
             self.lose(steps);
+            let is_overtaken = |proposed: &Proposed| proposed.id.0 == term && proposed.id < id;
+            assert!(
+                !self.abandoned.iter().any(is_overtaken),
+                "P1: entry {index} committed without its predecessor"
+            );
+            self.abandoned.retain(|proposed| proposed.id > id);
         }
         let entry = without_payloads((**entry).clone());
         steps.push(Step::Committed { committed: Committed { index, term, entry }, is_own });
@@ -213,11 +270,8 @@ impl ClusterReplicator {
 
     /// The plan ends here: what it proposed may be committed, or never.
     fn lose(&mut self, steps: &mut Vec<Step>) {
-        let (pending, leading) = (self.pending.take(), self.leading.take());
-        if let (Some((number, entry)), Some(term)) = (pending, leading) {
-            self.open = Some((number, entry, term));
-        }
-        if leading.is_some() {
+        self.abandoned.extend(self.in_flight.drain(..));
+        if self.leading.take().is_some() {
             steps.push(Step::Follow);
         }
     }
@@ -226,7 +280,7 @@ impl ClusterReplicator {
     fn settle(&mut self, steps: &mut Vec<Step>) {
         let may =
             self.role.filter(|term| self.seen_term == *term && self.store.is_named(self.node));
-        let may = may.filter(|_| self.open.is_none());
+        let may = may.filter(|_| self.abandoned.is_empty());
         if self.leading.is_some() && may != self.leading {
             self.lose(steps);
         }
@@ -235,27 +289,4 @@ impl ClusterReplicator {
             steps.push(Step::Lead);
         }
     }
-}
-
-/// Proposes until the entry is committed, which is `true`, or cannot be in this term.
-async fn propose(raft: &Raft, term: u64, command: Command) -> bool {
-    loop {
-        let (responder, answer) = ProgressResponder::<Types, _>::complete_only();
-        let asked = raft.write(command.clone()).with_leader(term).responder(responder).await;
-        if asked.is_err() {
-            return false;
-        }
-        match answer.await {
-            Ok(Ok(_)) => return true,
-            // Refused before it was logged. While the term stands it is asked again: nothing was planned on it.
-            Ok(Err(_)) if leads(raft, term) => tokio::time::sleep(AGAIN).await,
-            Ok(Err(_)) | Err(_) => return false,
-        }
-    }
-}
-
-fn leads(raft: &Raft, term: u64) -> bool {
-    let metrics = raft.server_metrics();
-    let metrics = metrics.borrow_watched();
-    metrics.state.is_leader() && metrics.vote.leader_id.term == term
 }

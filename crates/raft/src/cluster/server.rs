@@ -1,5 +1,7 @@
 //! Answers the calls of other members.
 
+mod session;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -26,7 +28,7 @@ use super::runtime::{blocking, spawn};
 use super::snapshot::receive::{Intake, Taken};
 use super::store::Shared;
 use super::types::{Raft, Types, Vote};
-use super::wire::{BODY_BYTES_MAX, Wire, WireError, blob_of, u64_of};
+use super::wire::{Wire, WireError, blob_of, u64_of};
 
 /// A greeting is small.
 const HELLO_BYTES_MAX: usize = 4096;
@@ -47,6 +49,8 @@ pub(crate) struct Server {
     pub(crate) raft: Raft,
     pub(crate) store: Arc<Shared>,
     pub(crate) identity: Arc<Identity>,
+    /// The leader lease.
+    pub(crate) lease: Duration,
     /// Takes snapshots.
     pub(crate) intake: Arc<Intake>,
     /// Carries out what others hand to their leader.
@@ -124,31 +128,54 @@ impl Server {
             return Ok(());
         }
         drop(sent_away);
-        loop {
-            let (kind, body) = match read_frame(&mut link, BODY_BYTES_MAX).await {
-                Ok(call) => call,
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-                Err(error) => return Err(error),
-            };
-            if kind == kind::SNAPSHOT {
-                return self.snapshot(&mut link, body).await;
-            }
-            let is_members = matches!(kind, kind::VOTE | kind::PRE_VOTE | kind::READ_INDEX);
-            let answer = if is_members && self.has_removed(from) {
-                let reason = format!(
-                    "node {from} was removed from its cluster: stop it, or start it empty with QUEEN_RAFT_JOIN=true and add it again"
-                );
-                frame(kind::REMOVED, |out| out.extend_from_slice(reason.as_bytes()))
-            } else {
-                match self.answer(kind, body).await {
-                    Ok(answer) => answer,
-                    Err(reason) => {
-                        frame(kind::ERROR, |out| out.extend_from_slice(reason.as_bytes()))
-                    }
-                }
-            };
-            link.write_all(&answer).await?;
+        let ended = self.session(from, link).await;
+        if self.raft.server_metrics().borrow_watched().current_leader == Some(from) {
+            self.store.suspicion.leader_connection_closed();
         }
+        ended
+    }
+
+    /// The response frame for one request.
+    async fn respond(&self, from: u64, kind: u8, body: Bytes) -> Vec<u8> {
+        let is_members =
+            matches!(kind, kind::VOTE | kind::PRE_VOTE | kind::READ_INDEX | kind::ERRANDS);
+        if is_members && self.has_removed(from) {
+            let reason = format!(
+                "node {from} was removed from its cluster: stop it, or start it empty with QUEEN_RAFT_JOIN=true and add it again"
+            );
+            return frame(kind::REMOVED, |out| out.extend_from_slice(reason.as_bytes()));
+        }
+        let answer = self.answer(kind, body).await;
+        answer.unwrap_or_else(|reason| {
+            frame(kind::ERROR, |out| out.extend_from_slice(reason.as_bytes()))
+        })
+    }
+
+    /// openraft responds to a heartbeat only after all earlier appends are synced. A heartbeat only has to confirm the vote,
+    /// so this responds as soon as openraft has processed it and the vote is known to be current and durable.
+    async fn heartbeat(
+        &self,
+        rpc: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<Types>, String> {
+        let vote = rpc.vote;
+        let is_durable = self.store.state.lock().vote.map(Vote::from) == Some(vote);
+        let is_current = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
+        tokio::select! {
+            biased;
+            response = self.raft.append_entries(rpc) => response.map_err(|error| error.to_string()),
+            Ok(true) = is_current, if is_durable => Ok(AppendEntriesResponse::Success),
+        }
+    }
+
+    /// Decodes a vote or pre-vote request, and refuses it while this node hears a leader that it wrongly found gone.
+    fn vote_request(&self, body: Bytes) -> Result<VoteRequest<Types>, String> {
+        let request = VoteRequest::<Types>::decode(body).map_err(|error| error.to_string())?;
+        let vote = self.raft.server_metrics().borrow_watched().vote;
+        let heard = *self.store.heard.lock();
+        if !request.leadership_transfer && self.store.suspicion.was_wrong(vote, heard, self.lease) {
+            return Err("this node has a leader".to_owned());
+        }
+        Ok(request)
     }
 
     /// Takes a snapshot; the connection ends with it.
@@ -247,11 +274,16 @@ impl Server {
             result.map_err(|error| error.to_string())
         }
         match kind {
-            kind::APPEND => {
+            kind::APPEND | kind::HEARTBEAT => {
                 let floor = told(u64_of(&mut body))?;
                 let seen = told(Vec::<Seen>::read(&mut body))?;
                 let rpc = told(AppendEntriesRequest::<Types>::decode(body))?;
-                let answer = told(self.raft.append_entries(rpc).await)?;
+                let arrived = Instant::now();
+                let answer = if kind == kind::HEARTBEAT && rpc.entries.is_empty() {
+                    self.heartbeat(rpc).await?
+                } else {
+                    told(self.raft.append_entries(rpc).await)?
+                };
                 // What a snapshot covers was acknowledged with it, and is not in the log before the next start.
                 if self.store.is_staged.load(Ordering::Acquire) {
                     return Err("this node restarts to load a snapshot".to_owned());
@@ -259,17 +291,18 @@ impl Server {
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                     self.hear(&seen);
                     self.identity.called();
-                    *self.store.heard.lock() = Some(Instant::now());
                     *self.store.leader_floor.lock() = floor.checked_sub(1);
+                    let mut heard = self.store.heard.lock();
+                    *heard = (*heard).max(Some(arrived));
                 }
                 Ok(frame(kind::ANSWER, |out| answer.put(out)))
             }
             kind::VOTE => {
-                let answer = told(self.raft.vote(told(VoteRequest::<Types>::decode(body))?).await)?;
+                let answer = told(self.raft.vote(self.vote_request(body)?).await)?;
                 Ok(frame(kind::ANSWER, |out| answer.put(out)))
             }
             kind::PRE_VOTE => {
-                let rpc = told(VoteRequest::<Types>::decode(body))?;
+                let rpc = self.vote_request(body)?;
                 let answer = told(self.raft.pre_vote(rpc).await)?;
                 Ok(frame(kind::ANSWER, |out| answer.put(out)))
             }
@@ -292,7 +325,7 @@ impl Server {
                 Ok(frame(kind::ANSWER, |out| found.put(out)))
             }
             kind::READ_INDEX => {
-                let confirmed = confirmed(&self.raft).await?;
+                let confirmed = confirmed(&self.raft, &self.store, self.lease).await?;
                 Ok(frame(kind::ANSWER, |out| confirmed.put(out)))
             }
             kind::ERRANDS => {

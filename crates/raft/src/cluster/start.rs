@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, unbounded};
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Config, SnapshotPolicy};
 use queen_io::Disk;
 use queen_qlog::Qlog;
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::agree::Comparer;
 use super::alone::{Alone, Ends, adopt};
 use super::errands::{Errands, LANES, Runner};
+use super::failover::Failover;
 use super::files::{Files, FilesError};
 use super::identity::{Binder, Identity};
 use super::link::{Network, Tcp};
 use super::machine::{Core, Event, Machine};
 use super::member::{Cluster, Handles};
+use super::monitor::Monitor;
 use super::network::{CallFailed, Caller, Peer, Peers, kind};
 use super::purge::Purge;
 use super::reads::Asker;
@@ -72,7 +72,7 @@ pub struct ClusterOptions {
     pub force_recover: bool,
     /// Time between two heartbeats.
     pub heartbeat: Duration,
-    /// Least silence after which a member elects; twice that is the most.
+    /// Timeout of a heartbeat. A leader that is silent for 1.5 times this long is replaced.
     pub election: Duration,
     /// Entries kept in memory for members that lag, bytes.
     pub cache_bytes_max: usize,
@@ -281,7 +281,7 @@ impl<'a> Opened<'a> {
         let core = Core { events, wake };
         let machine = Machine::new(core.clone(), shared.clone(), files.clone(), durable);
         let identity = Arc::new(Identity::open(options.node, files.clone(), shared.clone())?);
-        let caller = Caller::new(options.node, &options.token, identity, network)
+        let caller = Caller::new(options, shared.clone(), identity, network)
             .sending(Sending { source: snapshots, store: shared.clone() });
         let intake = Arc::new(Intake {
             disk,
@@ -328,11 +328,11 @@ impl<'a> Opened<'a> {
             alone.carry_out(&mut store, &files).await.map_err(ClusterError::Log)?;
         }
         let shared = store.shared().clone();
-        let config = Arc::new(config(options));
+        let config = Arc::new(caller.timing.config());
         let raft = Raft::new(options.node, config, Peers(caller.clone()), store, machine)
             .await
             .map_err(|error| ClusterError::Log(error.to_string()))?;
-        let turn = Arc::new(tokio::sync::Mutex::new(()));
+        let turn = Arc::new(tokio::sync::RwLock::new(()));
         let naming = Arc::new(tokio::sync::Mutex::new(()));
         let binder = Binder {
             node: options.node,
@@ -358,7 +358,7 @@ impl<'a> Opened<'a> {
         shared.has_core.store(true, Ordering::Release);
         let replicator = ClusterReplicator::new(
             options.node,
-            (raft.clone(), Handle::current()),
+            raft.clone(),
             (core.clone(), received),
             shared.clone(),
             durable.map_or(0, |id| id.leader_id.term),
@@ -387,27 +387,6 @@ fn check_owner(
     }
 }
 
-fn config(options: &ClusterOptions) -> Config {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let election = millis(options.election);
-    let is_alone = options.peers.len() < 2 && !options.join;
-    Config {
-        cluster_name: "queen".to_owned(),
-        heartbeat_interval: millis(options.heartbeat),
-        election_timeout_min: election,
-        election_timeout_max: 2 * election,
-        install_snapshot_timeout: 3_600_000,
-        max_payload_entries: 64,
-        snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: u64::MAX,
-        // A restarted leader that leads again without an election would propose other entries under the same ids.
-        enable_leader_restore: Some(false),
-        enable_pre_vote: Some(!is_alone),
-        quorum_loss_probe_interval: (!is_alone).then_some(4 * election),
-        ..Config::default()
-    }
-}
-
 /// A member whose library runs and that is not yet part of anything.
 struct Running<'a> {
     options: &'a ClusterOptions,
@@ -433,6 +412,14 @@ impl Running<'_> {
         self.options.listen.or_else(known)
     }
 
+    /// Starts heartbeats, failure detection and status reporting.
+    fn watch_leader(&self) {
+        let (node, raft, caller, store) =
+            (self.options.node, self.raft.clone(), self.caller.clone(), self.store.clone());
+        spawn(Monitor::new(node, raft.clone(), caller.clone(), store.clone()).run());
+        spawn(Failover { node, raft, caller, store }.run());
+    }
+
     /// Listens, founds the cluster when there is none, and reports roles to the core.
     async fn begin(self, core: &Core, stopped: watch::Receiver<bool>) -> Result<(), ClusterError> {
         if let Some(address) = self.address() {
@@ -451,6 +438,7 @@ impl Running<'_> {
                 identity: self.caller.identity.clone(),
                 intake: self.intake.clone(),
                 errands: self.errands.clone(),
+                lease: self.caller.timing.lease(),
                 told: Arc::default(),
             };
             spawn(server.serve(listener, stopped.clone()));
@@ -482,13 +470,14 @@ impl Running<'_> {
                 node: self.options.node,
                 raft: self.raft.clone(),
                 caller: self.caller.clone(),
-                outbox: self.store.outbox.clone(),
+                store: self.store.clone(),
                 leader: None,
             };
             spawn(runner.run(stopped.clone()));
         }
         let failed = Failed { told: self.failed.clone(), store: self.store.clone() };
         spawn(roles(self.raft.clone(), core.clone(), failed, stopped.clone()));
+        self.watch_leader();
         spawn(self.binder.run(stopped.clone()));
         if self.store.end() == 0 {
             let founder = Founder {

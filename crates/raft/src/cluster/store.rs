@@ -22,15 +22,18 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use queen_model::Entry;
 use queen_qlog::{EntryReader, Fault, Qlog, ReadError, StoredEntry};
-use queen_record::ids::{EntryIndex, PartitionId, QueueId};
-use tokio::sync::{oneshot, watch};
+use queen_record::ids::{EntryIndex, Micros, PartitionId, QueueId};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use super::agree::Digests;
 use super::cache::Cache;
 use super::errands::Outbox;
+use super::failover::Suspicion;
 use super::files::{Files, FilesError, Hint, State, VoteJson, own_payload};
 use super::identity::{Boot, DiskId, names_a_majority};
+use super::monitor::Status;
+use super::network::NetworkStats;
 use super::reads::ReadIndex;
 use super::routes::{Owners, Routes};
 use super::runtime::blocking;
@@ -38,7 +41,7 @@ use super::types::{
     Command, LogEntry, LogId, Payload, StoredMembership, Types, Vote, entry_index, log_id,
     raft_index,
 };
-use super::unsent::Unsent;
+use super::unsent::{Unsent, placeholder};
 use super::wire::{WireError, with_payloads};
 use super::writer::{Order, Orders, Writer};
 
@@ -53,18 +56,27 @@ pub(crate) struct Shared {
     pub(crate) cache: Mutex<Cache>,
     pub(crate) state: Mutex<State>,
     last: Mutex<Option<LogId>>,
+    /// Term and time of the last planned entry that was appended. Together they identify it.
+    last_planned: Mutex<Option<(u64, Micros)>>,
+    /// Notified after each append.
+    appended: Notify,
     /// Where a log that was empty began.
     begin: AtomicU64,
     /// The highest entry that is synced in all its logs.
     pub(crate) flushed: watch::Sender<EntryIndex>,
     /// The highest entry that the core has applied.
     pub(crate) applied: watch::Sender<EntryIndex>,
+    /// The term of the last committed entry that was handed to the core.
+    pub(crate) committed_term: AtomicU64,
     /// Whether a core takes what is committed: a start hands over everything behind the last checkpoint before one does.
     pub(crate) has_core: AtomicBool,
     /// The last written checkpoint: its entry and that entry's term.
     pub(crate) durable: watch::Sender<Option<LogId>>,
     /// When a leader called last.
     pub(crate) heard: Mutex<Option<Instant>>,
+    pub(crate) suspicion: Suspicion,
+    pub(crate) status: Mutex<Status>,
+    pub(crate) network: NetworkStats,
     /// Set once nothing is waited for any more.
     pub(crate) stopped: watch::Sender<bool>,
     /// Whether a snapshot waits for the next start: this process writes no log any more.
@@ -138,6 +150,54 @@ impl Shared {
         self.last.lock().map_or(0, |last| last.index + 1)
     }
 
+    pub(crate) fn has_committed_in(&self, term: u64) -> bool {
+        self.committed_term.load(Ordering::SeqCst) >= term
+    }
+
+    /// Waits until the log has an entry after `id`.
+    pub(crate) async fn appended_after(&self, id: Option<LogId>) {
+        self.until_appended(|| *self.last.lock() > id).await;
+    }
+
+    /// Waits until the entry planned in `term` at `now` is in the log.
+    pub(crate) async fn appended_planned(&self, term: u64, now: Micros) {
+        self.until_appended(|| *self.last_planned.lock() == Some((term, now))).await;
+    }
+
+    async fn until_appended(&self, condition: impl Fn() -> bool) {
+        loop {
+            let appended = self.appended.notified();
+            if condition() {
+                return;
+            }
+            appended.await;
+        }
+    }
+
+    /// Entries from before `term` that a follower probably has, highest first: the last one, and the last applied one.
+    pub(crate) fn likely_matches(&self, term: u64) -> Vec<LogId> {
+        // Read before the terms: the writer records a term before it writes the term's first entry.
+        let ends = [self.flushed.borrow().0, self.applied.borrow().0];
+        let term_start = self
+            .state
+            .lock()
+            .terms
+            .iter()
+            .find(|first| first.term >= term)
+            .map_or(u64::MAX, |first| first.index);
+        let last_before = |end: u64| self.written_id(end.min(term_start).checked_sub(1)?);
+        let mut ids: Vec<LogId> = ends.into_iter().filter_map(last_before).collect();
+        ids.dedup();
+        ids
+    }
+
+    /// The log id of an entry that has been written.
+    fn written_id(&self, index: u64) -> Option<LogId> {
+        let state = self.state.lock();
+        let first = state.terms.iter().rev().find(|first| first.index <= index)?;
+        Some(log_id(first.term, index))
+    }
+
     /// Whether the membership that is applied names the directories of a majority.
     pub(crate) fn is_named(&self, own: u64) -> bool {
         let memberships = self.memberships.lock();
@@ -184,9 +244,15 @@ impl Store {
             cache: Mutex::new(Cache::new(next, cache_bytes_max)),
             state: Mutex::new(state.clone()),
             last: Mutex::new(last),
+            last_planned: Mutex::default(),
+            appended: Notify::new(),
+            suspicion: Suspicion::default(),
+            status: Mutex::default(),
+            network: NetworkStats::default(),
             begin: AtomicU64::new(0),
             flushed: watch::Sender::new(EntryIndex(flushed)),
             applied: watch::Sender::new(owners.applied()),
+            committed_term: AtomicU64::new(0),
             has_core: AtomicBool::new(false),
             durable: watch::Sender::new(durable),
             heard: Mutex::new(None),
@@ -294,7 +360,16 @@ impl RaftLogStorage<Types> for Store {
         if self.shared.last.lock().replace(last).is_none() {
             self.shared.begin.store(first, Ordering::Release);
         }
-        self.order(Order::Append(entries, callback))
+        let planned = entries.iter().rev().find_map(|entry| match &entry.payload {
+            Payload::Normal(command) => Some((entry.log_id.leader_id.term, command.0.now)),
+            _ => None,
+        });
+        if planned.is_some() {
+            *self.shared.last_planned.lock() = planned;
+        }
+        self.order(Order::Append(entries, callback))?;
+        self.shared.appended.notify_waiters();
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
@@ -384,17 +459,28 @@ impl RaftLogReader<Types> for Reader {
         Ok(entries)
     }
 
-    /// Entries for another member. The library takes an error for the end of this one, so there is none for an entry that
-    /// cannot be read: the other one gets nothing for now, and the lead goes to a member that can (`unsent.rs`).
+    /// Entries for another member. openraft forbids an empty result and stops the node on an error, so an unreadable entry
+    /// is returned as a placeholder that is never sent, and the lead goes to a member that can read it (`unsent.rs`).
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        match self.some(start, end, READ_BYTES_MAX).await {
-            Err(error) if is_unreadable(&error) => {
-                tracing::debug!("another member waits for entry {}: {error}", entry_index(start));
-                self.shared.unsent.send_replace(Some(Unsent::Entry(entry_index(start))));
-                tokio::time::sleep(UNSENT_PAUSE).await;
-                Ok(Vec::new())
+        loop {
+            match self.some(start, end, READ_BYTES_MAX).await {
+                Err(error) if is_unreadable(&error) => {
+                    tracing::debug!(
+                        "another member waits for entry {}: {error}",
+                        entry_index(start)
+                    );
+                    self.shared.unsent.send_replace(Some(Unsent::Entry(entry_index(start))));
+                    tokio::time::sleep(UNSENT_PAUSE).await;
+                    if let Some(id) = self.shared.written_id(start) {
+                        return Ok(vec![placeholder(id)]);
+                    }
+                }
+                // The range was truncated: this node no longer leads, and openraft is about to cancel the read.
+                Ok(entries) if entries.is_empty() && start < end => {
+                    tokio::time::sleep(UNSENT_PAUSE).await;
+                }
+                read => return read,
             }
-            read => read,
         }
     }
 

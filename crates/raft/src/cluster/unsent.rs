@@ -6,13 +6,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_record::ids::EntryIndex;
+use openraft::entry::RaftEntry;
+use queen_model::Entry;
+use queen_record::ids::{EntryIndex, Micros, PartitionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::member::{Cluster, View};
 use super::store::Shared;
-use super::types::Raft;
+use super::types::{Command, LogEntry, LogId, Payload, Raft};
 
 /// Where two members cannot read the same, the lead would go to and fro: each gives it away once in this time.
 const REST: Duration = Duration::from_mins(10);
@@ -39,6 +41,25 @@ impl fmt::Display for Unsent {
             Self::Copy => f.write_str("a copy of the directory"),
         }
     }
+}
+
+/// The time of a placeholder. Planned entries have positive times.
+const PLACEHOLDER_TIME: Micros = Micros(i64::MIN);
+
+/// Stands in for an unreadable entry between the log reader and the replication stream, which removes it.
+pub(crate) fn placeholder(id: LogId) -> LogEntry {
+    let entry = Entry {
+        now: PLACEHOLDER_TIME,
+        pid_base: PartitionId(0),
+        kv_version_base: 0,
+        commands: Vec::new(),
+        effects: Vec::new(),
+    };
+    LogEntry::new(id, Payload::Normal(Command(Arc::new(entry))))
+}
+
+pub(crate) fn is_placeholder(entry: &LogEntry) -> bool {
+    matches!(&entry.payload, Payload::Normal(command) if command.0.now == PLACEHOLDER_TIME)
 }
 
 pub(crate) struct Giver {

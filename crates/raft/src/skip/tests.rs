@@ -148,3 +148,23 @@ fn an_entry_is_named_as_health_shows_it() {
         assert!(text.parse::<Skip>().is_err(), "{text}");
     }
 }
+
+#[test]
+fn entries_planned_while_the_skipped_one_was_in_flight_are_skipped_with_it() {
+    let with_successor = |applied| {
+        let sim = filled();
+        let disk: Arc<dyn Disk> = Arc::new(sim.clone());
+        let qlog = open(&disk);
+        qlog.truncate_after(EntryIndex(DUE)).unwrap();
+        let mut replicator = LocalReplicator::new(qlog, EntryIndex(DUE));
+        let mut entry = planned(DUE + 1);
+        crate::basis::record(&mut entry, EntryIndex(applied));
+        replicator.propose(Proposal { entry, logs: vec![LOGS[0], LOGS[1], LOGS[0]] }).unwrap();
+        replicator.commit(&mut Vec::new()).unwrap();
+        start(&sim, &[&DUE.to_string()])
+    };
+    let entries = with_successor(DUE - 1).unwrap();
+    let is_marker: Vec<_> = entries.iter().map(|entry| entry.bytes == SKIPPED_BYTES).collect();
+    assert_eq!(is_marker, [false, false, true, true]);
+    assert!(with_successor(DUE).unwrap_err().contains("replace this node"));
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::Precondition;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, RwLock, watch};
 use tokio::time::Instant;
 
 use super::Identity;
@@ -31,7 +31,7 @@ pub(crate) struct Binder {
     /// Held while it names: a change of the membership that is asked for comes behind.
     pub(crate) naming: Arc<Mutex<()>>,
     /// Held by whoever may append entries.
-    pub(crate) turn: Arc<Mutex<()>>,
+    pub(crate) turn: Arc<RwLock<()>>,
     /// The term that it leads and has met members in.
     pub(crate) led: Option<u64>,
     /// Since when.
@@ -52,7 +52,7 @@ impl Binder {
             // Whoever changes the membership now comes first.
             let Ok(_naming) = self.naming.try_lock() else { continue };
             let Some((at, members)) = self.to_name() else { continue };
-            let _rest = self.turn.lock().await;
+            let _rest = self.turn.write().await;
             let names: Vec<String> = members
                 .iter()
                 .filter_map(|(id, member)| Some(format!("{id}={}", member.disk?)))

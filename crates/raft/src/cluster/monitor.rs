@@ -1,0 +1,180 @@
+//! The member's periodic work: sends heartbeats, pings peers, and reports leader changes, quorum loss and stalled commits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use queen_record::ids::EntryIndex;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::member::View;
+use super::network::{Caller, Peer};
+use super::runtime::spawn;
+use super::store::Shared;
+use super::types::Raft;
+
+const PING_EVERY: Duration = Duration::from_secs(1);
+/// A leader is stalled when it has applied nothing for this long although entries wait, and no voter is receiving any.
+const STALL_AFTER: Duration = Duration::from_secs(3);
+/// The same while entries are being transferred. By then the waiting requests have timed out.
+const STALL_AFTER_TRANSFER: Duration = Duration::from_secs(30);
+
+/// The monitor's latest findings.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Status {
+    /// Leaders seen since this node started.
+    pub(crate) leader_changes: u64,
+    /// When a stalled leader last made progress.
+    pub(crate) stalled_since: Option<Instant>,
+    /// The round-trip time to the nearest majority; zero while it is unknown.
+    pub(crate) quorum_round_trip: Duration,
+}
+
+pub(crate) struct Monitor {
+    node: u64,
+    raft: Raft,
+    caller: Caller,
+    store: Arc<Shared>,
+    status: Status,
+    /// The last leader and its term, and when this node first saw it.
+    leader: Option<((u64, u64), Instant)>,
+    has_lost_quorum: bool,
+    /// The applied index, and when it last moved or nothing was waiting.
+    applied: (EntryIndex, Instant),
+    /// The last ping of each member.
+    pings: BTreeMap<u64, JoinHandle<()>>,
+}
+
+impl Monitor {
+    pub(crate) fn new(node: u64, raft: Raft, caller: Caller, store: Arc<Shared>) -> Self {
+        Self {
+            node,
+            raft,
+            caller,
+            store,
+            status: Status::default(),
+            leader: None,
+            has_lost_quorum: false,
+            applied: (EntryIndex(0), Instant::now()),
+            pings: BTreeMap::new(),
+        }
+    }
+
+    /// Runs until the node stops.
+    pub(crate) async fn run(mut self) {
+        while !*self.store.stopped.borrow() {
+            let view = View::of(self.node, &self.raft, &self.store);
+            if view.is_leader && self.raft.trigger().heartbeat().await.is_err() {
+                // openraft has stopped, which the role watcher reports.
+                return;
+            }
+            let has_leader =
+                view.is_leader || view.heard.is_some_and(|age| age < self.caller.timing.lease());
+            if has_leader {
+                self.check_leader(&view);
+                // Without a leader this node's membership may be out of date, and its greetings would mislead others.
+                self.ping(&view);
+            }
+            self.check_quorum(&view);
+            self.check_commits(&view);
+            self.status.quorum_round_trip = self.quorum_round_trip(&view);
+            *self.store.status.lock() = self.status;
+            sleep(self.caller.timing.heartbeat).await;
+        }
+    }
+
+    fn check_leader(&mut self, view: &View) {
+        let Some(leader) = view.leader else { return };
+        if self.leader.is_none_or(|(known, _)| known != (leader, view.term)) {
+            let previous = self.leader.map(|((previous, _), _)| previous);
+            tracing::info!(leader, term = view.term, previous, "leader changed");
+            self.leader = Some(((leader, view.term), Instant::now()));
+            self.status.leader_changes += 1;
+        }
+    }
+
+    fn check_quorum(&mut self, view: &View) {
+        let has_followers = view.voters.iter().flatten().any(|voter| *voter != self.node);
+        let age = view.quorum_age.or_else(|| self.leader.map(|(_, since)| since.elapsed()));
+        let lease = self.caller.timing.lease();
+        let is_lost = view.is_leader && has_followers && age.is_some_and(|age| age > lease);
+        if is_lost && !self.has_lost_quorum {
+            tracing::warn!(
+                term = view.term,
+                "no quorum acknowledgement for {lease:?}: this leader cannot commit until a majority of the voters responds"
+            );
+        } else if !is_lost && self.has_lost_quorum && view.is_leader {
+            tracing::info!(term = view.term, "a majority of the voters responds again");
+        }
+        self.has_lost_quorum = is_lost;
+    }
+
+    fn check_commits(&mut self, view: &View) {
+        let applied = *self.store.applied.borrow();
+        if !view.is_leader || applied >= view.last || applied != self.applied.0 {
+            self.applied = (applied, Instant::now());
+            if self.status.stalled_since.take().is_some() && view.is_leader {
+                tracing::info!(applied = applied.0, "the leader commits again");
+            }
+            return;
+        }
+        let voters = view.voters.iter().flatten();
+        let transferred = voters.filter_map(|voter| self.store.network.replicated_at(*voter)).max();
+        let is_transferring = transferred.is_some_and(|at| at.elapsed() < STALL_AFTER);
+        let limit = if is_transferring { STALL_AFTER_TRANSFER } else { STALL_AFTER };
+        if self.status.stalled_since.is_none() && self.applied.1.elapsed() > limit {
+            self.status.stalled_since = Some(self.applied.1);
+            tracing::error!(
+                last = view.last.0,
+                synced = self.store.flushed.borrow().0,
+                committed = view.committed.0,
+                applied = applied.0,
+                "the leader cannot commit: no entry was applied for {limit:?}; check the disks of the voters and the links to them"
+            );
+        }
+    }
+
+    fn quorum_round_trip(&self, view: &View) -> Duration {
+        let of_set = |voters: &Vec<u64>| {
+            let time = |voter: &u64| {
+                if *voter == self.node {
+                    Some(Duration::ZERO)
+                } else {
+                    self.store.network.round_trip(*voter)
+                }
+            };
+            let mut times: Vec<Duration> = voters.iter().filter_map(time).collect();
+            times.sort_unstable();
+            times.get(voters.len() / 2).copied()
+        };
+        view.voters.iter().filter_map(of_set).max().unwrap_or_default()
+    }
+
+    /// Measures the round trip to each member, which also keeps a connection ready for an election. A leader has its
+    /// heartbeats for that.
+    fn ping(&mut self, view: &View) {
+        self.pings.retain(|_, ping| !ping.is_finished());
+        if view.is_leader
+            || *self.store.applied.borrow() < view.membership_index.unwrap_or(EntryIndex(0))
+        {
+            return;
+        }
+        for member in view
+            .members
+            .iter()
+            .filter(|member| member.node != self.node && member.at.disk.is_some())
+        {
+            self.pings.entry(member.node).or_insert_with(|| {
+                let mut peer = Peer::new(self.caller.clone(), member.node, member.at.raft.clone());
+                spawn(async move {
+                    if let Err(failed) = peer.ping().await {
+                        tracing::debug!("ping failed: {failed}");
+                    }
+                    drop(peer);
+                    sleep(PING_EVERY).await;
+                })
+            });
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The client side of one connection: pipelined requests, responses in order, and a timeout on progress.
+//!
+//! A successful write shows only that a socket buffer had room, so progress means bytes from the peer. A peer of version 7
+//! sends `PROGRESS` frames while it receives or processes a request. An older peer does not, and gets time in proportion to
+//! the size of the request.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use futures_util::{FutureExt, StreamExt};
+use tokio::io::AsyncWrite;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::codec::FramedRead;
+
+use super::{Channel, FrameDecoder, Meter, PIPELINE_VERSION, frame, kind};
+use crate::cluster::identity::DiskId;
+use crate::cluster::link::Link;
+
+/// The bandwidth assumed for a peer that reports no progress: 1 Mbit/s.
+const ASSUMED_BYTES_PER_MS: u64 = 125;
+
+/// What the greeting established about the other end.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Remote {
+    /// Its data directory.
+    pub(super) disk: DiskId,
+    /// The directory that the membership named for it at the time.
+    pub(super) expected: Option<DiskId>,
+    /// The highest cluster version that both ends support.
+    pub(super) version: u32,
+}
+
+pub(super) struct Connection {
+    pub(super) remote: Remote,
+    link: FramedRead<Box<dyn Link>, FrameDecoder>,
+    meter: Arc<Meter>,
+    channel: Option<Channel>,
+    unwritten: VecDeque<Bytes>,
+    /// The size of each request that has no response yet, oldest first.
+    in_flight: VecDeque<usize>,
+    in_flight_bytes: usize,
+    progress_at: Instant,
+    /// Bytes of an incomplete response at `progress_at`.
+    partial_bytes: usize,
+}
+
+impl Connection {
+    pub(super) fn new((link, meter): (Box<dyn Link>, Arc<Meter>), remote: Remote) -> Self {
+        Self {
+            remote,
+            link: FramedRead::new(link, FrameDecoder),
+            meter,
+            channel: None,
+            unwritten: VecDeque::new(),
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            progress_at: Instant::now(),
+            partial_bytes: 0,
+        }
+    }
+
+    /// Queues a request. [`Connection::receive`] writes it.
+    pub(super) fn send(&mut self, channel: Channel, request: Vec<u8>) {
+        if self.channel.replace(channel) != Some(channel) {
+            self.meter.set_channel(channel);
+            if self.is_pipelined() {
+                self.unwritten
+                    .push_back(frame(kind::CHANNEL, |out| out.push(channel as u8)).into());
+            }
+        }
+        if self.in_flight.is_empty() {
+            self.progress_at = Instant::now();
+        }
+        self.in_flight.push_back(request.len());
+        self.in_flight_bytes += request.len();
+        self.unwritten.push_back(request.into());
+    }
+
+    /// Writes queued requests and returns the next response. Cancel safe. After an error the connection is unusable.
+    pub(super) async fn receive(&mut self, idle_max: Duration) -> io::Result<(u8, Bytes)> {
+        loop {
+            let deadline = self.progress_at + idle_max + self.transfer_allowance();
+            let read = timeout_at(deadline, poll_fn(|cx| self.poll_frame(cx))).await;
+            let partial_bytes = self.link.read_buffer().len();
+            if read.is_err() && partial_bytes == self.partial_bytes {
+                let reason = format!("no progress for {idle_max:?}");
+                return Err(io::Error::new(io::ErrorKind::TimedOut, reason));
+            }
+            (self.progress_at, self.partial_bytes) = (Instant::now(), partial_bytes);
+            let Ok(read) = read else { continue };
+            let (kind, body) = read?;
+            if kind == kind::ANSWER || kind == kind::PROGRESS && *body == [1] {
+                self.meter.record_progress();
+            }
+            if kind != kind::PROGRESS {
+                self.in_flight_bytes -= self.in_flight.pop_front().unwrap_or(0);
+                return Ok((kind, body));
+            }
+        }
+    }
+
+    /// Whether no request is in flight and the peer has not closed the connection.
+    pub(super) fn is_reusable(&mut self) -> bool {
+        self.in_flight.is_empty() && self.link.next().now_or_never().is_none()
+    }
+
+    /// Whether the peer processes requests concurrently and reports progress.
+    pub(super) fn is_pipelined(&self) -> bool {
+        self.remote.version >= PIPELINE_VERSION
+    }
+
+    /// Count and bytes of the requests that have no response yet.
+    pub(super) fn in_flight(&self) -> (usize, usize) {
+        (self.in_flight.len(), self.in_flight_bytes)
+    }
+
+    /// Time since the last request or response.
+    pub(super) fn idle_for(&self) -> Duration {
+        self.progress_at.elapsed()
+    }
+
+    /// Returns the link of a new connection, for an exchange with a protocol of its own.
+    pub(super) fn into_link(self, channel: Channel) -> Box<dyn Link> {
+        self.meter.set_channel(channel);
+        self.link.into_inner()
+    }
+
+    fn transfer_allowance(&self) -> Duration {
+        let bytes = self.in_flight.front().filter(|_| !self.is_pipelined());
+        Duration::from_millis(bytes.map_or(0, |bytes| *bytes as u64 / ASSUMED_BYTES_PER_MS))
+    }
+
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(u8, Bytes)>> {
+        while let Some(next) = self.unwritten.front_mut()
+            && let Poll::Ready(written) = Pin::new(self.link.get_mut()).poll_write(cx, next)
+        {
+            match written? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => next.advance(written),
+            }
+            if next.is_empty() {
+                self.unwritten.pop_front();
+            }
+        }
+        let closed = || Err(io::ErrorKind::UnexpectedEof.into());
+        self.link.poll_next_unpin(cx).map(|read| read.unwrap_or_else(closed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
+    use tokio::time::sleep;
+
+    use super::super::NetworkStats;
+    use super::*;
+
+    const IDLE_MAX: Duration = Duration::from_secs(2);
+
+    fn with_request(version: u32) -> (Connection, DuplexStream) {
+        let (near, far) = duplex(4 << 20);
+        let remote = Remote { disk: DiskId(1), expected: None, version };
+        let mut connection =
+            Connection::new(NetworkStats::default().meter(1, Box::new(near)), remote);
+        connection.send(Channel::Replication, vec![0; 1_000_000]);
+        (connection, far)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_frames_and_a_slow_response_extend_the_timeout() {
+        let (mut connection, mut far) = with_request(PIPELINE_VERSION);
+        tokio::spawn(async move {
+            let progress = std::iter::repeat_n(frame(kind::PROGRESS, |out| out.push(1)), 30);
+            let response = frame(kind::ANSWER, |out| out.push(9));
+            for piece in progress.chain(response.into_iter().map(|byte| vec![byte])) {
+                sleep(IDLE_MAX / 2).await;
+                far.write_all(&piece).await.unwrap();
+            }
+        });
+        assert_eq!(connection.receive(IDLE_MAX).await.unwrap(), (kind::ANSWER, vec![9].into()));
+        assert_eq!(connection.in_flight(), (0, 0));
+        assert!(!connection.is_reusable(), "the peer has closed it");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_peer_times_out_and_an_old_one_gets_time_for_the_bytes() {
+        for (version, seconds) in [(PIPELINE_VERSION, 2), (PIPELINE_VERSION - 1, 10)] {
+            let ((mut connection, _far), began) = (with_request(version), Instant::now());
+            let error = connection.receive(IDLE_MAX).await.unwrap_err();
+            assert_eq!(
+                (error.kind(), began.elapsed().as_secs()),
+                (io::ErrorKind::TimedOut, seconds)
+            );
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Opens connections to members, and keeps idle ones so that an election does not have to wait for a connect.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::BufMut;
+use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::oneshot;
+
+use super::connection::{Connection, Remote};
+use super::{CallFailed, Caller, MAGIC, frame, kind, read_frame};
+use crate::cluster::identity::{NotWelcome, Welcome};
+use crate::cluster::runtime::{blocking, spawn};
+use crate::cluster::wire::{Wire, put_blob};
+
+/// Idle connections kept per member.
+const IDLE_COUNT_MAX: usize = 2;
+/// A connection unused for longer is closed: the peer may have lost power without closing it.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
+const WELCOME_BYTES_MAX: usize = 4096;
+
+/// Idle connections with their member's id and address, oldest first.
+#[derive(Default)]
+pub(super) struct Pool(Mutex<Vec<(u64, String, Connection)>>);
+
+/// A connection attempt that runs in the background.
+pub(super) type Dialing = oneshot::Receiver<Result<Connection, CallFailed>>;
+
+impl Caller {
+    /// Whether the member's process appears to be gone: its host refuses a connection, or a proxy in front of it closes
+    /// the connection without a response. A timeout is no such evidence.
+    pub(crate) async fn is_down(&self, target: u64, address: &str) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+        let Err(CallFailed::Unreachable { error, .. }) = self.dial(target, address).await else {
+            return false;
+        };
+        matches!(error.kind(), ConnectionRefused | ConnectionReset | UnexpectedEof | BrokenPipe)
+    }
+
+    /// Takes an idle connection whose greeting still holds under the current membership.
+    pub(super) fn take_idle(&self, target: u64, address: &str) -> Option<Connection> {
+        let expected = self.identity.disk_of(target);
+        let mut pool = self.pool.0.lock();
+        pool.retain_mut(|(node, at, idle)| {
+            let is_outdated =
+                *node == target && (at != address || idle.remote.expected != expected);
+            !is_outdated && idle.idle_for() < IDLE_TIME_MAX && idle.is_reusable()
+        });
+        let oldest = pool.iter().position(|(node, ..)| *node == target)?;
+        Some(pool.remove(oldest).2)
+    }
+
+    pub(super) fn keep_idle(&self, target: u64, address: String, connection: Connection) {
+        let mut pool = self.pool.0.lock();
+        let has_room = pool.iter().filter(|(node, ..)| *node == target).count() < IDLE_COUNT_MAX;
+        if has_room && connection.in_flight().0 == 0 {
+            pool.push((target, address, connection));
+        }
+    }
+
+    /// Starts connecting. If nobody waits for the result any more, the connection is kept for the next request (T3).
+    pub(super) fn start_dial(&self, target: u64, address: String) -> Dialing {
+        let (caller, (done, dialing)) = (self.clone(), oneshot::channel());
+        spawn(async move {
+            if let Err(Ok(unclaimed)) = done.send(caller.dial(target, &address).await) {
+                caller.keep_idle(target, address, unclaimed);
+            }
+        });
+        dialing
+    }
+
+    /// Connects and exchanges greetings. Logs when a member becomes unreachable, and when it is back.
+    pub(super) async fn dial(&self, target: u64, address: &str) -> Result<Connection, CallFailed> {
+        let greeted = self.greet(target, address.to_owned()).await;
+        greeted.inspect(|_| self.reached(target)).inspect_err(|failed| self.missed(failed, target))
+    }
+
+    async fn greet(&self, target: u64, address: String) -> Result<Connection, CallFailed> {
+        let unreachable =
+            |error: io::Error| CallFailed::Unreachable { target, address: address.clone(), error };
+        let link = self.step(self.network.connect(&address)).await.map_err(unreachable)?;
+        let (mut link, meter) = self.store.network.meter(target, link);
+        let greeting = self.identity.greeting(target);
+        let hello = frame(kind::HELLO, |out| {
+            out.put_slice(&MAGIC);
+            out.put_u64_le(self.node);
+            out.put_u64_le(target);
+            put_blob(out, self.token.as_bytes());
+            greeting.put(out);
+        });
+        let exchange = async {
+            link.write_all(&hello).await?;
+            read_frame(&mut link, WELCOME_BYTES_MAX).await
+        };
+        let (kind, body) = self.step(exchange).await.map_err(unreachable)?;
+        if kind != kind::ANSWER {
+            let reason = String::from_utf8_lossy(&body).into_owned();
+            return Err(CallFailed::Refused { target, address, reason });
+        }
+        let welcome = Welcome::decode(body)
+            .map_err(|error| CallFailed::Remote { target, reason: error.to_string() })?;
+        let version = match welcome {
+            Welcome::Known { catalogue, .. } => catalogue.min(self.store.catalogue),
+            _ => 0,
+        };
+        // A start that is seen first is written down.
+        let identity = self.identity.clone();
+        let taken = blocking(move || identity.welcomed(target, welcome)).await;
+        match taken.unwrap_or_else(|error| Err(NotWelcome::Refused(error.to_string()))) {
+            Ok(disk) => Ok(Connection::new(
+                (link, meter),
+                Remote { disk, expected: greeting.means, version },
+            )),
+            Err(NotWelcome::Unnamed) => Err(CallFailed::Unnamed { target }),
+            Err(NotWelcome::Refused(reason)) => {
+                Err(CallFailed::NotWelcome { target, address, reason })
+            }
+        }
+    }
+
+    /// Each step of a connection attempt has its own timeout.
+    async fn step<T>(&self, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        tokio::time::timeout(self.timing.idle_max(), step).await?
+    }
+}

@@ -1,0 +1,74 @@
+//! Every interval and timeout of consensus, derived from the two settings, and openraft's configuration.
+
+use std::time::Duration;
+
+use openraft::{Config, SnapshotPolicy};
+
+use super::start::ClusterOptions;
+
+/// The lower bound of [`Timing::idle_max`]: several progress frames fit in it.
+const IDLE_MIN: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    /// Interval between heartbeats.
+    pub(crate) heartbeat: Duration,
+    /// Timeout of a heartbeat and of a vote request.
+    pub(crate) election: Duration,
+}
+
+impl Timing {
+    pub(crate) fn new(options: &ClusterOptions) -> Self {
+        Self {
+            heartbeat: options.heartbeat.max(Duration::from_millis(1)),
+            election: options.election.max(Duration::from_millis(2)),
+        }
+    }
+
+    /// Silence after which followers replace their leader, and a leader without a quorum stops accepting entries.
+    pub(crate) fn lease(self) -> Duration {
+        self.election * 3 / 2
+    }
+
+    /// Time without progress after which a connection is given up.
+    pub(crate) fn idle_max(self) -> Duration {
+        IDLE_MIN.max(2 * self.election)
+    }
+
+    pub(crate) fn config(self) -> Config {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        Config {
+            cluster_name: "queen".to_owned(),
+            // openraft also uses its heartbeat interval as the heartbeat's timeout, which would limit the round trip to one
+            // interval. So this is the timeout, and `monitor.rs` triggers the heartbeats.
+            heartbeat_interval: millis(self.election) - 1,
+            enable_heartbeat: false,
+            // The maximum is also the leader lease. openraft waits for a lease plus a timeout; `failover.rs` is faster.
+            election_timeout_min: millis(self.election),
+            election_timeout_max: millis(self.lease()),
+            install_snapshot_timeout: 3_600_000,
+            max_payload_entries: 256,
+            broadcast_submitted_on_append: Some(true),
+            snapshot_policy: SnapshotPolicy::Never,
+            max_in_snapshot_log_to_keep: u64::MAX,
+            // A restarted leader that leads again without an election would propose other entries under the same ids.
+            enable_leader_restore: Some(false),
+            enable_pre_vote: Some(true),
+            quorum_loss_probe_interval: Some(2 * millis(self.lease())),
+            ..Config::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn openraft_accepts_the_configuration_over_the_range_of_the_setting() {
+        for election in [2, 3, 150, 1000, 600_000].map(Duration::from_millis) {
+            let checked = Timing { heartbeat: election / 10, election }.config().validate();
+            assert!(checked.is_ok(), "{election:?}: {checked:?}");
+        }
+    }
+}
