@@ -228,7 +228,10 @@ impl Core {
         self.shared.inbox.receive_here();
         let mut inputs = Vec::new();
         loop {
-            self.shared.inbox.take(&mut inputs);
+            // While planning is held up, requests stay in the inbox, which has a limit.
+            if inputs.is_empty() || self.machine.plan_delay().is_zero() {
+                self.shared.inbox.take(&mut inputs);
+            }
             let due = self.machine.next_due();
             let now = self.shared.clock.now();
             let idle =
@@ -274,7 +277,8 @@ impl Core {
         let until = Instant::now() + FINISH_MAX;
         while Instant::now() < until && (!inputs.is_empty() || self.machine.cycle().is_busy()) {
             self.shared.inbox.take(inputs);
-            if inputs.is_empty() && !self.machine.cycle().has_answers() {
+            let is_waiting = self.machine.in_flight() > 0 || !self.machine.cycle().has_answers();
+            if inputs.is_empty() && is_waiting {
                 self.shared.inbox.sleep(Some(Duration::from_millis(10)));
             }
             if let Err(reason) = self.turn(inputs) {
@@ -294,8 +298,10 @@ impl Core {
         self.machine.hold_growth(self.shared.disk_gate.is_closed());
         let round = self.machine.round(now, &mut *self.entropy, inputs)?;
         metrics.plan_seconds.record(round.took.plan.as_secs_f64());
-        if round.applied > 0 {
+        if !round.took.write.is_zero() {
             metrics.write_seconds.record(round.took.write.as_secs_f64());
+        }
+        if round.applied > 0 {
             metrics.fsync_seconds.record(round.took.sync.as_secs_f64());
             metrics.apply_seconds.record(round.took.apply.as_secs_f64());
             let apply_us = u64::try_from(round.took.apply.as_micros()).unwrap_or(u64::MAX);
@@ -352,7 +358,7 @@ impl Core {
         committed.set(at);
         applied.set(at);
         durable.set(self.shared.durable.load(Ordering::Relaxed) as f64);
-        metrics.in_flight.set(0.0);
+        metrics.in_flight.set(self.machine.in_flight() as f64);
         metrics.queue_depth.set(self.shared.inbox.depth() as f64);
         let engine = self.machine.cycle().engine_stats();
         let [groups, parts] = &metrics.engine;

@@ -6,13 +6,17 @@
 //! C1. An answer leaves only after every entry that it depends on, or saw, is applied.
 //! C2. A claim is granted only after its messages were read and verified, or with the entry that stores them.
 //! C3. A granted claim whose caller is gone is revoked in the next plan.
+//!
+//! In a cluster, a plan may be made while earlier entries are in flight. `pipeline.rs` has the rules for that (C4 to C6).
 
 mod acks;
 mod admin;
 mod ephemeral;
 mod flags;
 mod kv;
+mod limits;
 mod outcome;
+mod pipeline;
 mod pops;
 mod pushes;
 mod requests;
@@ -33,10 +37,9 @@ use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::ephemeral::EphemeralOverlay;
 use queen_planner::filter::{Band, DuplicateFilter};
 use queen_planner::kv::KvOverlay;
-use queen_planner::limits::Limits;
 use queen_planner::overlay::Overlay;
 use queen_planner::push::IdOrder;
-use queen_planner::retention::{Proposal, RetentionTerms};
+use queen_planner::retention::Proposal;
 use queen_planner::stream::QueryOverlay;
 use queen_planner::timer::TimerOverlay;
 use queen_qlog::Damage;
@@ -56,7 +59,9 @@ pub use admin::{
 pub use ephemeral::DeclareCommand;
 pub use flags::FlagsCommand;
 pub use kv::KvCommand;
+pub use limits::CycleLimits;
 pub(crate) use outcome::wants_digest;
+use pipeline::Frontier;
 use pops::PendingPop;
 pub use pops::{ClaimData, PopCommand, PopGranted};
 use pushes::PendingPush;
@@ -153,58 +158,6 @@ impl Input {
 /// Answered pops that can still be taken back.
 const HANDED_OUT_MAX: usize = 4096;
 
-/// Limits of one plan.
-#[derive(Clone, Copy, Debug)]
-pub struct CycleLimits {
-    /// Limits of planning.
-    pub planning: Limits,
-    /// Bytes of effects after which a plan takes no further command.
-    pub plan_bytes_max: usize,
-    /// Commands that one plan takes.
-    pub plan_commands_max: usize,
-    /// Rows of deleted queues and groups removed per plan.
-    pub sweep_rows_max: u32,
-    /// A pop with less time left is answered empty, never claimed.
-    pub pop_margin_us: i64,
-    /// Seconds after which an unused group leaves memory; 0 never.
-    pub idle_unload_s: i64,
-    /// Seconds for which a hash is kept whatever the queues' windows say.
-    pub hash_window_min_s: i64,
-    /// Seconds after which a partition that nobody uses is removed; `None` never.
-    pub cleanup_s: Option<i64>,
-    /// Proposals of retention that one plan judges.
-    pub proposals_max: usize,
-    /// Microseconds between two removals of expired keys.
-    pub key_sweep_us: i64,
-    /// Expired keys that are removed at once.
-    pub key_sweep_rows: usize,
-}
-
-impl CycleLimits {
-    /// What retention goes by.
-    pub fn retention_terms(&self) -> RetentionTerms {
-        RetentionTerms { hash_window_min_s: self.hash_window_min_s, cleanup_s: self.cleanup_s }
-    }
-}
-
-impl Default for CycleLimits {
-    fn default() -> Self {
-        Self {
-            planning: Limits::default(),
-            plan_bytes_max: 4 * 1024 * 1024,
-            plan_commands_max: 4096,
-            sweep_rows_max: 4096,
-            pop_margin_us: 50_000,
-            idle_unload_s: 600,
-            hash_window_min_s: 900,
-            cleanup_s: Some(30 * 86_400),
-            proposals_max: 1024,
-            key_sweep_us: 1_000_000,
-            key_sweep_rows: 512,
-        }
-    }
-}
-
 /// What a plan wants done.
 #[derive(Default)]
 pub struct Planned {
@@ -234,6 +187,11 @@ pub struct Cycle {
     /// Number of the last plan that became an entry: plans and entries are numbered alike.
     proposed: u64,
     applied: u64,
+    frontier: Frontier,
+    /// Whether a write that changes nothing still needs an entry (C6).
+    confirms_leadership: bool,
+    /// The last plan with such a write.
+    confirming_plan: u64,
     pushes: Table<u64, PendingPush>,
     acks: Table<u64, PendingAck>,
     transactions: Table<u64, PendingTransaction>,
@@ -294,6 +252,9 @@ impl Cycle {
             engine: Engine::new(state).with_limits(limits.planning),
             proposed: state.applied().0,
             applied: state.applied().0,
+            frontier: Frontier::default(),
+            confirms_leadership: false,
+            confirming_plan: 0,
             pushes: Table::default(),
             acks: Table::default(),
             transactions: Table::default(),
@@ -354,7 +315,7 @@ impl Cycle {
         inputs: impl Iterator<Item = Input>,
     ) -> Planned {
         let now = stamp.now;
-        let mut draft = Draft::new(stamp, state.next_partition(), state.kv_version_next());
+        let mut draft = self.new_draft(state, stamp);
         self.engine.fire_due(now);
         self.expire_filter(state, now);
         self.collect_groups(now);
@@ -362,6 +323,9 @@ impl Cycle {
         self.fire_timers(state, reader.vault(), &mut draft);
         self.left_over.extend(inputs);
         for _ in 0..self.limits.plan_commands_max {
+            if self.is_draining() {
+                break;
+            }
             let Some(input) = self.left_over.pop_front() else { break };
             self.take(state, reader, &mut draft, input);
             if draft.bytes() >= self.limits.plan_bytes_max {
@@ -375,17 +339,20 @@ impl Cycle {
         let retention = self.judge_retention(state, &mut draft);
         // Once every member reads more than entries may hold, they may hold it; a build that does not must not come back.
         let version = state.reads().min(self.others_read);
-        if version > state.catalogue() {
+        if version > state.catalogue().max(self.frontier.catalogue) {
             draft.add(Effect::CatalogueSet { version }, Route::Anywhere, 16);
         }
         self.sweep_keys(state, &mut draft);
-        if state.has_garbage() {
+        if self.may_sweep(state) {
             let limit = self.limits.sweep_rows_max;
             draft.add(Effect::DeleteChunk { limit }, Route::System, 16);
         }
+        if self.confirming_plan > self.proposed && draft.is_empty() {
+            draft.add(Effect::Noop, Route::Anywhere, 16);
+        }
         let entry = (!draft.is_empty()).then(|| draft.finish());
         match &entry {
-            Some(_) => self.proposed += 1,
+            Some((entry, _)) => self.note_proposed(entry),
             // Nothing changed: what waits for this plan waits for the one before.
             None => {
                 if let Some((plan, _)) = self.after.back_mut() {
@@ -496,7 +463,8 @@ impl Cycle {
         let (is_stopping, tickets) = (self.stopping, self.tickets);
         let mut requests = std::mem::take(&mut self.requests);
         requests.begin_anew();
-        *self = Self::new(state, filter, self.limits);
+        let (tallies, confirms_leadership) = (self.tallies.clone(), self.confirms_leadership);
+        *self = Self { confirms_leadership, tallies, ..Self::new(state, filter, self.limits) };
         (self.stopping, self.tickets, self.requests) = (is_stopping, tickets, requests);
     }
 
@@ -535,12 +503,24 @@ impl Cycle {
 
     /// Queues an answer behind everything planned so far, this plan included when it has effects.
     fn after_plan(&mut self, draft: &Draft<'_>, answer: Ready) {
+        if self.confirms_leadership {
+            self.after_this(answer);
+        } else {
+            self.after_planned(draft, answer);
+        }
+    }
+
+    /// The same for a response that needs no proof of leadership (C6).
+    fn after_planned(&mut self, draft: &Draft<'_>, answer: Ready) {
         let plan = self.proposed + u64::from(!draft.is_empty());
         self.after_number(plan, answer);
     }
 
     /// Queues an answer behind this plan whatever it has now: rows may join it when it is finished.
     fn after_this(&mut self, answer: Ready) {
+        if self.confirms_leadership {
+            self.confirming_plan = self.proposed + 1;
+        }
         self.after_number(self.proposed + 1, answer);
     }
 
@@ -557,7 +537,7 @@ impl Cycle {
             || !self.proposed_retention.is_empty()
             || !self.revoke.is_empty()
             || self.waiters.any_woken(&self.engine)
-            || state.has_garbage()
+            || self.may_sweep(state)
     }
 
     /// When the next plan is due although nothing arrives.
@@ -610,7 +590,7 @@ impl Cycle {
 
     /// Forgets groups that nobody used for a while.
     fn collect_groups(&mut self, now: Micros) {
-        if now < self.collects || !self.after.is_empty() || !self.revoke.is_empty() {
+        if now < self.collects || !self.revoke.is_empty() {
             return;
         }
         if self.collects > Micros(0) && self.limits.idle_unload_s > 0 {
@@ -661,5 +641,14 @@ mod tests {
         let asked = [cycle.ticket(), cycle.ticket()];
         cycle.begin(&state);
         assert!(!asked.contains(&cycle.ticket()), "the log may still answer what was asked");
+    }
+
+    #[test]
+    fn queue_counters_stay_shared_after_a_leader_change() {
+        let (state, tallies) = (State::new(), Arc::<Tallies>::default());
+        let cycle = Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default());
+        let mut cycle = cycle.with_tallies(tallies.clone());
+        cycle.begin(&state);
+        assert!(Arc::ptr_eq(&cycle.tallies, &tallies));
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The core thread and the simulator both drive this; neither adds a rule of its own.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,8 @@ pub struct Machine {
     /// Whether this node plans.
     is_leading: bool,
     steps: Vec<Step>,
+    /// When each entry in flight was proposed, oldest first.
+    proposed_at: VecDeque<Instant>,
     /// The entry that could not be applied.
     refused: Option<Refused>,
 }
@@ -51,7 +54,7 @@ pub struct Round {
     pub applied: u64,
     /// Whether this node began or ended to plan.
     pub role_changed: bool,
-    /// Nothing could be planned, as the membership changes: what arrived or is due still waits.
+    /// Nothing could be planned, because the window is closed or the membership changes: what arrived or is due still waits.
     pub is_held: bool,
     /// What retention did.
     pub retention: RetentionDone,
@@ -65,10 +68,8 @@ pub struct Round {
 #[derive(Debug, Default)]
 pub struct Begun {
     round: Round,
-    /// Whether this node planned in it.
-    is_planned: bool,
-    /// When its entry was proposed.
-    written: Option<Instant>,
+    /// Whether it proposed an entry.
+    has_proposed: bool,
 }
 
 /// Time of a round by stage.
@@ -89,10 +90,11 @@ impl Machine {
     pub fn new(
         state: Arc<RwLock<State>>,
         reader: Reader,
-        cycle: Cycle,
+        mut cycle: Cycle,
         replicator: Box<dyn Replicator>,
     ) -> Self {
         let (is_leading, steps) = (replicator.leads_at_start(), Vec::new());
+        cycle.set_confirms_leadership(!is_leading);
         Self {
             state,
             reader,
@@ -104,6 +106,7 @@ impl Machine {
             on_damage: None,
             is_leading,
             steps,
+            proposed_at: VecDeque::new(),
             refused: None,
         }
     }
@@ -168,8 +171,11 @@ impl Machine {
         if self.is_leading { self.cycle.next_due() } else { None }
     }
 
-    /// One round over everything in `inputs`, which is emptied. What arrives at a node that does not plan is dropped: its
-    /// callers see that nobody will answer.
+    /// One round over everything in `inputs`, which is emptied unless the round is held. What arrives at a node that does not
+    /// plan is dropped: its callers see that nobody will answer.
+    ///
+    /// On a single node the round's entry is applied when this returns. In a cluster it may still be in flight: this blocks
+    /// only while no further entry may be planned.
     ///
     /// # Errors
     /// A fault of the logs or a failed apply: the machine must not be used again, and nothing more answered.
@@ -179,17 +185,42 @@ impl Machine {
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<Input>,
     ) -> Result<Round, String> {
-        let (mut steps, mut begun) = (std::mem::take(&mut self.steps), Begun::default());
-        self.cycle.clock(now);
-        self.replicator.begin_round(&mut steps).map_err(|fault| fault.to_string())?;
-        self.take_steps(&mut steps, &mut begun.round)?;
-        self.plan(now, entropy, inputs, &mut begun)?;
-        if let Some(written) = begun.written {
-            self.replicator.commit(&mut steps).map_err(|fault| fault.to_string())?;
-            self.committed(written, &mut steps, &mut begun.round)?;
+        let mut begun = self.try_begin(now, entropy, inputs)?;
+        // The caller learns of applied entries and a new role before this thread blocks.
+        let has_news = begun.round.applied > 0 || begun.round.role_changed;
+        let limit = if has_news { Duration::ZERO } else { self.plan_delay() };
+        if begun.has_proposed || !limit.is_zero() {
+            let mut steps = std::mem::take(&mut self.steps);
+            self.replicator.wait(&mut steps, limit).map_err(|fault| fault.to_string())?;
+            self.take_steps(&mut steps, &mut begun.round)?;
+            self.steps = steps;
         }
-        self.steps = steps;
         Ok(self.end(begun))
+    }
+
+    /// A round of a cluster member that never blocks. If the round is held, call again after [`Machine::plan_delay`] or when
+    /// the replicator wakes the core.
+    ///
+    /// # Errors
+    /// As [`Machine::round`].
+    pub fn try_round(
+        &mut self,
+        now: Micros,
+        entropy: &mut dyn FnMut() -> u64,
+        inputs: &mut Vec<Input>,
+    ) -> Result<Round, String> {
+        let begun = self.try_begin(now, entropy, inputs)?;
+        Ok(self.end(begun))
+    }
+
+    /// Time until the next entry may be planned; `Duration::MAX` if an entry in flight must commit first.
+    pub fn plan_delay(&self) -> Duration {
+        if self.cycle.is_draining() { Duration::MAX } else { self.replicator.proposal_delay() }
+    }
+
+    /// Entries that are proposed and not yet applied.
+    pub fn in_flight(&self) -> usize {
+        self.proposed_at.len()
     }
 
     /// Begins a round, for whoever must not block; [`Machine::try_end`] ends it. When somebody else must end first it plans
@@ -209,8 +240,9 @@ impl Machine {
             self.replicator.try_begin_round(&mut steps).map_err(|fault| fault.to_string())?;
         self.take_steps(&mut steps, &mut begun.round)?;
         self.steps = steps;
-        begun.round.is_held = !may_plan;
-        if may_plan {
+        begun.round.answered += self.cycle.release();
+        begun.round.is_held = !may_plan || self.cycle.is_draining();
+        if !begun.round.is_held {
             self.plan(now, entropy, inputs, &mut begun)?;
         }
         Ok(begun)
@@ -222,11 +254,11 @@ impl Machine {
     /// # Errors
     /// As [`Machine::round`].
     pub fn try_end(&mut self, mut begun: Begun) -> Result<Result<Round, Begun>, String> {
-        if let Some(written) = begun.written {
+        if begun.has_proposed {
             let mut steps = std::mem::take(&mut self.steps);
             let is_over =
                 self.replicator.try_commit(&mut steps).map_err(|fault| fault.to_string())?;
-            self.committed(written, &mut steps, &mut begun.round)?;
+            self.take_steps(&mut steps, &mut begun.round)?;
             self.steps = steps;
             if !is_over {
                 return Ok(Err(begun));
@@ -243,7 +275,6 @@ impl Machine {
         inputs: &mut Vec<Input>,
         begun: &mut Begun,
     ) -> Result<(), String> {
-        begun.is_planned = self.is_leading;
         if !self.is_leading {
             inputs.clear();
             return Ok(());
@@ -253,7 +284,7 @@ impl Machine {
         let planned = {
             let state = self.state.read();
             // One clock that never stands still, over all partitions and entries.
-            let now = now.max(Micros(state.last_time().0 + 1));
+            let now = now.max(Micros(self.cycle.last_time(&state).0 + 1));
             let stamp = Stamp { now, entropy };
             if state.reads() > state.catalogue() {
                 self.cycle.others_read(self.replicator.others_read());
@@ -274,30 +305,15 @@ impl Machine {
             self.replicator.propose(proposal).map_err(|fault| fault.to_string())?;
             let written = Instant::now();
             round.took.write = written - started;
-            begun.written = Some(written);
+            self.proposed_at.push_back(written);
+            begun.has_proposed = true;
         }
-        Ok(())
-    }
-
-    /// Carries out what a commit brought.
-    fn committed(
-        &mut self,
-        written: Instant,
-        steps: &mut Vec<Step>,
-        round: &mut Round,
-    ) -> Result<(), String> {
-        let synced = Instant::now();
-        self.take_steps(steps, round)?;
-        round.took.sync = synced - written;
-        round.took.apply += synced.elapsed();
         Ok(())
     }
 
     /// Lets the answers go.
     fn end(&mut self, mut begun: Begun) -> Round {
-        if begun.is_planned {
-            begun.round.answered = self.cycle.release();
-        }
+        begun.round.answered += self.cycle.release();
         self.replicator.end_round();
         begun.round
     }
@@ -305,7 +321,14 @@ impl Machine {
     fn take_steps(&mut self, steps: &mut Vec<Step>, round: &mut Round) -> Result<(), String> {
         for step in steps.drain(..) {
             match step {
-                Step::Committed { committed, is_own } => self.apply(&committed, is_own, round)?,
+                Step::Committed { committed, is_own } => {
+                    let started = Instant::now();
+                    if let Some(proposed_at) = self.proposed_at.pop_front() {
+                        round.took.sync = started - proposed_at;
+                    }
+                    self.apply(&committed, is_own, round)?;
+                    round.took.apply += started.elapsed();
+                }
                 Step::Passed { index, term } => {
                     let passed = self.state.write().pass(index, term);
                     passed.map_err(|error| format!("APPLY FAILED: {error}"))?;
@@ -317,7 +340,9 @@ impl Machine {
                     (self.is_leading, round.role_changed) = (true, true);
                 }
                 Step::Follow => {
-                    // Who waits for an answer of this plan gets none: it may be committed, or never.
+                    // Requests of applied entries get their responses. The others get none: they may be committed, or never.
+                    round.answered += self.cycle.release();
+                    self.proposed_at.clear();
                     self.cycle.begin(&self.state.read());
                     (self.is_leading, round.role_changed) = (false, true);
                 }

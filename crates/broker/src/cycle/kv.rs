@@ -40,7 +40,13 @@ impl Cycle {
             }
             (Arrival::Unsure(error), _) => Err(error),
         };
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(outcome)))));
+        let answer = Ready::Done(Box::new(move || drop(reply.send(outcome))));
+        if ops.iter().any(KvOp::is_write) {
+            self.after_plan(draft, answer);
+        } else {
+            // A read has passed the read barrier.
+            self.after_planned(draft, answer);
+        }
     }
 
     fn carry_out_keys(

@@ -153,7 +153,7 @@ impl Cycle {
         let groups = match self.enter(state, draft, &request) {
             Ok(groups) => groups,
             Err(refusal) => {
-                return self.after_plan(draft, Ready::Done(refuse(reply, refusal.into())));
+                return self.after_planned(draft, Ready::Done(refuse(reply, refusal.into())));
             }
         };
         let registered = if before && draft.is_empty() { self.proposed } else { self.proposed + 1 };

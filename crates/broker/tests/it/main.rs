@@ -17,6 +17,7 @@ mod lead_again;
 mod letters;
 mod member;
 mod model;
+mod pipeline;
 mod read_limits;
 mod read_waits;
 mod reads;

@@ -305,7 +305,7 @@ impl Cycle {
             let Some(damaged) = damaged else { return Attempt::Nothing };
             if let Some(pop) = self.forget_pop(token) {
                 let answer = refuse(pop.reply, CallError::Internal(damaged.text));
-                self.after_plan(draft, Ready::Done(answer));
+                self.after_planned(draft, Ready::Done(answer));
             }
             return Attempt::Taken;
         }

@@ -1,0 +1,377 @@
+//! Planning while earlier entries are in flight. The test decides when each entry is written and committed.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::RwLock;
+use queen_broker::LeaderClock;
+use queen_broker::api::{
+    AckItem, AckStatus, CallError, PopRequest, PositionSet, PushBatch, PushItem,
+};
+use queen_broker::cipher::{Sealing, Vault};
+use queen_broker::cycle::{
+    AckCommand, AckDoneItem, ConfigureCommand, Cycle, CycleLimits, DeleteGroupCommand,
+    DeleteQueueCommand, Input, PopCommand, PopGranted, PushCommand, Reply, SeekCommand,
+    TransactionCommand,
+};
+use queen_broker::lookup::Reader;
+use queen_broker::machine::Machine;
+use queen_broker::prepare::{ClockIds, prepare};
+use queen_broker::recover::{self, Kind};
+use queen_io::{Disk, ManualClock, SimDisk};
+use queen_model::OptionsPatch;
+use queen_planner::consume::Place;
+use queen_planner::filter::DuplicateFilter;
+use queen_planner::retention::{self, Boundary, Expiry};
+use queen_qlog::Fault;
+use queen_raft::{LocalReplicator, Proposal, Replicator, Step};
+use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId};
+use queen_store::DiskStore;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::sync::oneshot;
+
+use crate::member::SECOND;
+use crate::support::{T, dir, pop, set};
+
+type Response<T> = oneshot::Receiver<Result<T, CallError>>;
+
+/// Holds proposals back until the test allows them.
+struct Delayed {
+    local: LocalReplicator,
+    held: VecDeque<Proposal>,
+    allowed: Arc<AtomicUsize>,
+}
+
+impl Replicator for Delayed {
+    fn leads_at_start(&self) -> bool {
+        true
+    }
+
+    fn propose(&mut self, proposal: Proposal) -> Result<(), Fault> {
+        self.held.push_back(proposal);
+        Ok(())
+    }
+
+    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+        let count = self.allowed.swap(0, Ordering::Relaxed).min(self.held.len());
+        for proposal in self.held.drain(..count) {
+            self.local.propose(proposal)?;
+        }
+        self.local.commit(steps)
+    }
+
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+        self.commit(steps)
+    }
+
+    fn end_round(&mut self) {}
+
+    fn applied(&mut self, _: EntryIndex) {}
+}
+
+/// A leader with one queue, `q`, and one group, `g`.
+struct Leader {
+    machine: Machine,
+    allowed: Arc<AtomicUsize>,
+    inputs: Vec<Input>,
+    ids: ClockIds,
+    now: Micros,
+    counter: u64,
+}
+
+impl Leader {
+    fn new() -> Self {
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+        disk.create_dir(&dir()).unwrap();
+        let qlog = queen_qlog::Options {
+            fsync_threads: 0,
+            prealloc_kb: 0,
+            ..queen_qlog::Options::new(dir().join("qlog"))
+        };
+        let mut store = DiskStore::open(disk.clone(), &dir().join("store")).unwrap();
+        let opened = recover::open(&disk, &dir(), &qlog, &mut store, Kind::Local).unwrap();
+        let limits = CycleLimits {
+            idle_unload_s: 1,
+            sweep_rows_max: 2,
+            cleanup_s: Some(1),
+            ..CycleLimits::default()
+        };
+        let cycle = Cycle::new(&opened.state, DuplicateFilter::default(), limits);
+        let (local, allowed) =
+            (LocalReplicator::new(opened.qlog.clone(), EntryIndex(0)), Arc::default());
+        let replicator =
+            Box::new(Delayed { local, held: VecDeque::new(), allowed: Arc::clone(&allowed) });
+        let reader = Reader::new(opened.qlog, Arc::new(Vault::without_key()));
+        let machine = Machine::new(Arc::new(RwLock::new(opened.state)), reader, cycle, replicator);
+        let ids = ClockIds::new(
+            Arc::new(LeaderClock::new(Arc::new(ManualClock::new(SECOND)))),
+            Micros(0),
+        );
+        Self { machine, allowed, inputs: Vec::new(), ids, now: Micros(10 * SECOND), counter: 0 }
+    }
+
+    /// Commits up to `count` entries, then plans.
+    fn round(&mut self, count: usize) {
+        self.allowed.store(count, Ordering::Relaxed);
+        let mut entropy = || {
+            self.counter += 1;
+            self.counter << 8
+        };
+        let round = self.machine.try_round(self.now, &mut entropy, &mut self.inputs).unwrap();
+        assert!(round.damage.is_none(), "{:?}", round.damage);
+        let found = round.lookups.into_iter().map(|lookup| self.machine.reader().answer(lookup));
+        self.inputs.extend(found.map(Input::Found));
+    }
+
+    fn settle(&mut self) {
+        while self.machine.in_flight() > 0 || self.machine.has_work() || !self.inputs.is_empty() {
+            self.round(usize::MAX);
+        }
+    }
+
+    fn send<T>(&mut self, input: impl FnOnce(Reply<T>) -> Input) -> Response<T> {
+        let (reply, response) = oneshot::channel();
+        self.inputs.push(input(reply));
+        self.round(0);
+        response
+    }
+
+    fn push(&mut self, partition: &str, id: &str) {
+        let transaction_id = Some(id);
+        let items = [PushItem {
+            queue: "q",
+            partition,
+            transaction_id,
+            payload: b"1",
+            producer_sub: None,
+            trace_id: None,
+        }];
+        let parts =
+            prepare(T, PushBatch::Items(&items), &self.ids, 0, Sealing::PLAIN).unwrap().parts;
+        self.send(|reply| Input::Push(PushCommand { parts, reply }));
+    }
+
+    fn pop(&mut self, commit_on_delivery: bool, wait: bool) -> Response<PopGranted> {
+        self.counter += 1;
+        let (token, request) =
+            (self.counter, PopRequest { commit_on_delivery, wait, ..pop("q", "g", 3) });
+        self.send(|reply| Input::Pop(PopCommand { token, request, reply }))
+    }
+
+    /// Pops and commits; the first offset and the count of each claim.
+    fn consume(&mut self) -> Vec<(u64, usize)> {
+        let mut response = self.pop(true, false);
+        self.settle();
+        response
+            .try_recv()
+            .unwrap()
+            .unwrap()
+            .claims
+            .iter()
+            .map(|claim| (claim.first.0, claim.count))
+            .collect()
+    }
+
+    fn ack(&mut self, partition: &str, id: &str, status: AckStatus) -> Response<Vec<AckDoneItem>> {
+        let partition_id = Some(self.id_of(partition));
+        let items = vec![AckItem {
+            transaction_id: id.to_owned(),
+            partition_id,
+            lease: None,
+            status,
+            error: None,
+        }];
+        self.send(|reply| Input::Ack(AckCommand { tenant: T, group: "g".into(), items, reply }))
+    }
+
+    fn configure(&mut self, patch: OptionsPatch) {
+        self.send(|reply| {
+            Input::Configure(ConfigureCommand {
+                tenant: T,
+                queue: "q".into(),
+                patch,
+                replace: false,
+                reply,
+            })
+        });
+    }
+
+    fn seek(&mut self, partition: &str, place: Place) {
+        let places = vec![(self.id_of(partition), place)];
+        self.send(|reply| {
+            Input::Seek(SeekCommand {
+                tenant: T,
+                queue: "q".into(),
+                group: "g".into(),
+                places,
+                reply,
+            })
+        });
+    }
+
+    fn set_position(&mut self, partition: &str, offset: Option<Offset>) {
+        let (queue, partition, group) = ("q".into(), partition.into(), "g".into());
+        let positions =
+            vec![PositionSet { queue, partition, group, offset, note: None, subscribe: None }];
+        let (acks, parts, kv, timers, cycle, letter, request) = Default::default();
+        self.send(|reply| {
+            let command = TransactionCommand {
+                is_own: false,
+                tenant: T,
+                acks,
+                parts,
+                positions,
+                kv,
+                timers,
+                cycle,
+                letter,
+                request,
+                reply,
+            };
+            Input::Transaction(Box::new(command))
+        });
+    }
+
+    /// Proposes to remove all applied messages of a partition, and the partition.
+    fn expire(&mut self, partition: &str) {
+        let partition = self.id_of(partition);
+        let expiry = self.machine.state().read().partition(partition).map(|row| {
+            let all =
+                Boundary { at: row.next_offset(), newest: row.last_created, next: None, freed: 0 };
+            Expiry {
+                partition,
+                from: row.log_start(),
+                boundaries: vec![all],
+                rows: Some((all.at, all.newest)),
+            }
+        });
+        let proposals = expiry.map(retention::Proposal::Expire).into_iter();
+        self.inputs.push(Input::Retention(
+            proposals.chain([retention::Proposal::Remove(partition)]).collect(),
+        ));
+        self.round(0);
+    }
+
+    fn id_of(&self, partition: &str) -> PartitionId {
+        let state = self.machine.state().read();
+        let id = state.queue(T, "q").and_then(|queue| state.partition_named(queue, partition));
+        id.unwrap_or(PartitionId(0))
+    }
+}
+
+fn expires_after(seconds: i32) -> OptionsPatch {
+    OptionsPatch { max_wait_time_seconds: set(seconds), ..OptionsPatch::default() }
+}
+
+#[test]
+fn a_queue_keeps_its_partitions_when_it_is_applied_before_its_next_change() {
+    let mut leader = Leader::new();
+    leader.push("p", "1");
+    leader.configure(expires_after(1000));
+    leader.round(1);
+    leader.push("p", "2");
+    leader.settle();
+    assert_eq!(leader.consume(), [(0, 2)]);
+}
+
+#[test]
+fn a_pop_sees_a_seek_in_flight() {
+    let mut leader = Leader::new();
+    leader.push("p", "1");
+    leader.set_position("p", Some(Offset(1)));
+    leader.settle();
+    leader.seek("p", Place::Next(Offset(0)));
+    assert_eq!(leader.consume(), [(0, 1)]);
+}
+
+#[test]
+fn a_seek_to_the_end_waits_for_pushes_in_flight() {
+    let mut leader = Leader::new();
+    leader.push("p", "1");
+    leader.settle();
+    leader.push("p", "2");
+    leader.seek("p", Place::End);
+    assert_eq!(leader.consume(), []);
+}
+
+#[test]
+fn a_pop_gets_nothing_that_retention_removes_in_flight() {
+    let mut leader = Leader::new();
+    leader.configure(expires_after(1));
+    leader.push("p", "1");
+    leader.settle();
+    leader.now = leader.now.plus_seconds(5);
+    leader.expire("p");
+    assert_eq!(leader.consume(), []);
+}
+
+#[test]
+fn a_message_in_flight_cannot_be_acknowledged() {
+    let mut leader = Leader::new();
+    leader.push("p", "1");
+    leader.settle();
+    leader.consume();
+    let mut waiting = leader.pop(false, true);
+    leader.push("p", "2");
+    let mut acked = leader.ack("p", "2", AckStatus::DeadLetter);
+    leader.settle();
+    assert!(acked.try_recv().unwrap().unwrap()[0].is_err());
+    assert_eq!(waiting.try_recv().unwrap().unwrap().claims.len(), 1);
+}
+
+/// Every entry applies, no read fails, no partition exists twice, and in the end the group reaches every message.
+#[test]
+fn random_commands_with_random_commit_delays() {
+    for seed in 0..150 {
+        let (mut leader, mut rng, mut pops) =
+            (Leader::new(), StdRng::seed_from_u64(seed), Vec::new());
+        for step in 0..200 {
+            let partition = ["a", "b", "c"][rng.random_range(0..3)];
+            let id = (step / 10 + rng.random_range(0..3)).to_string();
+            match rng.random_range(0..40) {
+                0..10 => leader.push(partition, &id),
+                10..15 => pops.push(leader.pop(rng.random(), rng.random())),
+                15..18 => drop(leader.ack(partition, &id, AckStatus::Completed)),
+                18..20 => drop(leader.ack(partition, &id, AckStatus::DeadLetter)),
+                20..22 => leader.configure(expires_after(rng.random_range(0..3))),
+                22 => leader.seek(partition, Place::Next(Offset(0))),
+                23..25 => leader.set_position(partition, rng.random_bool(0.5).then_some(Offset(0))),
+                25..28 => leader.expire(partition),
+                28 if seed % 2 == 0 => {
+                    leader.send(|reply| {
+                        Input::DeleteQueue(DeleteQueueCommand((T, "q".into()), reply))
+                    });
+                }
+                29 if seed % 3 == 0 => {
+                    let (group, metadata) = ("g".into(), rng.random());
+                    leader.send(|reply| {
+                        Input::DeleteGroup(DeleteGroupCommand {
+                            tenant: T,
+                            group,
+                            queue: None,
+                            metadata,
+                            reply,
+                        })
+                    });
+                }
+                30..32 => leader.now = leader.now.plus_seconds([2, 5000][rng.random_range(0..2)]),
+                _ => leader.round(rng.random_range(1..6)),
+            }
+        }
+        leader.settle();
+        drop(pops);
+        leader.now = leader.now.plus_seconds(5000);
+        while !leader.consume().is_empty() {}
+
+        let state = leader.machine.state().read();
+        let group = state.queue(T, "q").unwrap().group("g").unwrap().number;
+        let mut names = BTreeSet::new();
+        for (id, row) in state.partitions() {
+            assert!(names.insert(state.partition_name(row)), "seed {seed}");
+            let wanted = state.cursor(id, group).map_or(Offset(0), queen_state::Cursor::wanted);
+            assert_eq!(wanted.max(row.log_start()), row.next_offset(), "seed {seed}");
+        }
+    }
+}
