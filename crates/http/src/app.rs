@@ -52,7 +52,7 @@ const LEADER_LOOK: Duration = Duration::from_millis(50);
 /// How often it is asked whether the member that a call was handed to still leads, and how long one that does not any more
 /// has to answer all the same.
 const DEPOSED_LOOK: Duration = Duration::from_millis(250);
-const DEPOSED_GRACE: Duration = Duration::from_secs(1);
+const DEPOSED_GRACE: Duration = Duration::from_millis(300);
 
 /// How long the leader has to say who the members are, before the node that was asked says what it knows.
 const LOOK_MAX: Duration = Duration::from_secs(3);
@@ -416,10 +416,22 @@ impl<A: Api> App<A> {
         if is_read && api.may_read(READ_WAIT).await {
             return Ok(None);
         }
-        let place = api.place(limit).await;
-        // Whoever leads now may have come meanwhile.
-        if is_read && place != Place::Nowhere && api.may_read(READ_WAIT).await {
-            return Ok(None);
+        let mut place = api.place(limit).await;
+        if is_read {
+            let until = tokio::time::Instant::now() + limit;
+            // Whoever leads now may have come meanwhile.
+            while place != Place::Nowhere {
+                if api.may_read(READ_WAIT).await {
+                    return Ok(None);
+                }
+                if place != Place::Here {
+                    break;
+                }
+                // A leader that no majority confirms may have been replaced, so its state may be stale.
+                tokio::time::sleep(LEADER_LOOK).await;
+                let left = until - tokio::time::Instant::now();
+                place = if left.is_zero() { Place::Nowhere } else { api.place(left).await };
+            }
         }
         match place {
             Place::Here => Ok(None),

@@ -6,10 +6,12 @@
 //! is one of the few calls that nobody remembers.
 //! F3. A member that cannot serve what was handed to it says so in a header, having done nothing: that is handed on again.
 
+mod progress;
+
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::header::{
     AUTHORIZATION, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, ORIGIN, REFERER,
     TRANSFER_ENCODING, UPGRADE,
@@ -23,6 +25,7 @@ use hyper_util::rt::TokioExecutor;
 use crate::answer::AnswerBody;
 use crate::attempt::{self, Attempt};
 use crate::error::{Answer, ApiError};
+use progress::{Progress, Upload};
 
 /// What marks the answer to such a call by a member that does not lead, or not yet.
 pub(crate) const UNPLACED: HeaderName = HeaderName::from_static("x-queen-unplaced");
@@ -36,7 +39,7 @@ const ANSWER_BYTES_MAX: usize = 512 << 20;
 
 /// Hands calls on to other members.
 #[derive(Clone, Debug)]
-pub(crate) struct Forwarder(Client<HttpConnector, Full<Bytes>>);
+pub(crate) struct Forwarder(Client<HttpConnector, Upload>);
 
 impl Default for Forwarder {
     fn default() -> Self {
@@ -49,7 +52,7 @@ impl Default for Forwarder {
 }
 
 impl Forwarder {
-    /// Asks the member at `host:port` the same, which has `answer_max` to answer.
+    /// Asks the member at `host:port` the same, and gives up after `answer_max` without a byte sent or received.
     pub(crate) async fn forward(
         &self,
         parts: &Parts,
@@ -66,7 +69,8 @@ impl Forwarder {
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         let uri = format!("http://{address}{path}").parse::<Uri>();
         let uri = uri.map_err(|error| unsent(error.to_string()))?;
-        let mut request = Request::new(Full::new(body));
+        let progress = Progress::new();
+        let mut request = Request::new(progress.upload(body));
         *request.method_mut() = parts.method.clone();
         *request.uri_mut() = uri;
         *request.headers_mut() = end_to_end(&parts.headers);
@@ -83,12 +87,13 @@ impl Forwarder {
                 unknown(format!("the leader at {address} does not answer: {error}"))
             })?;
             let (parts, body) = answer.into_parts();
+            let body = body.inspect_frame(|_| progress.record());
             let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|error| {
                 unknown(format!("the answer of the leader at {address} broke off: {error}"))
             })?;
             Ok((parts, body.to_bytes()))
         };
-        let Ok(answered) = tokio::time::timeout(answer_max, asked).await else {
+        let Some(answered) = progress.timeout(answer_max, asked).await else {
             let text = format!("the leader at {address} has not answered within {answer_max:?}");
             return Err(NotForwarded::Unknown(ApiError::unavailable("timeout", text)));
         };
@@ -118,7 +123,7 @@ impl Forwarder {
         path: &str,
         bytes_max: usize,
     ) -> Result<Bytes, String> {
-        let mut request = Request::new(Full::default());
+        let mut request = Request::new(Progress::new().upload(Bytes::new()));
         let uri = format!("http://{address}{path}").parse::<Uri>();
         *request.uri_mut() = uri.map_err(|error| format!("{address} is no address: {error}"))?;
         if let Some(right) = headers.get(AUTHORIZATION) {
