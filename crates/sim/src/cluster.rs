@@ -12,15 +12,19 @@
 //! next timer, every choice is drawn from the seed, nothing iterates over a map without an order.
 //!
 //! A run has two parts. In the first, faults come as the seed draws them while clients work. Then everything is healed:
-//! the cluster must serve, groups are drained, and what every node holds is judged.
+//! the cluster must serve, groups are drained, and what every node holds is judged. Last, `liveness.rs` checks that a
+//! connected majority commits and keeps its leader.
 
 mod client;
 mod clock;
 mod judge;
+mod liveness;
 mod nemesis;
 mod net;
 mod node;
 mod power;
+#[cfg(test)]
+mod scenarios;
 mod snapshots;
 mod trace;
 #[cfg(test)]
@@ -130,6 +134,9 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "batches of keys",
         "guarded writes",
         "guarded writes refused",
+        "planned on entries in flight",
+        "window abandoned",
+        "liveness checked",
     ];
     nemesis::classes().chain(others)
 }
@@ -149,14 +156,11 @@ async fn simulate(plan: &Plan) -> Report {
     let mut rng = Rng::new(plan.seed);
     let trace = Trace::new(plan.keeps_trace);
     let judge = Judge::new(trace.clone());
-    let delays = Delays {
-        usual_ms: 1 + rng.below(4),
-        odd_one_in: 20 + rng.below(200),
-        odd_ms: 5 + rng.below(100),
-    };
+    let delays = Delays::draw(&mut rng);
     let net = Net::new(rng.draw(), delays, trace.clone());
     let watchers = Watchers { trace: trace.clone(), judge: judge.clone(), net };
-    let sizes = sizes(&mut rng);
+    let mut sizes = sizes(&mut rng);
+    sizes.election = sizes.election.max(delays.election_min());
     trace.note(format_args!("{sizes:?} {delays:?}"));
     let world = World::new(watchers, sizes, plan.nodes, rng.draw(), &plan.dropped);
     for node in world.nodes() {
@@ -170,6 +174,9 @@ async fn simulate(plan: &Plan) -> Report {
     }
     world.end_clients();
     finish(&world, clients, &mut rng).await;
+    if judge.violations().is_empty() {
+        liveness::check(&world, &mut rng).await;
+    }
     Report {
         seed: plan.seed,
         digest: trace.digest(),

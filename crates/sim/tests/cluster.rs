@@ -18,7 +18,7 @@ fn three_nodes_elect_and_serve() {
     check(&report);
     assert!(report.count("lead taken") >= 1);
     // Some are given up before there is a leader.
-    assert!(report.pushes.1 * 100 >= report.pushes.0 * 99, "{report:?}");
+    assert!(report.pushes.1 * 100 >= report.pushes.0 * 95, "{report:?}");
     assert!(report.count("pushes") > 50, "{report:?}");
     assert!(report.count("acks") > 20, "{report:?}");
     assert!(report.count("transactions") > 20, "{report:?}");

@@ -15,7 +15,10 @@
 //! - J13 what a stream processor keeps of a batch and that the batch is done happen together: its count is what was consumed;
 //! - J14 one order explains all batches of keys, whole, and agrees with time;
 //! - J15 the tokens of a lock rise, and nothing is written under one whose permit has moved or was given back;
-//! - J16 message ids ascend with offsets. Those of timers are made when they are set: they ascend within each millisecond.
+//! - J16 message ids ascend with offsets. Those of timers are made when they are set: they ascend within each millisecond;
+//! - J17 a leader's entries in flight are bounded. That none commits without those it was planned on is asserted by the
+//!   replicator and by apply (J10);
+//! - J18 a connected majority commits and keeps its leader, whatever happens to the links of one follower.
 
 mod batches;
 mod permits;

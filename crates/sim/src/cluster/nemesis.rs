@@ -26,6 +26,7 @@ enum Fault {
     CutLeader,
     OneWay,
     DeafLeader,
+    RejectLeader,
     SlowLink,
     SlowDisk,
     Pause,
@@ -38,7 +39,7 @@ enum Fault {
 }
 
 impl Fault {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 21] = [
         Self::Kill,
         Self::KillAll,
         Self::Power,
@@ -50,6 +51,7 @@ impl Fault {
         Self::CutLeader,
         Self::OneWay,
         Self::DeafLeader,
+        Self::RejectLeader,
         Self::SlowLink,
         Self::SlowDisk,
         Self::Pause,
@@ -74,6 +76,7 @@ impl Fault {
             Self::CutLeader => "fault cut leader",
             Self::OneWay => "fault cut one way",
             Self::DeafLeader => "fault deaf leader",
+            Self::RejectLeader => "fault leader looks dead",
             Self::SlowLink => "fault slow link",
             Self::SlowDisk => "fault slow disk",
             Self::Pause => "fault pause",
@@ -249,6 +252,7 @@ impl Nemesis {
                 let to = self.around(node).into_iter().filter(|(_, to)| *to == node);
                 self.cut(&to.collect::<Vec<_>>()).await;
             }
+            Fault::RejectLeader => self.reject_leader().await,
             Fault::SlowLink => {
                 let (one, other) = (self.any(), self.any());
                 let by = Duration::from_millis(50 + self.rng.below(600));
@@ -285,6 +289,17 @@ impl Nemesis {
             Fault::Member => self.replace_member().await,
             Fault::GivenUp => self.give_up_changes().await,
         }
+    }
+
+    /// Makes a running leader look dead to all followers. In half of the cases it can still connect to them.
+    async fn reject_leader(&mut self) {
+        let (node, is_mutual) = (self.leader_or_any(), self.rng.below(2) == 0);
+        let ways = self.around(node);
+        for (from, to) in ways.iter().filter(|(_, to)| is_mutual || *to == node) {
+            self.world.watchers.net.reject(*from, *to);
+        }
+        self.a_while().await;
+        self.world.watchers.net.heal(|from, to| ways.contains(&(from, to)));
     }
 
     async fn transfer(&mut self) {

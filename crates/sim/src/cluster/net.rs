@@ -26,6 +26,8 @@ use crate::rng::Rng;
 
 /// Bytes under way in one direction of a stream, at most.
 const WINDOW_BYTES: usize = 256 << 10;
+/// Bytes that arrive together, at most.
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// One life of a node as the others see it: it ends with the node's power, or when the node is killed.
 pub(crate) type Life = Arc<AtomicBool>;
@@ -39,6 +41,47 @@ pub(crate) struct Delays {
     pub odd_one_in: u64,
     /// Up to this long, ms.
     pub odd_ms: u64,
+    /// Fixed one-way latency, added to the above, ms.
+    pub latency_ms: u64,
+    /// Bandwidth from one node to another, shared by their connections.
+    pub bytes_per_ms: u64,
+    /// Extra time that a connect takes, ms.
+    pub connect_ms: u64,
+}
+
+impl Delays {
+    /// A fast network without outliers.
+    #[cfg(test)]
+    pub(crate) const LOCAL: Self = Self {
+        usual_ms: 1,
+        odd_one_in: 1000,
+        odd_ms: 1,
+        latency_ms: 0,
+        bytes_per_ms: 125_000,
+        connect_ms: 0,
+    };
+
+    /// A network within a rack, across zones or across regions: up to 200 ms round trip, from 4 Mbit/s to 1 Gbit/s.
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        let latency_ms = match rng.below(4) {
+            0 => 0,
+            1 | 2 => rng.below(25),
+            _ => 25 + rng.below(75),
+        };
+        Self {
+            usual_ms: 1 + rng.below(4),
+            odd_one_in: 20 + rng.below(200),
+            odd_ms: 5 + rng.below(100),
+            latency_ms,
+            bytes_per_ms: 500 << rng.below(9),
+            connect_ms: rng.below(2) * rng.below(200),
+        }
+    }
+
+    /// The lowest election timeout that suits this network: four round trips, outliers included.
+    pub(crate) fn election_min(self) -> Duration {
+        Duration::from_millis(4 * (2 * self.latency_ms + self.odd_ms)).min(Duration::from_secs(1))
+    }
 }
 
 /// The network. Clones are handles of one.
@@ -57,6 +100,10 @@ struct Inner {
     cuts: BTreeSet<(u64, u64)>,
     /// From whom to whom everything takes this much longer.
     slow: BTreeMap<(u64, u64), Duration>,
+    /// From whom to whom connects are refused.
+    rejects: BTreeSet<(u64, u64)>,
+    /// For each direction: when it has transmitted all that is queued, and the bytes sent so far.
+    wires: BTreeMap<(u64, u64), (Instant, u64)>,
     pipes: Vec<Weak<Pipe>>,
     numbers: u64,
 }
@@ -71,6 +118,8 @@ impl Net {
             listeners: BTreeMap::new(),
             cuts: BTreeSet::new(),
             slow: BTreeMap::new(),
+            rejects: BTreeSet::new(),
+            wires: BTreeMap::new(),
             pipes: Vec::new(),
             numbers: 0,
         })))
@@ -86,6 +135,24 @@ impl Net {
         self.0.lock().cuts.insert((from, to));
     }
 
+    /// Resets all connections between two nodes and refuses new ones in one direction, as a firewall or a proxy can. To
+    /// `from`, the other node looks like a process that has ended.
+    pub(crate) fn reject(&self, from: u64, to: u64) {
+        let inner = &mut *self.0.lock();
+        inner.rejects.insert((from, to));
+        for pipe in inner.pipes.iter().filter_map(Weak::upgrade) {
+            if [(from, to), (to, from)].contains(&(pipe.from.0, pipe.to.0)) {
+                pipe.state.lock().break_off();
+            }
+        }
+    }
+
+    /// Bytes sent from one node to the other so far.
+    #[cfg(test)]
+    pub(crate) fn sent_bytes(&self, from: u64, to: u64) -> u64 {
+        self.0.lock().wires.get(&(from, to)).map_or(0, |(_, bytes)| *bytes)
+    }
+
     /// Makes everything from one node to the other take longer.
     pub(crate) fn slow(&self, from: u64, to: u64, by: Duration) {
         self.0.lock().slow.insert((from, to), by);
@@ -95,6 +162,7 @@ impl Net {
     pub(crate) fn heal(&self, which: impl Fn(u64, u64) -> bool) {
         let inner = &mut *self.0.lock();
         inner.slow.retain(|(from, to), _| !which(*from, *to));
+        inner.rejects.retain(|(from, to)| !which(*from, *to));
         let healed: Vec<(u64, u64)> =
             inner.cuts.iter().copied().filter(|(from, to)| which(*from, *to)).collect();
         for way in &healed {
@@ -132,9 +200,20 @@ impl Net {
 }
 
 impl Inner {
+    /// Queues bytes on the wire from one node to another; when the last of them has left. Like a router with fair queueing,
+    /// it lets a single packet pass a bulk transfer of another connection.
+    fn transmit(&mut self, way: (u64, u64), bytes: u64) -> Instant {
+        let now = Instant::now();
+        let takes = Duration::from_micros(bytes * 1000 / self.delays.bytes_per_ms);
+        let (free_at, sent) = self.wires.entry(way).or_insert((now, 0));
+        *free_at = now.max(*free_at) + takes;
+        *sent += bytes;
+        if bytes <= 1500 { now + takes } else { *free_at }
+    }
+
     fn delay(&mut self, from: u64, to: u64) -> Duration {
-        let Delays { usual_ms, odd_one_in, odd_ms } = self.delays;
-        let mut ms = 1 + self.rng.below(usual_ms);
+        let Delays { usual_ms, odd_one_in, odd_ms, latency_ms, .. } = self.delays;
+        let mut ms = 1 + latency_ms + self.rng.below(usual_ms);
         if self.rng.below(odd_one_in) == 0 {
             ms += self.rng.below(odd_ms);
         }
@@ -156,12 +235,14 @@ impl Network for NodeNet {
             let target = address_node(address)?;
             let there_and_back =
                 self.net.delay(self.node, target) + self.net.delay(target, self.node);
-            sleep(there_and_back).await;
+            let connect = Duration::from_millis(self.net.0.lock().delays.connect_ms);
+            sleep(there_and_back + connect).await;
             if !self.net.passes(self.node, target) || !self.net.passes(target, self.node) {
                 std::future::pending::<()>().await;
             }
             let inner = &mut *self.net.0.lock();
-            let found = inner.listeners.get(address).cloned();
+            let is_rejected = inner.rejects.contains(&(self.node, target));
+            let found = inner.listeners.get(address).filter(|_| !is_rejected).cloned();
             let Some((node, life, to)) = found.filter(|(_, life, _)| life.load(Ordering::SeqCst))
             else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
@@ -339,9 +420,9 @@ impl AsyncWrite for SimLink {
             state.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let count = bytes.len().min(WINDOW_BYTES);
+        let count = bytes.len().min(CHUNK_BYTES);
         let bytes = bytes.get(..count).unwrap_or_default();
-        let at = Instant::now() + delay;
+        let at = pipe.net.0.lock().transmit((pipe.from.0, pipe.to.0), count as u64) + delay;
         let at = state.last_at.map_or(at, |last| last.max(at));
         state.last_at = Some(at);
         state.bytes += count;

@@ -22,7 +22,8 @@ use queen_broker::{LeaderClock, StateOwners};
 use queen_io::{Clock, Disk};
 use queen_qlog::Qlog;
 use queen_raft::{
-    Cluster, ClusterOptions, ClusterParts, ClusterReplicator, Member, Skips, Tasks, load_staged,
+    Cluster, ClusterOptions, ClusterParts, ClusterReplicator, Member, Skips, Tasks,
+    WINDOW_ENTRIES_MAX, load_staged,
 };
 use queen_reclaim::{Reclaimer, StateView};
 use queen_record::ids::{EntryIndex, Micros};
@@ -324,6 +325,7 @@ pub(crate) async fn start(
         leads: leads.clone(),
         watchers: watchers.clone(),
         applied,
+        in_flight: 0,
     };
     // Those of two nodes, or of two lives, differ by these.
     let tail = AtomicU64::new(node << 56 | birth.life << 40);
@@ -443,6 +445,7 @@ struct Core {
     leads: Arc<AtomicBool>,
     watchers: Watchers,
     applied: EntryIndex,
+    in_flight: usize,
 }
 
 impl Core {
@@ -465,33 +468,37 @@ impl Core {
                 }
                 continue;
             }
-            let round = match self.round(&mut inputs).await {
+            let round = match self.machine.try_round(now, &mut || self.rng.draw(), &mut inputs) {
                 Ok(round) => round,
                 Err(reason) => return reason,
             };
             let is_held = round.is_held;
             self.take(round);
             if is_held {
-                sleep(Duration::from_millis(1)).await;
+                let delay = self.machine.plan_delay().max(Duration::from_millis(1));
+                let _timed_out = tokio::time::timeout(delay, self.inbox.arrived.notified()).await;
             }
         }
     }
 
-    async fn round(&mut self, inputs: &mut Vec<Input>) -> Result<Round, String> {
-        let (now, rng) = (self.clock.now(), &mut self.rng);
-        let mut begun = self.machine.try_begin(now, &mut || rng.draw(), inputs)?;
-        loop {
-            match self.machine.try_end(begun)? {
-                Ok(round) => return Ok(round),
-                Err(open) => begun = open,
-            }
-            self.note_applied();
-            self.inbox.arrived.notified().await;
+    /// Checks P4 of the replicator, and counts the cases that P1 and P3 are about.
+    fn check_window(&mut self, round: &Round) {
+        let (judge, in_flight) = (&self.watchers.judge, self.machine.in_flight());
+        let before = std::mem::replace(&mut self.in_flight, in_flight);
+        if in_flight > WINDOW_ENTRIES_MAX {
+            judge.violated(format!("J17 node {} has {in_flight} entries in flight", self.node));
+        }
+        if in_flight > before.max(1) {
+            judge.count("planned on entries in flight");
+        }
+        if round.role_changed && before > 1 {
+            judge.count("window abandoned");
         }
     }
 
     fn take(&mut self, round: Round) {
         self.note_applied();
+        self.check_window(&round);
         if round.role_changed {
             let leads = self.machine.is_leading();
             self.leads.store(leads, Ordering::SeqCst);

@@ -21,7 +21,7 @@ fn world(seed: u64) -> (World, Rng) {
     let mut rng = Rng::new(seed);
     let trace = Trace::new(false);
     let judge = Judge::new(trace.clone());
-    let delays = Delays { usual_ms: 2, odd_one_in: 100, odd_ms: 20 };
+    let delays = Delays { usual_ms: 2, odd_one_in: 100, odd_ms: 20, ..Delays::LOCAL };
     let net = Net::new(rng.draw(), delays, trace.clone());
     let sizes = sizes(&mut rng);
     let world = World::new(Watchers { trace, judge, net }, sizes, 3, rng.draw(), &[]);

@@ -1,0 +1,137 @@
+//! J18: a connected majority commits and keeps its leader, whatever happens to the links of one follower.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use queen_broker::api::{KvOp, KvOutcome};
+use queen_broker::cycle::{Input, KvCommand};
+use queen_record::ids::Tenant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::node::LiveNode;
+use super::world::World;
+use super::{SERVES_WITHIN, live, within};
+use crate::client::keys;
+use crate::rng::Rng;
+
+/// How long a write or a read barrier may take.
+const RESPONSE_MAX: Duration = Duration::from_secs(2);
+
+/// What happens to one follower while the others stay connected.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum BadLink {
+    /// It receives nothing from the leader, and can still send to everyone.
+    Deaf,
+    /// Its connections with the leader are reset and refused.
+    Rejected,
+    /// It reaches no other node.
+    Isolated,
+    /// Everything from the leader takes longer than the election timeout.
+    Slow,
+}
+
+impl BadLink {
+    pub(super) const ALL: [Self; 4] = [Self::Deaf, Self::Rejected, Self::Isolated, Self::Slow];
+
+    fn apply(self, world: &World, leader: u64, follower: u64) {
+        let net = &world.watchers.net;
+        match self {
+            Self::Deaf => net.cut(leader, follower),
+            Self::Rejected => {
+                net.reject(leader, follower);
+                net.reject(follower, leader);
+            }
+            Self::Isolated => {
+                for other in world.nodes() {
+                    net.cut(other, follower);
+                    net.cut(follower, other);
+                }
+            }
+            Self::Slow => net.slow(leader, follower, 2 * world.sizes.election),
+        }
+    }
+}
+
+/// Checks a healed cluster with one bad link that the seed draws.
+pub(super) async fn check(world: &World, rng: &mut Rng) {
+    let judge = &world.watchers.judge;
+    let Some(leader) = settled_leader(world).await else {
+        return judge.violated("J18 the nodes never agree on a leader".to_owned());
+    };
+    let mut followers = world.nodes();
+    followers.retain(|node| *node != leader.node);
+    let mut draw = |count: usize| usize::try_from(rng.below(count as u64)).unwrap_or(0);
+    // With fewer than three nodes, the majority needs every follower.
+    if followers.len() >= 2
+        && let Some(follower) = followers.get(draw(followers.len()))
+        && let Some(link) = BadLink::ALL.get(draw(BadLink::ALL.len()))
+    {
+        match survives(world, &leader, *follower, *link).await {
+            Ok(()) => judge.count("liveness checked"),
+            Err(reason) => judge.violated(format!("J18 with node {follower} {link:?}: {reason}")),
+        }
+    }
+}
+
+/// Waits for a leader that plans and that all nodes have heard recently.
+pub(super) async fn settled_leader(world: &World) -> Option<Arc<LiveNode>> {
+    let find = || {
+        let leader = live(world).into_iter().find(|node| node.leads())?;
+        let view = leader.cluster.view();
+        let follows = |node: &u64| {
+            view.members.iter().any(|member| {
+                let is_recent = member.answered.is_some_and(|age| age < world.sizes.election / 2);
+                member.node == *node && is_recent && member.matched >= Some(view.last)
+            })
+        };
+        world.nodes().iter().all(follows).then_some(leader)
+    };
+    within(SERVES_WITHIN, || find().is_some()).await;
+    find()
+}
+
+/// Writes and reads while a follower's link is bad, and after it has healed.
+pub(super) async fn survives(
+    world: &World,
+    leader: &LiveNode,
+    follower: u64,
+    link: BadLink,
+) -> Result<(), String> {
+    world.watchers.trace.note(format_args!("liveness: node {follower} is {link:?}"));
+    let term = leader.cluster.view().term;
+    link.apply(world, leader.node, follower);
+    serves(leader, term, 5 * world.sizes.election).await?;
+    world.watchers.net.heal(|_, _| true);
+    serves(leader, term, 3 * world.sizes.election).await
+}
+
+/// Checks for a while that the leader stays in its term, commits writes and confirms reads.
+pub(super) async fn serves(leader: &LiveNode, term: u64, duration: Duration) -> Result<(), String> {
+    let until = Instant::now() + duration;
+    while Instant::now() < until {
+        let written = timeout(RESPONSE_MAX, write(leader, keys::incr("liveness"))).await;
+        let read = timeout(RESPONSE_MAX, leader.cluster.ready_to_read()).await;
+        let now = leader.cluster.view().term;
+        if !matches!((&written, &read), (Ok(Some(_)), Ok(Ok(())))) || now != term {
+            return Err(format!(
+                "leader {} of term {term} is in term {now}; write {written:?}, read {read:?}",
+                leader.node
+            ));
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+    Ok(())
+}
+
+/// Sends one operation on a key to a node; `None` if it has no outcome.
+pub(super) async fn write(node: &LiveNode, op: KvOp) -> Option<KvOutcome> {
+    let (reply, response) = oneshot::channel();
+    node.send(Input::Kv(KvCommand {
+        tenant: Tenant::DEFAULT,
+        ops: vec![op],
+        request: None,
+        reply,
+    }));
+    response.await.ok()?.ok()
+}

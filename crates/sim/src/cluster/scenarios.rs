@@ -1,0 +1,207 @@
+//! Three nodes with the default timeouts on a given network. All times are simulated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use queen_broker::api::{KvAction, KvOp};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::judge::Judge;
+use super::liveness::{BadLink, serves, settled_leader, survives, write};
+use super::net::{Delays, Net};
+use super::node::{LiveNode, Sizes, Watchers};
+use super::trace::Trace;
+use super::world::{End, World};
+use super::{live, sizes, within};
+use crate::client::keys;
+use crate::rng::Rng;
+
+const SECOND: Duration = Duration::from_secs(1);
+const ZONES: Delays = Delays { latency_ms: 9, ..Delays::LOCAL };
+const REGIONS: Delays = Delays { latency_ms: 99, connect_ms: 120, ..Delays::LOCAL };
+
+/// The cluster, its leader and the followers' ids.
+async fn cluster(seed: u64, delays: Delays) -> (World, Arc<LiveNode>, [u64; 2]) {
+    let trace = Trace::new(false);
+    let (judge, net) = (Judge::new(trace.clone()), Net::new(seed, delays, trace.clone()));
+    let sizes = Sizes {
+        election: SECOND,
+        disk_ms: 1,
+        log_keep: 4096,
+        cache_bytes: 64 << 20,
+        ..sizes(&mut Rng::new(seed))
+    };
+    let world = World::new(Watchers { trace, judge, net }, sizes, 3, seed, &[]);
+    for node in world.nodes() {
+        world.begin(node);
+    }
+    settled_leader(&world).await.unwrap();
+    sleep(2 * SECOND).await;
+    let leader = settled_leader(&world).await.unwrap();
+    let followers = [leader.node % 3 + 1, (leader.node + 1) % 3 + 1];
+    (world, leader, followers)
+}
+
+/// Mean latency of consecutive writes.
+async fn latency(node: &LiveNode, count: u32) -> Duration {
+    let began = Instant::now();
+    for _ in 0..count {
+        write(node, keys::incr("n")).await.unwrap();
+    }
+    began.elapsed() / count
+}
+
+/// Waits until another node leads and has committed a write.
+async fn successor(world: &World, old: u64) -> Arc<LiveNode> {
+    let find = || live(world).into_iter().find(|node| node.node != old && node.leads());
+    assert!(within(30 * SECOND, || find().is_some()).await);
+    let next = find().unwrap();
+    latency(&next, 1).await;
+    next
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_writes_take_one_round_trip_each() {
+    let (_world, leader, _) = cluster(1, REGIONS).await;
+    let alone = latency(&leader, 1).await;
+    let client = async |number: u32| {
+        sleep(number * Duration::from_millis(7)).await;
+        latency(&leader, 10).await
+    };
+    let slowest = join_all((0..16).map(client)).await.into_iter().max().unwrap();
+    assert!(slowest < alone.mul_f64(1.2), "{slowest:?} against {alone:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_cluster_keeps_its_leader_and_serves_reads_on_followers() {
+    let (world, leader, [follower, _]) = cluster(2, REGIONS).await;
+    serves(&leader, leader.cluster.view().term, 20 * SECOND).await.unwrap();
+    let follower = world.node(follower).unwrap();
+    timeout(2 * SECOND, follower.cluster.ready_to_read()).await.unwrap().unwrap();
+    for peer in follower.cluster.peers() {
+        assert!((200..210).contains(&peer.round_trip.unwrap().as_millis()), "{peer:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_entry_on_a_slow_link_is_sent_once() {
+    let (world, leader, [follower, _]) = cluster(3, Delays { bytes_per_ms: 100, ..ZONES }).await;
+    let (term, began) = (leader.cluster.view().term, Instant::now());
+    let is_stalled = within(30 * SECOND, || leader.cluster.commit_stall().is_some());
+    tokio::select! {
+        written = write(&leader, keys::put("large", &"x".repeat(1_000_000))) => assert!(written.is_some()),
+        is_stalled = is_stalled => panic!("no commit; reported as stalled: {is_stalled}"),
+    }
+    assert!(began.elapsed() >= 10 * SECOND);
+    serves(&leader, term, SECOND).await.unwrap();
+    let sent = world.watchers.net.sent_bytes(leader.node, follower);
+    assert!(sent < 1_100_000, "{sent}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_killed_leader_is_replaced_at_once_and_a_silent_one_after_its_lease() {
+    for (seed, delays, is_killed, limit_ms) in [
+        (4, ZONES, true, 400),
+        (5, ZONES, true, 400),
+        (6, ZONES, false, 2000),
+        (7, REGIONS, true, 2500),
+    ] {
+        let (world, leader, _) = cluster(seed, delays).await;
+        latency(&leader, 100).await;
+        let (old, began) = (leader.node, Instant::now());
+        drop(leader);
+        if is_killed {
+            world.end(old, &End::Kill);
+        } else {
+            world.pause(old, true);
+        }
+        successor(&world, old).await;
+        assert!(began.elapsed().as_millis() < limit_ms, "seed {seed}: {:?}", began.elapsed());
+        for node in world.nodes() {
+            world.end(node, &End::Kill);
+        }
+    }
+}
+
+/// Both followers take turns, so each also votes after it has wrongly found the leader gone.
+#[tokio::test(start_paused = true)]
+async fn one_follower_with_a_bad_link_does_not_depose_the_leader() {
+    let (world, leader, followers) = cluster(8, ZONES).await;
+    for link in BadLink::ALL {
+        for follower in followers {
+            assert_eq!(survives(&world, &leader, follower, link).await, Ok(()), "{link:?}");
+            settled_leader(&world).await.unwrap();
+        }
+    }
+    // Without writes the follower's log is current, so only the lease protects the leader.
+    let term = leader.cluster.view().term;
+    world.watchers.net.cut(leader.node, followers[0]);
+    sleep(5 * SECOND).await;
+    serves(&leader, term, SECOND).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_only_looks_dead_gives_no_stale_response() {
+    let (world, leader, followers) = cluster(9, ZONES).await;
+    for follower in followers {
+        world.watchers.net.reject(follower, leader.node);
+        world.watchers.net.reject(leader.node, follower);
+    }
+    successor(&world, leader.node).await;
+    assert!(leader.leads() && leader.cluster.quorum_age().unwrap() < SECOND);
+    // The successor has created the key.
+    let is_absent =
+        KvOp { action: KvAction::Check { key: "n".to_owned(), expect: 0 }, ..keys::get("n") };
+    let (checked, read) = tokio::join!(
+        timeout(5 * SECOND, write(&leader, is_absent)),
+        leader.cluster.ready_to_read()
+    );
+    assert!(checked.is_err() && read.is_err(), "{checked:?} {read:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_disks_on_the_followers_are_reported_and_cause_no_election() {
+    let (world, leader, followers) = cluster(10, ZONES).await;
+    let term = leader.cluster.view().term;
+    for follower in followers {
+        world.slow_disk(follower, 8000);
+    }
+    let is_stalled = within(7 * SECOND, || leader.cluster.commit_stall().is_some());
+    assert!(tokio::join!(is_stalled, latency(&leader, 1)).0);
+    assert!(within(SECOND, || leader.cluster.commit_stall().is_none()).await);
+    assert_eq!((leader.leads(), leader.cluster.view().term), (true, term));
+}
+
+/// openraft refuses entries once the lease has lapsed, and accepts them again in the same term.
+#[tokio::test(start_paused = true)]
+async fn entries_refused_during_a_lapsed_lease_commit_in_order() {
+    let (world, leader, followers) = cluster(11, ZONES).await;
+    let term = leader.cluster.view().term;
+    for follower in followers {
+        world.watchers.net.cut(follower, leader.node);
+    }
+    let client = async |number: u32| {
+        sleep(Duration::from_millis(1400) + number * Duration::from_millis(7)).await;
+        if number == 30 {
+            world.watchers.net.heal(|_, _| true);
+        }
+        write(&leader, keys::incr("n")).await
+    };
+    assert!(join_all((0..80).map(client)).await.iter().all(Option::is_some));
+    assert_eq!((leader.cluster.view().term, world.watchers.judge.violations()), (term, Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_forwards_nothing_until_a_leader_has_contacted_it() {
+    let (world, leader, [follower, _]) = cluster(12, ZONES).await;
+    world.end(follower, &End::Kill);
+    world.watchers.net.cut(leader.node, follower);
+    sleep(SECOND).await;
+    world.begin(follower);
+    assert!(within(SECOND, || world.node(follower).is_some()).await);
+    let cluster = world.node(follower).unwrap().cluster.clone();
+    assert_eq!((cluster.view().leader, cluster.leader()), (Some(leader.node), None));
+    world.watchers.net.heal(|_, _| true);
+    assert!(within(10 * SECOND, || cluster.leader().is_some()).await);
+}
