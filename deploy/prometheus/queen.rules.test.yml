@@ -58,6 +58,91 @@ tests:
               summary: b does not answer
               description: "When it refused to start, its log ends with a FATAL line that says why and what to do."
 
+  - name: a restart during an outage
+    interval: 15s
+    input_series:
+      - series: queen_raft_quorum_ack_seconds{instance="a"}
+        values: "0.1 15 30 stale _ 2 17 0.1"
+      - series: queen_raft_has_leader{instance="a"}
+        values: "1 0 0 stale _ 0 0 1"
+    alert_rule_test:
+      - eval_time: 60s
+        alertname: QueenNoQuorum
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: a has heard of no majority for 30s
+              description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+      - eval_time: 75s
+        alertname: QueenNoQuorum
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: a has heard of no majority for 2s
+              description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+      - eval_time: 90s
+        alertname: QueenNoQuorum
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: a has heard of no majority for 17s
+              description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+      - { eval_time: 105s, alertname: QueenNoQuorum, exp_alerts: [] }
+
+  - name: a restart in a healthy cluster, and a node that waits to be added
+    interval: 15s
+    input_series:
+      - series: queen_raft_quorum_ack_seconds{instance="a"}
+        values: "0.1 stale _ _ 40 0.1"
+      - series: queen_raft_has_leader{instance="a"}
+        values: "1 stale _ _ 0 1"
+      - series: queen_raft_quorum_ack_seconds{instance="new"}
+        values: "0+15x30"
+      - series: queen_raft_role{instance="new", role="learner"}
+        values: "1x30"
+      - series: queen_serving{instance="new"}
+        values: "0x30"
+    alert_rule_test:
+      - { eval_time: 60s, alertname: QueenNoQuorum, exp_alerts: [] }
+      - { eval_time: 75s, alertname: QueenNoQuorum, exp_alerts: [] }
+      - { eval_time: 4m, alertname: QueenNotServing, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: QueenNotServing
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: new }
+            exp_annotations:
+              summary: new is running but not serving; /health gives the reason
+
+  - name: a leader that cannot commit
+    interval: 15s
+    input_series:
+      - series: queen_raft_commit_stall_seconds{instance="a"}
+        values: "0 10 25 0"
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: QueenCannotCommit
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: a leads but has been unable to commit for 25s
+              description: Writes time out. Check the disks of the voters and the links between them.
+      - { eval_time: 45s, alertname: QueenCannotCommit, exp_alerts: [] }
+
+  - name: repeated elections, and a rolling restart
+    interval: 1m
+    input_series:
+      - series: queen_raft_leader_changes_total{instance="a"}
+        values: "1+1x15"
+      - series: queen_raft_leader_changes_total{instance="b"}
+        values: "1x5 2 1 2x8"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: QueenFrequentElections
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a has seen more than 5 leader changes in 15 minutes
+
   - name: the first dead letters of a queue, and old ones under another leader
     interval: 15s
     input_series:

@@ -11,12 +11,39 @@ groups:
           description: "When it refused to start, its log ends with a FATAL line that says why and what to do."
 
       - alert: QueenNoQuorum
-        expr: queen_raft_quorum_ack_seconds > 5
+        # A restart must not resolve the alert. last_over_time covers the time in which the node is down or loading. After that
+        # its age starts at zero again, so a missing leader counts too, except on a node that waits to be added.
+        expr: |
+          (
+            last_over_time(queen_raft_quorum_ack_seconds[10m]) > 5
+            or (last_over_time(queen_raft_quorum_ack_seconds[10m]) and last_over_time(queen_raft_has_leader[10m]) == 0)
+          ) unless ignoring (role) last_over_time(queen_raft_role{role="learner"}[10m]) == 1
         for: 15s
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has heard of no majority for {{ $value | humanizeDuration }}"
           description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+
+      - alert: QueenCannotCommit
+        expr: queen_raft_commit_stall_seconds > 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} leads but has been unable to commit for {{ $value | humanizeDuration }}"
+          description: "Writes time out. Check the disks of the voters and the links between them."
+
+      - alert: QueenNotServing
+        expr: queen_serving == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is running but not serving; /health gives the reason"
+
+      - alert: QueenFrequentElections
+        expr: increase(queen_raft_leader_changes_total[15m]) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has seen more than 5 leader changes in 15 minutes"
 
       - alert: QueenDiskFull
         expr: queen_raft_storage_full == 1

@@ -108,8 +108,12 @@ impl Browser {
         cluster.launch_with(2, &[("QUEEN_RAFT_JOIN", "true")])?;
         tally.add(self.run("cluster-add", &first, &addresses)?);
         cluster.wait_equal()?;
-        cluster.kill(1);
         cluster.kill(2);
+        cluster.leader()?;
+        for at in [0, 1] {
+            tally.add(self.run("cluster-degraded", cluster.options(at)?, &[])?);
+        }
+        cluster.kill(1);
         tally.add(self.run("cluster-lost", &first, &addresses)?);
         cluster.node(0)?.check_running()?;
         Ok(tally)

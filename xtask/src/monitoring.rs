@@ -93,7 +93,16 @@ fn scrape(scratch: &Scratch, options: &NodeOptions) -> anyhow::Result<BTreeSet<S
 }
 
 /// Series that a node has as a member of a cluster, and a minute after its first delivery.
-const ELSEWHERE: [&str; 2] = ["queen_raft_quorum_ack_seconds", "queen_queue_pop_lag_milliseconds"];
+const ELSEWHERE: [&str; 8] = [
+    "queen_raft_commit_stall_seconds",
+    "queen_raft_has_leader",
+    "queen_raft_leader_changes_total",
+    "queen_raft_peer_lag_entries",
+    "queen_raft_peer_round_trip_seconds",
+    "queen_raft_traffic_bytes_total",
+    "queen_raft_quorum_ack_seconds",
+    "queen_queue_pop_lag_milliseconds",
+];
 
 /// The names of all series that the rules and the dashboard ask for.
 fn asked() -> anyhow::Result<BTreeSet<String>> {

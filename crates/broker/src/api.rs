@@ -47,7 +47,7 @@ pub use groups::{
 };
 pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};
 pub use letters::{LetterRef, LetterSelect, Replay, ReplayEnd, ReplayTo, Seek, SeekTo};
-pub use members::{Member, Members, MembersChange, MembersError};
+pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
 pub use messages::{
     ConsumeMode, DamagedMessages, MESSAGES_DEPTH_MAX, MessageDetail, MessageGroup, MessagePage,
     MessageQuery, MessageRow, MessageStatus, PartitionRef,
@@ -60,7 +60,7 @@ pub use queen_planner::kv::{
 };
 pub use queen_planner::stream::{Registered, Registration, StateOp};
 pub use queen_planner::timer::{TimerAction, TimerOp, TimerResult};
-pub use queen_raft::{Compared, Digested, Refused, Skipped};
+pub use queen_raft::{Compared, Digested, PeerStats, Refused, Skipped, Traffic};
 pub use queen_state::QUEUE_MODE;
 pub use queues::{
     Counts, PartitionSummary, QueueDetail, QueueLiveness, QueueSummary, QueueTally, Stored,
@@ -662,6 +662,11 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
 
     /// What the node knows of its cluster, from memory only; `None` for a node alone.
     fn members(&self) -> Option<Members>;
+
+    /// Replication and network statistics, from memory only; `None` for a single node.
+    fn cluster_stats(&self) -> Option<ClusterStats> {
+        None
+    }
 
     /// Compares the rows of all members after the next entry, on the node that leads. Members that have not answered within
     /// `limit` are left open.

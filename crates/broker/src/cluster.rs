@@ -13,7 +13,7 @@ use queen_state::State;
 
 use crate::api::{CallError, Place};
 use crate::core::Shared;
-pub(crate) use members::{change_members, compare_members, members};
+pub(crate) use members::{change_members, compare_members, members, stats};
 
 /// A leader that a majority has not answered for this long serves nobody: another one may have been elected.
 const QUORUM_AGE_MAX: Duration = Duration::from_millis(1500);
@@ -216,9 +216,7 @@ fn role(
         return ("learner", Some(reason));
     }
     if shared.is_leading() {
-        let answers = view.quorum_age.is_none_or(|age| age < QUORUM_AGE_MAX);
-        let reason = "no majority of the voters answers this leader";
-        return ("leader", (!answers).then(|| reason.to_owned()));
+        return ("leader", leader_problem(view.quorum_age, cluster.commit_stall()));
     }
     let Some(own) = own else {
         let reason = if view.members.is_empty() {
@@ -239,9 +237,30 @@ fn role(
     (role, shared.readiness.refusal(behind, lag))
 }
 
+/// Why a leader is not healthy. Heartbeats can succeed while entries do not commit, so both are checked.
+fn leader_problem(quorum_age: Option<Duration>, commit_stall: Option<Duration>) -> Option<String> {
+    if quorum_age.is_some_and(|age| age >= QUORUM_AGE_MAX) {
+        return Some("no majority of the voters answers this leader".to_owned());
+    }
+    let seconds = commit_stall?.as_secs();
+    Some(format!(
+        "this leader cannot commit: no progress for {seconds} s; check the disks of the voters and the links between them"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_leader_that_cannot_commit_is_not_healthy() {
+        let (recent, long) = (Some(Duration::from_millis(50)), Some(Duration::from_secs(7)));
+        assert_eq!(leader_problem(recent, None), None);
+        assert!(
+            leader_problem(recent, long).unwrap().contains("cannot commit: no progress for 7 s")
+        );
+        assert!(leader_problem(long, long).unwrap().starts_with("no majority"));
+    }
 
     #[test]
     fn a_follower_that_is_behind_and_stands_still_is_not_healthy() {

@@ -21,11 +21,11 @@ use tokio::time::Instant;
 use crate::admission::{AdmissionSeries, Admissions};
 
 use crate::api::{
-    AckAnswer, AckItem, Admission, Api, Backup, CallError, Compared, Configured, CycleAnswer,
-    Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome, LetterRef, LetterSelect, Members,
-    MembersChange, MembersError, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, PushStatus,
-    QueryCycle, Registered, Registration, Replay, ReplayTo, RequestId, Seek, TimerAction, TimerOp,
-    TimerResult, Trace, Transaction, TransactionAnswer,
+    AckAnswer, AckItem, Admission, Api, Backup, CallError, ClusterStats, Compared, Configured,
+    CycleAnswer, Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome, LetterRef,
+    LetterSelect, Members, MembersChange, MembersError, Place, PopAnswer, PopRequest, PushAnswer,
+    PushBatch, PushStatus, QueryCycle, Registered, Registration, Replay, ReplayTo, RequestId, Seek,
+    TimerAction, TimerOp, TimerResult, Trace, Transaction, TransactionAnswer,
 };
 use crate::backup;
 use crate::cluster;
@@ -544,6 +544,10 @@ impl Api for Broker {
 
     fn members(&self) -> Option<Members> {
         cluster::members(&self.shared)
+    }
+
+    fn cluster_stats(&self) -> Option<ClusterStats> {
+        cluster::stats(&self.shared)
     }
 
     async fn may_read(&self, limit: Duration) -> bool {

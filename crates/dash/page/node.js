@@ -49,7 +49,7 @@ export function start(signal) {
   ask("overview", () => get("api/v1/resources/overview", { signal }), sampleBacklog);
   ask("series", async () => series(await get("metrics/prometheus", { signal })), sampleWork);
   const members = ask("members", async () =>
-    node.isAlone === false ? get("api/v1/raft/liveness", { signal }) : undefined,
+    node.isAlone === false ? get("api/v1/raft/liveness?askLeader=true", { signal }) : undefined,
   );
 }
 

@@ -40,12 +40,11 @@ function ofNode(health, series) {
 export function quorum(members) {
   if (!members) return undefined;
   const voters = members.members.filter((member) => member.role === "voter");
-  const isLeader = members.viewLeaderId === members.nodeId;
-  const live = voters.filter(
-    (member) => member.local || member.state === "leader" || (isLeader && member.state !== "unreachable"),
-  );
+  // Only the leader observes the other nodes. A follower passes on the leader's view when it can get it.
+  const isKnown = members.viewLeaderId !== null;
+  const live = voters.filter((member) => member.state !== "unreachable");
   const needed = Math.floor(voters.length / 2) + 1;
-  return { voters: voters.length, needed, live: isLeader ? live.length : null, hasLeader: members.leaderId !== null };
+  return { voters: voters.length, needed, live: isKnown ? live.length : null, hasLeader: members.leaderId !== null };
 }
 
 function ofCluster(members) {

@@ -6,6 +6,7 @@
 //! is one of the few calls that nobody remembers.
 //! F3. A member that cannot serve what was handed to it says so in a header, having done nothing: that is handed on again.
 
+mod ask;
 mod progress;
 
 use std::time::Duration;
@@ -13,17 +14,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, ORIGIN, REFERER,
-    TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, ORIGIN, REFERER, TRANSFER_ENCODING,
+    UPGRADE,
 };
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
+use hyper::{HeaderMap, Request, Response, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
 use crate::answer::AnswerBody;
-use crate::attempt::{self, Attempt};
+use crate::attempt::Attempt;
 use crate::error::{Answer, ApiError};
 use progress::{Progress, Upload};
 
@@ -108,36 +109,6 @@ impl Forwarder {
         *answer.status_mut() = answered.status;
         *answer.headers_mut() = end_to_end(&answered.headers);
         Ok(answer)
-    }
-}
-
-impl Forwarder {
-    /// Asks the member at `host:port` for something of its own, with the right of whoever sent these headers.
-    ///
-    /// # Errors
-    /// Why there is no answer, for a person.
-    pub(crate) async fn ask(
-        &self,
-        headers: &HeaderMap,
-        address: &str,
-        path: &str,
-        bytes_max: usize,
-    ) -> Result<Bytes, String> {
-        let mut request = Request::new(Progress::new().upload(Bytes::new()));
-        let uri = format!("http://{address}{path}").parse::<Uri>();
-        *request.uri_mut() = uri.map_err(|error| format!("{address} is no address: {error}"))?;
-        if let Some(right) = headers.get(AUTHORIZATION) {
-            request.headers_mut().insert(AUTHORIZATION, right.clone());
-        }
-        attempt::mark(request.headers_mut());
-        let answer = self.0.request(request).await;
-        let answer = answer.map_err(|error| format!("{address} cannot be reached: {error}"))?;
-        let (parts, body) = answer.into_parts();
-        if parts.status != StatusCode::OK {
-            return Err(format!("{address} answers {}", parts.status));
-        }
-        let body = Limited::new(body, bytes_max).collect().await;
-        Ok(body.map_err(|error| format!("the answer of {address} broke off: {error}"))?.to_bytes())
     }
 }
 

@@ -276,7 +276,7 @@ async fn dispatch_other<A: Api>(
         Op::SetEphemeralSwitch => switches::set_ephemeral(call, &body).await,
         Op::RaftStatus => raft::status(call),
         Op::RaftMembers => raft::members(call).await,
-        Op::RaftLiveness => raft::liveness(call),
+        Op::RaftLiveness => raft::liveness(call).await,
         Op::NodeHistory => history::rows(call).await,
         Op::QueueHistory => history::queue_rows(call).await,
         Op::StatusOverview => status::status(call).await,

@@ -8,6 +8,7 @@ mod identity;
 mod leaving;
 mod members;
 mod skip;
+mod status;
 mod switches;
 pub(crate) mod trio;
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use queen_raft::{PeerStats, Traffic};
+
 /// What a node knows of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
@@ -61,6 +63,20 @@ pub struct Member {
     pub matched: Option<u64>,
     /// Time since its last answer; only a leader knows.
     pub answered: Option<Duration>,
+}
+
+/// Replication and network statistics of a member since it started.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ClusterStats {
+    /// How long this leader has been unable to commit; `None` while it makes progress, and on other nodes.
+    pub commit_stall: Option<Duration>,
+    /// The number of leaders seen, including the first.
+    pub leader_changes: u64,
+    /// Bytes exchanged with all other nodes, including former members, by channel.
+    pub traffic: Vec<Traffic>,
+    /// One element for each other member.
+    pub peers: Vec<PeerStats>,
 }
 
 /// What is to be changed.

@@ -9,7 +9,7 @@ use queen_raft::{Change, MemberView, NotChanged, View};
 use queen_record::hash::checksum;
 
 use super::{leader, place, standing};
-use crate::api::{Compared, Member, Members, MembersChange, MembersError, Place};
+use crate::api::{ClusterStats, Compared, Member, Members, MembersChange, MembersError, Place};
 use crate::core::Shared;
 use crate::cycle::Input;
 
@@ -42,6 +42,16 @@ pub(crate) fn members(shared: &Shared) -> Option<Members> {
         promote_lag_max: cluster.promote_lag_max(),
         members: view.members.iter().map(|member| known(member, leads)).collect(),
         voters: view.voters,
+    })
+}
+
+/// Replication and network statistics; `None` for a single node.
+pub(crate) fn stats(shared: &Shared) -> Option<ClusterStats> {
+    shared.cluster.get().map(|cluster| ClusterStats {
+        commit_stall: cluster.commit_stall(),
+        leader_changes: cluster.leader_changes(),
+        traffic: cluster.traffic(),
+        peers: cluster.peers(),
     })
 }
 

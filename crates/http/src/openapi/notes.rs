@@ -235,7 +235,7 @@ and looked at."
         Op::Health => {
             "`leader` says whether the node knows one, `role` whether it is it. `applied` and `commit` count entries. `lag` is how \
 old what the node shows is, in ms, once it is more than 1,000 entries behind; above 2,000 ms it does not serve (both are settings). `quorumAckMs` \
-is the time since a majority of the voters was heard of; a node alone has no such field. `damage` is what a read of the logs \
+is the time since a majority of the voters was heard of; a node alone has no such field. A leader whose entries have stopped committing responds 503, even while a majority answers its heartbeats. `damage` is what a read of the logs \
 met last; it is the `reason` too, unless `QUEEN_DAMAGE_ACCEPTED` names the file."
         }
         Op::RaftStatus => {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use queen_broker::api::{Api, Member};
 use queen_dash::history::queues::{QueueHistory, QueueRow};
@@ -19,9 +19,7 @@ use crate::json::Json;
 use crate::routes::wide;
 use crate::time;
 
-/// How long a member has to tell its rows.
-const ASK_MAX: Duration = Duration::from_millis(1500);
-/// Bytes that it has for it: some hundred rows, or those of many queues.
+/// The largest response of a member: some hundred rows, or those of many queues.
 const ROWS_BYTES_MAX: usize = 4 << 20;
 const QUEUES_BYTES_MAX: usize = 32 << 20;
 /// Steps that are shown where nothing needs to have happened in them; of a longer time the last ones.
@@ -255,11 +253,8 @@ async fn ask_others<A: Api, T: Send + 'static>(
             (call.forwarder.clone(), call.headers.clone(), path.clone());
         asked.spawn(async move {
             let Member { node, http, .. } = member;
-            let told = forwarder.ask(&headers, &http, &path, bytes_max);
-            let told = match tokio::time::timeout(ASK_MAX, told).await {
-                Ok(told) => told.and_then(|told| read(&told)),
-                Err(_) => Err(format!("{http} has not answered within {ASK_MAX:?}")),
-            };
+            let told = forwarder.ask(&headers, &http, &path, bytes_max).await;
+            let told = told.and_then(|told| read(&told));
             (node, told.inspect_err(|error| debug!("no history of node {node}: {error}")).ok())
         });
     }

@@ -1,5 +1,6 @@
 //! `/metrics` (for people), `/metrics/prometheus`, `/status`, and the refresh that has nothing to do.
 
+mod cluster;
 mod queues;
 
 use std::time::Duration;
@@ -68,12 +69,7 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
             .collect(),
     );
     let health = call.gate.health();
-    let heard = health.quorum_ack.map(|age| (Tenant::DEFAULT, Vec::new(), age.as_secs_f64()));
-    series.gauge(
-        "queen_raft_quorum_ack_seconds",
-        "since a majority of the voters was heard of",
-        heard.into_iter().collect(),
-    );
+    cluster::add(&mut series, call, &health);
     // The leader speaks for all: else everything would be counted once for each node.
     if let Ok(api) = call.api()
         && health.role == "leader"

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::thread::available_parallelism;
-use std::time::Duration;
 
 use queen_broker::api::{Api, Member, Members};
 use serde_json::{Map, Value, json};
@@ -13,11 +12,10 @@ use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::members::{is_live, known, list, millis, view_age};
 
-/// How long a member has to tell of itself.
-const ASK_MAX: Duration = Duration::from_millis(1500);
-/// Bytes that it has for it.
+/// The largest status response of a member.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
 const STATUS: &str = "/api/v1/raft/status";
+const LIVENESS: &str = "/api/v1/raft/liveness";
 
 /// This node.
 pub(super) fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -39,11 +37,8 @@ pub(super) async fn members<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErr
         let (forwarder, headers, member) =
             (call.forwarder.clone(), call.headers.clone(), member.clone());
         asked.spawn(async move {
-            let told = forwarder.ask(&headers, &member.http, STATUS, BLOCK_BYTES_MAX);
-            let told = match tokio::time::timeout(ASK_MAX, told).await {
-                Ok(told) => told.and_then(|told| told_block(&told, &member)),
-                Err(_) => Err(format!("{} has not answered within {ASK_MAX:?}", member.http)),
-            };
+            let told = forwarder.ask(&headers, &member.http, STATUS, BLOCK_BYTES_MAX).await;
+            let told = told.and_then(|told| told_block(&told, &member));
             (member.node, told.unwrap_or_else(|error| unreachable(&member, &error)))
         });
     }
@@ -64,10 +59,16 @@ pub(super) async fn members<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErr
     Ok(error::ok_in(call.room(json.as_slice().len() as u64).await?, json))
 }
 
-/// Who answered the leader when, from memory.
-pub(super) fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+/// Who answered the leader when, from memory; with `askLeader`, from the leader's memory if it responds.
+pub(super) async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let members = known(call)?;
     let mut json = Json::new();
+    if call.query.boolean("askLeader")? == Some(true)
+        && let Some(view) = leader_liveness(call, &members).await
+    {
+        json.raw(&view.to_string());
+        return Ok(error::ok(json));
+    }
     json.raw("{").field("engine").string("raft").field("nodeId").u64(members.node);
     json.field("leaderId").option(members.leader, Json::u64).field("term").u64(members.term);
     json.field("viewAgeMs").option(view_age(&members), Json::u64);
@@ -84,6 +85,24 @@ pub(super) fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     }
     json.raw("]}");
     Ok(error::ok(json))
+}
+
+/// The leader's liveness view, with this node marked as the local one. `None` if no other node responds as the leader.
+async fn leader_liveness<A: Api>(call: &Call<'_, A>, members: &Members) -> Option<Value> {
+    let leader = members.leader.filter(|leader| *leader != members.node)?;
+    let address = &members.members.iter().find(|member| member.node == leader)?.http;
+    let body = call.forwarder.ask(call.headers, address, LIVENESS, BLOCK_BYTES_MAX).await;
+    let body =
+        body.inspect_err(|error| tracing::debug!("no view from the leader: {error}")).ok()?;
+    let mut view: Value = serde_json::from_slice(&body).ok()?;
+    if view.get("viewLeaderId")? != leader {
+        return None;
+    }
+    *view.get_mut("nodeId")? = json!(members.node);
+    for row in view.get_mut("members")?.as_array_mut()? {
+        *row.get_mut("local")? = json!(row.get("nodeId")? == members.node);
+    }
+    Some(view)
 }
 
 fn role(member: &Member) -> &'static str {

@@ -453,6 +453,15 @@ async fn every_member_tells_of_itself() {
     let shown = asked.get("/api/v1/raft/liveness").await.json();
     assert_eq!((&shown["viewAgeMs"], &shown["viewLeaderId"]), (&json!(1234), &Value::Null));
     assert_eq!(shown["members"][1]["state"], Value::Null);
+
+    let path = "/api/v1/raft/liveness?askLeader=true";
+    let view = asked.get(path).await.json();
+    assert_eq!([&view["nodeId"], &view["viewLeaderId"]], [1, 3]);
+    assert_eq!(view["members"][1]["state"], "unreachable");
+    assert_eq!([&view["members"][0]["local"], &view["members"][2]["local"]], [true, false]);
+    // The view of a node that no longer leads is not passed on.
+    *leader.fake.members.lock().unwrap() = Some(following());
+    assert_eq!(asked.get(path).await.json(), shown);
 }
 
 #[tokio::test]

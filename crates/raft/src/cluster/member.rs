@@ -17,7 +17,7 @@ use super::changes::Rules;
 use super::errands::NotRun;
 use super::identity::Identity;
 use super::machine::{Core, Event};
-use super::network::{Caller, PeerStats};
+use super::network::{Caller, PeerStats, Traffic};
 use super::start::ClusterOptions;
 use super::store::Shared;
 use super::types::{Member, Raft, entry_index, log_id, raft_index};
@@ -251,6 +251,11 @@ impl Cluster {
     /// The number of leaders that this node has seen since it started, the first one included.
     pub fn leader_changes(&self) -> u64 {
         self.shared.status.lock().leader_changes
+    }
+
+    /// Bytes exchanged with all other nodes since the start, by channel.
+    pub fn traffic(&self) -> Vec<Traffic> {
+        self.shared.network.total()
     }
 
     /// Round-trip time and traffic for each other member.

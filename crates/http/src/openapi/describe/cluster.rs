@@ -71,7 +71,11 @@ pub(super) const MEMBERS: Described = described(
 pub(super) const LIVENESS: Described = described(
     "cluster",
     "Who answered the leader when",
-    &[],
+    &[(
+        "askLeader",
+        "bool",
+        "return the leader's view if it responds; viewLeaderId is null if it does not",
+    )],
     None,
     &[
         (

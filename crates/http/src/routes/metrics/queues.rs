@@ -24,11 +24,26 @@ pub(super) struct Series {
 impl Series {
     /// Adds a family; without a series it is left out.
     pub(super) fn gauge<V: Display>(&mut self, name: &str, help: &str, series: Vec<One<V>>) {
+        self.family(name, "gauge", help, series);
+    }
+
+    /// Adds a family of counters.
+    pub(super) fn counter(&mut self, name: &str, help: &str, series: Vec<One<u64>>) {
+        self.family(name, "counter", help, series);
+    }
+
+    /// Adds a gauge without labels.
+    pub(super) fn single(&mut self, name: &str, help: &str, value: impl Display) {
+        self.head(name, "gauge", help);
+        self.line(format_args!("{name} {value}\n"));
+    }
+
+    fn family<V: Display>(&mut self, name: &str, kind: &str, help: &str, series: Vec<One<V>>) {
         if series.is_empty() {
             return;
         }
         self.left_out += series.len().saturating_sub(SERIES_MAX);
-        self.head(name, help);
+        self.head(name, kind, help);
         for (tenant, labels, value) in series.into_iter().take(SERIES_MAX) {
             let tenant = (tenant != Tenant::DEFAULT).then(|| ("tenant", tenant.to_string()));
             let labels = tenant.into_iter().chain(labels);
@@ -40,14 +55,16 @@ impl Series {
 
     /// All of it.
     pub(super) fn into_text(mut self) -> String {
-        self.head(LEFT_OUT, "series of queues beyond the first thousand of a family");
-        let left_out = self.left_out;
-        self.line(format_args!("{LEFT_OUT} {left_out}\n"));
+        self.single(
+            LEFT_OUT,
+            "series of queues beyond the first thousand of a family",
+            self.left_out,
+        );
         self.text
     }
 
-    fn head(&mut self, name: &str, help: &str) {
-        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} gauge\n"));
+    fn head(&mut self, name: &str, kind: &str, help: &str) {
+        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {

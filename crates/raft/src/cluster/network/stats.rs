@@ -116,6 +116,21 @@ impl NetworkStats {
         PeerStats { node, round_trip: self.round_trip(node), traffic: traffic.collect() }
     }
 
+    /// The traffic of all peers, including former members, so that the sums never decrease.
+    pub(crate) fn total(&self) -> Vec<Traffic> {
+        let mut total =
+            Channel::NAMES.map(|channel| Traffic { channel, sent_bytes: 0, received_bytes: 0 });
+        for peer in self.peers.lock().values() {
+            for (sum, (sent, received)) in
+                total.iter_mut().zip(peer.sent.iter().zip(&peer.received))
+            {
+                sum.sent_bytes += sent.load(Ordering::Relaxed);
+                sum.received_bytes += received.load(Ordering::Relaxed);
+            }
+        }
+        total.into()
+    }
+
     fn counters(&self, node: u64) -> Arc<PeerCounters> {
         self.peers.lock().entry(node).or_default().clone()
     }

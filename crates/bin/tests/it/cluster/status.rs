@@ -1,0 +1,71 @@
+//! What members report about themselves and their peers while the cluster loses its majority.
+
+use serde_json::Value;
+
+use super::push;
+use super::trio::{Trio, wait};
+
+/// The value of a series, which must exist.
+fn metric(trio: &Trio, node: usize, series: &str) -> f64 {
+    let text = trio.call(node, "GET", "/metrics/prometheus", "").1.replace("{}", "");
+    let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    value.unwrap_or_else(|| panic!("no {series} in\n{text}")).parse().unwrap()
+}
+
+fn wait_positive(trio: &Trio, node: usize, series: &str) {
+    wait(
+        || metric(trio, node, series) > 0.0,
+        || format!("{series} of node {node} is not positive"),
+    );
+}
+
+#[test]
+fn an_outage_stays_visible_after_a_restart() {
+    let mut trio = Trio::start(&[]);
+    push(&trio, 0, 1);
+    trio.wait_until_equal();
+    let leader = trio.leader();
+    let (follower, lost) = ((leader + 1) % 3, (leader + 2) % 3);
+    let of_lost = |name: &str| format!("queen_raft_peer_{name}{{peer=\"{}\"}}", lost + 1);
+    let replicated = |direction: &str| {
+        format!(
+            "queen_raft_traffic_bytes_total{{channel=\"replication\",direction=\"{direction}\"}}"
+        )
+    };
+    for (node, role, direction) in [(leader, "leader", "sent"), (follower, "follower", "received")]
+    {
+        for series in [
+            "queen_serving",
+            "queen_raft_has_leader",
+            "queen_raft_term",
+            "queen_raft_leader_changes_total",
+            &format!("queen_raft_role{{role=\"{role}\"}}"),
+            &of_lost("round_trip_seconds"),
+            &replicated(direction),
+        ] {
+            wait_positive(&trio, node, series);
+        }
+    }
+
+    trio.kill(lost);
+    push(&trio, leader, 2);
+    wait_positive(&trio, leader, &of_lost("lag_entries"));
+    let liveness = || trio.call(follower, "GET", "/api/v1/raft/liveness?askLeader=true", "").1;
+    let state =
+        || serde_json::from_str::<Value>(&liveness()).unwrap()["members"][lost]["state"].take();
+    wait(|| state() == "unreachable", liveness);
+
+    // Each of the two comes back alone, and remembers a leader that no longer has a majority.
+    trio.kill(follower);
+    trio.kill(leader);
+    for node in [follower, leader] {
+        trio.restart(node);
+        wait_positive(&trio, node, "queen_raft_term");
+        assert!(metric(&trio, node, "queen_raft_quorum_ack_seconds") > 0.0);
+        for series in ["queen_serving", "queen_raft_has_leader", &replicated("received")] {
+            assert!(metric(&trio, node, series) == 0.0, "{series} of node {node}");
+        }
+        assert!(metric(&trio, node, &of_lost("round_trip_seconds")).is_nan());
+        trio.kill(node);
+    }
+}

@@ -1,0 +1,90 @@
+//! Requests for another member's own status or history.
+//!
+//! The timeout measures silence, not total time: a history can be megabytes, which takes many round trips on a distant link.
+
+use std::error::Error;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Body;
+use hyper::header::AUTHORIZATION;
+use hyper::{HeaderMap, Request, StatusCode, Uri};
+use tokio::time::timeout;
+
+use super::{Forwarder, Progress};
+use crate::attempt;
+
+/// The longest wait for the response head (two round trips on a new connection), and then for each part of the body.
+const SILENCE_MAX: Duration = Duration::from_millis(1500);
+/// Ends a response that trickles in, because a client is waiting.
+const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+
+impl Forwarder {
+    /// Sends `GET path` to the member at `host:port`, with the authorization in `headers`.
+    ///
+    /// # Errors
+    /// A message that says why there is no response.
+    pub(crate) async fn ask(
+        &self,
+        headers: &HeaderMap,
+        address: &str,
+        path: &str,
+        bytes_max: usize,
+    ) -> Result<Bytes, String> {
+        let mut request = Request::new(Progress::new().upload(Bytes::new()));
+        let uri = format!("http://{address}{path}").parse::<Uri>();
+        *request.uri_mut() = uri.map_err(|error| format!("{address} is no address: {error}"))?;
+        if let Some(right) = headers.get(AUTHORIZATION) {
+            request.headers_mut().insert(AUTHORIZATION, right.clone());
+        }
+        attempt::mark(request.headers_mut());
+        let response = timeout(SILENCE_MAX, self.0.request(request))
+            .await
+            .map_err(|_| format!("{address} has not answered within {SILENCE_MAX:?}"))?
+            .map_err(|error| format!("{address} cannot be reached: {error}"))?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("{address} answers {}", response.status()));
+        }
+        let body = read_body(Limited::new(response.into_body(), bytes_max)).await;
+        body.map_err(|error| format!("the response of {address} is incomplete: {error}"))
+    }
+}
+
+async fn read_body<B: Body<Error: Error + Send + Sync + 'static>>(
+    body: Limited<B>,
+) -> Result<Bytes, String> {
+    let progress = Progress::new();
+    let collect = body.inspect_frame(|_| progress.record()).collect();
+    let collected = timeout(BODY_TIME_MAX, progress.timeout(SILENCE_MAX, collect))
+        .await
+        .map_err(|_| format!("still arriving after {BODY_TIME_MAX:?}"))?
+        .ok_or_else(|| format!("no data for {SILENCE_MAX:?}"))?;
+    Ok(collected.map_err(|error| error.to_string())?.to_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures_util::{StreamExt, stream};
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
+
+    use super::*;
+
+    async fn read(parts: usize, gap_ms: u64) -> Result<usize, String> {
+        let frames = stream::iter(0..parts).then(|_| async move {
+            tokio::time::sleep(Duration::from_millis(gap_ms)).await;
+            Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"x")))
+        });
+        read_body(Limited::new(StreamBody::new(frames), parts)).await.map(|body| body.len())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_may_be_slow_but_not_silent_or_endless() {
+        assert_eq!(read(20, 200).await, Ok(20));
+        assert_eq!(read(1, 2000).await.unwrap_err(), "no data for 1.5s");
+        assert_eq!(read(1000, 200).await.unwrap_err(), "still arriving after 30s");
+    }
+}

@@ -1,0 +1,117 @@
+//! Series about the node's health and its peers.
+//!
+//! They are computed at each scrape, so they exist from the start of the process and stay current when the core is stuck.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use queen_broker::api::{Api, ClusterStats, Health, Members, PeerStats, Traffic};
+use queen_record::ids::Tenant;
+
+use super::queues::{One, Series};
+use crate::app::Call;
+
+const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "stopped"];
+
+/// Adds all series that apply to this node.
+pub(super) fn add<A: Api>(series: &mut Series, call: &Call<'_, A>, health: &Health) {
+    series.single("queen_serving", "1 while /health responds 200", u8::from(health.serving));
+    let roles = ROLES.map(|role| labelled("role", role, u8::from(role == health.role)));
+    series.gauge("queen_raft_role", "1 for the current role of the node", roles.into());
+    series.single("queen_raft_term", "current election term", health.term);
+    series.single(
+        "queen_raft_lag_entries",
+        "entries known to be committed and not yet applied on this node",
+        health.committed.saturating_sub(health.applied),
+    );
+    if health.is_clustered {
+        quorum(series, health, call.options.stats.uptime());
+    }
+    if let Ok(api) = call.api()
+        && let (Some(stats), Some(members)) = (api.cluster_stats(), api.members())
+    {
+        replication(series, &stats);
+        peers(series, &stats.peers, &members);
+    }
+}
+
+fn quorum(series: &mut Series, health: &Health, uptime: Duration) {
+    // A sole voter is its own majority. Any other node without a figure has had no majority since it started.
+    let unheard = if health.has_leader { Duration::ZERO } else { uptime };
+    let age = health.quorum_ack.unwrap_or(unheard).as_secs_f64();
+    series.gauge(
+        "queen_raft_quorum_ack_seconds",
+        "since a majority of the voters was heard of",
+        vec![(Tenant::DEFAULT, Vec::new(), age)],
+    );
+    series.single(
+        "queen_raft_has_leader",
+        "1 while the node leads a majority or is in contact with a leader",
+        u8::from(health.has_leader),
+    );
+}
+
+fn replication(series: &mut Series, stats: &ClusterStats) {
+    series.single(
+        "queen_raft_commit_stall_seconds",
+        "time for which this leader has been unable to commit",
+        stats.commit_stall.unwrap_or_default().as_secs_f64(),
+    );
+    series.counter(
+        "queen_raft_leader_changes_total",
+        "leaders seen since the start, including the first",
+        vec![(Tenant::DEFAULT, Vec::new(), stats.leader_changes)],
+    );
+    series.counter(
+        "queen_raft_traffic_bytes_total",
+        "bytes exchanged with other nodes over raft connections",
+        traffic(None, &stats.traffic).collect(),
+    );
+}
+
+/// An unknown figure is NaN, so that every node has the same series for every peer.
+fn peers(series: &mut Series, peers: &[PeerStats], members: &Members) {
+    let round_trip = |peer: &PeerStats| {
+        labelled("peer", peer.node, peer.round_trip.map_or(f64::NAN, |time| time.as_secs_f64()))
+    };
+    series.gauge(
+        "queen_raft_peer_round_trip_seconds",
+        "recent round-trip time to a peer",
+        peers.iter().map(round_trip).collect(),
+    );
+    let others = members.members.iter().filter(|member| member.node != members.node);
+    let lags = others.map(|member| {
+        let lag = members.last.saturating_sub(member.matched.unwrap_or(0));
+        labelled(
+            "peer",
+            member.node,
+            if members.leads { lag.to_string() } else { "NaN".to_owned() },
+        )
+    });
+    series.gauge(
+        "queen_raft_peer_lag_entries",
+        "entries of the leader's log that a peer has not confirmed",
+        lags.collect(),
+    );
+    series.counter(
+        "queen_raft_peer_traffic_bytes_total",
+        "bytes exchanged with a peer over raft connections",
+        peers.iter().flat_map(|peer| traffic(Some(peer.node), &peer.traffic)).collect(),
+    );
+}
+
+fn traffic(peer: Option<u64>, channels: &[Traffic]) -> impl Iterator<Item = One<u64>> {
+    channels.iter().flat_map(move |traffic| {
+        let directions = [("sent", traffic.sent_bytes), ("received", traffic.received_bytes)];
+        directions.map(|(direction, bytes)| {
+            let mut labels = Vec::from_iter(peer.map(|peer| ("peer", peer.to_string())));
+            labels.push(("channel", traffic.channel.to_owned()));
+            labels.push(("direction", direction.to_owned()));
+            (Tenant::DEFAULT, labels, bytes)
+        })
+    })
+}
+
+fn labelled<V>(name: &'static str, label: impl Display, value: V) -> One<V> {
+    (Tenant::DEFAULT, vec![(name, label.to_string())], value)
+}

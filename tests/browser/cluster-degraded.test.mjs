@@ -1,0 +1,28 @@
+// One of three nodes is down. This file runs against the leader and against the follower: both must show the same.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+
+import { open, until } from "./browser.mjs";
+
+let dash;
+
+before(async () => {
+  dash = await open();
+});
+
+after(() => dash?.close());
+
+const shown = (text) => until(dash, async () => (await dash.page.getByText(text).count()) > 0, text);
+
+test("the overview reports the missing node", async () => {
+  await shown("1 node of 3 does not answer");
+  assert.equal(await dash.page.locator("h1").innerText(), "Something is wrong.");
+});
+
+test("the system page warns and marks the node", async () => {
+  await dash.go("system");
+  await shown("2 of 3 nodes that vote answer. One more that is lost stops all writes.");
+  await dash.page.getByRole("row", { name: /^3 / }).getByText("unreachable", { exact: true }).waitFor();
+  assert.deepEqual(dash.trouble, []);
+});
