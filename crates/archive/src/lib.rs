@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod error;
+mod filter;
 mod manifest;
 mod name;
 mod pack;
@@ -26,6 +27,7 @@ mod tar;
 mod unpack;
 
 pub use error::{ArchiveError, PackError};
+pub use filter::{Output, filter_archive};
 pub use manifest::{Manifest, Member};
 pub use pack::{Inspect, Pack, Source, Stopped, Take};
 pub use place::{Place, remove_unpacked};

@@ -27,6 +27,7 @@ mod append;
 mod appends;
 mod background;
 mod cold;
+pub mod copied;
 mod cut;
 mod durable;
 mod entries;

@@ -11,22 +11,44 @@
 //! head = vote | log id (the entry it covers) | opt log id, membership (in force at that entry) | archive bytes u64
 //! ```
 //!
+//! Between nodes of version 7 the request is extended and the member responds with `ACCEPT`. Both then send keepalives
+//! (`session.rs`), and a delta (`delta.rs`) replaces the pieces unless an earlier one failed.
+//!
 //! - N1: a snapshot covers one entry, and its membership is the one in force there.
 //! - N2: the member's log writer decides in the order of the appends whether it is needed, and writes nothing after the
 //!   marker: what the member has acknowledged is in its log or in the snapshot.
 //! - N3: nothing of it is used before everything came, verified and is durable; then it is used whole, at a start.
 
+mod delta;
+mod download;
+mod pieces;
 pub(crate) mod receive;
 pub(crate) mod send;
+mod session;
 pub(crate) mod swap;
+
+use std::fmt::Display;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use futures_util::future::BoxFuture;
 use queen_record::ids::EntryIndex;
 use tokio::sync::mpsc;
 
+use super::files::FilesError;
 use super::types::{LogId, Membership, StoredMembership, Vote};
-use super::wire::{Wire, WireError, u64_of};
+use super::wire::{Wire, WireError, u8_of, u64_of};
+
+/// The cluster version that introduced the frames below. Kinds 32 to 47 are reserved for snapshots.
+const DELTA_VERSION: u32 = 7;
+/// The member accepts an extended request: u8 1 if it accepts a delta, else 0.
+const ACCEPT: u8 = 32;
+const KEEPALIVE: u8 = 33;
+const OFFER: u8 = 34;
+const RECORDS: u8 = 35;
+/// The response to [`OFFER`] and [`RECORDS`].
+const FOUND: u8 = 36;
+const PATCH: u8 = 37;
 
 /// Gives copies of this node while it runs, one at a time.
 pub trait SnapshotSource: Send + Sync {
@@ -72,3 +94,66 @@ impl Wire for Head {
         Ok(Self { vote, covers, membership, bytes: u64_of(from)? })
     }
 }
+
+/// The first frame: the leader's vote, followed by a byte 1 if the frames of version 7 are used.
+#[derive(Clone, Copy)]
+struct Request {
+    vote: Vote,
+    is_extended: bool,
+}
+
+impl Wire for Request {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.vote.put(out);
+        out.extend(self.is_extended.then_some(1));
+    }
+
+    fn read(from: &mut Bytes) -> Result<Self, WireError> {
+        Ok(Self { vote: Vote::read(from)?, is_extended: !from.is_empty() && u8_of(from)? != 0 })
+    }
+}
+
+/// Why a transfer failed, on either side.
+#[derive(Debug, thiserror::Error)]
+enum TransferError {
+    #[error("the transfer ended early: {0}")]
+    Broken(#[from] std::io::Error),
+    #[error("the peer was silent for {0:?}")]
+    Silent(Duration),
+    #[error("the peer refused it: {0}")]
+    Refused(String),
+    /// The leader cannot read its own files, so another voter should lead.
+    #[error("this node cannot be copied: {0}")]
+    Unreadable(String),
+    /// The data failed verification.
+    #[error("{0}; the next attempt is a full copy")]
+    Invalid(String),
+    /// A failure of this node that a full copy would not avoid.
+    #[error("{0}")]
+    Local(String),
+}
+
+impl TransferError {
+    fn invalid(reason: impl Display) -> Self {
+        Self::Invalid(format!("{reason}"))
+    }
+
+    fn local(reason: impl Display) -> Self {
+        Self::Local(format!("{reason}"))
+    }
+}
+
+impl From<WireError> for TransferError {
+    fn from(error: WireError) -> Self {
+        Self::invalid(error)
+    }
+}
+
+impl From<FilesError> for TransferError {
+    fn from(error: FilesError) -> Self {
+        Self::local(error)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -282,7 +282,7 @@ impl<'a> Opened<'a> {
         let machine = Machine::new(core.clone(), shared.clone(), files.clone(), durable);
         let identity = Arc::new(Identity::open(options.node, files.clone(), shared.clone())?);
         let caller = Caller::new(options, shared.clone(), identity, network)
-            .sending(Sending { source: snapshots, store: shared.clone() });
+            .sending(Sending::new(snapshots, shared.clone()));
         let intake = Arc::new(Intake {
             disk,
             dir: options.dir.clone(),

@@ -46,7 +46,6 @@ impl Timing {
             // The maximum is also the leader lease. openraft waits for a lease plus a timeout; `failover.rs` is faster.
             election_timeout_min: millis(self.election),
             election_timeout_max: millis(self.lease()),
-            install_snapshot_timeout: 3_600_000,
             max_payload_entries: 256,
             broadcast_submitted_on_append: Some(true),
             snapshot_policy: SnapshotPolicy::Never,

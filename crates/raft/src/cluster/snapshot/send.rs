@@ -1,49 +1,46 @@
 //! The leader's side: a copy of this node to one member.
 
-use std::io;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::BufMut;
-use tokio::io::AsyncWriteExt;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use super::{Head, Snapshot, SnapshotSource};
+use super::session::Session;
+use super::{ACCEPT, DELTA_VERSION, Head, Request, Snapshot, SnapshotSource, TransferError, delta};
 use crate::cluster::link::Link;
-use crate::cluster::network::{frame, kind, read_frame};
+use crate::cluster::network::{frame, kind};
 use crate::cluster::store::Shared;
 use crate::cluster::types::{LogId, Vote, log_id, raft_index};
 use crate::cluster::unsent::Unsent;
-use crate::cluster::wire::Wire;
+use crate::cluster::wire::{Wire, u8_of};
 
-/// Time for a transfer besides that for its bytes, and for an answer.
-const TIME_MIN: Duration = Duration::from_mins(1);
-/// Bytes that a second is given for.
-const BYTES_PER_SECOND: u64 = 10 << 20;
-/// Between two lines about a transfer that runs.
-const TELL_EVERY: Duration = Duration::from_secs(10);
-/// An answer is a vote, or a text.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+/// Interval between log lines about a running transfer.
+const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// Sends copies of this node.
 pub(crate) struct Sending {
-    pub(crate) source: Arc<dyn SnapshotSource>,
-    pub(crate) store: Arc<Shared>,
+    source: Arc<dyn SnapshotSource>,
+    store: Arc<Shared>,
+    /// Members for which a delta could not be made. They get full copies until one arrives.
+    needs_full: Mutex<BTreeSet<u64>>,
 }
 
 /// Why a snapshot did not arrive.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SendError {
-    #[error("no snapshot for node {target}: {reason}")]
-    None { target: u64, reason: String },
-    #[error("the snapshot for node {target} ended early: {reason}; it will be sent again")]
-    Broken { target: u64, reason: String },
-    #[error("this node cannot be copied to node {target}: {reason}")]
-    Unreadable { target: u64, reason: String },
-    #[error("node {target} did not take the snapshot: {reason}; see its log")]
-    Refused { target: u64, reason: String },
+#[error("the snapshot for node {target} failed and will be retried: {error}")]
+pub(crate) struct SendError {
+    target: u64,
+    error: TransferError,
 }
 
 impl Sending {
+    pub(crate) fn new(source: Arc<dyn SnapshotSource>, store: Arc<Shared>) -> Self {
+        Self { source, store, needs_full: Mutex::default() }
+    }
+
     /// Sends a copy that covers at least `least`; the member's vote, which is higher when it follows another leader.
     pub(crate) async fn send(
         &self,
@@ -52,75 +49,106 @@ impl Sending {
         vote: Vote,
         least: Option<LogId>,
     ) -> Result<Vote, SendError> {
-        let broken = |error: io::Error| SendError::Broken { target, reason: error.to_string() };
-        link.write_all(&frame(kind::SNAPSHOT, |out| vote.put(out))).await.map_err(broken)?;
-        if let Some(higher) = answer::<Option<Vote>>(link, target).await? {
-            return Ok(higher);
+        let request = Request { vote, is_extended: self.common_version(target) >= DELTA_VERSION };
+        let mut session = Session::new(link, request.is_extended);
+        let result = self.transfer(&mut session, target, request, least).await;
+        match &result {
+            Ok(_) => _ = self.needs_full.lock().remove(&target),
+            Err(TransferError::Invalid(_)) => _ = self.needs_full.lock().insert(target),
+            Err(TransferError::Unreadable(_)) => {
+                self.store.unsent.send_replace(Some(Unsent::Copy));
+            }
+            Err(_) => {}
         }
-        let none = |reason: String| SendError::None { target, reason };
-        let snapshot = self.source.open().await.map_err(none)?;
+        result.map_err(|error| SendError { target, error })
+    }
+
+    /// The lower of this node's version and the one in the member's last greeting.
+    fn common_version(&self, target: u64) -> u32 {
+        let memberships = self.store.memberships.lock();
+        let disk = memberships.last().and_then(|last| last.membership().get_node(&target)?.disk);
+        let announced = disk.and_then(|disk| self.store.catalogues.lock().get(&disk).copied());
+        announced.unwrap_or(0).min(self.store.catalogue)
+    }
+
+    async fn transfer(
+        &self,
+        session: &mut Session<'_>,
+        target: u64,
+        request: Request,
+        least: Option<LogId>,
+    ) -> Result<Vote, TransferError> {
+        session.send(frame(kind::SNAPSHOT, |out| request.put(out))).await?;
+        let accepts_delta = match session.receive().await? {
+            (ACCEPT, mut body) => u8_of(&mut body)? != 0,
+            (kind::ANSWER, body) => match Option::<Vote>::decode(body)? {
+                Some(higher) => return Ok(higher),
+                None => false,
+            },
+            (found, _) => return Err(TransferError::Invalid(format!("unexpected frame {found}"))),
+        };
+        let delta = accepts_delta && !self.needs_full.lock().contains(&target);
+        let snapshot = session.during(self.source.open()).await?.map_err(TransferError::Local)?;
         let covers = raft_index(snapshot.index).map(|at| log_id(snapshot.term, at));
         let Some(covers) = covers.filter(|covers| Some(*covers) >= least) else {
-            return Err(none("it covers less than the last checkpoint".to_owned()));
+            return Err(TransferError::local("it covers less than the last checkpoint"));
         };
-        let membership = self
-            .store
-            .membership_at(covers)
-            .ok_or_else(|| none("the membership of its entry is not known any more".to_owned()))?;
-        let head = Head { vote, covers, membership, bytes: snapshot.bytes };
+        let Some(membership) = self.store.membership_at(covers) else {
+            return Err(TransferError::local("the membership of its entry is no longer known"));
+        };
         let (started, bytes) = (Instant::now(), snapshot.bytes);
-        tracing::info!(node = target, index = snapshot.index.0, bytes, "snapshot: sending");
-        let limit = TIME_MIN + Duration::from_secs(bytes / BYTES_PER_SECOND);
-        let sent = tokio::time::timeout(limit, pieces(link, target, &head, snapshot)).await;
-        let late =
-            |_| SendError::Broken { target, reason: format!("it took longer than {limit:?}") };
-        let sent = sent.map_err(late)?;
-        if matches!(sent, Err(SendError::Unreadable { .. })) {
-            self.store.unsent.send_replace(Some(Unsent::Copy));
-        }
-        let vote = sent?;
+        let head = Head { vote: request.vote, covers, membership, bytes };
+        tracing::info!(node = target, index = snapshot.index.0, bytes, delta, "snapshot: sending");
+        session.send(frame(kind::SNAPSHOT_HEAD, |out| head.put(out))).await?;
+        upload(session, target, snapshot, delta).await?;
+        let vote = Vote::decode(session.receive_kind(kind::ANSWER).await?)?;
         let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        tracing::info!(node = target, took_ms, "snapshot: sent");
+        let transferred = session.transferred;
+        tracing::info!(node = target, took_ms, bytes, transferred, delta, "snapshot: sent");
         Ok(vote)
     }
 }
 
-async fn pieces(
-    link: &mut Box<dyn Link>,
+/// Sends the archive and the frame that ends it.
+pub(super) async fn upload(
+    session: &mut Session<'_>,
     target: u64,
-    head: &Head,
     mut snapshot: Snapshot,
-) -> Result<Vote, SendError> {
-    let broken = |reason: String| SendError::Broken { target, reason };
-    let io = |error: io::Error| broken(error.to_string());
-    link.write_all(&frame(kind::SNAPSHOT_HEAD, |out| head.put(out))).await.map_err(io)?;
-    let (mut sent, mut told) = (0, Instant::now());
-    while let Some(piece) = snapshot.pieces.recv().await {
-        let piece = piece.map_err(|reason| SendError::Unreadable { target, reason })?;
-        sent += piece.len() as u64;
-        let framed = frame(kind::SNAPSHOT_PIECE, |out| out.put_slice(&piece));
-        link.write_all(&framed).await.map_err(io)?;
-        if told.elapsed() >= TELL_EVERY {
-            told = Instant::now();
-            tracing::info!(node = target, sent, bytes = head.bytes, "snapshot: sending");
+    is_delta: bool,
+) -> Result<(), TransferError> {
+    let mut report = Report { target, bytes: snapshot.bytes, sent: 0, logged: Instant::now() };
+    if is_delta {
+        delta::encode::send(session, snapshot, &mut report).await?;
+    } else {
+        while let Some(piece) = session.during(snapshot.pieces.recv()).await? {
+            let piece = piece.map_err(TransferError::Unreadable)?;
+            session.send(frame(kind::SNAPSHOT_PIECE, |out| out.put_slice(&piece))).await?;
+            report.advance(piece.len(), session);
+        }
+        let Report { sent, bytes, .. } = report;
+        if sent != bytes {
+            return Err(TransferError::Local(format!("{sent} of {bytes} bytes could be read")));
         }
     }
-    if sent != head.bytes {
-        return Err(broken(format!("{sent} of {} bytes could be read", head.bytes)));
-    }
-    link.write_all(&frame(kind::SNAPSHOT_END, |_| ())).await.map_err(io)?;
-    answer::<Vote>(link, target).await
+    session.stop_keepalives();
+    session.send(frame(kind::SNAPSHOT_END, |_| ())).await
 }
 
-async fn answer<A: Wire>(link: &mut Box<dyn Link>, target: u64) -> Result<A, SendError> {
-    let broken = |reason: String| SendError::Broken { target, reason };
-    let read = read_frame(link, ANSWER_BYTES_MAX);
-    let read = tokio::time::timeout(TIME_MIN, read).await;
-    let read = read.map_err(|_| broken("it does not answer".to_owned()))?;
-    let (found, body) = read.map_err(|error| broken(error.to_string()))?;
-    if found == kind::ANSWER {
-        return A::decode(body).map_err(|error| broken(error.to_string()));
+/// Logs the progress of a transfer, in bytes of the archive.
+pub(super) struct Report {
+    target: u64,
+    bytes: u64,
+    sent: u64,
+    logged: Instant,
+}
+
+impl Report {
+    pub(super) fn advance(&mut self, len: usize, session: &Session<'_>) {
+        self.sent += len as u64;
+        if self.logged.elapsed() >= REPORT_EVERY {
+            self.logged = Instant::now();
+            let (sent, bytes, transferred) = (self.sent, self.bytes, session.transferred);
+            tracing::info!(node = self.target, sent, bytes, transferred, "snapshot: sending");
+        }
     }
-    let reason = String::from_utf8_lossy(&body).into_owned();
-    Err(SendError::Refused { target, reason })
 }
