@@ -109,6 +109,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
             let environment = Environment::of_process();
             let settings = Settings::read(&environment)?;
             logging::start(&settings)?;
+            crate::panics::abort_on_panic();
             return start::run(&settings, &environment, node::open);
         }
         Some(Command::Completions { shell }) => {

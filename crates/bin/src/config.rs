@@ -354,7 +354,7 @@ impl Settings {
         let text = self.encryption_key.text();
         let key = text.map(EncryptionKey::parse).transpose();
         // The text is not quoted: it is nearly a key.
-        key.map_err(|error| anyhow!("QUEEN_ENCRYPTION_KEY {error}"))
+        key.map_err(|error| anyhow!("QUEEN_ENCRYPTION_KEY must be 64 hex chars, but it {error}"))
     }
 
     /// Refuses to run without a protection or a cluster that was asked for.

@@ -75,9 +75,13 @@ impl Ephemeral {
         self.metrics.queues.set(0.0);
         if !engine.is_empty() {
             self.metrics.wipes.increment(1);
+            let (rings, lost) = engine.rings_and_messages();
             tracing::info!(
                 queues = engine.queue_count(),
-                "what ephemeral queues held is gone: this node has them no more"
+                rings,
+                delivered = 0,
+                lost,
+                "ephemeral rings handed over without their messages: the next leader starts with empty queues"
             );
         }
     }

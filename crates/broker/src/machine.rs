@@ -331,7 +331,7 @@ impl Machine {
                 }
                 Step::Passed { index, term } => {
                     let passed = self.state.write().pass(index, term);
-                    passed.map_err(|error| format!("APPLY FAILED: {error}"))?;
+                    passed.map_err(|error| out_of_order(&error))?;
                     self.cycle.passed(index);
                     self.handed_on(index, round);
                 }
@@ -360,6 +360,9 @@ impl Machine {
         let Committed { index, term, entry } = committed;
         let mut state = self.state.write();
         if let Err(error) = state.apply(*index, *term, entry) {
+            if *index > state.applied().next() {
+                return Err(out_of_order(&error));
+            }
             let refused = Refused::new((*index, *term), entry, error.effect, error.detail);
             return Err(self.refused.insert(refused).to_string());
         }
@@ -407,4 +410,11 @@ impl Machine {
             Route::Anywhere => return None,
         })
     }
+}
+
+/// An entry did not follow the last applied one. The entry itself is valid, so skipping it would not help.
+fn out_of_order(error: &queen_state::ApplyError) -> String {
+    format!(
+        "APPLY FAILED NODE-LOCAL: {error}. Restart this node, and replace it if the error recurs"
+    )
 }

@@ -93,11 +93,15 @@ impl DiskGate {
         if !self.is_closed() && percent >= high_percent {
             tracing::warn!(
                 files_percent = space.files_percent,
-                "the disk is {percent}% full, with what is not in the store yet: pushes are refused (507) until it is below {low_percent}%; acks, pops and deletes go on"
+                full = true,
+                "raft storage pressure changed: the disk is {percent}% full, with what is not in the store yet: pushes are refused (507) until it is below {low_percent}%; acks, pops and deletes go on"
             );
             self.set(true);
         } else if self.is_closed() && percent < low_percent {
-            tracing::info!("the disk is {percent}% full: pushes are taken again");
+            tracing::warn!(
+                full = false,
+                "raft storage pressure changed: the disk is {percent}% full: pushes are taken again"
+            );
             self.set(false);
         }
     }

@@ -360,6 +360,12 @@ impl Engine {
         self.queue_count
     }
 
+    /// The number of rings and the number of messages in them, over all queues.
+    pub fn rings_and_messages(&self) -> (usize, u64) {
+        let queues = || self.tenants.values().flat_map(BTreeMap::values);
+        (queues().flat_map(Queue::partitions).count(), queues().map(Queue::length).sum())
+    }
+
     /// Whether any queue holds a message.
     pub fn is_empty(&self) -> bool {
         self.tenants.values().flat_map(BTreeMap::values).all(|queue| queue.length() == 0)

@@ -10,6 +10,7 @@
 //!   acknowledged, and are skipped with it. An entry planned after it was applied prevents the skip.
 //! - K3: whatever interrupts it, the next start finishes it, also without the setting.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
@@ -175,6 +176,9 @@ pub enum SkipError {
 /// What the logs are to hold from its first entry on.
 #[derive(Serialize, Deserialize)]
 struct Journal {
+    /// A summary of each skipped entry, by index, for the log.
+    #[serde(default)]
+    held: BTreeMap<u64, String>,
     entries: Vec<Kept>,
     skipped: Vec<Skipped>,
 }
@@ -253,7 +257,8 @@ impl Skips {
         let Some((first, _)) = due.iter().min_by_key(|(skip, _)| skip.index) else {
             return Ok(None);
         };
-        let mut journal = Journal { entries: Vec::new(), skipped: Vec::new() };
+        let mut journal =
+            Journal { entries: Vec::new(), skipped: Vec::new(), held: BTreeMap::new() };
         let (mut reader, mut next, mut bytes) = (EntryReader::default(), first.index, 0);
         while next <= last {
             for entry in qlog.entries(&mut reader, next, last.next(), PIECE)? {
@@ -267,6 +272,7 @@ impl Skips {
                     let digest = digest(&entry.bytes);
                     let at_ms = self.now_ms;
                     journal.skipped.push(Skipped { index, term, digest, at_ms });
+                    journal.held.insert(index, summary(&entry.bytes));
                 } else if !is_own(&entry.bytes) {
                     return Err(first.stays(format!(
                         "entry {index} behind it was planned by a node that had carried it out: replace this node instead"
@@ -282,6 +288,18 @@ impl Skips {
         }
         Ok(Some(journal))
     }
+}
+
+/// Counts an entry's effects by kind, for example `2 append, 1 queue delete`.
+fn summary(bytes: &[u8]) -> String {
+    let Ok(entry) = Entry::decode(bytes) else {
+        return format!("{} undecodable bytes", bytes.len());
+    };
+    let mut counts = BTreeMap::<_, usize>::new();
+    for effect in &entry.effects {
+        *counts.entry(effect.name()).or_default() += 1;
+    }
+    counts.iter().map(|(name, count)| format!("{count} {name}")).collect::<Vec<_>>().join(", ")
 }
 
 impl Skip {
@@ -314,7 +332,7 @@ impl Skip {
 
 /// Puts the journal's entries in the place of all from its first one on, and forgets the journal.
 fn write(files: &Files, qlog: &Qlog, journal: Journal) -> Result<(), SkipError> {
-    let Journal { entries, skipped } = journal;
+    let Journal { entries, skipped, held } = journal;
     let Some(first) = entries.first() else { return Ok(files.remove(JOURNAL)?) };
     qlog.truncate_after(EntryIndex(first.index.saturating_sub(1)))?;
     let writes: Vec<EntryWrite<'_>> = entries
@@ -332,10 +350,11 @@ fn write(files: &Files, qlog: &Qlog, journal: Journal) -> Result<(), SkipError> 
     qlog.sync(&touched)?;
     let mut all: Vec<Skipped> = files.read(SKIPPED)?.unwrap_or_default();
     for skipped in skipped {
-        tracing::warn!(
+        tracing::error!(
             index = skipped.index,
             digest = skipped.digest,
-            "an entry was left out by QUEEN_RAFT_APPLY_SKIP: nothing of it is done"
+            held = held.get(&skipped.index).map_or("unknown", String::as_str),
+            "an entry was left out by QUEEN_RAFT_APPLY_SKIP and is REPLACED by a skip marker: none of its effects is applied"
         );
         all.retain(|known| known.index != skipped.index);
         all.push(skipped);

@@ -22,6 +22,8 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use trio::Trio;
 
+use crate::logs::assert_logged;
+
 /// Pushes a message through a node until it is taken; its payload is the number.
 fn push(trio: &Trio, node: usize, number: u64) {
     trio.ask_until_taken(node, "POST", "/api/v1/push", &item(number));
@@ -317,6 +319,7 @@ fn a_node_that_was_away_too_long_is_sent_a_snapshot_and_holds_everything() {
     let (code, log) = trio.wait_for_end(away);
     assert_eq!(code, Some(75), "{log}");
     assert!(log.contains("snapshot staged: restarting to load it"), "{log}");
+    assert_logged(&log, "ERROR", &["the process exits to load a received snapshot"]);
     assert!(!log.contains("FATAL"), "{log}");
     let output = crate::queen(&["doctor", trio.dir(away).to_str().unwrap()], &[]);
     let report = crate::text(&output.stdout);
@@ -382,6 +385,7 @@ fn without_a_majority_nothing_is_taken_and_the_next_write_is_when_it_is_back() {
     trio.kill((left + 1) % 3);
     trio.kill((left + 2) % 3);
     trio.wait_for_health(left, 503);
+    trio.expect_log(left, "WARN", &["no quorum acknowledgement"]);
     let body = r#"{"items":[{"queue":"q","payload":9}]}"#;
     let (status, answer) = trio.call(left, "POST", "/api/v1/push", body);
     assert_eq!(status, 503, "{answer}");
@@ -398,8 +402,11 @@ fn a_leader_that_is_stopped_hands_over_first() {
     let mut trio = Trio::start(&[]);
     push(&trio, 0, 0);
     let leader = trio.leader();
+    let messages = r#"{"queue":"e","messages":[{"payload":1},{"payload":2}]}"#;
+    trio.ask_until_taken(leader, "POST", "/api/v1/ephemeral/push", messages);
     let log = trio.terminate(leader);
-    assert!(log.contains("leadership handed off"), "{log}");
+    assert_logged(&log, "INFO", &["leadership handed off", " to=", " ms="]);
+    assert_logged(&log, "INFO", &["ephemeral rings handed over", "rings=1 delivered=0 lost=2"]);
     push(&trio, trio.any_running(0), 1);
     assert_eq!(drain(&trio, &[trio.any_running(1)]), [0, 1]);
     trio.stop();
@@ -414,7 +421,8 @@ fn a_node_with_another_token_is_refused() {
     trio.restart_with(odd, &[("QUEEN_RAFT_TOKEN", "another")]);
     trio.wait_for_health(odd, 503);
     push(&trio, trio.leader(), 1);
-    trio.wait_for_line(odd, "refused this node's QUEEN_RAFT_TOKEN");
+    trio.expect_log(odd, "WARN", &["refused this node's QUEEN_RAFT_TOKEN"]);
+    trio.expect_log(odd, "WARN", &["refused a member's connection"]);
     trio.kill(odd);
     trio.restart_stopped();
     trio.wait_until_equal();

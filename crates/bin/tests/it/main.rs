@@ -15,6 +15,7 @@ mod encrypted;
 mod ephemeral;
 mod examine;
 mod locks;
+mod logs;
 mod program;
 mod reads;
 mod relayout;
@@ -52,6 +53,10 @@ fn a_bad_setting_is_one_fatal_line_and_exit_code_1() {
         let output = queen(&[], &[variable]);
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         let log = text(&output.stderr);
+        logs::assert_logged(&log, "ERROR", &["FATAL"]);
+        if variable.0 == "QUEEN_ENCRYPTION_KEY" {
+            logs::assert_logged(&log, "ERROR", &["QUEEN_ENCRYPTION_KEY must be 64 hex chars"]);
+        }
         assert_eq!(log.lines().count(), 1, "{log}");
         assert!(
             log.contains("ERROR") && log.contains("FATAL: ") && log.contains(variable.0),

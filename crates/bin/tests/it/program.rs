@@ -100,6 +100,12 @@ impl Program {
         panic!("{text} is not in {}", self.log.join("\n"));
     }
 
+    /// Everything that it has logged so far.
+    pub(crate) fn logged(&mut self) -> String {
+        self.log.extend(self.lines.try_iter());
+        self.log.join("\n")
+    }
+
     /// Ends it at once; everything it logged.
     pub(crate) fn kill(mut self) -> Vec<String> {
         // It may have ended by itself.

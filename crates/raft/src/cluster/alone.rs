@@ -135,10 +135,10 @@ impl Alone {
         files.replace(MARKER, &marker).map_err(|error| error.to_string())?;
         let entry = LogEntry::new(log_id(term, end), Payload::Membership(membership));
         store.blocking_append([entry]).await.map_err(|error| error.to_string())?;
-        tracing::warn!(
+        tracing::error!(
             term,
             index = marker.index,
-            "node {node} was forced to go on alone: what the others had committed without it is lost. Restart without QUEEN_RAFT_FORCE_RECOVER, start the others empty with QUEEN_RAFT_JOIN=true, add and promote them"
+            "UNSAFE RECOVERY: node {node} was forced to go on alone: what the others had committed without it is lost. Restart without QUEEN_RAFT_FORCE_RECOVER, start the others empty with QUEEN_RAFT_JOIN=true, add and promote them"
         );
         Ok(())
     }
@@ -175,9 +175,9 @@ pub(crate) fn adopt(
     let member = options.peers.get(&node).cloned().unwrap_or_default();
     let applied = (entry_index(covers.index), covers.leader_id.term);
     promote(disk, &options.dir, (node, member), applied)?;
-    tracing::warn!(
+    tracing::error!(
         index = covers.index,
-        "the directory was no cluster's: node {node} goes on with it as the only member. Restart without QUEEN_RAFT_FORCE_RECOVER, start the others empty with QUEEN_RAFT_JOIN=true, add and promote them"
+        "UNSAFE RECOVERY: the directory was no cluster's: node {node} goes on with it as the only member. Restart without QUEEN_RAFT_FORCE_RECOVER, start the others empty with QUEEN_RAFT_JOIN=true, add and promote them"
     );
     Ok(())
 }

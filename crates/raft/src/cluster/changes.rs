@@ -75,15 +75,23 @@ impl Cluster {
     /// # Errors
     /// [`NotChanged`]; after `limit` it may still be carried out.
     pub async fn change(&self, change: Change, limit: Duration) -> Result<(), NotChanged> {
-        match tokio::time::timeout(limit, self.change_now(change)).await {
-            Ok(changed) => changed,
-            Err(_) => not(
+        tracing::warn!(?change, "membership change requested");
+        let Ok(result) = tokio::time::timeout(limit, self.change_now(change.clone())).await else {
+            tracing::warn!(?change, "membership change timed out and may still commit");
+            return not(
                 "timeout",
                 format!(
                     "the change is not committed after {limit:?}; it may still be: read the membership"
                 ),
-            ),
+            );
+        };
+        match &result {
+            Ok(()) => tracing::warn!(?change, "membership change committed"),
+            Err(NotChanged { code, text }) => {
+                tracing::warn!(?change, %code, "membership change refused: {text}");
+            }
         }
+        result
     }
 
     /// Whether a change runs on this member.

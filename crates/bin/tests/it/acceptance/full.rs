@@ -27,6 +27,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
 use super::volume::Volume;
+use crate::logs::{assert_logged, capture, captured};
 use crate::program::call_at;
 
 const MIB: u64 = 1 << 20;
@@ -43,6 +44,7 @@ struct Served {
 
 impl Served {
     fn start(volume: &Volume, space: SpaceLimits) -> Self {
+        capture();
         let dir = PathBuf::from("/data");
         let disk: Arc<dyn Disk> = Arc::new(volume.clone());
         disk.create_dir(&dir).unwrap();
@@ -245,6 +247,9 @@ fn acceptance_5_a_volume_that_fills_refuses_pushes_and_takes_them_again() {
     consumed.extend(node.drain());
     assert_eq!(consumed, taken);
     assert_eq!(volume.refused(), 0);
+    for state in ["full=true", "full=false"] {
+        assert_logged(&captured(), "WARN", &["raft storage pressure changed", state]);
+    }
     node.stop().unwrap();
 }
 
@@ -280,6 +285,7 @@ fn filled(space: SpaceLimits, fill: impl FnOnce(&Served, &Volume, &mut Known) ->
     assert_eq!(node.pop().0, 503);
     let failed = node.stop().unwrap_err();
     assert!(failed.contains("os error 28"), "{failed}");
+    assert_logged(&captured(), "ERROR", &["raft log writer poisoned", "No space left on device"]);
 
     volume.resize(256_000_000);
     let node = Served::start(&volume, space);

@@ -55,6 +55,7 @@ fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
     std::fs::remove_dir_all(trio.dir(1)).unwrap();
 
     trio.restart_with(0, &[FORCE]);
+    trio.expect_log(0, "ERROR", &["UNSAFE RECOVERY"]);
     trio.wait_for_health(0, 200);
     let forced = marker(&trio);
     assert_eq!((&forced["nodeId"], &forced["previousVoters"]), (&json!(1), &json!([1, 2, 3])));
@@ -210,6 +211,7 @@ fn a_cluster_is_restored_from_its_backup() {
     std::fs::remove_dir_all(&dir).unwrap();
     restore();
     trio.restart_with(0, &[FORCE]);
+    trio.expect_log(0, "ERROR", &["UNSAFE RECOVERY"]);
     trio.wait_for_health(0, 200);
     trio.kill(0);
     trio.restart(0);

@@ -126,5 +126,5 @@ fn a_leader_with_accepted_damage_falls_back_to_a_full_copy() {
     }
     let bytes = trio.log_bytes(0);
     assert!(catch_up(&mut trio, 2, held + 5) > bytes);
-    trio.wait_for_line(trio.leader(), "the next attempt is a full copy");
+    trio.expect_log(trio.leader(), "WARN", &["the next attempt is a full copy"]);
 }

@@ -118,10 +118,14 @@ fn a_node_that_lost_its_disk_is_replaced_and_can_stand_alone() {
     let left = changed(&trio, through, "DELETE", &format!("/members/{}", lost + 1), &Value::Null);
     let others: BTreeSet<usize> = [leader + 1, through + 1].into();
     assert_eq!(left["voters"], json!(others));
+    trio.expect_log(leader, "WARN", &["membership change requested", "Remove"]);
+    trio.expect_log(leader, "WARN", &["membership change committed", "Remove"]);
+    change(&trio, through, "POST", "/promote", &json!({"ids": [9]}));
+    trio.expect_log(leader, "WARN", &["membership change refused", "Promote", "code="]);
     trio.kill(lost);
     std::fs::remove_dir_all(trio.dir(lost)).unwrap();
     trio.restart_with(lost, &[("QUEEN_RAFT_JOIN", "true")]);
-    trio.wait_for_line(lost, "this fresh node joins an existing cluster");
+    trio.expect_log(lost, "INFO", &["this fresh node joins an existing cluster"]);
     let (status, health) = trio.health(lost);
     assert_eq!((status, &health["raft"]["role"]), (503, &json!("learner")), "{health}");
     assert_eq!(health["raft"]["term"], 0);

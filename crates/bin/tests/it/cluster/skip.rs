@@ -139,12 +139,14 @@ fn a_cluster_leaves_out_what_every_node_refuses() {
     assert_eq!((&first["index"], &first["digest"]), (&second["index"], &second["digest"]));
 
     let skip = format!("{}:{}", first["index"], first["digest"].as_str().unwrap());
+    trio.expect_log(last, "ERROR", &["APPLY FAILED DETERMINISTIC", &format!("{SKIP}={skip}")]);
     for node in 0..3 {
         trio.kill(node);
     }
     for node in 0..3 {
         trio.restart_with(node, &[(SKIP, &skip)]);
     }
+    trio.expect_log(last, "ERROR", &["is REPLACED by a skip marker", r#"held="1 queue delete""#]);
     trio.wait_until_equal();
     push(&trio, away, 3);
     for node in 0..3 {

@@ -145,6 +145,16 @@ impl Trio {
         }
     }
 
+    /// Waits for a line with the first of `parts`, and asserts its level and the other parts.
+    pub(crate) fn expect_log(&mut self, node: usize, level: &str, parts: &[&str]) {
+        let program = self.nodes[node].as_mut().unwrap();
+        wait(
+            || program.logged().contains(parts[0]),
+            || format!("node {node} does not log {parts:?}"),
+        );
+        crate::logs::assert_logged(&program.logged(), level, parts);
+    }
+
     /// Waits until a node ends by itself; its exit code and what it logged.
     pub(crate) fn wait_for_end(&mut self, node: usize) -> (Option<i32>, String) {
         let (status, log) = self.nodes[node].take().unwrap().end();

@@ -123,6 +123,7 @@ impl Intake {
 
     /// Ends the process, which loads the snapshot when it starts again.
     pub(crate) fn end(&self) {
+        tracing::error!("the process exits to load a received snapshot: start it again");
         (self.restart)("snapshot staged: restarting to load it".to_owned());
     }
 }
