@@ -165,7 +165,7 @@ fn a_node_that_was_away_reads_what_it_missed_from_the_logs_of_another() {
 }
 
 /// Damages a record in the first file of the queue's log.
-fn damage(dir: &Path) -> PathBuf {
+fn damage(dir: &Path) {
     let logs = std::fs::read_dir(dir.join("qlog")).unwrap();
     let mut files = logs.map(|log| log.unwrap().path().join("r00000001.qlog"));
     // The log for the rest has no messages.
@@ -173,7 +173,6 @@ fn damage(dir: &Path) -> PathBuf {
     let damaged = files.find(is_of_queue).unwrap();
     let file = std::fs::OpenOptions::new().write(true).open(&damaged).unwrap();
     file.write_all_at(b"!", 30_000).unwrap();
-    damaged
 }
 
 /// Text that does not get smaller.

@@ -375,3 +375,15 @@ fn random_commands_with_random_commit_delays() {
         }
     }
 }
+
+#[test]
+fn an_entry_out_of_order_is_a_node_local_failure_without_advice_to_skip_it() {
+    let mut leader = Leader::new();
+    leader.push("p", "first");
+    leader.settle();
+    leader.push("p", "second");
+    *leader.machine.state().write() = queen_state::State::default();
+    leader.allowed.store(1, Ordering::Relaxed);
+    let failure = leader.machine.try_round(leader.now, &mut || 1, &mut Vec::new()).err().unwrap();
+    assert!(failure.contains("APPLY FAILED NODE-LOCAL") && !failure.contains("SKIP"), "{failure}");
+}

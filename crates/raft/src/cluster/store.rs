@@ -548,4 +548,4 @@ fn filled(entry: Entry, messages: &[queen_qlog::StoredMessage]) -> Result<Entry,
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use serde_json::{Value, json};
 
 use super::trio::{Trio, wait};
-use super::{EAGER, damage, push};
+use super::{EAGER, push};
 
 /// Pushes of `messages` payloads of `len` bytes, to each of `queues` queues in turn.
 #[derive(Clone, Copy)]
@@ -69,6 +69,7 @@ fn catch_up(trio: &mut Trio, away: usize, held: u64) -> u64 {
     line.split_once("transferred=").unwrap().1.parse().unwrap()
 }
 
+#[expect(clippy::print_stdout, reason = "reports the measured traffic")]
 fn misses_one_percent(load: Load, directory_bytes: u64, segment_bytes: u64) {
     let mut trio = Trio::new(&[&EAGER[..], &[("QUEEN_RAFT_QLOG_PREALLOC_KB", "0")]].concat());
     // Every node rolls its files at other points.
@@ -80,8 +81,8 @@ fn misses_one_percent(load: Load, directory_bytes: u64, segment_bytes: u64) {
     while trio.log_bytes(leader) < directory_bytes {
         load.push(&trio, leader, pushes..pushes + 8);
         pushes += 8;
-        trio.wait_until_equal();
     }
+    trio.wait_until_equal();
     let away = (leader + 1) % 3;
     let (held, all) = (trio.applied(away), pushes + pushes.div_ceil(99));
     trio.kill(away);
@@ -101,30 +102,11 @@ fn misses_one_percent(load: Load, directory_bytes: u64, segment_bytes: u64) {
 /// The directory has 3 MiB, or 2 GiB in the slow tier.
 #[test]
 fn a_member_that_missed_one_percent_receives_at_most_five() {
-    for queues in [1, 20] {
-        if std::env::var_os("QUEEN_TEST_SLOW").is_some() {
+    if std::env::var_os("QUEEN_TEST_SLOW").is_some() {
+        for queues in [1, 20] {
             misses_one_percent(Load { queues, messages: 1000, len: 1000 }, 2 << 30, 64 << 20);
-        } else {
-            misses_one_percent(Load { queues, messages: 32, len: 1000 }, 3 << 20, 64 << 10);
         }
+    } else {
+        misses_one_percent(Load { queues: 10, messages: 32, len: 1000 }, 3 << 20, 64 << 10);
     }
-}
-
-#[test]
-fn a_leader_with_accepted_damage_falls_back_to_a_full_copy() {
-    let mut trio = Trio::start(&[&EAGER[..], &[("QUEEN_RAFT_QLOG_PREALLOC_KB", "0")]].concat());
-    Load { queues: 1, messages: 32, len: 1000 }.push(&trio, 0, 0..8);
-    trio.wait_until_equal();
-    let held = trio.applied(2);
-    for node in 0..3 {
-        trio.terminate(node);
-    }
-    for node in 0..2 {
-        let file = damage(&trio.dir(node));
-        let name = file.strip_prefix(trio.dir(node).join("qlog")).unwrap().to_str().unwrap();
-        trio.restart_with(node, &[("QUEEN_DAMAGE_ACCEPTED", name)]);
-    }
-    let bytes = trio.log_bytes(0);
-    assert!(catch_up(&mut trio, 2, held + 5) > bytes);
-    trio.expect_log(trio.leader(), "WARN", &["the next attempt is a full copy"]);
 }

@@ -1,5 +1,7 @@
 //! Deltas between simulated disks whose log files differ in the ways that those of real nodes do.
 
+mod fallback;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

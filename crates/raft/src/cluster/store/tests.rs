@@ -106,7 +106,7 @@ fn open_with(dir: &std::path::Path, failed: impl Fn(String) + Send + Sync + 'sta
     open_on(Arc::new(RealDisk), dir, failed)
 }
 
-fn open_on(
+pub(crate) fn open_on(
     disk: Arc<dyn Disk>,
     dir: &std::path::Path,
     failed: impl Fn(String) + Send + Sync + 'static,
@@ -128,7 +128,7 @@ fn open_on(
         owners,
         made: found.made,
         cache_bytes_max: 300,
-        catalogue: 6,
+        catalogue: 7,
         draw: Arc::new(|| 7),
         failed,
     };

@@ -1,0 +1,104 @@
+//! Choosing between a delta and a full copy, through the two calls that the network uses.
+
+use std::collections::BTreeMap;
+
+use tokio::io::AsyncWriteExt;
+
+use super::*;
+use crate::cluster::network::{frame, kind, read_frame};
+use crate::cluster::snapshot::receive::{Intake, Taken};
+use crate::cluster::snapshot::send::Sending;
+use crate::cluster::store::Store;
+use crate::cluster::store::tests::open_on;
+use crate::cluster::types::{Member, log_id};
+
+/// Claims another entry than the archive holds while `lies` is set.
+struct FakeSource {
+    disk: Arc<SimDisk>,
+    lies: parking_lot::Mutex<bool>,
+}
+
+impl SnapshotSource for FakeSource {
+    fn open(&self) -> BoxFuture<'_, Result<Snapshot, String>> {
+        let index = EntryIndex(9 + u64::from(*self.lies.lock()));
+        Box::pin(async move { Ok(Snapshot { index, ..snapshot(&self.disk) }) })
+    }
+}
+
+struct Pair {
+    source: Arc<FakeSource>,
+    member: Arc<SimDisk>,
+    sending: Sending,
+    intake: Intake,
+    _stores: [Store; 2],
+}
+
+impl Pair {
+    fn new(member_version: u32) -> Self {
+        let member = node(&[], 1);
+        let open = |disk| open_on(disk, Path::new("/data"), |reason| panic!("{reason}"));
+        let (ours, theirs) = (open(node(&[], 1)), open(member.clone()));
+        let (shared, disk) = (ours.shared().clone(), theirs.shared().disk);
+        let nodes = BTreeMap::from([(2, Member { disk: Some(disk), ..Member::default() })]);
+        let membership = Membership::new(vec![[2].into()], nodes).unwrap();
+        shared.memberships.lock().push(StoredMembership::new(Some(log_id(1, 0)), membership));
+        shared.catalogues.lock().insert(disk, member_version);
+        let source = Arc::new(FakeSource { disk: node(&records(1..=4), 2), lies: false.into() });
+        let intake = Intake {
+            disk: member.clone(),
+            dir: "/data".into(),
+            store: theirs.shared().clone(),
+            orders: theirs.orders(),
+            turn: tokio::sync::Mutex::default(),
+            restart: Arc::new(|reason| panic!("{reason}")),
+        };
+        let sending = Sending::new(source.clone(), shared);
+        Self { source, member, sending, intake, _stores: [ours, theirs] }
+    }
+
+    /// One attempt; on success, whether it was a delta.
+    async fn attempt(&self) -> Option<bool> {
+        let (near, far) = tokio::io::duplex(64 << 10);
+        let send = async {
+            let mut link: Box<dyn Link> = Box::new(near);
+            self.sending.send(&mut link, 2, Vote::new_committed(1, 1), None).await
+        };
+        let take = async {
+            let mut link: Box<dyn Link> = Box::new(far);
+            let (_, request) = read_frame(&mut link, 100).await.unwrap();
+            if let Ok(Taken::Staged(vote)) = self.intake.take(&mut link, request).await {
+                link.write_all(&frame(kind::ANSWER, |out| vote.put(out))).await.unwrap();
+            }
+        };
+        let is_sent = tokio::join!(send, take).0.is_ok();
+        assert_eq!(self.member.contents(Path::new("/data/snapshot.pending")).is_some(), is_sent);
+        is_sent.then(|| {
+            assert_staged(&self.source.disk, &self.member);
+            // The source has no side files, and only a delta builds them.
+            self.member.contents(&Path::new(STAGED).join("qlog/q1/r00000001.qidx")).is_some()
+        })
+    }
+}
+
+#[tokio::test]
+async fn only_a_member_of_version_7_gets_a_delta() {
+    assert_eq!(Pair::new(6).attempt().await, Some(false));
+    assert_eq!(Pair::new(7).attempt().await, Some(true));
+}
+
+#[tokio::test]
+async fn a_full_copy_follows_a_delta_that_the_leader_cannot_make() {
+    let pair = Pair::new(7);
+    flip(&pair.source.disk, 200);
+    assert_eq!(pair.attempt().await, None);
+    assert_eq!(pair.attempt().await, Some(false));
+}
+
+#[tokio::test]
+async fn a_full_copy_follows_a_delta_that_fails_verification() {
+    let pair = Pair::new(7);
+    *pair.source.lies.lock() = true;
+    assert_eq!(pair.attempt().await, None);
+    *pair.source.lies.lock() = false;
+    assert_eq!(pair.attempt().await, Some(false));
+}
