@@ -29,6 +29,8 @@ const _: () = assert!(size_of::<Slot>() == 24);
 #[derive(Default)]
 pub(crate) struct RamIndex {
     slots: BTreeMap<(PartitionId, Offset), Slot>,
+    /// Total size of the indexed records.
+    pub(crate) message_bytes: u64,
 }
 
 impl RamIndex {
@@ -36,6 +38,7 @@ impl RamIndex {
         let slot =
             Slot { at: record.at, created: record.created, count: record.count, len: record.len };
         self.slots.insert(record.key(), slot);
+        self.message_bytes += u64::from(record.len);
     }
 
     /// Records of `partition` that end after `from`, ascending, at most `max`; and whether any record of the

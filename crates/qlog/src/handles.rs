@@ -256,4 +256,8 @@ impl Disk for SparingDisk {
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.disk.exists(path)
     }
+
+    fn space(&self, path: &Path) -> io::Result<Option<queen_io::Space>> {
+        self.disk.space(path)
+    }
 }

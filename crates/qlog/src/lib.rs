@@ -59,6 +59,7 @@ mod staging;
 mod stats;
 mod terms;
 mod truncate;
+mod usage;
 pub mod walk;
 
 pub use anew::{Anew, AnewLogs};
@@ -78,3 +79,4 @@ pub use scrub::{Scrub, Scrubbed};
 pub use shared::{EntryWrite, MessageWrite, Qlog};
 pub use staging::Linked;
 pub use stats::Stats;
+pub use usage::SealedLogFile;

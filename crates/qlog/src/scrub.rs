@@ -15,6 +15,7 @@ use queen_record::ids::LogId;
 use crate::file::LogFile;
 use crate::scan::{CHUNK_MERGE, FileScan, Step, read_exact_at};
 use crate::shared::Qlog;
+use crate::usage::SealedLogFile;
 
 /// What a step of the scrub did.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +41,9 @@ pub struct Scrub {
     /// The file that was read last.
     last: Option<(LogId, u64)>,
     open: Option<Open>,
+    /// The remaining files of a scrub that is limited to a list.
+    listed: Option<std::vec::IntoIter<SealedLogFile>>,
+    keeps_cache: bool,
 }
 
 struct Open {
@@ -56,7 +60,19 @@ impl Scrub {
     /// A scrub that begins with the first file.
     #[must_use]
     pub fn new(qlog: Qlog) -> Self {
-        Self { qlog, last: None, open: None }
+        Self { qlog, last: None, open: None, listed: None, keeps_cache: false }
+    }
+
+    /// A scrub that reads these files once, in this order. Every later step returns [`Scrubbed::Round`].
+    #[must_use]
+    pub fn of_files(qlog: Qlog, files: Vec<SealedLogFile>) -> Self {
+        Self { listed: Some(files.into_iter()), ..Self::new(qlog) }
+    }
+
+    /// Leaves the files in the page cache after reading them.
+    #[must_use]
+    pub fn keeping_cache(self) -> Self {
+        Self { keeps_cache: true, ..self }
     }
 
     /// Reads about `bytes` of one file, at least one record. Waits for the disk.
@@ -95,7 +111,7 @@ impl Scrub {
             return Scrubbed::Sound(0);
         };
         // What was read only to be looked at must not push out what consumers read; that is in the active file above all.
-        if !is_active {
+        if !is_active && !self.keeps_cache {
             file.forget_range(0, len);
         }
         match found {
@@ -108,7 +124,10 @@ impl Scrub {
     }
 
     /// The file behind the last one that has records.
-    fn next_file(&self) -> Option<Arc<LogFile>> {
+    fn next_file(&mut self) -> Option<Arc<LogFile>> {
+        if let Some(listed) = &mut self.listed {
+            return listed.next().map(|sealed| sealed.file);
+        }
         let logs = self.qlog.shared.logs.read();
         let first_log = self.last.map_or(LogId(0), |(log, _)| log);
         logs.range(first_log..).find_map(|(id, log)| {

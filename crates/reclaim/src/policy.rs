@@ -7,7 +7,8 @@ use queen_record::qidx::QidxRecord;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Percent of a file's message bytes that must be dead before it is rewritten; `None` is the first dead message in
-    /// a queue's own log and half in a shared one.
+    /// a queue's own log and half in a shared one. A file is also rewritten when dead messages and entry records
+    /// together are this share of its size, or half for `None` and 0.
     pub dead_pct_min: Option<u32>,
     /// Age of an active file's oldest record from which it may be sealed early, µs.
     pub seal_age_us: i64,
@@ -32,10 +33,21 @@ impl Options {
     pub fn dead_pct(&self, is_shared: bool) -> u32 {
         self.dead_pct_min.unwrap_or(if is_shared { SHARED_DEAD_PCT } else { 0 })
     }
+
+    /// Whether a cold file of `len` bytes is rewritten when its entry records count as dead, beside its dead messages.
+    pub(crate) fn is_wasteful(&self, len: u64, entry_bytes: u64, dead_message_bytes: u64) -> bool {
+        let percent = self.dead_pct_min.filter(|percent| *percent > 0).unwrap_or(WASTE_PCT);
+        let dead = u128::from(entry_bytes) + u128::from(dead_message_bytes);
+        entry_bytes >= ENTRY_BYTES_MIN && dead * 100 >= u128::from(len) * u128::from(percent)
+    }
 }
 
 /// In a shared log a rewrite also copies the other queues' messages.
 const SHARED_DEAD_PCT: u32 = 50;
+/// Every file has entry records, so they cause a rewrite only if it frees at least as much as it copies.
+const WASTE_PCT: u32 = 50;
+/// Fewer bytes of entry records are not worth the syncs of a rewrite.
+const ENTRY_BYTES_MIN: u64 = 32 << 10;
 /// Records of a sample.
 pub const SAMPLE: usize = 32;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use queen_io::Clock;
 use queen_qlog::{ColdFile, Damage, Fault, Qlog, ReadError, Reclaimed, Rewrite};
+use queen_record::header::HEADER_LEN;
 use queen_record::ids::{EntryIndex, LogId, Micros, PartitionId};
 use queen_record::layout::{SYSTEM_LOG, Shards};
 use queen_record::qidx::QidxRecord;
@@ -30,7 +31,9 @@ const COPY_BYTES_GROWN: u64 = 64 << 20;
 /// What a rewrite costs at least, as bytes copied: a file made, its sync, its rename.
 const REWRITE_COST_BYTES: u64 = 256 * 1024;
 /// Records of an active file looked at once.
-const BATCH: usize = 256;
+pub(crate) const BATCH: usize = 256;
+/// Free space that a rewrite leaves for appends and checkpoints.
+const REWRITE_RESERVE_BYTES: u64 = 2 << 20;
 
 /// What is known of partitions and queues.
 pub trait Partitions: Send {
@@ -82,6 +85,8 @@ pub struct Reclaimer {
     /// Fates that this pass has looked up.
     known: BTreeMap<PartitionId, Fate>,
     looks: BTreeMap<(LogId, u64), Look>,
+    /// Length and entry record bytes of cold files, so that each index is summed once.
+    entry_bytes: BTreeMap<(LogId, u64), (u64, u64)>,
     damaged: BTreeSet<(LogId, u64)>,
     /// Logs without a live message that a queue writes to, and their last entry when that was seen.
     used: BTreeMap<LogId, EntryIndex>,
@@ -115,6 +120,7 @@ impl Reclaimer {
             scale: 1,
             known: BTreeMap::new(),
             looks: BTreeMap::new(),
+            entry_bytes: BTreeMap::new(),
             damaged: BTreeSet::new(),
             used: BTreeMap::new(),
             sealer: Sealer::default(),
@@ -233,17 +239,27 @@ impl Reclaimer {
         });
         // The sample of a small file says little: it may be all dead by now, and looking costs little too.
         let is_free = is_small && dying == sample.len();
-        let is_due = !stands && (is_small || is_worth_a_look(dying, sample.len(), dead_pct));
+        let entry_bytes = self.entry_bytes(log, file)?;
+        let estimate = (file.len - entry_bytes) / sample.len().max(1) as u64 * dying as u64;
+        let is_promising = is_worth_a_look(dying, sample.len(), dead_pct)
+            || self.options.is_wasteful(file.len, entry_bytes, 2 * estimate);
+        let is_due = !stands && (is_small || is_promising);
         if !is_due && !is_free {
             return Ok(());
         }
         let mut stands_us = self.options.look_again_us;
         let tally = self.tally(log, file.number)?;
-        match tally.verdict(dead_pct) {
+        let is_wasteful = self.options.is_wasteful(file.len, entry_bytes, tally.dead_bytes);
+        let verdict = match tally.verdict(dead_pct) {
+            Verdict::Keep if is_wasteful => Verdict::Rewrite,
+            verdict => verdict,
+        };
+        match verdict {
             Verdict::Keep | Verdict::Rewrite if stands => return Ok(()),
             Verdict::Unlink => {
                 pass.planned += self.qlog.plan_unlink(log, &[file.number]);
                 self.looks.remove(&name);
+                self.entry_bytes.remove(&name);
                 return Ok(());
             }
             Verdict::Rewrite if budget.copy_bytes == 0 => {
@@ -259,7 +275,14 @@ impl Reclaimer {
                     let fate = known.get(&record.partition).copied();
                     fate.is_none_or(|fate| !fate.is_dead(log, record.end))
                 };
-                match self.qlog.rewrite(log, file.number, &mut keep)? {
+                // A copy that fills the volume would make a concurrent append fail, which stops the node.
+                let needed = copied + REWRITE_RESERVE_BYTES;
+                let outcome = if self.qlog.space().is_some_and(|space| space.available < needed) {
+                    Rewrite::NoRoom
+                } else {
+                    self.qlog.rewrite(log, file.number, &mut keep)?
+                };
+                match outcome {
                     Rewrite::Planned(bytes) => {
                         pass.planned += 1;
                         pass.rewritten_bytes += bytes;
@@ -280,6 +303,21 @@ impl Reclaimer {
         }
         self.looks.insert(name, Look { at: now, dying, stands_us });
         Ok(())
+    }
+
+    /// Bytes of entry records and stubs in a cold file. Neither recovery nor replication needs them any more.
+    fn entry_bytes(&mut self, log: LogId, file: ColdFile) -> Result<u64, ReadError> {
+        let name = (log, file.number);
+        if let Some((_, bytes)) = self.entry_bytes.get(&name).filter(|(len, _)| *len == file.len) {
+            return Ok(*bytes);
+        }
+        let mut bytes = file.len.saturating_sub(HEADER_LEN as u64);
+        self.qlog.walk_index(log, file.number, &mut |records| {
+            bytes = bytes.saturating_sub(records.iter().map(|record| u64::from(record.len)).sum());
+            ControlFlow::Continue(())
+        })?;
+        self.entry_bytes.insert(name, (file.len, bytes));
+        Ok(bytes)
     }
 
     /// The message bytes of a file, the dead ones told apart.

@@ -1,11 +1,11 @@
-//! Sealing active files early, so that old messages of a slow log can be reclaimed.
+//! Sealing active files early, so that old messages of a slow log, and large files that are mostly dead, can be reclaimed.
 
 use queen_qlog::{ActiveFile, Fault};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 use queen_record::layout::SYSTEM_LOG;
 
 use crate::policy::{OldFile, is_old};
-use crate::reclaimer::{Pass, Reclaimer};
+use crate::reclaimer::{BATCH, Pass, Reclaimer};
 
 /// Time between two looks.
 const EVERY_US: i64 = 5_000_000;
@@ -13,6 +13,9 @@ const EVERY_US: i64 = 5_000_000;
 const LOGS: usize = 64;
 /// Partitions of a file that a look takes; the next one goes on behind them.
 const PARTITIONS: usize = 32;
+/// An active file of this size is sealed at any age if no more than one byte in [`LIVE_SHARE`] belongs to a live message.
+const MOSTLY_DEAD_BYTES_MIN: u64 = 8 << 20;
+const LIVE_SHARE: u64 = 8;
 
 /// Where the looks go on.
 #[derive(Default)]
@@ -35,8 +38,9 @@ impl Reclaimer {
         self.sealer.next_log = last.map_or(LogId(0), |last| LogId(last.0.saturating_add(1)));
         for log in logs {
             let Some(active) = self.qlog.active_file(log) else { continue };
-            if is_old(active.oldest, now, &self.options)
-                && (log == SYSTEM_LOG || self.is_due(log, active))
+            let is_due = is_old(active.oldest, now, &self.options)
+                && (log == SYSTEM_LOG || self.is_due(log, active));
+            if (is_due || self.is_mostly_dead(log, active))
                 && self.qlog.seal_early(log, active.number)?
             {
                 self.sealer.behind.remove(&log);
@@ -53,6 +57,32 @@ impl Reclaimer {
             old.has_dead = self.has_dead(log);
         }
         old.is_sealed_early(&self.options)
+    }
+
+    /// Whether a large active file consists mostly of entry records and dead messages.
+    fn is_mostly_dead(&mut self, log: LogId, active: ActiveFile) -> bool {
+        if active.len < MOSTLY_DEAD_BYTES_MIN {
+            return false;
+        }
+        let live_max = active.len / LIVE_SHARE;
+        if active.len.saturating_sub(self.qlog.active_entry_bytes(log)) <= live_max {
+            return true;
+        }
+        if !self.has_dead(log) {
+            return false;
+        }
+        let (mut live, mut key) = (0, None);
+        while live <= live_max {
+            let records = self.qlog.active_records(log, key, BATCH);
+            let Some(last) = records.last() else { return true };
+            key = Some(last.key());
+            self.look_up(records.iter().map(|record| record.partition));
+            let kept = records
+                .iter()
+                .filter(|record| !self.fate(record.partition).is_dead(log, record.end));
+            live += kept.map(|record| u64::from(record.len)).sum::<u64>();
+        }
+        false
     }
 
     /// Whether the oldest message of one of the next partitions is dead.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use queen_io::{Disk, ManualClock, SimDisk};
+use queen_io::{ManualClock, SimDisk, Space};
 use queen_qlog::{DurablePoint, EntryWrite, MessageWrite, Qlog, ReadLimit};
 use queen_reclaim::{Fate, Options, Partitions, Pass, Reclaimer};
 use queen_record::hash::tx_hash;
@@ -43,6 +43,7 @@ impl Partitions for Fake {
 }
 
 struct Rig {
+    disk: SimDisk,
     qlog: Qlog,
     fake: Fake,
     reclaimer: Reclaimer,
@@ -53,25 +54,30 @@ struct Rig {
 
 impl Rig {
     fn new(shards: Shards, segment_bytes: u64) -> Self {
-        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+        let disk = SimDisk::new();
         let settings = queen_qlog::Options {
             segment_bytes,
             shards,
             fsync_threads: 0,
             ..queen_qlog::Options::new(Path::new("/qlog"))
         };
-        let (qlog, recovery) = Qlog::open(disk, settings, &DurablePoint::default()).unwrap();
+        let (qlog, recovery) =
+            Qlog::open(Arc::new(disk.clone()), settings, &DurablePoint::default()).unwrap();
         recovery.for_each(&mut |_| Ok(())).unwrap();
         let fake = Fake::default();
         let clock = Arc::new(ManualClock::new(0));
         let options = Options::new(segment_bytes);
         let reclaimer = Reclaimer::new(qlog.clone(), Box::new(fake.clone()), clock, options);
         let (last, next) = (EntryIndex(0), BTreeMap::new());
-        Self { qlog, fake, reclaimer, last, next, now: 1_000_000 }
+        Self { disk, qlog, fake, reclaimer, last, next, now: 1_000_000 }
     }
 
     /// One message of `size` bytes.
     fn push(&mut self, log: u64, partition: u64, size: usize) {
+        self.push_with_entry(log, partition, size, b"entry");
+    }
+
+    fn push_with_entry(&mut self, log: u64, partition: u64, size: usize, entry: &[u8]) {
         let key = (LogId(log), PartitionId(partition));
         let base = self.next.entry(key).or_default();
         self.fake.0.lock().queues.insert(key.0);
@@ -91,7 +97,7 @@ impl Rig {
             index: self.last,
             term: 0,
             now: Micros(self.now),
-            bytes: b"entry",
+            bytes: entry,
             logs: &[key.0],
             messages: &[message],
         };
@@ -246,4 +252,49 @@ fn old_active_files_are_sealed_for_a_reason_only() {
     assert_eq!((rig.offsets(10_001, 2), rig.offsets(10_002, 3)), (vec![0], vec![0]));
     rig.push(10_000, 1, 10);
     assert_eq!(rig.offsets(10_000, 1), [1]);
+}
+
+#[test]
+fn entry_records_beside_live_messages_are_reclaimed_once_the_floor_allows() {
+    let mut rig = Rig::new(Shards::None, 64 << 20);
+    rig.qlog.set_floor(EntryIndex(0));
+    for _ in 0..60 {
+        rig.push_with_entry(10_000, 1, 20, &vec![1; 1 << 20]);
+    }
+    assert_eq!(rig.pass().sealed, 1, "the file is neither full nor old");
+    assert_eq!(rig.qlog.floor_within(61 << 20), EntryIndex(0));
+    assert_eq!(rig.qlog.floor_within(16 << 20), EntryIndex(60));
+    rig.qlog.set_floor(EntryIndex(59));
+    assert_eq!(rig.settle(), (0, 0, 0));
+    rig.qlog.set_floor(EntryIndex(60));
+    assert_eq!(rig.settle(), (0, 1, 0));
+    assert!(rig.qlog.stats().bytes < 16 << 10, "{:?}", rig.qlog.stats());
+    assert_eq!(rig.offsets(10_000, 1), (0..60).collect::<Vec<_>>());
+}
+
+#[test]
+fn entry_records_cause_a_rewrite_from_half_of_a_file_and_only_with_free_space() {
+    for (entry_bytes, available, rewrites) in
+        [(9_000, 1 << 30, 0), (11_000, 1 << 30, 1), (11_000, 1 << 20, 0)]
+    {
+        let mut rig = Rig::new(Shards::None, 200_000);
+        rig.disk.set_space(Space { used: 1 << 30, available, files_percent: 0 });
+        for _ in 0..15 {
+            rig.push_with_entry(10_000, 1, 10_000, &vec![1; entry_bytes]);
+        }
+        assert_eq!(rig.settle(), (0, rewrites, 0), "{entry_bytes} {available}");
+    }
+}
+
+#[test]
+fn a_deleted_queue_leaves_the_active_file_of_a_shared_log() {
+    let mut rig = Rig::new(Shards::Count(1), 64 << 20);
+    rig.push(2, 1, 10);
+    rig.push(2, 2, 9 << 20);
+    assert_eq!(rig.pass().sealed, 0);
+    rig.fake.0.lock().marks.remove(&PartitionId(2));
+    rig.now += 5_000_000;
+    assert_eq!(rig.pass().sealed, 1);
+    assert_eq!(rig.settle(), (0, 1, 0));
+    assert_eq!((rig.offsets(2, 1), rig.offsets(2, 2)), (vec![0], vec![]));
 }
