@@ -48,6 +48,7 @@ pub use identity::DiskId;
 pub use link::{Link, Listen, Network};
 pub use member::{Cluster, MemberView, View};
 pub use network::{PeerStats, Traffic};
+pub use purge::LogRetention;
 pub use replicator::{ClusterReplicator, WINDOW_ENTRIES_MAX};
 pub use routes::Owners;
 pub use runtime::Tasks;

@@ -21,9 +21,9 @@ use queen_record::ids::{EntryIndex, LogId};
 
 pub use cluster::{
     Change, Cluster, ClusterError, ClusterOptions, ClusterParts, ClusterReplicator, Compared, DIR,
-    Digested, DiskId, Errands, FilesError, Link, Listen, Member, MemberView, Network, NotChanged,
-    NotRun, Owners, PeerStats, STAGED, STATE, Snapshot, SnapshotSource, Tasks, Traffic, View,
-    WINDOW_ENTRIES_MAX, check_files, load_staged, promote, start, start_here,
+    Digested, DiskId, Errands, FilesError, Link, Listen, LogRetention, Member, MemberView, Network,
+    NotChanged, NotRun, Owners, PeerStats, STAGED, STATE, Snapshot, SnapshotSource, Tasks, Traffic,
+    View, WINDOW_ENTRIES_MAX, check_files, load_staged, promote, start, start_here,
 };
 pub use local::LocalReplicator;
 pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, replay};

@@ -18,6 +18,7 @@ use super::errands::NotRun;
 use super::identity::Identity;
 use super::machine::{Core, Event};
 use super::network::{Caller, PeerStats, Traffic};
+use super::purge::LogRetention;
 use super::start::ClusterOptions;
 use super::store::Shared;
 use super::types::{Member, Raft, entry_index, log_id, raft_index};
@@ -276,6 +277,11 @@ impl Cluster {
         }
         let leader = metrics.current_leader.filter(|leader| *leader != self.node)?;
         metrics.membership_config.get_node(&leader).cloned()
+    }
+
+    /// Bounds the raft log by bytes and by disk usage, in addition to the limits of [`ClusterOptions`].
+    pub fn set_log_retention(&self, limits: LogRetention) {
+        *self.shared.retention.lock() = limits;
     }
 
     /// Notes that the store covers this entry, which has this term.

@@ -1,49 +1,51 @@
-//! Lets go of entries that nobody will ask for: raises the purge point, and with it what reclaim may take.
+//! Raft log retention: raises the purge point, below which reclaim may remove or rewrite files.
 //!
-//! - U1: nothing above the checkpoint, the applied state, or what a member that answers holds, less `log_keep`, is purged.
-//!   A member that has been silent for longer than the hold does not count: it is sent a snapshot.
-//! - U2: a follower purges what its leader lets it, which is by the same rule: so whoever leads next still has what a
-//!   member that lags needs. Without a word of a leader nothing is purged.
-//! - U3: a new leader knows nothing of how long others were silent: the hold begins anew.
+//! - U1: no entry above this node's checkpoint or applied state is purged.
+//! - U2: the leader computes the *floor*, the last entry that no member needs (`policy.rs`), and sends it to its followers.
+//!   They purge no further, so the next leader can still serve a lagging member. The exception is a follower whose own disk
+//!   has reached the hold limit.
+//! - U3: below the floor each node keeps a tail, bounded in entries, in bytes and by its own free space.
+//! - U4: every node records since when a member is absent (`absences.rs`), so a restart or a new leader continues the hold.
+//!
+//! Only U1 matters for safety. A member that needs a purged entry receives a snapshot.
+
+mod absences;
+mod policy;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::member::LIVE_ELECTIONS;
+use super::files::Files;
+use super::member::{LIVE_ELECTIONS, MemberView, View};
+use super::runtime::blocking;
 use super::start::ClusterOptions;
 use super::store::Shared;
 use super::types::{Raft, Types, raft_index};
+use absences::Absences;
+pub use policy::LogRetention;
+use policy::{Conditions, Follower, Tail};
 
 const EVERY: Duration = Duration::from_millis(500);
-/// The point moves by this many entries at least; by fewer where few are kept.
-const STEP_MAX: u64 = 1024;
 
+/// The purge task. Positions are counts of entries, as in `EntryIndex`: 0 is none.
 pub(crate) struct Purge {
     raft: Raft,
     store: Arc<Shared>,
-    /// What this member tells its followers, plus one.
+    /// The floor that this node sends while it leads.
     floor: Arc<AtomicU64>,
     node: u64,
     keep: u64,
     hold: Duration,
-    /// The term that this member leads, and since when it knows of each member.
-    led: Option<(u64, BTreeMap<u64, Instant>)>,
-}
-
-/// What a leader knows of another member.
-#[derive(Clone, Copy, Debug)]
-struct Known {
-    /// The library's index of the last entry that it is known to hold.
-    matched: Option<u64>,
-    /// Time since its last answer; without one, since this member leads.
-    silent: Duration,
+    live_within: Duration,
+    absences: Absences,
+    /// The other members by term and id, while this node leads.
+    followers: BTreeMap<(u64, u64), Follower>,
 }
 
 impl Purge {
@@ -52,6 +54,7 @@ impl Purge {
         raft: &Raft,
         store: &Arc<Shared>,
         floor: &Arc<AtomicU64>,
+        (files, now_ms): (Files, i64),
     ) -> Self {
         Self {
             raft: raft.clone(),
@@ -59,12 +62,14 @@ impl Purge {
             floor: floor.clone(),
             node: options.node,
             keep: options.log_keep,
-            hold: options.purge_hold.max(LIVE_ELECTIONS * options.election),
-            led: None,
+            hold: options.purge_hold,
+            live_within: LIVE_ELECTIONS * options.election,
+            absences: Absences::load(files, now_ms),
+            followers: BTreeMap::new(),
         }
     }
 
-    /// Looks every half second until the node stops.
+    /// Runs every half second until the node stops.
     pub(crate) async fn run(mut self, mut stopped: watch::Receiver<bool>) {
         let mut ticks = tokio::time::interval(EVERY);
         loop {
@@ -74,100 +79,105 @@ impl Purge {
                 _ = ticks.tick() => {}
             }
             if self.tick().await.is_err() {
-                // The library has ended; who watches it says why.
+                // openraft has stopped, which the role watcher reports.
                 return;
             }
         }
     }
 
     async fn tick(&mut self) -> Result<(), Box<openraft::errors::Fatal<Types>>> {
-        let own = self.own();
-        let target = if let Some(members) = self.members() {
-            let target = own.and_then(|own| target(own, &members, self.hold, self.keep));
-            self.floor.store(target.map_or(0, |target| target + 1), Ordering::Release);
-            target
-        } else {
-            self.floor.store(0, Ordering::Release);
-            let floor = *self.store.leader_floor.lock();
-            own.zip(floor).map(|(own, floor)| own.min(floor))
+        let limits = *self.store.retention.lock();
+        let qlog = self.store.qlog.clone();
+        let measure = move || (qlog.space(), qlog.floor_within(limits.keep_bytes));
+        // This fails only while the runtime shuts down.
+        let Ok((space, byte_floor)) = blocking(measure).await else { return Ok(()) };
+        let used_percent = space.map_or(0, queen_io::Space::used_percent);
+
+        let view = View::of(self.node, &self.raft, &self.store);
+        if view.members.is_empty() {
+            // openraft has not published the membership yet, or this node waits to be added.
+            return Ok(());
+        }
+        let others = view.members.iter().filter(|member| member.node != view.node);
+        let responses = others.map(|member| (member.node, self.response_age(member))).collect();
+        self.absences.update(&responses);
+
+        let conditions = Conditions {
+            now: Instant::now(),
+            own: self.own(),
+            purged: self.store.state.lock().purged.map_or(0, |purged| purged.index + 1),
+            hold: self.hold,
+            live_within: self.live_within,
+            is_over_hold_limit: used_percent >= limits.hold_percent,
+            is_full: used_percent >= limits.full_percent,
         };
-        let purged = self.store.state.lock().purged.map_or(0, |purged| purged.index + 1);
-        let step = (self.keep / 4).clamp(1, STEP_MAX);
-        let is_worth = |target: &u64| target + 1 >= purged + step;
-        let Some(target) = target.filter(is_worth) else { return Ok(()) };
-        let covered = self.raft.metrics().borrow_watched().snapshot.map(|id| id.index);
-        // It purges only what a snapshot covers: the last checkpoint is one, once it was told to look.
-        if covered.is_none_or(|covered| covered < target) {
+        let floor = self.update_floor(&view, &conditions);
+        let is_short = conditions.is_over_hold_limit || used_percent >= limits.keep_percent;
+        let tail = Tail { entries: if is_short { 0 } else { self.keep }, byte_floor: byte_floor.0 };
+        self.purge(tail, floor, conditions.purged).await?;
+        self.absences.save().await;
+        Ok(())
+    }
+
+    async fn purge(
+        &self,
+        tail: Tail,
+        floor: u64,
+        purged: u64,
+    ) -> Result<(), Box<openraft::errors::Fatal<Types>>> {
+        let Some(target) = tail.target(floor, purged) else { return Ok(()) };
+        let covered = self.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index + 1);
+        // openraft purges only what a snapshot covers. The trigger makes it adopt the last checkpoint as one.
+        if covered < target {
             self.raft.trigger().snapshot().await.map_err(Box::new)?;
         }
-        if let Some(target) = covered.map(|covered| covered.min(target)).filter(is_worth) {
-            tracing::debug!(index = target + 1, "purge");
-            self.raft.trigger().purge_log(target).await.map_err(Box::new)?;
+        let index = target.min(covered);
+        if index > purged {
+            tracing::debug!(index, "purge");
+            self.raft.trigger().purge_log(index - 1).await.map_err(Box::new)?;
         }
         Ok(())
     }
 
-    /// The last entry that this member itself needs no more: both its store and its state are beyond it.
-    fn own(&self) -> Option<u64> {
-        let durable = (*self.store.durable.borrow())?.index.checked_sub(1)?;
-        Some(durable.min(raft_index(*self.store.applied.borrow())?))
+    /// The last entry that this node itself no longer needs.
+    fn own(&self) -> u64 {
+        // The checkpoint's own entry is included: on an idle cluster it is the one that deleted the queue.
+        let durable = self.store.durable.borrow().map(|id| id.index);
+        durable.min(raft_index(*self.store.applied.borrow())).map_or(0, |index| index + 1)
     }
 
-    /// The other members, if this one leads.
-    fn members(&mut self) -> Option<Vec<Known>> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        if !metrics.state.is_leader() {
-            self.led = None;
-            return None;
-        }
-        let term = metrics.current_term;
-        if self.led.as_ref().is_none_or(|(led, _)| *led != term) {
-            self.led = Some((term, BTreeMap::new()));
-        }
-        let (_, since) = self.led.as_mut()?;
-        let (matched, answers) = (metrics.replication.as_ref(), metrics.heartbeat.as_ref());
-        let mut members = Vec::new();
-        for (id, _) in metrics.membership_config.nodes().filter(|(id, _)| **id != self.node) {
-            let known = since.entry(*id).or_insert_with(Instant::now).elapsed();
-            let answer = answers.and_then(|all| all.get(id)).and_then(Option::as_ref);
-            members.push(Known {
-                matched: matched.and_then(|all| all.get(id)).copied().flatten().map(|id| id.index),
-                silent: answer.map_or(known, |at| at.elapsed().min(known)),
-            });
-        }
-        Some(members)
+    /// Time since a member last responded to an append, a heartbeat or a ping of this process.
+    fn response_age(&self, member: &MemberView) -> Option<Duration> {
+        let measured = self.store.network.responded_at(member.node).map(|at| at.elapsed());
+        measured.into_iter().chain(member.answered).min()
     }
-}
 
-/// Up to where entries may go; `None` for none of them.
-fn target(own: u64, members: &[Known], hold: Duration, keep: u64) -> Option<u64> {
-    let mut lowest = own;
-    for member in members.iter().filter(|member| member.silent <= hold) {
-        // Of one that nothing is known of, anything may be needed.
-        lowest = lowest.min(member.matched?);
-    }
-    lowest.checked_sub(keep)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn who_is_heard_keeps_what_it_lacks_and_who_is_not_does_only_for_a_while() {
-        let hold = Duration::from_mins(10);
-        let known = |matched, seconds| Known { matched, silent: Duration::from_secs(seconds) };
-        let check = |members: &[Known], expected| {
-            assert_eq!(target(100, members, hold, 10), expected, "{members:?}");
-        };
-        check(&[], Some(90));
-        check(&[known(Some(100), 0), known(Some(200), 0)], Some(90));
-        check(&[known(Some(100), 0), known(Some(50), 1)], Some(40));
-        check(&[known(Some(100), 0), known(Some(50), 600)], Some(40));
-        check(&[known(Some(100), 0), known(Some(50), 601)], Some(90));
-        check(&[known(None, 0)], None);
-        check(&[known(None, 601)], Some(90));
-        check(&[known(Some(5), 0)], None);
+    /// Returns the last entry that this node keeps for no member. A leader also publishes it.
+    fn update_floor(&mut self, view: &View, conditions: &Conditions) -> u64 {
+        let mut previous = std::mem::take(&mut self.followers);
+        if !view.is_leader {
+            self.floor.store(0, Ordering::Release);
+            let allowed = self.store.leader_floor.lock().map_or(0, |index| index + 1);
+            return conditions.follower_floor(allowed);
+        }
+        let mut floor = conditions.own;
+        for member in view.members.iter().filter(|member| member.node != view.node) {
+            let key = (view.term, member.node);
+            let mut follower = previous.remove(&key).unwrap_or(Follower::new(conditions.now));
+            let was_held = follower.release.is_none();
+            let matched = member.matched.map(|index| index.0);
+            follower.update(matched, self.absences.silence(member.node), conditions);
+            match follower.release {
+                None => floor = floor.min(matched.unwrap_or(0)),
+                Some(reason) if was_held => tracing::warn!(
+                    "the raft log is no longer held for node {}, which may need a snapshot: {reason}",
+                    member.node
+                ),
+                Some(_) => {}
+            }
+            self.followers.insert(key, follower);
+        }
+        self.floor.store(floor, Ordering::Release);
+        floor
     }
 }

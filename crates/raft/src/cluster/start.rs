@@ -218,6 +218,7 @@ struct Opened<'a> {
     files: Files,
     /// What an operator has asked for.
     alone: Option<Alone>,
+    now_ms: i64,
 }
 
 impl<'a> Opened<'a> {
@@ -304,6 +305,7 @@ impl<'a> Opened<'a> {
             failed,
             files,
             alone,
+            now_ms,
         };
         Ok((opened, writer))
     }
@@ -323,6 +325,7 @@ impl<'a> Opened<'a> {
             failed,
             files,
             alone,
+            now_ms,
         } = self;
         if let Some(alone) = alone {
             alone.carry_out(&mut store, &files).await.map_err(ClusterError::Log)?;
@@ -355,6 +358,8 @@ impl<'a> Opened<'a> {
         };
         let stopped = shared.stopped.subscribe();
         running.begin(&core, stopped).await?;
+        let purge = Purge::new(options, &raft, &shared, &caller.floor, (files, now_ms));
+        spawn(purge.run(shared.stopped.subscribe()));
         shared.has_core.store(true, Ordering::Release);
         let replicator = ClusterReplicator::new(
             options.node,
@@ -443,8 +448,6 @@ impl Running<'_> {
             };
             spawn(server.serve(listener, stopped.clone()));
         }
-        let purge = Purge::new(self.options, &self.raft, &self.store, &self.caller.floor);
-        spawn(purge.run(stopped.clone()));
         let giver =
             Giver { node: self.options.node, raft: self.raft.clone(), store: self.store.clone() };
         spawn(giver.run(stopped.clone()));

@@ -34,6 +34,7 @@ use super::files::{Files, FilesError, Hint, State, VoteJson, own_payload};
 use super::identity::{Boot, DiskId, names_a_majority};
 use super::monitor::Status;
 use super::network::NetworkStats;
+use super::purge::LogRetention;
 use super::reads::ReadIndex;
 use super::routes::{Owners, Routes};
 use super::runtime::blocking;
@@ -85,6 +86,7 @@ pub(crate) struct Shared {
     pub(crate) memberships: Mutex<Vec<StoredMembership>>,
     /// What the leader lets its followers purge: the library's index; `None` before it said so.
     pub(crate) leader_floor: Mutex<Option<u64>>,
+    pub(crate) retention: Mutex<LogRetention>,
     /// What another member needed last that could not be read.
     pub(crate) unsent: watch::Sender<Option<Unsent>>,
     /// What waits for the leader to carry it out.
@@ -260,6 +262,7 @@ impl Store {
             is_staged: AtomicBool::new(false),
             memberships: Mutex::new(vec![files.membership()?]),
             leader_floor: Mutex::new(None),
+            retention: Mutex::new(LogRetention::UNLIMITED),
             unsent: watch::Sender::new(None),
             outbox: Arc::default(),
             reads: Arc::default(),

@@ -206,6 +206,17 @@ fn options(birth: &Birth) -> ClusterOptions {
     }
 }
 
+/// Limits of the raft log for one start of a node. One start in eight behaves as if its disk were over the hold limit.
+fn log_retention(birth: &Birth) -> queen_raft::LogRetention {
+    let mut rng = Rng::new(birth.seed ^ 0x4E7A);
+    let mut limits = queen_raft::LogRetention::UNLIMITED;
+    limits.keep_bytes = birth.sizes.segment_bytes * rng.below(8);
+    if rng.below(8) == 0 {
+        limits.hold_percent = 0;
+    }
+    limits
+}
+
 fn qlog_options(sizes: &Sizes) -> queen_qlog::Options {
     queen_qlog::Options {
         segment_bytes: sizes.segment_bytes,
@@ -257,9 +268,8 @@ pub(crate) async fn start(
     }
     let mut store =
         DiskStore::open(disk.clone(), &dir.join("store")).map_err(|error| told(&error))?;
-    let qlog_options = qlog_options(&birth.sizes);
     let how = (Kind::Member, birth.catalogue, &Skips::default());
-    let opened = recover::open_as(&disk, dir, &qlog_options, &mut store, how)
+    let opened = recover::open_as(&disk, dir, &qlog_options(&birth.sizes), &mut store, how)
         .map_err(|error| told(&error))?;
     let clock = Arc::new(LeaderClock::new(birth.clock.clone()));
     let last_time = opened.state.last_time();
@@ -309,6 +319,7 @@ pub(crate) async fn start(
     let (cluster, replicator) = queen_raft::start_here(&options(&birth), parts, network, pace)
         .await
         .map_err(|error| told(&error))?;
+    cluster.set_log_retention(log_retention(&birth));
     let leads = Arc::new(AtomicBool::new(false));
     let reader = Reader::new(opened.qlog.clone(), Arc::new(Vault::without_key()));
     let core = Core {

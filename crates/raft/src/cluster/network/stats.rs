@@ -101,6 +101,11 @@ impl NetworkStats {
         samples.iter().filter(|(at, _)| now - *at < SAMPLE_AGE_MAX).map(|(_, took)| *took).min()
     }
 
+    /// When the last round trip to `node` completed.
+    pub(crate) fn responded_at(&self, node: u64) -> Option<Instant> {
+        self.counters(node).round_trips.lock().back().map(|(at, _)| *at)
+    }
+
     pub(crate) fn replicated_at(&self, node: u64) -> Option<Instant> {
         *self.counters(node).replicated_at.lock()
     }
