@@ -10,8 +10,8 @@ mod values;
 
 pub(crate) use source::Environment;
 pub(crate) use values::{
-    Algorithm, Filter, Host, LogFiles, NodeId, OwnNumber, Peers, Percent, Replicator, Secret,
-    ServerId, Shards, SkipList, Threads, is_address,
+    Algorithm, ByteBudget, Filter, Host, LogFiles, NodeId, OwnNumber, Peers, Percent, Replicator,
+    Secret, ServerId, Shards, SkipList, Threads, is_address,
 };
 
 use std::net::SocketAddr;
@@ -180,12 +180,16 @@ settings! {
             "Below this they are taken again; at most `QUEEN_RAFT_DISK_HIGH_PCT`";
         disk_check_ms: u64 = ["QUEEN_RAFT_DISK_CHECK_MS"], "100", (10, 60_000), "ms",
             "How often the volume is looked at";
+        verify_bytes: ByteBudget = ["QUEEN_QLOG_VERIFY_BYTES"], "1073741824", ANY, "bytes",
+            "Sealed log files to verify before the node serves, newest first and rounded up to a whole file; a corrupt record refuses the start. 0 verifies none";
+        verify_kb_per_s: u64 = ["QUEEN_QLOG_VERIFY_KB_PER_S"], "65536", (1, 1 << 30), "KiB/s",
+            "Rate at which the remaining sealed files are verified after the start; at least `QUEEN_QLOG_SCRUB_KB_PER_S`, and off when that is 0";
         scrub_kb_per_s: u64 = ["QUEEN_QLOG_SCRUB_KB_PER_S"], "4096", (0, 1 << 30), "KiB/s",
             "How fast the logs are read again to find damage; 0 turns it off";
         scrub_every_s: u64 = ["QUEEN_QLOG_SCRUB_EVERY_S"], "86400", (1, 31_536_000), "s",
             "From the start of a round over all logs to the start of the next";
         damage_accepted: LogFiles = ["QUEEN_DAMAGE_ACCEPTED"], "", ANY, "",
-            "Log files whose damage is known: `/health` goes on to say 200 when it is met. A read of it still fails";
+            "Log files whose damage is known: the node starts and `/health` stays 200. Reading a damaged record still fails";
         store_scrub_rows_per_s: u64 = ["QUEEN_STORE_SCRUB_ROWS_PER_S"], "2000", (0, 1 << 30),
             "rows/s", "How fast the store is verified again, its file and then memory against it; 0 turns it off";
         store_scrub_every_s: u64 = ["QUEEN_STORE_SCRUB_EVERY_S"], "21600", (0, 31_536_000), "s",
@@ -193,7 +197,7 @@ settings! {
         store_verify: bool = ["QUEEN_STORE_VERIFY"], "false", ANY, "",
             "Compare memory with the store's file once more before serving; a start always verifies the file";
         compact_min_dead_pct: Percent = ["QUEEN_QLOG_COMPACT_MIN_DEAD_PCT"], "auto", (0, 100), "%",
-            "Share of a log file's message bytes that must be dead before its live messages are copied to a new file; auto is the first dead message in a queue's own log and 50 in a shared one";
+            "Share of a log file's message bytes that must be dead before its live messages are copied to a new file; auto is the first dead message in a queue's own log and 50 in a shared one. A file is also copied when dead messages and obsolete entry records together are this share of its size (50 for auto and 0)";
         seal_age_s: u64 = ["QUEEN_QLOG_SEAL_AGE_S"], "600", (1, 31_536_000), "s",
             "Age of a log's active file from which it is sealed early when it holds a dead message, only entry records, or an eighth of a file";
     }
@@ -232,8 +236,13 @@ settings! {
             "Entries kept in memory for members that are behind; older ones are read from the logs";
         log_keep: u64 = ["QUEEN_RAFT_LOG_KEEP"], "4096", (0, 1 << 40), "entries",
             "Entries that are kept although every member that answers has them; a member that lacks older ones is sent a snapshot";
-        purge_hold_s: u64 = ["QUEEN_RAFT_PURGE_HOLD_S"], "600", (1, 31_536_000), "s",
-            "How long a member that does not answer keeps the others from giving back the space of what it lacks";
+        log_keep_bytes: u64 = ["QUEEN_RAFT_LOG_KEEP_BYTES"], "16777216", (0, 1 << 50), "bytes",
+            "Largest total size of the sealed files that `QUEEN_RAFT_LOG_KEEP` may keep from being reclaimed. It keeps none once the disk reaches `QUEEN_RAFT_DISK_LOW_PCT`";
+        member_hold_s: u64 = ["QUEEN_RAFT_MEMBER_HOLD_S", "QUEEN_RAFT_PURGE_HOLD_S"], "21600",
+            (1, 31_536_000), "s",
+            "How long the log is held for an absent member, counted across restarts and leader changes; after that the member may need a snapshot";
+        member_hold_disk_pct: Percent = ["QUEEN_RAFT_MEMBER_HOLD_DISK_PCT"], "auto", (0, 100), "%",
+            "Disk usage at which a node stops holding the log for absent members; auto is `QUEEN_RAFT_DISK_LOW_PCT`. With a higher value a hold can keep pushes refused";
     }
     "planner" {
         batch_max_cmds: u64 = ["QUEEN_RAFT_BATCH_MAX_CMDS"], "4096", (1, 1 << 20), "commands",
@@ -484,6 +493,8 @@ mod tests {
             ("QUEEN_BIND_ADDR", "::1"),
             ("QUEEN_RAFT_DIR", ""),
             ("QUEEN_QLOG_SHARDS", "many"),
+            ("QUEEN_QLOG_VERIFY_BYTES", "1G"),
+            ("QUEEN_RAFT_MEMBER_HOLD_DISK_PCT", "101"),
             ("QUEEN_HTTP_THREADS", "few"),
             ("QUEEN_RAFT_REPLICATOR", "paxos"),
             ("LOG_LEVEL", "queen=loud"),
@@ -560,6 +571,9 @@ mod tests {
         let both = [("POP_DEFAULT_TIMEOUT_MS", "2000"), ("DEFAULT_TIMEOUT", "1000")];
         assert_eq!(read(&both).unwrap().default_timeout_ms, 1000);
         assert_eq!(read(&both[..1]).unwrap().default_timeout_ms, 2000);
+        let holds = [("QUEEN_RAFT_PURGE_HOLD_S", "5"), ("QUEEN_RAFT_MEMBER_HOLD_S", "7")];
+        assert_eq!(read(&holds).unwrap().member_hold_s, 7);
+        assert_eq!(read(&holds[..1]).unwrap().member_hold_s, 5);
         let levels = [("LOG_LEVEL", "warn"), ("RUST_LOG", "debug")];
         assert_eq!(read(&levels).unwrap().log_filter.0, "debug");
         let levels = [("LOG_LEVEL", "warn"), ("RUST_LOG", "")];
@@ -568,6 +582,7 @@ mod tests {
 
     #[test]
     fn special_values() {
+        assert_eq!(read(&[("QUEEN_QLOG_VERIFY_BYTES", "All")]).unwrap().verify_bytes.0, u64::MAX);
         assert_eq!(read(&[("QUEEN_QLOG_SHARDS", "auto")]).unwrap().shards.0, 4);
         assert_eq!(read(&[("QUEEN_QLOG_SHARDS", "9")]).unwrap().shards.0, 9);
         assert_eq!(read(&[("QUEEN_HTTP_THREADS", "3")]).unwrap().http_threads.0, 3);

@@ -12,7 +12,7 @@ use metrics::{NoopRecorder, Recorder};
 use queen_broker::cycle::CycleLimits;
 use queen_broker::{
     Broker, BrokerOptions, End, Node, NodeOptions, NodeParts, PageLimits, Readiness,
-    RetentionOptions, ScrubPace, SpaceLimits, StartError, StoreScrubPace,
+    RetentionOptions, ScrubPace, SpaceLimits, StartError, StorageOptions, StoreScrubPace,
 };
 use queen_http::Gate;
 use queen_io::{RealDisk, SystemClock};
@@ -57,7 +57,8 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
         ids: None,
     };
     let recorder: &dyn Recorder = if settings.metrics { &*boot.recorder } else { &NoopRecorder };
-    let node = Node::open(&options(settings, dir.clone())?, parts, recorder);
+    let node =
+        Node::open_with(&options(settings, dir.clone())?, &storage(settings), parts, recorder);
     let node = node.inspect_err(|error| {
         if matches!(error, StartError::Store(_) | StartError::Logs(_) | StartError::Replay(_)) {
             advise(&dir);
@@ -192,7 +193,7 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
         election: or(settings.election_ms, 1000),
         promote_lag_max: settings.promote_max_lag,
         log_keep: settings.log_keep,
-        purge_hold: Duration::from_secs(settings.purge_hold_s),
+        purge_hold: Duration::from_secs(settings.member_hold_s),
         cache_bytes_max: usize::try_from(settings.log_cache_mb << 20).unwrap_or(usize::MAX),
         catalogue: queen_model::KINDS_VERSION,
     }))
@@ -224,6 +225,15 @@ fn check_others_gone(node: u64, peers: &BTreeMap<u64, Member>) -> anyhow::Result
         );
     }
     Ok(())
+}
+
+fn storage(settings: &Settings) -> StorageOptions {
+    let mut storage = StorageOptions::default();
+    storage.verify_bytes = settings.verify_bytes.0;
+    storage.verify_bytes_per_second = settings.verify_kb_per_s << 10;
+    storage.log_keep_bytes = settings.log_keep_bytes;
+    storage.member_hold_percent = settings.member_hold_disk_pct.0;
+    storage
 }
 
 const DAY_S: u64 = 86_400;

@@ -31,9 +31,11 @@ mod scrub;
 mod service;
 mod slow;
 mod space;
+mod storage;
 mod tallies;
 mod traces;
 mod unpacked;
+pub mod verify;
 mod views;
 
 pub use self::core::End;
@@ -44,4 +46,5 @@ pub use node::{Node, NodeOptions, NodeParts, RetentionOptions, StartError};
 pub use scrub::ScrubPace;
 pub use service::{Broker, BrokerOptions};
 pub use space::SpaceLimits;
+pub use storage::StorageOptions;
 pub use views::PageLimits;

@@ -44,8 +44,9 @@ use crate::scrub::{self, ScrubPace};
 use crate::service::{Broker, BrokerOptions};
 use crate::slow::SlowCommands;
 use crate::space::{self, Ballast, DiskGate, SpaceLimits};
+use crate::storage::StorageOptions;
 use crate::views::{PageLimits, Recent, Sampled};
-use crate::{checkpoint, digest, reclaim, recover, relay};
+use crate::{checkpoint, digest, reclaim, recover, relay, verify};
 
 /// Where a node's bytes and time come from.
 pub struct NodeParts {
@@ -190,9 +191,22 @@ impl Node {
     ///
     /// # Errors
     /// Any refusal: nothing of the directory was changed but what recovery may change.
-    #[expect(clippy::too_many_lines, reason = "one step after the other")]
     pub fn open(
         options: &NodeOptions,
+        parts: NodeParts,
+        recorder: &dyn Recorder,
+    ) -> Result<Self, StartError> {
+        Self::open_with(options, &StorageOptions::default(), parts, recorder)
+    }
+
+    /// Like [`Node::open`], with explicit storage settings.
+    ///
+    /// # Errors
+    /// As [`Node::open`].
+    #[expect(clippy::too_many_lines, reason = "one step after the other")]
+    pub fn open_with(
+        options: &NodeOptions,
+        storage: &StorageOptions,
         parts: NodeParts,
         recorder: &dyn Recorder,
     ) -> Result<Self, StartError> {
@@ -263,6 +277,8 @@ impl Node {
         let ids = ids.unwrap_or_else(|| Arc::new(ClockIds::new(shared.clock.clone(), last_time)));
         let since = shared.clock.now().plus_seconds(-window_s);
         let filter = recover::warm_filter(&opened.qlog, since)?;
+        let unverified =
+            verify::sealed_files(&opened.qlog, storage.verify_bytes, &options.damage_accepted)?;
         let cycle = Cycle::new(&shared.state.read(), filter, options.cycle);
         let cycle = cycle.with_tallies(shared.tallies.clone());
         let (lookups, questions) = unbounded();
@@ -280,6 +296,9 @@ impl Node {
                 Box::new(join(&shared, cluster, (disk.clone(), now_ms), ends)?)
             }
         };
+        if let Some(cluster) = shared.cluster.get() {
+            cluster.set_log_retention(storage.log_retention(options.space));
+        }
         let core = Core {
             shared: shared.clone(),
             machine: Machine::new(shared.state.clone(), shared.reader.clone(), cycle, replicator)
@@ -315,7 +334,11 @@ impl Node {
         if options.scrub.bytes_per_second > 0 {
             let (shared, pace) = (shared.clone(), options.scrub);
             let stopped = background_stopped.clone();
-            others.push(spawn("scrub", move || scrub::run(&shared, pace, &stopped))?);
+            let rate = storage.verify_bytes_per_second.max(pace.bytes_per_second);
+            others.push(spawn("scrub", move || {
+                scrub::verify_remaining(&shared, unverified, rate, &stopped);
+                scrub::run(&shared, pace, &stopped);
+            })?);
         }
         others.push(spawn("ephemeral", {
             let ephemeral = shared.ephemeral.clone();

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
-use queen_qlog::{ReadError, Scrub, Scrubbed};
+use queen_qlog::{ReadError, Scrub, Scrubbed, SealedLogFile};
 
 use crate::core::Shared;
 
@@ -26,6 +26,41 @@ impl Default for ScrubPace {
 const STEP: Duration = Duration::from_millis(100);
 /// How often the age of the last round is shown.
 const SHOW: Duration = Duration::from_secs(1);
+
+/// Verifies the sealed files that the start left out. Returns early when the sender of `stopped` is gone.
+pub(crate) fn verify_remaining(
+    shared: &Shared,
+    files: Vec<SealedLogFile>,
+    bytes_per_second: u64,
+    stopped: &Receiver<()>,
+) {
+    const STEP_BYTES_MAX: u64 = 4 << 20;
+    let count = files.len();
+    if count == 0 {
+        return;
+    }
+    let mut scrub = Scrub::of_files(shared.reader.qlog().clone(), files);
+    let (mut due, mut damaged) = (Instant::now(), 0);
+    while stopped.recv_deadline(due) == Err(RecvTimeoutError::Timeout) {
+        due = Instant::now();
+        match scrub.step((bytes_per_second / 10).clamp(1, STEP_BYTES_MAX)) {
+            Scrubbed::Sound(bytes) => {
+                shared.metrics.scrub_bytes.increment(bytes);
+                due += Duration::from_micros(
+                    bytes.saturating_mul(1_000_000) / bytes_per_second.max(1),
+                );
+            }
+            Scrubbed::Damaged { file, offset, reason } => {
+                damaged += 1;
+                drop(shared.damaged_read(ReadError::Damage { file, offset, reason }));
+            }
+            Scrubbed::Round => {
+                tracing::info!(files = count, damaged, "remaining sealed files verified");
+                return;
+            }
+        }
+    }
+}
 
 /// Scrubs until the sender of `stopped` is gone.
 pub(crate) fn run(shared: &Shared, pace: ScrubPace, stopped: &Receiver<()>) {

@@ -34,6 +34,10 @@ const POINT_BYTES_MIN: u64 = 2 << 20;
 /// What a merge may write at once beside that.
 pub(crate) const MERGE_BYTES: u64 = 8 << 20;
 
+/// Space that a burst of pushes between two checks must leave, so that a delete can still be checkpointed. It is at most half
+/// of the space above the high mark.
+const RESERVE_BYTES: u64 = 16 << 20;
+
 /// When the gate closes and opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceLimits {
@@ -84,7 +88,10 @@ impl DiskGate {
     fn look(&self, space: Space, owed: u64) {
         self.used.set(f64::from(space.used_percent()) / 100.0);
         let owed = owed.saturating_mul(2).min(space.available);
-        self.room.store(space.available - owed, Ordering::Relaxed);
+        let above_high = 100 - u64::from(self.limits.high_percent.min(100));
+        let headroom = space.used.saturating_add(space.available) / 100 * above_high;
+        let reserve = RESERVE_BYTES.min(headroom / 2);
+        self.room.store((space.available - owed).saturating_sub(reserve), Ordering::Relaxed);
         // What is owed counts in whole percents: a few bytes of it close nothing.
         let all = u128::from(space.used) + u128::from(space.available);
         let promised = (u128::from(space.used) + u128::from(owed)) * 100 / all.max(1);
@@ -261,7 +268,8 @@ mod tests {
             assert_eq!(gate.is_closed(), is_closed, "{owed}");
         }
         gate.look(space, 0);
-        assert!(gate.takes(30) && !gate.takes(11) && gate.takes(10) && !gate.takes(1));
+        // 7 of the 40 are the reserve.
+        assert!(gate.takes(30) && !gate.takes(4) && gate.takes(3) && !gate.takes(1));
         space.files_percent = 85;
         gate.look(space, 0);
         assert!(gate.is_closed() && !gate.takes(0));

@@ -4,8 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use queen_broker::StartError;
 use queen_broker::backup::STAGING;
 use queen_broker::recover::Opened;
+use queen_broker::verify;
 use queen_io::{Disk, ScratchDisk};
 use queen_qlog::walk::{is_leftover, log_of_name, number_of_name, number_of_side};
 use queen_state::Keyspace;
@@ -21,10 +23,11 @@ use crate::start::{self, StoreKind, Target};
 const TOP: [&str; 6] =
     ["queen.lock", "ballast", "ENCRYPTION", "local.db", "dash.db", "queen-backup.sums"];
 /// What a member of a cluster keeps beside its log, and what says which entries were left out.
-const MEMBER: [&str; 7] = [
+const MEMBER: [&str; 8] = [
     "state.json",
     "committed.json",
     "membership.json",
+    "member_holds.json",
     "seen.json",
     "force_recovered.json",
     "apply_skip.journal",
@@ -36,6 +39,20 @@ const MEMBER: [&str; 7] = [
 /// # Errors
 /// When the directory cannot be listed or read; what is wrong inside of it is in the report.
 pub fn examine(disk: &Arc<dyn Disk>, target: &Target, progress: &Progress) -> io::Result<Report> {
+    examine_with(disk, target, verify::BUDGET_BYTES, &[], progress)
+}
+
+/// Like [`examine`], for a start that verifies `verify_bytes` of sealed files and accepts damage in the named ones.
+///
+/// # Errors
+/// As [`examine`].
+pub fn examine_with(
+    disk: &Arc<dyn Disk>,
+    target: &Target,
+    verify_bytes: u64,
+    damage_accepted: &[String],
+    progress: &Progress,
+) -> io::Result<Report> {
     let mut figures = Figures::default();
     let mut findings = Findings::default();
     let files = all_files(&**disk, &target.dir)?;
@@ -64,14 +81,13 @@ pub fn examine(disk: &Arc<dyn Disk>, target: &Target, progress: &Progress) -> io
     let (verdict, opened) = match started {
         Ok(opened) => {
             changes::findings(&**disk, &scratch, &opened, &mut findings)?;
-            (served(&opened, target, &mut findings, &mut figures), Some(opened))
+            let verdict = match verify::sealed_files(&opened.qlog, verify_bytes, damage_accepted) {
+                Ok(_) => served(&opened, target, &mut findings, &mut figures),
+                Err(error) => refused(&error, target, &mut findings),
+            };
+            (verdict, Some(opened))
         }
-        Err(error) => {
-            let (file, offset) = start::place(&error).unwrap_or((&target.dir, None));
-            let text = error.to_string();
-            findings.add(Severity::Refuses, file, offset, &text);
-            (Verdict::Refuses(text), None)
-        }
+        Err(error) => (refused(&error, target, &mut findings), None),
     };
 
     progress.enter(Stage::Read);
@@ -129,6 +145,14 @@ fn staged(
             Ok(Err(error.to_string()))
         }
     }
+}
+
+/// The verdict and the finding of a refused start.
+fn refused(error: &StartError, target: &Target, findings: &mut Findings) -> Verdict {
+    let (file, offset) = start::place(error).unwrap_or((&target.dir, None));
+    let text = error.to_string();
+    findings.add(Severity::Refuses, file, offset, &text);
+    Verdict::Refuses(text)
 }
 
 /// The verdict of a start that serves, and what it says of the whole directory.

@@ -22,7 +22,7 @@ mod sealed;
 mod start;
 
 pub use describe::{Described, describe_effect, describe_frame, describe_record, describe_row};
-pub use examine::examine;
+pub use examine::{examine, examine_with};
 pub use progress::{Progress, Stage};
 pub use report::{Figures, Finding, Report, Severity, Verdict};
 pub use start::{StoreKind, Target, place, start};

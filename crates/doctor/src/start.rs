@@ -48,7 +48,7 @@ impl Target {
     }
 }
 
-/// Starts: the steps of a node before it serves, in their order. To change nothing, `disk` is a
+/// Starts: the steps of a node before it verifies sealed files, in their order. To change nothing, `disk` is a
 /// [`queen_io::ScratchDisk`].
 ///
 /// # Errors

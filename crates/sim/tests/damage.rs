@@ -42,7 +42,8 @@ fn nothing_that_is_wrong_with_a_directory_passes_unsaid() {
         let directory = make::plain(shards, 1).unwrap();
         let columns = judge_some(&directory, &|_| true);
         // Every verdict occurs but "no store" alone, which a small part may miss.
-        let [refused, repaired, harmless, cut, ..] = columns;
+        let [refused, repaired, harmless, cut, _, told, _] = columns;
+        assert_eq!(told, 0, "a start that verifies all sealed files leaves no damage for reads");
         assert!(refused > 0 && repaired > 0 && harmless > 0 && cut > 0, "{columns:?}");
     }
 }

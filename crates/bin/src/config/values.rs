@@ -139,6 +139,29 @@ impl Parse for Percent {
     }
 }
 
+/// A number of bytes; `all` is `u64::MAX`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ByteBudget(pub(crate) u64);
+
+impl fmt::Display for ByteBudget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0 == u64::MAX { f.write_str("all") } else { fmt::Display::fmt(&self.0, f) }
+    }
+}
+
+impl Parse for ByteBudget {
+    const ACCEPTS: &'static str = "`all` or a number";
+
+    fn parse(text: &str, range: (u64, u64)) -> Result<Self, String> {
+        if text.trim().eq_ignore_ascii_case("all") {
+            return Ok(Self(u64::MAX));
+        }
+        u64::parse(text, range)
+            .map(Self)
+            .map_err(|reason| format!("{reason}: use a number of bytes, or all"))
+    }
+}
+
 /// A number of threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Threads(pub(crate) u64);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_doctor::{
-    Figures, Finding, Progress, Report, Severity, Stage, StoreKind, Target, Verdict, examine,
+    Figures, Finding, Progress, Report, Severity, Stage, StoreKind, Target, Verdict, examine_with,
 };
 use queen_io::{Clock, RealDisk, SystemClock};
 use queen_record::ids::Micros;
@@ -26,7 +26,8 @@ const EXIT_FINDINGS: u8 = 3;
 /// Exit code 0: a node would start, and nothing was found. 1: a node would refuse to start, or the directory cannot be
 /// examined. 3: a node would start, but something is damaged, cut or made again, or no node's data is there.
 ///
-/// `QUEEN_ENCRYPTION_KEY` is compared with the directory's when it is set.
+/// `QUEEN_ENCRYPTION_KEY` is compared with the directory's when it is set. `QUEEN_QLOG_VERIFY_BYTES` and
+/// `QUEEN_DAMAGE_ACCEPTED` apply as they do to a start.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The data directory, as in `QUEEN_RAFT_DIR`. Nothing in it is changed.
@@ -88,13 +89,20 @@ fn show(report: &Report, dir: &Path, json: bool) -> Result<(), Failure> {
 
 /// Examines on another thread and shows on standard error how far it is.
 pub(crate) fn examine_watched(target: &Target) -> std::io::Result<Report> {
+    let settings = Settings::read(&Environment::of_process()).map_err(std::io::Error::other)?;
     let progress = Progress::new();
     let shown = progress.clone();
     watched(
         |elapsed| state_of(&shown, elapsed),
         move || {
             let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
-            examine(&disk, target, &progress)
+            examine_with(
+                &disk,
+                target,
+                settings.verify_bytes.0,
+                &settings.damage_accepted.0,
+                &progress,
+            )
         },
     )
 }

@@ -3,5 +3,6 @@
 
 mod damage;
 mod full;
+mod full_cluster;
 mod kills;
 mod volume;

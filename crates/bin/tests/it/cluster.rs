@@ -8,6 +8,7 @@ mod full;
 mod identity;
 mod leaving;
 mod members;
+mod retention;
 mod skip;
 mod status;
 mod switches;

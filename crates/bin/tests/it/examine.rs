@@ -162,8 +162,10 @@ fn what_only_reading_finds_has_its_own_exit_code() {
     let mut bytes = std::fs::read(&sealed).unwrap();
     bytes[200] ^= 1;
     std::fs::write(&sealed, &bytes).unwrap();
-    let (code, report) = doctor(dir.path(), false);
-    assert_eq!((code, &report["starts"]), (3, &true.into()), "{report}");
+    let arguments = ["doctor", dir.path().to_str().unwrap(), "--json"];
+    let output = queen(&arguments, &[("QUEEN_QLOG_VERIFY_BYTES", "0")]);
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!((output.status.code(), &report["starts"]), (Some(3), &true.into()), "{report}");
     let damage = |found: &&Value| found["severity"] == "damage" && found["offset"].is_u64();
     let found = report["findings"].as_array().unwrap().iter().find(damage).unwrap();
     assert_eq!(found["file"], sealed.to_str().unwrap());

@@ -250,7 +250,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     assert_eq!(relayout(&dir, &new, &[]).status.code(), Some(2));
     assert!(files(root.path()) == before);
 
-    // A record that no start reads.
+    // A damaged record in a sealed file.
     let sealed: PathBuf = before
         .keys()
         .find(|path| path.extension().is_some_and(|end| end == "qhsh"))

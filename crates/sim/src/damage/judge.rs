@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use queen_broker::cipher::fingerprint;
 use queen_broker::recover::{self, Kind, Opened};
-use queen_doctor::{Progress, Report, Severity, StoreKind, Target, Verdict as Start, examine};
+use queen_broker::verify;
+use queen_doctor::{Progress, Report, Severity, StoreKind, Target, Verdict as Start, examine_with};
 use queen_io::{Change, Disk, ScratchDisk};
 use queen_planner::filter::DuplicateFilter;
 use queen_qlog::{ReadError, ReadLimit, SeqRange};
@@ -130,7 +131,8 @@ impl<'a> Judge<'a> {
     }
 
     fn judge_image(&self, image: &Arc<dyn Disk>) -> Judged {
-        let report = self.doctor(image);
+        // First as if all sealed files were beyond the budget, so that reads of their damage are judged too.
+        let report = self.doctor(image, 0);
         let scratch = ScratchDisk::new(image.clone(), Path::new(DATA));
         let disk = Arc::new(scratch.clone()) as Arc<dyn Disk>;
         let started = self.start(&disk);
@@ -144,14 +146,25 @@ impl<'a> Judge<'a> {
         let findings = report.as_ref().ok().map(|report| {
             report.findings.iter().filter(|found| found.severity != Severity::Note).count()
         });
+        let corrupt = started
+            .as_ref()
+            .ok()
+            .and_then(|opened| verify::sealed_files(&opened.qlog, u64::MAX, &[]).err());
         let verdict = match report {
             Err(error) => Verdict::Wrong(format!("the doctor cannot read: {error}")),
             Ok(report) => self.compare(started, &scratch, &report),
         };
+        let verdict = match (verdict, corrupt) {
+            (verdict @ Verdict::Wrong(_), _) | (verdict, None) => verdict,
+            (_, Some(error)) => match self.doctor(image, u64::MAX) {
+                Err(error) => Verdict::Wrong(format!("the doctor cannot read: {error}")),
+                Ok(report) => self.compare(Err(error.to_string()), &scratch, &report),
+            },
+        };
         Judged { verdict, findings }
     }
 
-    fn doctor(&self, image: &Arc<dyn Disk>) -> std::io::Result<Report> {
+    fn doctor(&self, image: &Arc<dyn Disk>, verify_bytes: u64) -> std::io::Result<Report> {
         let target = Target {
             dir: DATA.into(),
             store: self.directory.store,
@@ -159,7 +172,7 @@ impl<'a> Judge<'a> {
             now: Micros(self.directory.now),
             hash_window_min_s: 900,
         };
-        examine(image, &target, &Progress::new())
+        examine_with(image, &target, verify_bytes, &[], &Progress::new())
     }
 
     fn compare(

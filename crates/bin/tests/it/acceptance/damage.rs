@@ -19,6 +19,8 @@ const SMALL: [(&str, &str); 3] = [
 ];
 /// With it a node that is killed leaves everything above its last durable point.
 const NO_POINT: (&str, &str) = ("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000");
+/// With it a start does not verify sealed files.
+const NO_VERIFY: (&str, &str) = ("QUEEN_QLOG_VERIFY_BYTES", "0");
 /// Messages of each queue: three files.
 const MESSAGES: u64 = 24;
 /// Where the first record of a log file begins.
@@ -164,14 +166,18 @@ fn acceptance_4_a_damaged_record_of_a_sealed_file() {
     flip(&sealed, 3000);
     refuses(dir.path(), &["damaged record at byte", sealed.to_str().unwrap()]);
 
-    // Below it does not: everything else is served as it is, the place is named when it is read.
+    // Below it the start verifies the file.
     let dir = stopped();
     let logs = queue_logs(dir.path());
     let sealed = log_files(dir.path(), &logs[0]).remove(0);
     let at = std::fs::read(&sealed).unwrap().len() / 2;
     flip(&sealed, at);
+    refuses(dir.path(), &["damaged record at byte", sealed.to_str().unwrap()]);
+
+    // Beyond the budget everything else is served, and a read of the record names it.
     let node =
-        Program::start(dir.path(), &settings(&[("QUEEN_QLOG_SCRUB_KB_PER_S", "0")])).unwrap();
+        Program::start(dir.path(), &settings(&[NO_VERIFY, ("QUEEN_QLOG_SCRUB_KB_PER_S", "0")]))
+            .unwrap();
     let (two, status, _) = drain(&node, "two");
     assert_eq!((two, status), ((0..MESSAGES).collect(), 204));
     let (one, status, answer) = drain(&node, "one");
@@ -186,6 +192,54 @@ fn acceptance_4_a_damaged_record_of_a_sealed_file() {
     let name = sealed.to_str().unwrap();
     let said = |line: &&String| line.contains("damaged record at byte") && line.contains(name);
     assert!(log.iter().any(|line| said(&line) && line.contains("ERROR")), "{log:#?}");
+}
+
+/// A log file as `QUEEN_DAMAGE_ACCEPTED` names it.
+fn short_name(file: &Path) -> &'static str {
+    file.strip_prefix(file.ancestors().nth(2).unwrap()).unwrap().display().to_string().leak()
+}
+
+#[test]
+fn the_start_and_the_doctor_verify_the_newest_sealed_files_within_the_budget() {
+    let dir = stopped();
+    let sealed = log_files(dir.path(), &queue_logs(dir.path())[0]);
+    let (older, newer) = (&sealed[0], &sealed[sealed.len() - 2]);
+    assert_ne!(older, newer);
+    let start = |budget, accepted| {
+        let settings = settings(&[
+            ("QUEEN_QLOG_VERIFY_BYTES", budget),
+            ("QUEEN_DAMAGE_ACCEPTED", accepted),
+            ("QUEEN_QLOG_SCRUB_KB_PER_S", "1"),
+        ]);
+        let doctor = queen(&["doctor", dir.path().to_str().unwrap()], &settings);
+        let started = Program::start(dir.path(), &settings);
+        assert_eq!(doctor.status.code(), Some(if started.is_ok() { 3 } else { 1 }), "{doctor:?}");
+        started
+    };
+    let health_once_verified = |mut node: Program| {
+        const DONE: &str = "remaining sealed files verified";
+        if !node.log.iter().any(|line| line.contains(DONE)) {
+            node.wait_for_line(DONE);
+        }
+        let (status, health) = node.call("GET", "/health", "");
+        assert!(health.contains("damaged record at byte"), "{health}");
+        assert!(node.stop().0.success());
+        status
+    };
+    // This budget covers the newest sealed file of both queues.
+    let budget = "100000";
+    flip(older, 3000);
+    assert_eq!(health_once_verified(start(budget, "").unwrap()), 503);
+    assert!(start("all", "").unwrap_err().contains(older.to_str().unwrap()));
+    flip(newer, 3000);
+    assert!(start(budget, "").unwrap_err().contains(newer.to_str().unwrap()));
+
+    let both: &str = format!("{},{}", short_name(older), short_name(newer)).leak();
+    for accepted in ["", short_name(older)] {
+        let log = start("all", accepted).unwrap_err();
+        assert!(log.contains(&format!("set QUEEN_DAMAGE_ACCEPTED={both} ")), "{log}");
+    }
+    assert_eq!(health_once_verified(start("all", both).unwrap()), 200);
 }
 
 /// Backs up; the exit code and what was said on standard error.
@@ -209,7 +263,8 @@ fn damage_is_told_with_a_backup_and_can_be_accepted() {
     for (number, value, status, code) in
         [(0, "", 503, 3), (1, "q9/r00000001.qlog", 503, 3), (2, accepted, 200, 0)]
     {
-        let more = [("QUEEN_QLOG_SCRUB_KB_PER_S", "0"), ("QUEEN_DAMAGE_ACCEPTED", value)];
+        let more =
+            [NO_VERIFY, ("QUEEN_QLOG_SCRUB_KB_PER_S", "0"), ("QUEEN_DAMAGE_ACCEPTED", value)];
         let node = Program::start(dir.path(), &settings(&more)).unwrap();
         let before = backups.path().join(format!("before-{number}.tar"));
         assert_eq!(back_up(&node, &before), (Some(0), String::new()));
@@ -409,9 +464,9 @@ fn acceptance_4_what_is_tolerated() {
     assert!(node.stop().0.success());
 }
 
-/// A node that is stopped as soon as it has met damage starts again.
+/// A node that is stopped as soon as it has met damage has sealed the file, so it can start again.
 #[test]
-fn a_stop_right_after_damage_of_an_active_file_leaves_a_node_that_starts() {
+fn a_stop_right_after_damage_of_an_active_file_leaves_damage_that_can_be_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let node = Program::start(dir.path(), &settings(&[])).unwrap();
     fill(&node, &["one", "two"], 0, 8);
@@ -420,7 +475,8 @@ fn a_stop_right_after_damage_of_an_active_file_leaves_a_node_that_starts() {
     assert_eq!(drain(&node, "one").1, 500);
     let (status, log) = node.stop();
     assert!(status.success(), "{log:?}");
-    let node = Program::start(dir.path(), &settings(&[])).unwrap();
+    let accepted = ("QUEEN_DAMAGE_ACCEPTED", short_name(&active));
+    let node = Program::start(dir.path(), &settings(&[accepted])).unwrap();
     assert_eq!(drain(&node, "two").0.len(), 8);
     assert_eq!(drain(&node, "one").1, 500);
 }
@@ -445,7 +501,7 @@ fn damage_of_an_active_file_costs_its_record() {
     settle(&node, dir.path());
     let (status, log) = node.stop();
     assert!(status.success(), "{log:?}");
-    let node = Program::start(dir.path(), &settings(&[])).unwrap();
+    let node = Program::start(dir.path(), &settings(&[NO_VERIFY])).unwrap();
     assert_eq!(drain(&node, "one").1, 500);
 
     // A read by offset tells of it where it is, and gives what stands before it and beside it.

@@ -30,12 +30,12 @@ use super::volume::Volume;
 use crate::logs::{assert_logged, capture, captured};
 use crate::program::call_at;
 
-const MIB: u64 = 1 << 20;
+pub(super) const MIB: u64 = 1 << 20;
 /// How often the node looks at the volume.
 const EVERY: Duration = Duration::from_millis(2);
 
 /// A node that serves HTTP.
-struct Served {
+pub(super) struct Served {
     node: Node,
     address: SocketAddr,
     runtime: Runtime,
@@ -45,12 +45,16 @@ struct Served {
 impl Served {
     fn start(volume: &Volume, space: SpaceLimits) -> Self {
         capture();
-        let dir = PathBuf::from("/data");
+        Self::with_options(volume, &node_options(PathBuf::from("/data"), space))
+    }
+
+    pub(super) fn with_options(volume: &Volume, options: &NodeOptions) -> Self {
+        let dir = &options.dir;
         let disk: Arc<dyn Disk> = Arc::new(volume.clone());
-        disk.create_dir(&dir).unwrap();
+        disk.create_dir(dir).unwrap();
         let store = Box::new(DiskStore::open(disk.clone(), &dir.join("store")).unwrap());
         let parts = NodeParts { disk, clock: Arc::new(SystemClock::new()), store, ids: None };
-        let node = Node::open(&node_options(dir, space), parts, &NoopRecorder).unwrap();
+        let node = Node::open(options, parts, &NoopRecorder).unwrap();
         let runtime = Runtime::new().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap();
@@ -69,13 +73,13 @@ impl Served {
         Self { node, address, runtime, stop }
     }
 
-    fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
+    pub(super) fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
         let (status, body) = call_at(&self.address.to_string(), "", (method, path, body));
         let body = if body.is_empty() { Value::Null } else { serde_json::from_str(&body).unwrap() };
         (status, body)
     }
 
-    fn push(&self, id: &str, text: &str) -> (u16, Value) {
+    pub(super) fn push(&self, id: &str, text: &str) -> (u16, Value) {
         let item = json!({"queue": "q", "partition": "p", "transactionId": id, "payload": text});
         self.ask("POST", "/api/v1/push", &json!({ "items": [item] }).to_string())
     }
@@ -137,7 +141,7 @@ impl Served {
     }
 
     /// Ends it; why it had failed, if it had.
-    fn stop(self) -> Result<(), String> {
+    pub(super) fn stop(self) -> Result<(), String> {
         drop(self.stop);
         let done = self.node.stop();
         self.runtime.shutdown_timeout(Duration::from_secs(10));
@@ -145,7 +149,7 @@ impl Served {
     }
 }
 
-fn node_options(dir: PathBuf, space: SpaceLimits) -> NodeOptions {
+pub(super) fn node_options(dir: PathBuf, space: SpaceLimits) -> NodeOptions {
     NodeOptions {
         cluster: None,
         skips: Vec::new(),

@@ -22,7 +22,7 @@ pub(crate) struct Trio {
 }
 
 /// An address of the loopback network that no other process of the tests uses.
-fn own_ip() -> String {
+pub(crate) fn own_ip() -> String {
     let id = std::process::id();
     format!("127.{}.{}.{}", 64 + (id >> 16) % 128, (id >> 8) & 255, id & 255)
 }

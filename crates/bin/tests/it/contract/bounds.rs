@@ -350,7 +350,8 @@ fn damage_that_nobody_reads_is_found_and_said() {
     bytes[30_000] ^= 1;
     std::fs::write(&log, &bytes).unwrap();
 
-    let node = Program::start(Path::new(dir.path()), &small).unwrap();
+    let unverified = [&small[..], &[("QUEEN_QLOG_VERIFY_BYTES", "0")]].concat();
+    let node = Program::start(Path::new(dir.path()), &unverified).unwrap();
     let mut client = Client::new(node.address());
     let health = loop {
         let (status, health) = client.send("GET", "/health", "");

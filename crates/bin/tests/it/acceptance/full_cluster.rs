@@ -1,0 +1,141 @@
+//! Three members on small volumes, with the default raft log settings: deleting a queue frees their disks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use queen_broker::{NodeOptions, SpaceLimits};
+use queen_io::Disk;
+use queen_raft::{ClusterOptions, Member};
+
+use super::full::{MIB, Served, node_options};
+use super::volume::Volume;
+use crate::cluster::trio::{own_ip, wait};
+
+/// Below the default byte limit of the raft log, so that only the lack of space can release the log.
+const VOLUME_BYTES: u64 = 16 * MIB;
+
+struct Members {
+    port: usize,
+    volumes: [Volume; 3],
+    nodes: BTreeMap<usize, Served>,
+}
+
+impl Members {
+    fn new(port: usize) -> Self {
+        let volumes = [(); 3].map(|()| Volume::new(VOLUME_BYTES));
+        let mut members = Self { port, volumes, nodes: BTreeMap::new() };
+        (0..3).for_each(|node| members.start(node));
+        members
+    }
+
+    fn start(&mut self, node: usize) {
+        let address = |node: usize| format!("{}:{}", own_ip(), self.port + node);
+        let peer = |node| (node as u64 + 1, Member::at(address(node), address(node + 3)));
+        let cluster = ClusterOptions {
+            dir: "/data".into(),
+            node: node as u64 + 1,
+            peers: (0..3).map(peer).collect(),
+            listen: Some(address(node).parse().unwrap()),
+            token: "token".to_owned(),
+            join: false,
+            force_recover: false,
+            heartbeat: Duration::from_millis(100),
+            election: Duration::from_secs(1),
+            cache_bytes_max: 1 << 20,
+            promote_lag_max: 1000,
+            log_keep: 4096,
+            purge_hold: Duration::from_hours(6),
+            catalogue: queen_model::KINDS_VERSION,
+        };
+        // The marks leave room for a checkpoint on so small a volume.
+        let space =
+            SpaceLimits { high_percent: 50, low_percent: 45, every: Duration::from_millis(10) };
+        let options = NodeOptions {
+            cluster: Some(cluster),
+            durable_every: Duration::from_millis(100),
+            ..node_options("/data".into(), space)
+        };
+        self.nodes.insert(node, Served::with_options(&self.volumes[node], &options));
+    }
+
+    fn stop(&mut self, node: usize) {
+        self.nodes.remove(&node).unwrap().stop().unwrap();
+    }
+
+    fn leader(&self) -> usize {
+        let leads = |node: &Served| {
+            let (status, health) = node.ask("GET", "/health", "");
+            status == 200 && health["raft"]["role"] == "leader"
+        };
+        let mut leader = None;
+        wait(
+            || {
+                leader = self.nodes.iter().find(|(_, node)| leads(node)).map(|(id, _)| *id);
+                leader.is_some()
+            },
+            || "there is no leader".to_owned(),
+        );
+        leader.unwrap()
+    }
+
+    /// Pushes through a node until it responds with this status.
+    fn push_until(&self, node: usize, status: u16) {
+        let (text, mut number) = ("x".repeat(256 << 10), 0);
+        wait(
+            || {
+                number += 1;
+                self.nodes[&node].push(&format!("{node}-{status}-{number}"), &text).0 == status
+            },
+            || format!("node {node} never responds with {status}"),
+        );
+    }
+
+    fn delete_queue(&self) {
+        let path = "/api/v1/resources/queues/q";
+        let (status, response) = self.nodes[&self.leader()].ask("DELETE", path, "");
+        assert_eq!(status, 200, "{response}");
+    }
+
+    fn used(&self, node: usize) -> u64 {
+        self.volumes[node].space("/data".as_ref()).unwrap().unwrap().used
+    }
+
+    fn wait_until_freed(&self, node: usize) {
+        wait(
+            || self.used(node) < 2 * MIB,
+            || format!("node {node} uses {} bytes", self.used(node)),
+        );
+    }
+}
+
+#[test]
+fn an_idle_cluster_frees_its_full_disks_also_after_a_restart() {
+    let mut members = Members::new(17_201);
+    for restarts in [false, true] {
+        members.push_until(members.leader(), 507);
+        members.delete_queue();
+        if restarts {
+            (0..3).for_each(|node| members.stop(node));
+            (0..3).for_each(|node| members.start(node));
+        }
+        (0..3).for_each(|node| members.wait_until_freed(node));
+        (0..3).for_each(|node| members.push_until(node, 201));
+    }
+}
+
+#[test]
+fn each_node_ends_the_hold_for_an_absent_member_when_its_own_disk_fills() {
+    let mut members = Members::new(17_211);
+    let leader = members.leader();
+    let (follower, absent) = ((leader + 1) % 3, (leader + 2) % 3);
+    members.push_until(follower, 201);
+    members.stop(absent);
+    members.volumes[leader].resize(10 * VOLUME_BYTES);
+    members.push_until(follower, 507);
+    members.delete_queue();
+    members.wait_until_freed(follower);
+    assert!(members.used(leader) > 7 * MIB, "the leader has room and still holds the log");
+    members.volumes[leader].resize(VOLUME_BYTES);
+    members.wait_until_freed(leader);
+    members.push_until(follower, 201);
+}
