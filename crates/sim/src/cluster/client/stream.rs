@@ -90,6 +90,13 @@ impl Client {
         }
     }
 
+    /// Reads on any node behind the read barrier, as the HTTP route does. A stale read shows as a wrong count (J13).
+    async fn read_count(&self, query: Uuid, partition: PartitionId) -> Option<u64> {
+        let node = self.world.any()?;
+        tokio::time::timeout(super::CALL_MAX, node.cluster.ready_to_read()).await.ok()?.ok()?;
+        Some(count_of(&node.state.read(), query, partition))
+    }
+
     /// Adds a batch to what was counted and is done with it, all or nothing.
     async fn commit(&mut self, query: Uuid, group: &str, held: &Held) {
         self.judge().settles(group, held.partition);
@@ -97,12 +104,10 @@ impl Client {
         let count = held.messages.len() as u64;
         let mut call = self.repeated();
         // As it is when the batch is held: nobody else may change it.
-        let mut before = None;
+        let Some(before) = self.read_count(query, partition).await else { return };
         for _ in 0..TRIES_MAX {
             let request = Some(call.request());
-            let made = |node: &LiveNode, reply| {
-                let before =
-                    *before.get_or_insert_with(|| count_of(&node.state.read(), query, partition));
+            let made = |_: &LiveNode, reply| {
                 let value = Bytes::from((before + count).to_string());
                 let ops = vec![StateOp::Put { key: COUNT.to_owned(), value }];
                 let step = BatchStep::Whole;
