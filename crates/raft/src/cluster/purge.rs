@@ -3,13 +3,14 @@
 //! - U1: no entry above this node's checkpoint or applied state is purged.
 //! - U2: the leader computes the *floor*, the last entry that no member needs (`policy.rs`), and sends it to its followers.
 //!   They purge no further, so the next leader can still serve a lagging member. The exception is a follower whose own disk
-//!   has reached the hold limit.
+//!   has reached the hold limit, unless the hold is short and small (`grace.rs`).
 //! - U3: below the floor each node keeps a tail, bounded in entries, in bytes and by its own free space.
 //! - U4: every node records since when a member is absent (`absences.rs`), so a restart or a new leader continues the hold.
 //!
 //! Only U1 matters for safety. A member that needs a purged entry receives a snapshot.
 
 mod absences;
+mod grace;
 mod policy;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use super::start::ClusterOptions;
 use super::store::Shared;
 use super::types::{Raft, Types, raft_index};
 use absences::Absences;
+use grace::{Grace, Position};
 pub use policy::LogRetention;
 use policy::{Conditions, Follower, Tail};
 
@@ -44,6 +46,7 @@ pub(crate) struct Purge {
     hold: Duration,
     live_within: Duration,
     absences: Absences,
+    grace: Grace,
     /// The other members by term and id, while this node leads.
     followers: BTreeMap<(u64, u64), Follower>,
 }
@@ -65,6 +68,7 @@ impl Purge {
             hold: options.purge_hold,
             live_within: LIVE_ELECTIONS * options.election,
             absences: Absences::load(files, now_ms),
+            grace: Grace::default(),
             followers: BTreeMap::new(),
         }
     }
@@ -102,17 +106,19 @@ impl Purge {
         let responses = others.map(|member| (member.node, self.response_age(member))).collect();
         self.absences.update(&responses);
 
+        let is_brief =
+            self.is_brief_hold(&view, space.map_or(0, |space| space.used + space.available));
         let conditions = Conditions {
             now: Instant::now(),
             own: self.own(),
             purged: self.store.state.lock().purged.map_or(0, |purged| purged.index + 1),
             hold: self.hold,
             live_within: self.live_within,
-            is_over_hold_limit: used_percent >= limits.hold_percent,
+            is_over_hold_limit: used_percent >= limits.hold_percent && !is_brief,
             is_full: used_percent >= limits.full_percent,
         };
         let floor = self.update_floor(&view, &conditions);
-        let is_short = conditions.is_over_hold_limit || used_percent >= limits.keep_percent;
+        let is_short = used_percent >= limits.keep_percent.min(limits.hold_percent);
         let tail = Tail { entries: if is_short { 0 } else { self.keep }, byte_floor: byte_floor.0 };
         self.purge(tail, floor, conditions.purged).await?;
         self.absences.save().await;
@@ -137,6 +143,17 @@ impl Purge {
             self.raft.trigger().purge_log(index - 1).await.map_err(Box::new)?;
         }
         Ok(())
+    }
+
+    fn is_brief_hold(&mut self, view: &View, volume_bytes: u64) -> bool {
+        let replicated = if view.is_leader {
+            view.members.iter().map(|member| member.matched).min().flatten().map(|index| index.0)
+        } else {
+            self.store.leader_floor.lock().map(|index| index + 1)
+        };
+        let appended_bytes = self.store.qlog.stats().appended_bytes;
+        let now = Position { at: Instant::now(), last: view.last.0, appended_bytes };
+        self.grace.update(now, replicated.unwrap_or(0), volume_bytes)
     }
 
     /// The last entry that this node itself no longer needs.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_broker::{NodeOptions, SpaceLimits};
-use queen_io::Disk;
+use queen_io::{Disk, OpenMode};
 use queen_raft::{ClusterOptions, Member};
 
 use super::full::{MIB, Served, node_options};
@@ -96,6 +96,20 @@ impl Members {
         assert_eq!(status, 200, "{response}");
     }
 
+    /// Waits until every node has purged its whole log, so all have every entry and know it.
+    fn wait_until_purged(&self) {
+        let is_purged = |(id, node): (&usize, &Served)| {
+            let file =
+                self.volumes[*id].open("/data/raft/state.json".as_ref(), OpenMode::Read).unwrap();
+            let mut state = vec![0; 4096];
+            let len = file.read_at(&mut state, 0).unwrap();
+            let state: serde_json::Value = serde_json::from_slice(&state[..len]).unwrap();
+            let commit = node.ask("GET", "/health", "").1["raft"]["commit"].as_u64();
+            state["purged"]["index"].as_u64().map(|index| index + 1) == commit
+        };
+        wait(|| self.nodes.iter().all(is_purged), || "the log is not purged".to_owned());
+    }
+
     fn used(&self, node: usize) -> u64 {
         self.volumes[node].space("/data".as_ref()).unwrap().unwrap().used
     }
@@ -103,7 +117,15 @@ impl Members {
     fn wait_until_freed(&self, node: usize) {
         wait(
             || self.used(node) < 2 * MIB,
-            || format!("node {node} uses {} bytes", self.used(node)),
+            || {
+                let health = |(id, node): (&usize, &Served)| {
+                    format!("{} bytes, {}", self.used(*id), node.ask("GET", "/health", "").1)
+                };
+                format!(
+                    "node {node} stays full:\n{}",
+                    self.nodes.iter().map(health).collect::<Vec<_>>().join("\n")
+                )
+            },
         );
     }
 }
@@ -113,9 +135,15 @@ fn an_idle_cluster_frees_its_full_disks_also_after_a_restart() {
     let mut members = Members::new(17_201);
     for restarts in [false, true] {
         members.push_until(members.leader(), 507);
+        let first = (members.leader() + 1) % 3;
+        if restarts {
+            // One member misses the deletion, and must catch up from the log.
+            members.wait_until_purged();
+            members.stop(first);
+        }
         members.delete_queue();
         if restarts {
-            (0..3).for_each(|node| members.stop(node));
+            (1..3).for_each(|next| members.stop((first + next) % 3));
             (0..3).for_each(|node| members.start(node));
         }
         (0..3).for_each(|node| members.wait_until_freed(node));
