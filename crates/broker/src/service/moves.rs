@@ -36,6 +36,7 @@ impl Broker {
         to: ReplayTo,
         deadline: Duration,
     ) -> Result<Option<Replay>, CallError> {
+        crate::cluster::ready_to_read(&self.shared, deadline).await?;
         let found = self.read(move |shared| {
             let of = match of {
                 LetterRef::Message { partition, transaction_id } => {
@@ -130,6 +131,7 @@ impl Broker {
         select: LetterSelect,
         deadline: Duration,
     ) -> Result<u64, CallError> {
+        crate::cluster::ready_to_read(&self.shared, deadline).await?;
         let found = self.read(move |shared| {
             let select = match select {
                 LetterSelect::Message { partition, transaction_id } => {
@@ -162,6 +164,7 @@ impl Broker {
     ) -> Result<Option<u64>, CallError> {
         let Seek { tenant, group, queue, partition, to } = seek;
         queen_planner::limits::check_names(&queue, &group)?;
+        crate::cluster::ready_to_read(&self.shared, deadline).await?;
         let mut moved = 0;
         let mut from = Some(PartitionId(0));
         while let Some(first) = from {
