@@ -11,6 +11,7 @@ use crate::dirs::copy;
 
 /// How long a write waits for a leader that does not come.
 const SOON: (&str, &str) = ("QUEEN_STMT_TIMEOUT_MS", "8000");
+const PUSH_SOON: (&str, &str) = ("DEFAULT_TIMEOUT", "8000");
 
 /// Waits until a node knows that it has no place, and says so; asks it what clients ask.
 fn wait_until_refused(trio: &Trio, node: usize, words: &[&str]) {
@@ -44,7 +45,7 @@ fn replaced(trio: &Trio, lost: usize, through: usize) {
 
 #[test]
 fn an_empty_directory_under_an_old_number_serves_nobody_and_never_counts() {
-    let mut trio = Trio::start(&[SOON]);
+    let mut trio = Trio::start(&[SOON, PUSH_SOON]);
     for number in 0..20 {
         push(&trio, (number % 3) as usize, number);
     }
@@ -73,7 +74,7 @@ fn an_empty_directory_under_an_old_number_serves_nobody_and_never_counts() {
 fn an_older_copy_of_a_directory_serves_nobody_and_never_counts() {
     for is_running in [false, true] {
         // The copy of a node at work must not fall into a checkpoint.
-        let mut trio = Trio::start(&[("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000"), SOON]);
+        let mut trio = Trio::start(&[("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000"), SOON, PUSH_SOON]);
         for number in 0..10 {
             push(&trio, 0, number);
         }

@@ -23,7 +23,8 @@ pub(crate) struct Trio {
 
 /// An address of the loopback network that no other process of the tests uses.
 pub(crate) fn own_ip() -> String {
-    let id = std::process::id();
+    // Without nextest, tests are threads of one process. Thread ids are unique on the machine.
+    let id = rustix::thread::gettid().as_raw_nonzero().get();
     format!("127.{}.{}.{}", 64 + (id >> 16) % 128, (id >> 8) & 255, id & 255)
 }
 
