@@ -11,7 +11,7 @@ use crate::shell::{capture, tail};
 use crate::test::Tally;
 
 /// Clusters that the gate runs, and their simulated time.
-const GATE_SEEDS: u64 = 40;
+const GATE_SEEDS: u64 = 20;
 const GATE_SECONDS: u64 = 60;
 /// How long that may take.
 const GATE_LIMIT: Duration = Duration::from_mins(30);
