@@ -8,6 +8,8 @@ use super::start::ClusterOptions;
 
 /// The lower bound of [`Timing::idle_max`]: several progress frames fit in it.
 const IDLE_MIN: Duration = Duration::from_secs(2);
+/// A vote needs two syncs and a round trip within the election timeout.
+const ELECTION_ADVISED_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
@@ -19,10 +21,24 @@ pub(crate) struct Timing {
 
 impl Timing {
     pub(crate) fn new(options: &ClusterOptions) -> Self {
-        Self {
-            heartbeat: options.heartbeat.max(Duration::from_millis(1)),
-            election: options.election.max(Duration::from_millis(2)),
+        Self::from_settings(options.heartbeat, options.election)
+    }
+
+    /// Logs a warning for values that would cause needless elections.
+    fn from_settings(heartbeat: Duration, election: Duration) -> Self {
+        if election < ELECTION_ADVISED_MIN {
+            tracing::warn!(
+                "QUEEN_RAFT_ELECTION_MS is {election:?}, which may be too short to elect a leader: use at least {ELECTION_ADVISED_MIN:?} and four round trips"
+            );
         }
+        let election = election.max(Duration::from_millis(2));
+        let heartbeat_max = election / 2;
+        if heartbeat > heartbeat_max {
+            tracing::warn!(
+                "QUEEN_RAFT_HEARTBEAT_MS is {heartbeat:?}, more than half of QUEEN_RAFT_ELECTION_MS: using {heartbeat_max:?}"
+            );
+        }
+        Self { heartbeat: heartbeat.clamp(Duration::from_millis(1), heartbeat_max), election }
     }
 
     /// Silence after which followers replace their leader, and a leader without a quorum stops accepting entries.
@@ -62,6 +78,14 @@ impl Timing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_heartbeat_interval_is_at_most_half_the_election_timeout() {
+        let ms = Duration::from_millis;
+        for (heartbeat, election, expected) in [(100, 1000, 100), (2000, 1000, 500), (0, 0, 1)] {
+            assert_eq!(Timing::from_settings(ms(heartbeat), ms(election)).heartbeat, ms(expected));
+        }
+    }
 
     #[test]
     fn openraft_accepts_the_configuration_over_the_range_of_the_setting() {

@@ -147,6 +147,12 @@ impl Net {
         }
     }
 
+    /// Connections opened so far.
+    #[cfg(test)]
+    pub(crate) fn connections(&self) -> u64 {
+        self.0.lock().numbers
+    }
+
     /// Bytes sent from one node to the other so far.
     #[cfg(test)]
     pub(crate) fn sent_bytes(&self, from: u64, to: u64) -> u64 {

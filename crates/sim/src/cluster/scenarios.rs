@@ -21,12 +21,11 @@ const SECOND: Duration = Duration::from_secs(1);
 const ZONES: Delays = Delays { latency_ms: 9, ..Delays::LOCAL };
 const REGIONS: Delays = Delays { latency_ms: 99, connect_ms: 120, ..Delays::LOCAL };
 
-/// The cluster, its leader and the followers' ids.
-async fn cluster(seed: u64, delays: Delays) -> (World, Arc<LiveNode>, [u64; 2]) {
+fn start(seed: u64, delays: Delays, election: Duration) -> World {
     let trace = Trace::new(false);
     let (judge, net) = (Judge::new(trace.clone()), Net::new(seed, delays, trace.clone()));
     let sizes = Sizes {
-        election: SECOND,
+        election,
         disk_ms: 1,
         log_keep: 4096,
         cache_bytes: 64 << 20,
@@ -36,6 +35,12 @@ async fn cluster(seed: u64, delays: Delays) -> (World, Arc<LiveNode>, [u64; 2]) 
     for node in world.nodes() {
         world.begin(node);
     }
+    world
+}
+
+/// The cluster, its leader and the followers' ids.
+async fn cluster(seed: u64, delays: Delays) -> (World, Arc<LiveNode>, [u64; 2]) {
+    let world = start(seed, delays, SECOND);
     settled_leader(&world).await.unwrap();
     sleep(2 * SECOND).await;
     let leader = settled_leader(&world).await.unwrap();
@@ -204,4 +209,13 @@ async fn a_restarted_node_forwards_nothing_until_a_leader_has_contacted_it() {
     assert_eq!((cluster.view().leader, cluster.leader()), (Some(leader.node), None));
     world.watchers.net.heal(|_, _| true);
     assert!(within(10 * SECOND, || cluster.leader().is_some()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_election_timeout_below_the_round_trip_opens_a_bounded_number_of_connections() {
+    let world = start(13, REGIONS, Duration::from_millis(3));
+    sleep(5 * SECOND).await;
+    // Six directions, 16 attempts at a time, half a second each.
+    let connections = world.watchers.net.connections();
+    assert!(connections < 1000, "{connections}");
 }

@@ -1,12 +1,14 @@
 //! Opens connections to members, and keeps idle ones so that an election does not have to wait for a connect.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::connection::{Connection, Remote};
 use super::{CallFailed, Caller, MAGIC, frame, kind, read_frame};
@@ -18,11 +20,17 @@ use crate::cluster::wire::{Wire, put_blob};
 const IDLE_COUNT_MAX: usize = 2;
 /// A connection unused for longer is closed: the peer may have lost power without closing it.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
+/// Connection attempts in progress per member. They outlive their requests, so retries would otherwise pile them up.
+const DIALS_MAX: usize = 16;
 const WELCOME_BYTES_MAX: usize = 4096;
 
-/// Idle connections with their member's id and address, oldest first.
 #[derive(Default)]
-pub(super) struct Pool(Mutex<Vec<(u64, String, Connection)>>);
+pub(super) struct Pool {
+    /// Idle connections with their member's id and address, oldest first.
+    idle: Mutex<Vec<(u64, String, Connection)>>,
+    /// Permits for connection attempts, by member.
+    dials: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
+}
 
 /// A connection attempt that runs in the background.
 pub(super) type Dialing = oneshot::Receiver<Result<Connection, CallFailed>>;
@@ -41,7 +49,7 @@ impl Caller {
     /// Takes an idle connection whose greeting still holds under the current membership.
     pub(super) fn take_idle(&self, target: u64, address: &str) -> Option<Connection> {
         let expected = self.identity.disk_of(target);
-        let mut pool = self.pool.0.lock();
+        let mut pool = self.pool.idle.lock();
         pool.retain_mut(|(node, at, idle)| {
             let is_outdated =
                 *node == target && (at != address || idle.remote.expected != expected);
@@ -52,7 +60,7 @@ impl Caller {
     }
 
     pub(super) fn keep_idle(&self, target: u64, address: String, connection: Connection) {
-        let mut pool = self.pool.0.lock();
+        let mut pool = self.pool.idle.lock();
         let has_room = pool.iter().filter(|(node, ..)| *node == target).count() < IDLE_COUNT_MAX;
         if has_room && connection.in_flight().0 == 0 {
             pool.push((target, address, connection));
@@ -61,8 +69,15 @@ impl Caller {
 
     /// Starts connecting. If nobody waits for the result any more, the connection is kept for the next request (T3).
     pub(super) fn start_dial(&self, target: u64, address: String) -> Dialing {
-        let (caller, (done, dialing)) = (self.clone(), oneshot::channel());
+        let (caller, (mut done, dialing)) = (self.clone(), oneshot::channel());
+        let new_permits = || Arc::new(Semaphore::new(DIALS_MAX));
+        let permits = self.pool.dials.lock().entry(target).or_insert_with(new_permits).clone();
         spawn(async move {
+            let _permit = tokio::select! {
+                biased;
+                permit = permits.acquire() => permit,
+                () = done.closed() => return,
+            };
             if let Err(Ok(unclaimed)) = done.send(caller.dial(target, &address).await) {
                 caller.keep_idle(target, address, unclaimed);
             }
