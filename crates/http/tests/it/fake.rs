@@ -108,6 +108,8 @@ pub(crate) struct Fake {
     /// A member of a cluster when there is one; and where calls are served then.
     pub(crate) members: Mutex<Option<Members>>,
     pub(crate) place: Mutex<Option<Place>>,
+    /// Whether the read barrier fails although the node takes itself for the leader.
+    pub(crate) is_unconfirmed: Mutex<bool>,
     pub(crate) places_asked: AtomicUsize,
     pub(crate) changes: Mutex<Vec<(MembersChange, Duration)>>,
     pub(crate) timers: Mutex<Vec<Vec<TimerOp>>>,
@@ -124,7 +126,8 @@ impl Api for Fake {
     }
 
     async fn may_read(&self, _: Duration) -> bool {
-        matches!(&*self.place.lock().unwrap(), None | Some(Place::Here))
+        !*self.is_unconfirmed.lock().unwrap()
+            && matches!(&*self.place.lock().unwrap(), None | Some(Place::Here))
     }
 
     async fn admit(&self, bytes: usize) -> Result<Admission, CallError> {

@@ -484,3 +484,17 @@ async fn states_of_members_are_shown_side_by_side() {
         assert_eq!((of(0) == of(1), of(2).is_null()), (second == 5, third.is_none()));
     }
 }
+
+#[tokio::test]
+async fn a_leader_whose_read_barrier_fails_does_not_answer_from_its_state() {
+    let node = Node::of(leading()).await;
+    *node.fake.is_unconfirmed.lock().unwrap() = true;
+    let loses_quorum = async {
+        while node.fake.places_asked.load(Ordering::Relaxed) == 0 {
+            tokio::task::yield_now().await;
+        }
+        *node.fake.place.lock().unwrap() = Some(Place::Nowhere);
+    };
+    let (reply, ()) = tokio::join!(node.get("/api/v1/resources/queues"), loses_quorum);
+    assert_eq!(reply.status, 503, "{reply:?}");
+}

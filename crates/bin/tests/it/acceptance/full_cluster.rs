@@ -132,8 +132,8 @@ impl Members {
 
 #[test]
 fn an_idle_cluster_frees_its_full_disks_also_after_a_restart() {
-    let mut members = Members::new(17_201);
-    for restarts in [false, true] {
+    for (restarts, port) in [(false, 17_201), (true, 17_221)] {
+        let mut members = Members::new(port);
         members.push_until(members.leader(), 507);
         let first = (members.leader() + 1) % 3;
         if restarts {
@@ -148,6 +148,7 @@ fn an_idle_cluster_frees_its_full_disks_also_after_a_restart() {
         }
         (0..3).for_each(|node| members.wait_until_freed(node));
         (0..3).for_each(|node| members.push_until(node, 201));
+        (0..3).for_each(|node| members.stop(node));
     }
 }
 

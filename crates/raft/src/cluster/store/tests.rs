@@ -378,3 +378,15 @@ async fn a_restart_knows_the_partitions_of_what_is_not_applied() {
     assert_eq!(entries[0].payload, Payload::Normal(first));
     assert_eq!(entries[1].payload, Payload::Normal(next));
 }
+
+/// A deposed leader's replication task may still ask for entries that were truncated.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_for_a_follower_never_returns_nothing() {
+    let dir = TempDir::new().unwrap();
+    let mut store = open(dir.path());
+    append(&mut store, vec![blank(1, 0), blank(1, 1)]).await;
+    store.truncate_after(Some(log_id(1, 0))).await.unwrap();
+    let mut reader = store.get_log_reader().await;
+    let read = futures_util::FutureExt::now_or_never(reader.limited_get_log_entries(1, 2));
+    assert!(read.is_none(), "{read:?}");
+}
