@@ -3,7 +3,8 @@
 //! - T1: replication, heartbeats, forwarded writes and snapshots use separate connections, so a heartbeat never waits
 //!   behind data.
 //! - T2: a request times out when the peer shows no progress, however large the request is (`connection.rs`).
-//! - T3: cancelling a request does not cancel the connection attempt that it started (`dial.rs`).
+//! - T3: cancelling a request does not cancel the connection attempt that it started, and a cancelled vote or heartbeat
+//!   leaves its connection for the next request (`dial.rs`).
 //! - T4: a frame of version 7 goes only to a peer that announced that version in its greeting.
 
 mod append;

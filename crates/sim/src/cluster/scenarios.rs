@@ -219,3 +219,12 @@ async fn an_election_timeout_below_the_round_trip_opens_a_bounded_number_of_conn
     let connections = world.watchers.net.connections();
     assert!(connections < 1000, "{connections}");
 }
+
+/// The first vote request or heartbeat times out while its response is under way (500 ms), or while it still connects.
+#[tokio::test(start_paused = true)]
+async fn a_connect_that_uses_up_the_election_timeout_is_not_repeated() {
+    for connect_ms in [500, 900] {
+        let (_world, leader, _) = cluster(14, Delays { connect_ms, ..REGIONS }).await;
+        serves(&leader, leader.cluster.view().term, 3 * SECOND).await.unwrap();
+    }
+}

@@ -48,6 +48,7 @@ pub(super) struct Connection {
     progress_at: Instant,
     /// Bytes of an incomplete response at `progress_at`.
     partial_bytes: usize,
+    is_closed: bool,
 }
 
 impl Connection {
@@ -62,6 +63,7 @@ impl Connection {
             in_flight_bytes: 0,
             progress_at: Instant::now(),
             partial_bytes: 0,
+            is_closed: false,
         }
     }
 
@@ -105,9 +107,32 @@ impl Connection {
         }
     }
 
-    /// Whether no request is in flight and the peer has not closed the connection.
+    /// Whether the connection is open and has no request in flight, once late responses are discarded.
     pub(super) fn is_reusable(&mut self) -> bool {
-        self.in_flight.is_empty() && self.link.next().now_or_never().is_none()
+        self.discard_late_responses() && self.in_flight.is_empty()
+    }
+
+    /// Drops the responses to cancelled requests that have arrived. Returns whether the connection is still open.
+    pub(super) fn discard_late_responses(&mut self) -> bool {
+        while let Some(read) = self.link.next().now_or_never() {
+            match read {
+                Some(Ok((kind::PROGRESS, _))) => {}
+                Some(Ok(_)) if !self.in_flight.is_empty() => {
+                    self.in_flight_bytes -= self.in_flight.pop_front().unwrap_or(0);
+                }
+                _ => {
+                    self.is_closed = true;
+                    break;
+                }
+            }
+        }
+        !self.is_closed
+    }
+
+    /// Whether the connection is idle, or only waits for the response to a cancelled control request.
+    pub(super) fn is_worth_keeping(&self) -> bool {
+        let is_idle_soon = self.channel == Some(Channel::Control) && self.unwritten.is_empty();
+        !self.is_closed && (self.in_flight.is_empty() || is_idle_soon)
     }
 
     /// Whether the peer processes requests concurrently and reports progress.

@@ -53,18 +53,24 @@ impl Caller {
         pool.retain_mut(|(node, at, idle)| {
             let is_outdated =
                 *node == target && (at != address || idle.remote.expected != expected);
-            !is_outdated && idle.idle_for() < IDLE_TIME_MAX && idle.is_reusable()
+            !is_outdated && idle.idle_for() < IDLE_TIME_MAX && idle.discard_late_responses()
         });
-        let oldest = pool.iter().position(|(node, ..)| *node == target)?;
+        let oldest =
+            pool.iter().position(|(node, _, idle)| *node == target && idle.in_flight().0 == 0)?;
         Some(pool.remove(oldest).2)
     }
 
     pub(super) fn keep_idle(&self, target: u64, address: String, connection: Connection) {
-        let mut pool = self.pool.idle.lock();
-        let has_room = pool.iter().filter(|(node, ..)| *node == target).count() < IDLE_COUNT_MAX;
-        if has_room && connection.in_flight().0 == 0 {
-            pool.push((target, address, connection));
+        if !connection.is_worth_keeping() {
+            return;
         }
+        let mut pool = self.pool.idle.lock();
+        if pool.iter().filter(|(node, ..)| *node == target).count() >= IDLE_COUNT_MAX
+            && let Some(oldest) = pool.iter().position(|(node, ..)| *node == target)
+        {
+            pool.remove(oldest);
+        }
+        pool.push((target, address, connection));
     }
 
     /// Starts connecting. If nobody waits for the result any more, the connection is kept for the next request (T3).

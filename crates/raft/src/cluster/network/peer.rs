@@ -54,7 +54,9 @@ impl Peer {
             return Ok(());
         }
         let Self { caller, target, address, connection, dialing } = self;
-        *connection = caller.take_idle(*target, address);
+        if let Some(busy) = std::mem::replace(connection, caller.take_idle(*target, address)) {
+            caller.keep_idle(*target, address.clone(), busy);
+        }
         if connection.is_some() {
             *dialing = None;
             return Ok(());
