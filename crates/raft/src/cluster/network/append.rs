@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::client::Client;
 use super::connection::Connection;
 use super::{CallFailed, Channel, Peer, kind};
+use crate::cluster::replicator::PIPELINE_ROUND_TRIP_MIN;
 use crate::cluster::types::{LogId, Types};
 use crate::cluster::unsent::is_placeholder;
 use crate::cluster::wire::Wire;
@@ -92,7 +93,13 @@ impl<'a> AppendStream<'a> {
                 continue;
             };
             let (peer, input) = (&mut self.client.peer, &mut self.input);
-            let may_send = input.is_some() && peer.has_room(WINDOW_COUNT_MAX, WINDOW_BYTES_MAX);
+            // To a nearby follower, fewer and larger requests save more time than pipelining does.
+            let is_near = store
+                .network
+                .round_trip(peer.target)
+                .is_some_and(|time| time < PIPELINE_ROUND_TRIP_MIN);
+            let may_send =
+                input.is_some() && !is_near && peer.has_room(WINDOW_COUNT_MAX, WINDOW_BYTES_MAX);
             let next_request = async {
                 store.appended_after(newest.last).await;
                 input.as_mut()?.next().await
