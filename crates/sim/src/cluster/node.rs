@@ -22,8 +22,7 @@ use queen_broker::{LeaderClock, StateOwners};
 use queen_io::{Clock, Disk};
 use queen_qlog::Qlog;
 use queen_raft::{
-    Cluster, ClusterOptions, ClusterParts, ClusterReplicator, Member, Skips, Tasks,
-    WINDOW_ENTRIES_MAX, load_staged,
+    Cluster, ClusterOptions, ClusterParts, Member, Skips, Tasks, WINDOW_ENTRIES_MAX, load_staged,
 };
 use queen_reclaim::{Reclaimer, StateView};
 use queen_record::ids::{EntryIndex, Micros};
@@ -324,12 +323,7 @@ pub(crate) async fn start(
     let reader = Reader::new(opened.qlog.clone(), Arc::new(Vault::without_key()));
     let core = Core {
         node,
-        machine: Machine::new(
-            state.clone(),
-            reader,
-            cycle,
-            Box::<ClusterReplicator>::new(replicator),
-        ),
+        machine: Machine::new(state.clone(), reader, cycle, Box::new(replicator)),
         inbox: inbox.clone(),
         clock: clock.clone(),
         rng: Rng::new(birth.seed),
@@ -337,6 +331,7 @@ pub(crate) async fn start(
         watchers: watchers.clone(),
         applied,
         in_flight: 0,
+        power: birth.power.clone(),
     };
     // Those of two nodes, or of two lives, differ by these.
     let tail = AtomicU64::new(node << 56 | birth.life << 40);
@@ -457,6 +452,7 @@ struct Core {
     watchers: Watchers,
     applied: EntryIndex,
     in_flight: usize,
+    power: Arc<Power>,
 }
 
 impl Core {
@@ -519,7 +515,8 @@ impl Core {
                 self.watchers.judge.count("lead taken");
             }
         }
-        if let Some(damage) = round.damage {
+        // The task may run once more after a power cut, when every read fails.
+        if let Some(damage) = round.damage.filter(|_| !self.power.is_off()) {
             self.watchers.judge.violated(format!("node {}: damage met: {damage}", self.node));
         }
         for lookup in round.lookups {
