@@ -159,11 +159,18 @@ impl Server {
     ) -> Result<AppendEntriesResponse<Types>, String> {
         let vote = rpc.vote;
         let is_durable = self.store.state.lock().vote.map(Vote::from) == Some(vote);
-        let is_current = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
+        // `with_raft_state` would log an error whenever the other branch wins.
+        let is_current = async {
+            let (done, is_current) = oneshot::channel();
+            let asked = self.raft.external_request(move |state| {
+                let _unclaimed = done.send(*state.vote_ref() == vote);
+            });
+            asked.await.is_ok() && is_current.await == Ok(true)
+        };
         tokio::select! {
             biased;
             response = self.raft.append_entries(rpc) => response.map_err(|error| error.to_string()),
-            Ok(true) = is_current, if is_durable => Ok(AppendEntriesResponse::Success),
+            true = is_current, if is_durable => Ok(AppendEntriesResponse::Success),
         }
     }
 
