@@ -30,18 +30,25 @@ pub(super) fn plan(view: &View, change: &Change, rules: Rules) -> Result<Option<
             "the last change of the membership is not committed yet: ask again",
         );
     }
-    let is_joint = view.voters.len() > 1;
-    if is_joint {
-        let may_finish =
-            matches!(change, Change::SetVoters { voters, .. } if *voters == checked.voters);
-        if !may_finish {
-            return checked.half_done();
-        }
+    if let [before, _, ..] = view.voters.as_slice() {
+        // The request that was interrupted may be retried: it finishes the change.
+        let joins = |id: &u64| checked.voters.contains(id) && !before.contains(id);
+        let finishes = match change {
+            Change::AddLearner { .. } => false,
+            Change::Promote { ids, .. } => ids.is_subset(&checked.voters) && ids.iter().any(joins),
+            Change::SetVoters { voters, .. } => *voters == checked.voters,
+            Change::Remove { id } => before.contains(id) && !checked.voters.contains(id),
+        };
+        return if finishes {
+            checked.set_voters(&checked.voters, false)
+        } else {
+            checked.half_done()
+        };
     }
     match change {
         Change::AddLearner { id, at } => checked.add_learner(*id, at),
         Change::Promote { ids, force } => checked.promote(ids, *force),
-        Change::SetVoters { voters, .. } if *voters == checked.voters && !is_joint => Ok(None),
+        Change::SetVoters { voters, .. } if *voters == checked.voters => Ok(None),
         Change::SetVoters { voters, force } => checked.set_voters(voters, *force),
         Change::Remove { id } => checked.remove(*id),
     }
@@ -365,6 +372,21 @@ mod tests {
     }
 
     #[test]
+    fn a_retry_finishes_an_interrupted_change() {
+        let live = [1, 2, 3].map(|node| (node, Some(2), Some(5000)));
+        let removing = view(&[&[1, 2, 3], &[1, 3]], &live);
+        let removed = ChangeMembers::ReplaceAllVoters([1, 3].into());
+        check(&removing, &Change::Remove { id: 2 }, Ok(Some(removed)));
+        check(&removing, &Change::Remove { id: 3 }, Err("in_flight"));
+        check(&removing, &promote(&[2], false), Err("in_flight"));
+        let promoting = view(&[&[1, 3], &[1, 2, 3]], &live);
+        let promoted = ChangeMembers::ReplaceAllVoters([1, 2, 3].into());
+        check(&promoting, &promote(&[2], false), Ok(Some(promoted)));
+        check(&promoting, &promote(&[3], false), Err("in_flight"));
+        check(&promoting, &Change::Remove { id: 2 }, Err("in_flight"));
+    }
+
+    #[test]
     fn one_change_at_a_time() {
         let mut open = three(&[(4, Some(0), Some(5000))]);
         open.is_committed = false;
@@ -379,10 +401,10 @@ mod tests {
         }
         let live = |node| (node, Some(2), Some(5000));
         let joint = view(&[&[1, 2, 3], &[1, 2, 4]], &[live(1), live(2), live(3), live(4)]);
-        for change in &every {
+        for change in &every[1..] {
             check(&joint, change, Err("in_flight"));
         }
-        let refused = plan(&joint, &every[0], RULES).unwrap_err();
+        let refused = plan(&joint, &every[1], RULES).unwrap_err();
         assert!(refused.text.contains("membership/voters {\"voters\":[1,2,4]}"), "{refused}");
         let finished = ChangeMembers::ReplaceAllVoters([1, 2, 4].into());
         check(&joint, &voters(&[1, 2, 4], false), Ok(Some(finished)));
