@@ -4,6 +4,7 @@
 //! back. A write's answer means that its entry is durable and applied on this node.
 
 mod backup;
+mod consume;
 mod dead_letters;
 mod depth;
 pub mod ephemeral;
@@ -24,16 +25,20 @@ mod traces;
 mod transaction;
 
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use queen_model::{Flag, OptionsPatch, QueueOptions, Refusal};
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 
 pub use crate::admission::Admission;
 pub use crate::cycle::RequestId;
 pub use backup::Backup;
+pub use consume::{
+    AckAnswer, AckDone, AckItem, AckStatus, BATCH_DEFAULT, BATCH_MAX, Chosen, Claim, Extended,
+    FramedClaim, FramedRecord, Message, PARTITIONS_DEFAULT, PopAnswer, PopRequest, PopTarget,
+    Subscribe,
+};
 pub use dead_letters::{DeadLetter, DeadLetterPage, DeadLetterQuery};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
 pub use fetch::{
@@ -208,221 +213,6 @@ pub enum PushStatus {
     Duplicate(Offset),
     /// Refused, nothing stored.
     Refused(Refusal),
-}
-
-/// Which partitions a pop may take from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PopTarget {
-    /// Any partition of the queue.
-    Queue(String),
-    /// One partition.
-    Partition {
-        /// Queue name.
-        queue: String,
-        /// Partition name.
-        partition: String,
-    },
-    /// Any partition of every queue with these labels; at least one is given.
-    Labels {
-        /// Only queues of this namespace.
-        namespace: Option<String>,
-        /// Only queues of this task.
-        task: Option<String>,
-    },
-}
-
-/// Where a group that does not exist yet starts, as the pop says it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Subscribe {
-    /// Before the oldest retained message.
-    All,
-    /// At the registering pop's own time.
-    New,
-    /// Before the first message at or after this time.
-    At(Micros),
-}
-
-/// One pop.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "the API has them, each on its own")]
-pub struct PopRequest {
-    /// Whose names these are.
-    pub tenant: Tenant,
-    /// Where to take from.
-    pub target: PopTarget,
-    /// Group name; `QUEUE_MODE` when the request names none.
-    pub group: String,
-    /// Messages at most, 1..=[`BATCH_MAX`]; `None` takes the default, or what the autopilot chooses.
-    pub batch: Option<u32>,
-    /// Partitions at most, 1..=64; `None` as with the batch. Ignored when pinned.
-    pub partitions: Option<u32>,
-    /// Whether the broker chooses what is left out; wildcard pops only.
-    pub autopilot: bool,
-    /// Whether to wait for a message, up to the deadline.
-    pub wait: bool,
-    /// Deadline of the call from now.
-    pub timeout: Duration,
-    /// Seconds of the lease; `None` takes the queue's.
-    pub lease_seconds: Option<i32>,
-    /// Commit at delivery: no lease, nothing to ack.
-    pub commit_on_delivery: bool,
-    /// Used when this pop registers the group.
-    pub subscribe: Subscribe,
-    /// Whether the group delivers only the newest message of a partition; used when this pop registers it. The stored
-    /// policy of a registered group wins.
-    pub conflation: Option<bool>,
-    /// Whether the caller takes stored records; the broker may answer with messages all the same.
-    pub frames: bool,
-}
-
-/// Messages of a pop at most.
-pub const BATCH_MAX: u32 = 10_000;
-/// Messages of a pop that names no batch.
-pub const BATCH_DEFAULT: u32 = 200;
-/// Partitions of a pop that names no number.
-pub const PARTITIONS_DEFAULT: u32 = 1;
-
-/// One delivered message; every field is a slice of one buffer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
-    /// Place in the partition.
-    pub offset: Offset,
-    /// Message id.
-    pub id: Uuid,
-    /// UTF-8.
-    pub transaction_id: Bytes,
-    /// Only messages of a transaction carry one.
-    pub trace_id: Option<Uuid>,
-    /// UTF-8; the subject of the producer's token.
-    pub producer_sub: Option<Bytes>,
-    /// The JSON value's bytes as they were pushed.
-    pub data: Bytes,
-    /// When it was appended.
-    pub created: Micros,
-}
-
-/// The messages that one pop took from one partition, contiguous and in offset order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
-    /// The partition's number.
-    pub partition_id: PartitionId,
-    /// The partition's name.
-    pub partition: Arc<str>,
-    /// 1, or one more than the previous leased delivery that started at the same offset.
-    pub attempt: u32,
-    /// At least one.
-    pub messages: Vec<Message>,
-}
-
-/// The stored records that hold what one pop took from one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FramedClaim {
-    /// The partition's number.
-    pub partition_id: PartitionId,
-    /// The partition's name.
-    pub partition: Arc<str>,
-    /// As in [`Claim`].
-    pub attempt: u32,
-    /// Offset of the first message taken.
-    pub first: Offset,
-    /// Offset of the last.
-    pub last: Offset,
-    /// In offset order; they may hold more than was taken.
-    pub records: Vec<FramedRecord>,
-}
-
-/// One stored record.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FramedRecord {
-    /// Offset of its first message.
-    pub base: Offset,
-    /// When it was appended.
-    pub created: Micros,
-    /// Messages in it.
-    pub count: u32,
-    /// Whether `payload` is one zstd frame.
-    pub compressed: bool,
-    /// The messages' frames.
-    pub payload: Bytes,
-}
-
-/// What a pop took; no claim means nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PopAnswer {
-    /// `None` with commit at delivery, or when nothing was taken.
-    pub lease: Option<Uuid>,
-    /// One per partition.
-    pub claims: Vec<Claim>,
-    /// The same as stored records, instead of `claims`, when the request takes them.
-    pub records: Vec<FramedClaim>,
-    /// Whether the group's policy is to deliver only the newest message.
-    pub conflates: bool,
-    /// What the autopilot chose, when it was asked to.
-    pub chosen: Option<Chosen>,
-}
-
-/// The sizes of a pop as the broker chose them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Chosen {
-    /// Messages at most.
-    pub batch: u32,
-    /// Partitions at most.
-    pub partitions: u32,
-}
-
-/// A verdict of a consumer about one message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AckStatus {
-    /// Done.
-    Completed,
-    /// Redeliver, charging the retry budget.
-    Failed,
-    /// Redeliver without charge.
-    Retry,
-    /// Dead-letter now.
-    DeadLetter,
-}
-
-/// One acknowledgment, as the request gave it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AckItem {
-    /// Of the popped message.
-    pub transaction_id: String,
-    /// `None`: what the request sent is not a partition id.
-    pub partition_id: Option<PartitionId>,
-    /// The text as sent; `None` is an unfenced ack. A text that is no UUID fences and matches no lease.
-    pub lease: Option<String>,
-    /// The verdict.
-    pub status: AckStatus,
-    /// Reason, recorded when the message is dead-lettered.
-    pub error: Option<String>,
-}
-
-/// The result of one acknowledgment, in input order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AckAnswer {
-    /// `Err` is the text of a failed item; it names the lease or the id.
-    pub result: Result<AckDone, String>,
-}
-
-/// What a successful acknowledgment did.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AckDone {
-    /// The partition's lease ended with this call.
-    pub lease_released: bool,
-    /// This message was dead-lettered by this call.
-    pub dead_lettered: bool,
-    /// A `completed` at or below the cursor: nothing changed.
-    pub noop: bool,
-}
-
-/// The result of a lease extension.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Extended {
-    /// Partition leases extended; 0 means none is live under this id.
-    pub renewed: u32,
-    /// The earliest new expiry.
-    pub expires: Option<Micros>,
 }
 
 /// A queue after `configure`.

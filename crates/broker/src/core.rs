@@ -20,7 +20,7 @@ use crate::arrivals::Arrivals;
 use crate::backup::Backups;
 use crate::clock::LeaderClock;
 use crate::cluster::{Moved, Readiness};
-use crate::cycle::Input;
+use crate::cycle::{Command, Input};
 use crate::damage::DamageMet;
 use crate::ephemeral::Ephemeral;
 use crate::inbox::{Inbox, NotTaken};
@@ -96,13 +96,13 @@ impl Shared {
     }
 
     /// Hands the core a command and waits for its answer.
-    pub(crate) async fn call<T>(
+    pub(crate) async fn call<T, C: Into<Command>>(
         &self,
         deadline: Duration,
-        command: impl FnOnce(oneshot::Sender<Result<T, CallError>>) -> Input,
+        command: impl FnOnce(oneshot::Sender<Result<T, CallError>>) -> C,
     ) -> Result<T, CallError> {
         let (reply, answer) = oneshot::channel();
-        let command = command(reply);
+        let command: Command = command(reply).into();
         let (kind, began) = (command.kind(), Instant::now());
         self.inbox.send(command).map_err(|refused| match refused {
             NotTaken::Closed(reason) => CallError::NotServing(reason),
@@ -272,8 +272,8 @@ impl Core {
     }
 
     /// Serves what is under way, takes nothing new, and returns once all of it is answered.
-    fn finish(&mut self, inputs: &mut Vec<Input>) {
-        inputs.push(Input::Stop);
+    fn finish(&mut self, inputs: &mut Vec<Command>) {
+        inputs.push(Input::Stop.into());
         let until = Instant::now() + FINISH_MAX;
         while Instant::now() < until && (!inputs.is_empty() || self.machine.cycle().is_busy()) {
             self.shared.inbox.take(inputs);
@@ -290,13 +290,13 @@ impl Core {
     }
 
     /// One round; returns how many answers left.
-    fn turn(&mut self, inputs: &mut Vec<Input>) -> Result<usize, String> {
+    fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<usize, String> {
         let metrics = &self.shared.metrics;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         metrics.drain_commands.record(inputs.len() as f64);
         let now = self.shared.clock.now();
         self.machine.hold_growth(self.shared.disk_gate.is_closed());
-        let round = self.machine.round(now, &mut *self.entropy, inputs)?;
+        let round = self.machine.round_of(now, &mut *self.entropy, inputs)?;
         metrics.plan_seconds.record(round.took.plan.as_secs_f64());
         if !round.took.write.is_zero() {
             metrics.write_seconds.record(round.took.write.as_secs_f64());

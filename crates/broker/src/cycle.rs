@@ -11,8 +11,10 @@
 
 mod acks;
 mod admin;
+mod command;
 mod ephemeral;
 mod flags;
+mod input;
 mod kv;
 mod limits;
 mod outcome;
@@ -56,8 +58,10 @@ pub use admin::{
     ConfigureCommand, DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand, ExtendCommand,
     ResubscribeCommand, SeekCommand,
 };
+pub use command::Command;
 pub use ephemeral::DeclareCommand;
 pub use flags::FlagsCommand;
+pub use input::Input;
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
 pub(crate) use outcome::wants_digest;
@@ -80,80 +84,6 @@ type Table<K, V> = HashMap<K, V, FixedState>;
 
 /// Where an answer goes.
 pub type Reply<T> = oneshot::Sender<Result<T, CallError>>;
-
-/// What arrives at the cycle.
-#[derive(Debug)]
-pub enum Input {
-    /// A push.
-    Push(PushCommand),
-    /// A pop.
-    Pop(PopCommand),
-    /// A pop's caller is gone.
-    Abandon(u64),
-    /// An acknowledgment call.
-    Ack(AckCommand),
-    /// A transaction.
-    Transaction(Box<TransactionCommand>),
-    /// A call about keys.
-    Kv(KvCommand),
-    /// A call about timers.
-    Timers(TimersCommand),
-    /// A query to be registered.
-    Register(RegisterCommand),
-    /// An ephemeral queue to be declared, or declared no more.
-    Declare(DeclareCommand),
-    /// Switches to be turned.
-    Flags(FlagsCommand),
-    /// A lease extension.
-    Extend(ExtendCommand),
-    /// A queue to be made or changed.
-    Configure(ConfigureCommand),
-    /// A queue to be deleted.
-    DeleteQueue(DeleteQueueCommand),
-    /// A group to be deleted.
-    DeleteGroup(DeleteGroupCommand),
-    /// Dead letters to be removed.
-    DeleteLetters(DeleteLettersCommand),
-    /// A group's start to be set.
-    Resubscribe(ResubscribeCommand),
-    /// A group's cursors to be moved.
-    Seek(SeekCommand),
-    /// What retention may remove.
-    Retention(Vec<Proposal>),
-    /// An answer from the logs.
-    Found(Found),
-    /// Every node is to count its rows after the next entry.
-    Digest,
-    /// The node stops: parked pops are answered empty, and later ones at once.
-    Stop,
-    /// The replicator has something for the core.
-    Progress,
-}
-
-impl Input {
-    /// What it is, in a word.
-    pub(crate) fn kind(&self) -> &'static str {
-        match self {
-            Self::Push(_) => "push",
-            Self::Pop(_) => "pop",
-            Self::Ack(_) => "ack",
-            Self::Transaction(_) => "transaction",
-            Self::Kv(_) => "kv",
-            Self::Timers(_) => "timers",
-            Self::Register(_) | Self::Declare(_) | Self::Configure(_) => "configure",
-            Self::Flags(_) => "flags",
-            Self::Extend(_) => "extend",
-            Self::DeleteQueue(_) | Self::DeleteGroup(_) | Self::DeleteLetters(_) => "delete",
-            Self::Resubscribe(_) | Self::Seek(_) => "seek",
-            Self::Abandon(_)
-            | Self::Retention(_)
-            | Self::Found(_)
-            | Self::Digest
-            | Self::Stop
-            | Self::Progress => "own",
-        }
-    }
-}
 
 /// Answered pops that can still be taken back.
 const HANDED_OUT_MAX: usize = 4096;
@@ -204,7 +134,7 @@ pub struct Cycle {
     deadlines: BTreeSet<(Micros, u64)>,
     after: VecDeque<(u64, Vec<Ready>)>,
     /// Commands that did not fit the last plan.
-    left_over: VecDeque<Input>,
+    left_over: VecDeque<Command>,
     /// What retention may remove, to be judged.
     proposed_retention: VecDeque<Proposal>,
     /// Plans up to which the log was complete when the questions now under way were asked.
@@ -314,6 +244,17 @@ impl Cycle {
         stamp: Stamp<'_>,
         inputs: impl Iterator<Item = Input>,
     ) -> Planned {
+        self.plan_commands(state, reader, stamp, inputs.map(Command::Input))
+    }
+
+    /// Like [`Cycle::plan`], for every kind of command.
+    pub fn plan_commands(
+        &mut self,
+        state: &State,
+        reader: &Reader,
+        stamp: Stamp<'_>,
+        inputs: impl Iterator<Item = Command>,
+    ) -> Planned {
         let now = stamp.now;
         let mut draft = self.new_draft(state, stamp);
         self.engine.fire_due(now);
@@ -326,8 +267,8 @@ impl Cycle {
             if self.is_draining() {
                 break;
             }
-            let Some(input) = self.left_over.pop_front() else { break };
-            self.take(state, reader, &mut draft, input);
+            let Some(command) = self.left_over.pop_front() else { break };
+            self.take_command(state, reader, &mut draft, command);
             if draft.bytes() >= self.limits.plan_bytes_max {
                 break;
             }
@@ -361,6 +302,18 @@ impl Cycle {
             }
         }
         Planned { entry, lookups: std::mem::take(&mut self.lookups), retention }
+    }
+
+    fn take_command(
+        &mut self,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+        command: Command,
+    ) {
+        match command {
+            Command::Input(input) => self.take(state, reader, draft, input),
+        }
     }
 
     fn take(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>, input: Input) {

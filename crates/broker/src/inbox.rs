@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::cycle::Input;
+use crate::cycle::{Command, Input};
 use crate::offload;
 
 /// Requests that are handed over although the sender's thread is still busy.
@@ -32,7 +32,7 @@ pub(crate) struct Inbox {
 }
 
 struct Queue {
-    inputs: Vec<Input>,
+    inputs: Vec<Command>,
     oldest: Option<Instant>,
     /// Requests are refused: why. Answers from the logs still come in.
     refusing: Option<String>,
@@ -71,8 +71,8 @@ impl Inbox {
     }
 
     /// Hands in a request. From a serving thread it may wait for what else that thread hands in.
-    pub(crate) fn send(&self, input: Input) -> Result<(), NotTaken> {
-        let (len, waited) = self.put(input, true)?;
+    pub(crate) fn send(&self, input: impl Into<Command>) -> Result<(), NotTaken> {
+        let (len, waited) = self.put(input.into(), true)?;
         if !offload::is_serving() || len >= GATHER_COUNT || waited > GATHER_MAX {
             self.wake();
         }
@@ -80,13 +80,13 @@ impl Inbox {
     }
 
     /// Hands in something from a thread that reports nothing.
-    pub(crate) fn send_now(&self, input: Input) -> Result<(), NotTaken> {
-        self.put(input, false)?;
+    pub(crate) fn send_now(&self, input: impl Into<Command>) -> Result<(), NotTaken> {
+        self.put(input.into(), false)?;
         self.wake();
         Ok(())
     }
 
-    fn put(&self, input: Input, request: bool) -> Result<(usize, Duration), NotTaken> {
+    fn put(&self, input: Command, request: bool) -> Result<(usize, Duration), NotTaken> {
         let mut queue = self.queue.lock();
         if let Some(reason) = &queue.refusing
             && (request || queue.closed)
@@ -94,7 +94,7 @@ impl Inbox {
             return Err(NotTaken::Closed(reason.clone()));
         }
         // Pops that are given up must still be told: they only make room.
-        let frees = matches!(input, Input::Abandon(_));
+        let frees = matches!(input, Command::Input(Input::Abandon(_)));
         if request && !frees && queue.inputs.len() >= self.max {
             return Err(NotTaken::Full);
         }
@@ -124,7 +124,7 @@ impl Inbox {
     }
 
     /// Takes everything that arrived.
-    pub(crate) fn take(&self, into: &mut Vec<Input>) {
+    pub(crate) fn take(&self, into: &mut Vec<Command>) {
         if self.len.load(Ordering::Acquire) == 0 {
             return;
         }

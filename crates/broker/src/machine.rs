@@ -15,7 +15,7 @@ use queen_record::layout::SYSTEM_LOG;
 use queen_state::State;
 
 use crate::arrivals::Arrivals;
-use crate::cycle::{Cycle, Input, RetentionDone, wants_digest};
+use crate::cycle::{Command, Cycle, Input, RetentionDone, wants_digest};
 use crate::ephemeral::Ephemeral;
 use crate::lookup::{Lookup, Reader};
 use crate::views::Recent;
@@ -185,7 +185,20 @@ impl Machine {
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<Input>,
     ) -> Result<Round, String> {
-        let mut begun = self.try_begin(now, entropy, inputs)?;
+        self.round_of(now, entropy, inputs)
+    }
+
+    /// Like [`Machine::round`], for every kind of command.
+    ///
+    /// # Errors
+    /// As [`Machine::round`].
+    pub fn round_of(
+        &mut self,
+        now: Micros,
+        entropy: &mut dyn FnMut() -> u64,
+        inputs: &mut Vec<impl Into<Command>>,
+    ) -> Result<Round, String> {
+        let mut begun = self.try_begin_of(now, entropy, inputs)?;
         // The caller learns of applied entries and a new role before this thread blocks.
         let has_news = begun.round.applied > 0 || begun.round.role_changed;
         let limit = if has_news { Duration::ZERO } else { self.plan_delay() };
@@ -209,7 +222,20 @@ impl Machine {
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<Input>,
     ) -> Result<Round, String> {
-        let begun = self.try_begin(now, entropy, inputs)?;
+        self.try_round_of(now, entropy, inputs)
+    }
+
+    /// Like [`Machine::try_round`], for every kind of command.
+    ///
+    /// # Errors
+    /// As [`Machine::round`].
+    pub fn try_round_of(
+        &mut self,
+        now: Micros,
+        entropy: &mut dyn FnMut() -> u64,
+        inputs: &mut Vec<impl Into<Command>>,
+    ) -> Result<Round, String> {
+        let begun = self.try_begin_of(now, entropy, inputs)?;
         Ok(self.end(begun))
     }
 
@@ -233,6 +259,15 @@ impl Machine {
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<Input>,
+    ) -> Result<Begun, String> {
+        self.try_begin_of(now, entropy, inputs)
+    }
+
+    fn try_begin_of(
+        &mut self,
+        now: Micros,
+        entropy: &mut dyn FnMut() -> u64,
+        inputs: &mut Vec<impl Into<Command>>,
     ) -> Result<Begun, String> {
         let (mut steps, mut begun) = (std::mem::take(&mut self.steps), Begun::default());
         self.cycle.clock(now);
@@ -272,7 +307,7 @@ impl Machine {
         &mut self,
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
-        inputs: &mut Vec<Input>,
+        inputs: &mut Vec<impl Into<Command>>,
         begun: &mut Begun,
     ) -> Result<(), String> {
         if !self.is_leading {
@@ -289,7 +324,7 @@ impl Machine {
             if state.reads() > state.catalogue() {
                 self.cycle.others_read(self.replicator.others_read());
             }
-            self.cycle.plan(&state, &self.reader, stamp, inputs.drain(..))
+            self.cycle.plan_commands(&state, &self.reader, stamp, inputs.drain(..).map(Into::into))
         };
         round.took.plan = started.elapsed();
         round.lookups = planned.lookups;

@@ -12,7 +12,7 @@ use queen_planner::draft::{Draft, Stamp};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
 
-use super::{Cycle, Input};
+use super::{Command, Cycle, Input};
 
 /// The state's counters as the last planned entry leaves them; zero before the first.
 #[derive(Default)]
@@ -34,6 +34,11 @@ impl Cycle {
     /// Whether the next command waits for the entries in flight (C5). No plan should be made meanwhile.
     pub fn is_draining(&self) -> bool {
         self.proposed > self.applied && self.left_over.front().is_some_and(needs_applied_state)
+    }
+
+    /// The cluster version that this plan may use. The plan raises the stored version if that is lower.
+    pub fn cluster_version(&self, state: &State) -> u32 {
+        state.catalogue().max(self.frontier.catalogue).max(state.reads().min(self.others_read))
     }
 
     /// Turns C6 on or off.
@@ -77,12 +82,12 @@ impl Cycle {
     }
 }
 
-fn needs_applied_state(input: &Input) -> bool {
-    match input {
-        Input::DeleteQueue(_) | Input::DeleteGroup(_) | Input::Resubscribe(_) | Input::Seek(_) => {
-            true
-        }
-        Input::Register(command) => command.registration.reset,
+fn needs_applied_state(command: &Command) -> bool {
+    match command {
+        Command::Input(
+            Input::DeleteQueue(_) | Input::DeleteGroup(_) | Input::Resubscribe(_) | Input::Seek(_),
+        ) => true,
+        Command::Input(Input::Register(command)) => command.registration.reset,
         _ => false,
     }
 }
