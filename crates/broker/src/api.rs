@@ -19,6 +19,7 @@ mod overview;
 mod queues;
 mod reads;
 mod rendered;
+mod retries;
 mod streams;
 mod timers;
 mod traces;
@@ -28,7 +29,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_model::{Flag, OptionsPatch, QueueOptions, Refusal};
+use queen_model::{Flag, OptionsPatch, QueueOptions, Refusal, RetryPatch, RetryPolicy};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 
 pub use crate::admission::Admission;
@@ -72,6 +73,7 @@ pub use queues::{
 };
 pub use reads::Reads;
 pub use rendered::{MESSAGE_JSON_MAX, escaped_len};
+pub use retries::{StuckPartition, StuckPartitions};
 pub use streams::{
     BatchSettle, CycleAnswer, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
 };
@@ -332,6 +334,58 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         items: Vec<AckItem>,
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<AckAnswer>, CallError>> + Send;
+
+    /// Like [`Api::ack`], with the redelivery delay in milliseconds that each item asks for.
+    fn ack_with_delays(
+        &self,
+        tenant: Tenant,
+        group: String,
+        (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<AckAnswer>, CallError>> + Send {
+        async move {
+            retries::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
+            self.ack(tenant, group, items, deadline).await
+        }
+    }
+
+    /// Like [`Api::transaction`], with the redelivery delay that each acknowledgment asks for.
+    fn transaction_with_delays(
+        &self,
+        transaction: Transaction<'_>,
+        delays: Vec<Option<u32>>,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<TransactionAnswer, CallError>> + Send {
+        async move {
+            retries::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
+            self.transaction(transaction, deadline).await
+        }
+    }
+
+    /// Like [`Api::configure`], with the retry options.
+    fn configure_with_retry(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        (patch, retry): (OptionsPatch, RetryPatch),
+        replace: bool,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Configured, CallError>> + Send {
+        async move {
+            retries::refuse_if(retry != RetryPatch::default(), "backoff and maxDeliveries")?;
+            self.configure(tenant, queue, patch, replace, deadline).await
+        }
+    }
+
+    /// The retry policy in effect for a queue, from memory only.
+    fn retry_policy(&self, _tenant: Tenant, _queue: &str) -> Option<RetryPolicy> {
+        None
+    }
+
+    /// Up to `limit` stuck partitions of one tenant, or of all.
+    fn stuck_partitions(&self, _tenant: Option<Tenant>, _limit: usize) -> StuckPartitions {
+        StuckPartitions::default()
+    }
 
     /// Carries out operations on keys, all in one step; a required condition that is lost refuses all of them.
     fn kv(

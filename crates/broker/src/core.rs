@@ -3,7 +3,7 @@
 //! The stages run inline on one thread. Handing each to a thread of its own was refused: on a small machine a thread
 //! that wakes costs more than the stage, and requests gather just as well while this thread waits for the disk.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) cluster: OnceLock<Cluster>,
     /// Whether the core plans.
     pub(crate) leads: AtomicBool,
+    /// The retry delay of queues that have none of their own.
+    pub(crate) default_retry_delay_ms: AtomicU32,
     /// Time that applying entries took, since the start.
     pub(crate) apply_us: AtomicU64,
     /// Proposals of retention that wait to be judged.
@@ -291,6 +293,8 @@ impl Core {
 
     /// One round; returns how many answers left.
     fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<usize, String> {
+        self.machine
+            .set_default_retry_delay(self.shared.default_retry_delay_ms.load(Ordering::Acquire));
         let metrics = &self.shared.metrics;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         metrics.drain_commands.record(inputs.len() as f64);

@@ -23,6 +23,7 @@ mod pops;
 mod pushes;
 mod requests;
 mod retention;
+mod retries;
 mod streams;
 mod timers;
 mod transactions;
@@ -33,7 +34,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{Effect, Entry, Flags};
+use queen_model::{Effect, Entry, Flags, RetryPatch};
 use queen_planner::consume::{Engine, EngineGroup, EngineStats};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::ephemeral::EphemeralOverlay;
@@ -148,6 +149,7 @@ pub struct Cycle {
     /// When the first applied key expires.
     first_expiry: Option<Micros>,
     requests: Requests,
+    retries: retries::Retries,
     ephemeral: EphemeralOverlay,
     /// The switches as this plan leaves them.
     flags: Flags,
@@ -204,6 +206,7 @@ impl Cycle {
             filter_expires: Micros(0),
             first_expiry: state.kv_first_expiry(),
             requests: Requests::default(),
+            retries: retries::Retries::default(),
             ephemeral: EphemeralOverlay::default(),
             flags: state.flags(),
             timers: TimerOverlay::default(),
@@ -259,6 +262,7 @@ impl Cycle {
         let mut draft = self.new_draft(state, stamp);
         self.engine.fire_due(now);
         self.expire_filter(state, now);
+        self.engine.set_retry_context(self.retries.default_delay_ms, self.cluster_version(state));
         self.collect_groups(now);
         self.revoke_undelivered(state);
         self.fire_timers(state, reader.vault(), &mut draft);
@@ -276,6 +280,7 @@ impl Cycle {
         self.serve_woken(state, reader, &mut draft);
         self.time_out_pops(state, now);
         self.hand_over_appended(state, reader.vault(), &mut draft);
+        self.read_exhausted(state);
         self.engine.flush(self.proposed + 1, &mut draft);
         let retention = self.judge_retention(state, &mut draft);
         // Once every member reads more than entries may hold, they may hold it; a build that does not must not come back.
@@ -312,6 +317,11 @@ impl Cycle {
         command: Command,
     ) {
         match command {
+            Command::Configure(command, retry) => self.configure(state, draft, *command, &retry),
+            Command::Ack(command, delays) => self.ack(state, draft, command, &delays),
+            Command::Transaction(command, delays) => {
+                self.transaction_with_delays(state, draft, *command, &delays)
+            }
             Command::Input(input) => self.take(state, reader, draft, input),
         }
     }
@@ -321,7 +331,7 @@ impl Cycle {
             Input::Push(command) => self.push(state, draft, command),
             Input::Pop(command) => self.pop(state, reader, draft, command),
             Input::Abandon(token) => self.abandon(state, token),
-            Input::Ack(command) => self.ack(state, draft, command),
+            Input::Ack(command) => self.ack(state, draft, command, &[]),
             Input::Transaction(command) => self.transaction(state, draft, *command),
             Input::Kv(command) => self.kv(state, draft, command),
             Input::Timers(command) => self.set_timers(state, draft, command),
@@ -329,7 +339,9 @@ impl Cycle {
             Input::Declare(command) => self.declare(state, draft, command),
             Input::Flags(command) => self.set_flags(draft, command),
             Input::Extend(command) => self.extend(state, draft, command),
-            Input::Configure(command) => self.configure(state, draft, command),
+            Input::Configure(command) => {
+                self.configure(state, draft, command, &RetryPatch::default())
+            }
             Input::DeleteQueue(command) => self.delete_queue(state, draft, &command.0, command.1),
             Input::DeleteGroup(command) => self.delete_group(state, draft, command),
             Input::DeleteLetters(command) => self.delete_letters(state, draft, command),
@@ -359,7 +371,10 @@ impl Cycle {
             }
             Found::Messages { ack, of, messages } => {
                 let messages = of.unless_overtaken(state, messages);
-                self.messages_found(state, draft, ack, messages);
+                match self.retries.reading.remove(&ack.0) {
+                    Some(exhausted) => self.exhausted_read(state, draft, &exhausted, messages),
+                    None => self.messages_found(state, draft, ack, messages),
+                }
             }
         }
     }
@@ -379,8 +394,10 @@ impl Cycle {
         self.requests.applied(entry);
         self.retire_hashes();
         for effect in &entry.effects {
-            if let Effect::Append(append) = effect {
-                self.engine.appended(state, append.id);
+            match effect {
+                Effect::Append(append) => self.engine.appended(state, append.id),
+                Effect::Watermark(marks) => self.engine.messages_removed(state, marks.id),
+                _ => {}
             }
         }
     }
@@ -416,9 +433,11 @@ impl Cycle {
         let (is_stopping, tickets) = (self.stopping, self.tickets);
         let mut requests = std::mem::take(&mut self.requests);
         requests.begin_anew();
+        let default_delay_ms = self.retries.default_delay_ms;
         let (tallies, confirms_leadership) = (self.tallies.clone(), self.confirms_leadership);
         *self = Self { confirms_leadership, tallies, ..Self::new(state, filter, self.limits) };
         (self.stopping, self.tickets, self.requests) = (is_stopping, tickets, requests);
+        self.set_default_retry_delay(default_delay_ms);
     }
 
     /// Hands out every answer whose entries are applied; returns how many.

@@ -151,6 +151,10 @@ impl Machine {
         &self.cycle
     }
 
+    pub(crate) fn set_default_retry_delay(&mut self, delay_ms: u32) {
+        self.cycle.set_default_retry_delay(delay_ms);
+    }
+
     /// Timers that are due wait while the disk is full, as pushes do.
     pub(crate) fn hold_growth(&mut self, is_full: bool) {
         self.cycle.hold_growth(is_full);

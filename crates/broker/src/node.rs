@@ -251,6 +251,7 @@ impl Node {
             cluster: OnceLock::new(),
             leads: AtomicBool::new(options.cluster.is_none()),
             durable: AtomicU64::new(opened.durable.0),
+            default_retry_delay_ms: 0.into(),
             apply_us: AtomicU64::new(0),
             proposals_waiting: AtomicUsize::new(0),
             failed: Mutex::new(None),

@@ -4,6 +4,7 @@ mod ephemeral;
 mod flags;
 mod moves;
 mod reads;
+mod retries;
 mod streams;
 mod traces;
 
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use queen_model::{OptionsPatch, Refusal};
+use queen_model::{OptionsPatch, Refusal, RetryPatch, RetryPolicy};
 use queen_planner::limits::check_names;
 use queen_planner::push::{PushPart, PushVerdict};
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -31,8 +32,8 @@ use crate::backup;
 use crate::cluster;
 use crate::core::Shared;
 use crate::cycle::{
-    AckCommand, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand, Input,
-    KvCommand, PartAnswer, PopCommand, PushCommand, ResubscribeCommand, TimersCommand,
+    AckCommand, Command, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand,
+    Input, KvCommand, PartAnswer, PopCommand, PushCommand, ResubscribeCommand, TimersCommand,
     TransactionCommand, TransactionOutcome,
 };
 use crate::offload::offload;
@@ -268,6 +269,15 @@ impl Api for Broker {
         transaction: Transaction<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
+        self.transaction_with_delays(transaction, Vec::new(), deadline).await
+    }
+
+    async fn transaction_with_delays(
+        &self,
+        transaction: Transaction<'_>,
+        delays: Vec<Option<u32>>,
+        deadline: Duration,
+    ) -> Result<TransactionAnswer, CallError> {
         let Transaction { tenant, acks, pushes, positions, kv, mut timers, request } = transaction;
         let request = self.shared_request(request);
         self.check_growth(sum_of(kv.iter().map(growth)))?;
@@ -292,7 +302,7 @@ impl Api for Broker {
                 request,
                 reply,
             };
-            Input::Transaction(Box::new(command))
+            Command::Transaction(Box::new(command), delays)
         });
         let outcome = outcome.await?;
         Ok(match outcome {
@@ -351,9 +361,21 @@ impl Api for Broker {
         items: Vec<AckItem>,
         deadline: Duration,
     ) -> Result<Vec<AckAnswer>, CallError> {
+        self.ack_with_delays(tenant, group, (items, Vec::new()), deadline).await
+    }
+
+    async fn ack_with_delays(
+        &self,
+        tenant: Tenant,
+        group: String,
+        (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
+        deadline: Duration,
+    ) -> Result<Vec<AckAnswer>, CallError> {
         let results = self
             .shared
-            .call(deadline, |reply| Input::Ack(AckCommand { tenant, group, items, reply }))
+            .call(deadline, |reply| {
+                Command::Ack(AckCommand { tenant, group, items, reply }, delays)
+            })
             .await?;
         Ok(results.into_iter().map(|result| AckAnswer { result }).collect())
     }
@@ -439,11 +461,38 @@ impl Api for Broker {
         replace: bool,
         deadline: Duration,
     ) -> Result<Configured, CallError> {
+        self.configure_with_retry(tenant, queue, (patch, RetryPatch::default()), replace, deadline)
+            .await
+    }
+
+    fn retry_policy(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
+        self.policy_of(tenant, queue)
+    }
+
+    fn stuck_partitions(
+        &self,
+        tenant: Option<Tenant>,
+        limit: usize,
+    ) -> crate::api::StuckPartitions {
+        self.list_stuck(tenant, limit)
+    }
+
+    async fn configure_with_retry(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        (patch, retry): (OptionsPatch, RetryPatch),
+        replace: bool,
+        deadline: Duration,
+    ) -> Result<Configured, CallError> {
         let name = queue.clone();
         let configured = self
             .shared
             .call(deadline, |reply| {
-                Input::Configure(ConfigureCommand { tenant, queue, patch, replace, reply })
+                Command::Configure(
+                    Box::new(ConfigureCommand { tenant, queue, patch, replace, reply }),
+                    retry,
+                )
             })
             .await?;
         if configured.options.encryption_enabled {

@@ -185,6 +185,7 @@ pub fn describe_effect(effect: &Effect) -> Described {
         Effect::QueryStateDelete { query, partition, key } => {
             vec![("query", text(query)), ("partition", number(partition.0)), ("key", text(key))]
         }
+        Effect::Delivery(effect) => queen_state::describe_delivery(effect),
         Effect::CatalogueSet { version } => vec![("version", number(*version))],
         Effect::EphemeralSet(set) => queen_state::describe_ephemeral(set),
         Effect::FlagSet { flag, is_on } => {

@@ -8,7 +8,7 @@ mod streams;
 use bytes::Bytes;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 
-use crate::{EphemeralSet, Flag, QueueOptions};
+use crate::{DeliveryEffect, EphemeralSet, Flag, QueueOptions};
 pub use streams::{QuerySet, QueryStatePut};
 
 /// Where a new group starts.
@@ -313,6 +313,8 @@ pub enum Effect {
     Append(Append),
     /// A cursor row is replaced.
     CursorSet(CursorSet),
+    /// Retry options, retry state or the recipient of a message change.
+    Delivery(DeliveryEffect),
     /// A cursor row is removed.
     CursorDelete {
         /// The partition.
@@ -410,6 +412,7 @@ impl Effect {
             Self::Append(_) => "append",
             Self::Watermark(_) => "watermark",
             Self::CursorSet(_) => "cursor set",
+            Self::Delivery(effect) => effect.name(),
             Self::CursorDelete { .. } => "cursor delete",
             Self::DlqInsert(_) => "dead letter",
             Self::DlqDelete { .. } => "dead letter delete",

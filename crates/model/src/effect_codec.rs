@@ -12,7 +12,7 @@ use crate::effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
     PartitionCreate, Released, SubscriptionMode, TimerSet,
 };
-use crate::{QueueOptions, ephemeral};
+use crate::{DeliveryEffect, QueueOptions, delivery, ephemeral};
 
 /// Bytes before an effect's body.
 pub(crate) const EFFECT_HEAD_LEN: usize = 8;
@@ -56,6 +56,7 @@ fn kind_and_version(effect: &Effect) -> (u16, u16) {
         Effect::CursorSet(cursor) if cursor.released.is_some() => (8, 3),
         Effect::CursorSet(cursor) if !cursor.metadata.is_empty() => (8, 2),
         Effect::CursorSet(_) => (8, 1),
+        Effect::Delivery(effect) => (effect.kind(), OWN),
         Effect::CursorDelete { .. } => (9, 1),
         Effect::Watermark(_) => (12, OWN),
         Effect::DlqInsert(letter) if letter.encrypted => (10, OWN),
@@ -81,6 +82,7 @@ fn kind_and_version(effect: &Effect) -> (u16, u16) {
 fn encode_body(effect: &Effect, out: &mut Vec<u8>) {
     match effect {
         Effect::Noop => {}
+        Effect::Delivery(effect) => effect.encode(out),
         Effect::QueueUpsert { tenant, queue, id, options, created } => {
             out.put_tenant(*tenant);
             out.put_text(queue);
@@ -188,6 +190,9 @@ fn decode_body(kind: u16, version: u16, body: &mut Take<'_>) -> Result<Effect, D
         (6, 1) => Effect::PartitionDelete { id: PartitionId(body.u64("partition id")?) },
         (7, 1) => Effect::Append(decode_append(body)?),
         (8, 1..=3) => Effect::CursorSet(decode_cursor(version, body)?),
+        (delivery::QUEUE_RETRY..=delivery::ADDRESS, OWN) => {
+            Effect::Delivery(DeliveryEffect::decode(kind, body)?)
+        }
         (9, 1) => Effect::CursorDelete {
             id: PartitionId(body.u64("partition id")?),
             group: body.text("group")?.to_owned(),

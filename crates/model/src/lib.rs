@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod codec;
+mod delivery;
 mod effect;
 mod effect_codec;
 mod entry;
@@ -12,8 +13,10 @@ mod ephemeral;
 mod flag;
 mod options;
 mod refusal;
+mod retry;
 
 pub use codec::DecodeError;
+pub use delivery::{DELIVERY_VERSION, DeliveryEffect};
 pub use effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
     PartitionCreate, QuerySet, QueryStatePut, Released, SubscriptionMode, TimerSet, Watermark,
@@ -33,3 +36,6 @@ pub use options::{
     SINK_HOLD_MAX_SECONDS_DEFAULT,
 };
 pub use refusal::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX};
+pub use retry::{
+    DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPatch, RetryPolicy, RetryState,
+};

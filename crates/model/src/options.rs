@@ -17,7 +17,7 @@ pub struct QueueOptions {
     pub lease_time: i32,
     /// How many `failed` acks redeliver before the next one dead-letters.
     pub retry_limit: i32,
-    /// Milliseconds; stored and shown only.
+    /// Milliseconds before a `failed` message is redelivered; see [`crate::RetryPolicy`].
     pub retry_delay: i32,
     /// Seconds; stored and shown only.
     pub ttl: i32,
@@ -27,7 +27,7 @@ pub struct QueueOptions {
     pub dlq_after_max_retries: bool,
     /// Seconds after its push at which a message becomes deliverable.
     pub delayed_processing: i32,
-    /// Seconds a partition must be quiet before it delivers.
+    /// Seconds that a partition accumulates messages, counted from the oldest undelivered one.
     pub window_buffer: i32,
     /// Seconds; with `retention_enabled`.
     pub retention_seconds: i32,

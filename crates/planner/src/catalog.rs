@@ -1,6 +1,9 @@
 //! Queues and groups: configure, delete, register.
 
-use queen_model::{Effect, GroupUpsert, OptionsPatch, QueueOptions, Refusal, SubscriptionMode};
+use queen_model::{
+    DELIVERY_VERSION, DeliveryEffect, Effect, GroupUpsert, OptionsPatch, QueueOptions, Refusal,
+    RetryOptions, RetryPatch, SubscriptionMode,
+};
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::State;
@@ -69,6 +72,44 @@ impl Catalog<'_> {
             draft.add(effect, Route::Queue(view.route), bytes);
         }
         Ok((id, options))
+    }
+
+    /// Like [`Catalog::configure`], with the retry options.
+    ///
+    /// # Errors
+    /// Also when a retry option is out of range, or needs a newer cluster version.
+    pub fn configure_with_retry(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (tenant, name): (Tenant, &str),
+        (patch, retry): (OptionsPatch, &RetryPatch),
+        replace: bool,
+        cluster_version: u32,
+    ) -> Result<(Uuid, QueueOptions), Refusal> {
+        let stored = self.overlay.retry_options(self.state, tenant, name);
+        let base = if replace { RetryOptions::default() } else { stored };
+        let mut options = retry.applied(base, &patch.retry_delay)?;
+        if cluster_version < DELIVERY_VERSION {
+            // Old clients send `retryDelay: 1000`, and must keep working during an upgrade.
+            options.is_delay_explicit = false;
+            if options != stored {
+                return Err(Refusal::BadRequest(format!(
+                    "retryBackoff, retryDelayMax, retryJitter and maxDeliveries need cluster version {DELIVERY_VERSION}: \
+                     upgrade every node first"
+                )));
+            }
+        }
+        let configured = self.configure(draft, (tenant, name), patch, replace)?;
+        if options != stored {
+            self.overlay.put_retry_options(self.plan, configured.0, options);
+            let effect = DeliveryEffect::QueueRetry { tenant, queue: name.to_owned(), options };
+            draft.add(
+                Effect::Delivery(effect),
+                Route::Queue(queue_id(tenant, name)),
+                80 + name.len(),
+            );
+        }
+        Ok(configured)
     }
 
     /// Removes a queue; whether it existed.

@@ -11,15 +11,19 @@
 //! E3. A part lives until every row written from it is applied: until then it, not the state, is the truth.
 
 mod ack;
+mod addressed;
 mod arrivals;
+mod backoff;
 mod batch;
 mod bundle;
 mod claim;
 mod group;
 mod named;
 mod part;
+mod poison;
 mod polls;
 mod position;
+mod probe;
 mod retention;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -27,7 +31,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
-use queen_model::Effect;
+use queen_model::{DELIVERY_VERSION, DeliveryEffect, Effect, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use smallvec::SmallVec;
@@ -40,11 +44,13 @@ pub use ack::{
     AckCall, AckFacts, AckItem, AckOutcome, AckQuestion, AckResult, DeadMessage, ItemResult,
 };
 use arrivals::QueueGroups;
+pub use backoff::AckDelays;
 pub use batch::{BatchDecision, BatchSettled, BatchStep};
 pub use bundle::{BundleAck, BundleStep, BundleVerdict, FILED_FROM_AT_ONCE};
 pub use claim::{Claim, ClaimFrom, ClaimRequest, Delivered, Grant, LeaseTerms, Start, Taken};
 use group::GroupState;
 use part::Part;
+pub use poison::Exhausted;
 use polls::Polls;
 pub use position::Place;
 pub use queen_state::QUEUE_MODE;
@@ -86,6 +92,12 @@ pub struct Engine {
     forgotten: Table<PartKey, u64>,
     /// Log starts that retention raises in flight, each with its plan.
     log_starts: Table<PartitionId, (u64, Offset)>,
+    /// Partitions with an addressed message in flight, each with its plan.
+    addressing: Table<PartitionId, u64>,
+    /// Messages that may have reached `maxDeliveries`.
+    exhausted: BTreeSet<Exhausted>,
+    default_retry_delay_ms: u32,
+    cluster_version: u32,
     woken: Vec<(EngineGroup, PartitionId)>,
     polls: Polls,
 }
@@ -267,7 +279,7 @@ impl Engine {
                 .and_then(|part| part.lease)
                 .is_some_and(|lease| lease.expires < now);
             if expired {
-                self.end_lease(key);
+                self.expire_lease(key);
                 self.unload_if_idle(key);
                 self.offer(key);
             } else if self.held.get(&key).is_some_and(|until| *until <= now) {
@@ -344,6 +356,14 @@ impl Engine {
             let set = part.row(key.0, &name);
             let route = Route::Partition(part.route, key.0);
             draft.add(Effect::CursorSet(set), route, 160 + name.len());
+            if part.retry != RetryState::default() && self.cluster_version >= DELIVERY_VERSION {
+                let effect = DeliveryEffect::CursorRetry {
+                    id: key.0,
+                    group: name.to_string(),
+                    state: part.retry,
+                };
+                draft.add(Effect::Delivery(effect), route, 56 + name.len());
+            }
             flushed.push(key);
         }
         if !flushed.is_empty() {
@@ -355,6 +375,7 @@ impl Engine {
     pub fn applied(&mut self, plan: u64) {
         self.fresh.retain(|_, deleted| *deleted > plan);
         self.forgotten.retain(|_, deleted| *deleted > plan);
+        self.addressing.retain(|_, addressed| *addressed > plan);
         self.log_starts.retain(|_, (raised, _)| *raised > plan);
         while let Some((first, _)) = self.in_flight.front()
             && *first <= plan

@@ -82,6 +82,11 @@ impl<'a> Draft<'a> {
         Uuid::v7(millis, self.minted, (self.stamp.entropy)())
     }
 
+    /// Random bits.
+    pub(crate) fn random(&mut self) -> u64 {
+        (self.stamp.entropy)()
+    }
+
     /// The number of a partition made here.
     pub fn new_partition(&mut self) -> PartitionId {
         let id = self.next_pid;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{GroupUpsert, QueueOptions, SubscriptionMode};
+use queen_model::{GroupUpsert, QueueOptions, RetryOptions, SubscriptionMode};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::State;
 
@@ -98,6 +98,7 @@ pub struct Original {
 pub struct Overlay {
     /// `None` marks a queue deleted in flight.
     queues: Table<(Tenant, Arc<str>), Tagged<PlannedQueue>>,
+    retry: Table<QueueKey, Tagged<RetryOptions>>,
     /// `None` marks a partition removed in flight.
     partitions: Table<(QueueKey, Arc<str>), Tagged<Option<PartitionId>>>,
     /// Applied partitions that are removed in flight.
@@ -191,6 +192,18 @@ impl Overlay {
             self.deleted_groups.retain(|(owner, of, _), _| (*owner, &**of) != (tenant, name));
         }
         self.queues.insert((tenant, name.into()), Tagged { plan, value: queue });
+    }
+
+    /// The retry options of the queue of this name; the defaults if there is none.
+    pub fn retry_options(&self, state: &State, tenant: Tenant, name: &str) -> RetryOptions {
+        let Some(view) = self.queue(state, tenant, name) else { return RetryOptions::default() };
+        let applied =
+            state.queue(tenant, name).filter(|_| !view.in_flight).map(|queue| queue.retry);
+        self.retry.get(&view.id).map(|tagged| tagged.value).or(applied).unwrap_or_default()
+    }
+
+    pub(crate) fn put_retry_options(&mut self, plan: u64, queue: Uuid, value: RetryOptions) {
+        self.retry.insert(queue, Tagged { plan, value });
     }
 
     /// The partition of this name in a queue.
@@ -348,6 +361,7 @@ impl Overlay {
     pub fn retire(&mut self, plan: u64) {
         self.queues.retain(|_, tagged| tagged.plan > plan);
         self.partitions.retain(|_, tagged| tagged.plan > plan);
+        self.retry.retain(|_, tagged| tagged.plan > plan);
         self.tips.retain(|_, tagged| tagged.plan > plan);
         self.groups.retain(|_, tagged| tagged.plan > plan);
         self.deleted_groups.retain(|_, deleted| *deleted > plan);

@@ -97,6 +97,7 @@ impl State {
             Effect::PartitionDelete { id } => self.remove_partition(*id),
             Effect::Append(append) => self.append(append),
             Effect::CursorSet(set) => self.set_cursor(set),
+            Effect::Delivery(effect) => self.apply_delivery(effect),
             Effect::CursorDelete { id, group } => self.delete_cursor(*id, group),
             Effect::Watermark(marks) => self.move_marks(marks),
             Effect::DlqInsert(letter) => self.file_dead_letter(letter),
@@ -283,6 +284,7 @@ impl State {
         let queue = self.partitions.get(set.id).ok_or("the partition is not there")?.queue;
         let group = self.group_number(queue, &set.group)?;
         let cursor = Cursor::from_effect(group, set);
+        self.stuck.remove(&(set.id, group));
         let inline = self.partitions.get(set.id).is_some_and(|row| {
             row.cursor
                 .as_ref()
@@ -318,6 +320,7 @@ impl State {
 
     /// Removes a group's cursor from a partition, wherever it lies; whether there was one.
     fn drop_cursor(&mut self, id: PartitionId, group: GroupNumber) -> bool {
+        self.stuck.remove(&(id, group));
         let inline = self
             .partitions
             .get(id)
@@ -376,6 +379,7 @@ impl State {
         }
         self.drop_dead_letters(queue, id);
         self.drop_query_state(id);
+        self.drop_addresses_below(id, Offset(u64::MAX));
         self.touch(&RowKey::Partition(id));
         let row = self.partitions.get(id).ok_or("the partition is not there")?;
         let name = self.partition_name(row).to_owned();

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use queen_model::{CursorSet, Lease, NIL, Released};
+use queen_model::{CursorSet, Lease, NIL, Released, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
 /// Number of a group inside its queue: from 1, never reused; a deleted and re-made group gets a new one.
@@ -17,6 +17,7 @@ pub(crate) struct Busy {
     pub(crate) attempt_offset: Option<Offset>,
     pub(crate) attempts: u32,
     pub(crate) metadata: String,
+    pub(crate) retry: Option<Box<RetryState>>,
 }
 
 /// One cursor row.
@@ -47,6 +48,7 @@ impl Cursor {
             attempt_offset: set.attempt_offset,
             attempts: set.attempts,
             metadata: set.metadata.clone(),
+            retry: None,
         };
         Self {
             group,
@@ -85,6 +87,11 @@ impl Cursor {
     /// The lease, if it is live at `now`.
     pub fn live_lease(&self, now: Micros) -> Option<&Lease> {
         self.lease().filter(|lease| lease.expires >= now)
+    }
+
+    /// What the cursor records about deliveries that did not complete.
+    pub fn retry_state(&self) -> RetryState {
+        self.busy.as_ref().and_then(|busy| busy.retry.as_deref()).copied().unwrap_or_default()
     }
 
     /// What a commit of positions left beside the cursor.

@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_model::Flag;
-use queen_record::ids::{PartitionId, Uuid};
+use queen_record::ids::{Offset, PartitionId, Uuid};
 use roaring::RoaringTreemap;
 
 use crate::cursor::GroupNumber;
 use crate::ephemeral::{self, EphemeralName};
 use crate::kv::{Keyed, KvName};
 use crate::partition::QueueNumber;
-use crate::{Keyspace, flags, rows};
+use crate::{Keyspace, addressed, flags, rows};
 
 /// One stored row by its identity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +23,7 @@ pub(crate) enum RowKey {
     Group(QueueNumber, GroupNumber),
     Partition(PartitionId),
     Cursor(PartitionId, GroupNumber),
+    Addressed(PartitionId, Offset),
     Dead(PartitionId, Uuid),
     Keyed(Keyed, KvName),
     Ephemeral(EphemeralName),
@@ -37,6 +38,7 @@ impl RowKey {
                 (Keyspace::Groups, rows::key_u32(queue.0.get(), Some(group.0.get())))
             }
             Self::Partition(id) => (Keyspace::Partitions, rows::key_partition(id, &[])),
+            Self::Addressed(id, offset) => (Keyspace::Cursors, addressed::key(id, offset)),
             Self::Cursor(id, group) => {
                 (Keyspace::Cursors, rows::key_partition(id, &rows::key_u32(group.0.get(), None)))
             }

@@ -46,6 +46,10 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
         Keyspace::Queues => queue(key, row),
         Keyspace::Groups => group(key, row),
         Keyspace::Partitions => partition(key, row),
+        Keyspace::Cursors if crate::addressed::is_key(key) => {
+            let (id, offset, group) = crate::addressed::from_row(key, row)?;
+            Ok(vec![partition_of(id), ("offset", number(offset.0)), ("onlyGroup", text(group))])
+        }
         Keyspace::Cursors => {
             let cursor = rows::cursor_from_row(row)?;
             let mut fields = vec![partition_of(rows::split_partition(key)?.0)];
@@ -145,6 +149,7 @@ fn queue(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
         ("createdUs", number(queue.created.0)),
         ("deleted", FieldValue::Flag(queue.deleted)),
         ("options", text(format_args!("{:?}", queue.options))),
+        crate::retry::field(&queue.retry),
     ])
 }
 
@@ -206,6 +211,8 @@ fn cursor_fields(cursor: &Cursor, fields: &mut Vec<Field>) {
             ("leaseExpiresUs", number(lease.expires.0)),
         ]);
     }
+    fields
+        .extend(cursor.busy.as_ref().and_then(|busy| busy.retry.as_ref()).map(crate::retry::field));
     if !cursor.metadata().is_empty() {
         fields.push(("metadata", text(cursor.metadata())));
     }

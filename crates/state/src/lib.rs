@@ -7,6 +7,7 @@
 //!     for one of its successor.
 #![forbid(unsafe_code)]
 
+mod addressed;
 mod apply;
 mod counts;
 mod cursor;
@@ -19,6 +20,7 @@ mod keyspace;
 mod kv;
 mod partition;
 mod queue;
+mod retry;
 mod rows;
 mod stored;
 mod streams;
@@ -37,6 +39,7 @@ pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use partition::{Marks, Partition, QueueNumber};
 pub use queue::{DeadLetterRow, Group, Queue, Tally};
+pub use retry::describe_delivery;
 pub use rows::RowError;
 pub use stored::{RowPlace, stored_again};
 pub use streams::{QUERY_KEY_BYTES_MAX, QueryView};

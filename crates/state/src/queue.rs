@@ -67,6 +67,8 @@ pub struct Queue {
     pub id: Uuid,
     /// Its options.
     pub options: QueueOptions,
+    /// Its retry options.
+    pub retry: queen_model::RetryOptions,
     /// When it was made.
     pub created: Micros,
     /// Bytes of the retained appends over its partitions.
@@ -170,6 +172,7 @@ impl Queue {
             route: queue_id(tenant, name),
             id,
             options: QueueOptions::configured(),
+            retry: queen_model::RetryOptions::default(),
             created: Micros(0),
             retained_bytes: 0,
             tally: Tally::default(),

@@ -128,6 +128,10 @@ impl<'a> TakeRow<'a> {
         std::str::from_utf8(self.bytes(len)?).map_err(|error| RowError(error.to_string()))
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn rest(self) -> &'a [u8] {
         self.0
     }
@@ -262,6 +266,7 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     row.put_number(u64::from(queue.next_group));
     row.push(u8::from(queue.deleted));
     encode_options(&queue.options, &mut row);
+    crate::retry::put_options(queue.retry, &mut row);
     row
 }
 
@@ -276,6 +281,7 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
     let (options, used) = options_from_bytes(take.0)?;
     queue.options = options;
     take.bytes(used)?;
+    queue.retry = crate::retry::take_options(&mut take)?;
     take.end()?;
     Ok(queue)
 }
@@ -417,6 +423,7 @@ fn put_cursor(cursor: &Cursor, row: &mut Vec<u8>) {
     row.put_number(busy.attempt_offset.map_or(0, |offset| offset.0 + 1));
     row.put_number(u64::from(busy.attempts));
     row.put_text(&busy.metadata);
+    crate::retry::put_state(busy.retry.as_deref(), row);
 }
 
 fn take_cursor(take: &mut TakeRow<'_>) -> Result<Cursor, RowError> {
@@ -457,6 +464,7 @@ fn take_busy(take: &mut TakeRow<'_>, leased: bool) -> Result<Busy, RowError> {
         attempt_offset: take.number()?.checked_sub(1).map(Offset),
         attempts: take.narrow("attempt count")?,
         metadata: take.text()?.to_owned(),
+        retry: crate::retry::take_state(take)?,
     })
 }
 

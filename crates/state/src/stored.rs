@@ -2,9 +2,10 @@
 
 use std::num::NonZeroU32;
 
-use queen_record::ids::PartitionId;
+use queen_record::ids::{Offset, PartitionId};
 
 use crate::Keyspace;
+use crate::addressed;
 use crate::cursor::GroupNumber;
 use crate::cut::{RowKey, StoredRow};
 use crate::ephemeral::{self, EphemeralName};
@@ -36,6 +37,9 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
         Keyspace::Partitions => {
             let (partition, name) = rows::partition_from_row(value)?;
             rows::partition_row(&partition, name)
+        }
+        Keyspace::Cursors if addressed::is_key(key) => {
+            addressed::row(addressed::from_row(key, value)?.2)
         }
         Keyspace::Cursors => rows::cursor_row(&rows::cursor_from_row(value)?),
         Keyspace::Kv | Keyspace::Timers | Keyspace::Queries | Keyspace::QueryState => {
@@ -71,9 +75,10 @@ impl RowPlace {
     pub(crate) fn is_behind(&self, row: &RowKey) -> bool {
         match row {
             RowKey::Queue(queue) | RowKey::Group(queue, _) => (queue.0.get() as usize) < self.queue,
-            RowKey::Partition(id) | RowKey::Cursor(id, _) | RowKey::Dead(id, _) => {
-                id.0 < self.partition
-            }
+            RowKey::Partition(id)
+            | RowKey::Cursor(id, _)
+            | RowKey::Addressed(id, _)
+            | RowKey::Dead(id, _) => id.0 < self.partition,
             RowKey::Keyed(table, name) => {
                 self.keyed.as_ref().is_some_and(|(at, last)| (table, name) <= (at, last))
             }
@@ -183,6 +188,9 @@ impl State {
         show: &mut impl FnMut(RowKey) -> usize,
     ) -> usize {
         let mut shown = show(RowKey::Partition(id));
+        for (offset, _) in self.addressed_from(id, Offset(0)) {
+            shown = show(RowKey::Addressed(id, offset));
+        }
         let Some(queue) = self.queue_by_number(queue) else { return shown };
         for group in queue.groups.keys() {
             if self.cursors.contains_key(&(id, *group)) {

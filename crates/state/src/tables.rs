@@ -18,7 +18,7 @@ use crate::partition::{Partition, PartitionTable, QueueNumber};
 use crate::queue::{DeadLetterRow, Group, Queue};
 use crate::rows::{self, RowError, Scalars};
 use crate::streams::Streams;
-use crate::{Keyspace, flags, rows::split_partition};
+use crate::{Keyspace, addressed, flags, rows::split_partition};
 
 /// What a row takes beside its value; all of a partition's.
 const ROW_BYTES: u64 = 100;
@@ -39,6 +39,10 @@ pub struct State {
     pub(crate) names: BTreeMap<Tenant, BTreeMap<Arc<str>, QueueNumber>>,
     pub(crate) partitions: PartitionTable,
     pub(crate) cursors: HashMap<(PartitionId, GroupNumber), Cursor, FixedState>,
+    /// Cursors whose retry state is stuck.
+    pub(crate) stuck: BTreeSet<(PartitionId, GroupNumber)>,
+    /// The group of each message that only one group receives.
+    pub(crate) addressed: BTreeMap<(PartitionId, Offset), Arc<str>>,
     /// Deleted queues (no group) and deleted groups whose rows are still to be removed.
     pub(crate) garbage: BTreeSet<(QueueNumber, Option<GroupNumber>)>,
     pub(crate) kv: KvTable,
@@ -77,6 +81,8 @@ impl State {
             names: BTreeMap::new(),
             partitions: PartitionTable::default(),
             cursors: HashMap::with_hasher(FixedState::with_seed(0x6375_7273)),
+            stuck: BTreeSet::new(),
+            addressed: BTreeMap::new(),
             garbage: BTreeSet::new(),
             kv: KvTable::default(),
             timers: KvTable::default(),
@@ -330,6 +336,9 @@ impl State {
                 let row = self.partitions.get(id)?;
                 Some(rows::partition_row(row, self.partition_name(row)))
             }
+            RowKey::Addressed(id, offset) => {
+                self.addressed.get(&(id, offset)).map(|group| addressed::row(group))
+            }
             RowKey::Cursor(id, group) => self.cursors.get(&(id, group)).map(rows::cursor_row),
             RowKey::Dead(id, letter) => {
                 let queue = self.queue_by_number(self.partitions.get(id)?.queue)?;
@@ -368,6 +377,10 @@ impl State {
             Keyspace::Queues => self.load_queue(key, value),
             Keyspace::Groups => self.load_group(key, value),
             Keyspace::Partitions => self.load_partition(key, value),
+            Keyspace::Cursors if addressed::is_key(key) => {
+                let (id, offset, group) = addressed::from_row(key, value)?;
+                self.put_address(id, offset, group).map_err(RowError)
+            }
             Keyspace::Cursors => self.load_cursor(key, value),
             Keyspace::DeadLetters => self.load_dead_letter(value),
             Keyspace::Kv => self.kv.load(&rows::kv_from_row(key, value)?).map_err(RowError),
@@ -456,6 +469,9 @@ impl State {
         if self.queue_by_number(row.queue).is_none() {
             return Err(missing("queue", row.queue.0.get().into()));
         }
+        if let Some(cursor) = &row.cursor {
+            self.index_if_stuck(id, cursor);
+        }
         if let Some(queue) = self.add_partition(id, row, name) {
             queue.names.index_later(id);
         }
@@ -509,6 +525,7 @@ impl State {
         {
             group.cursor_count += 1;
         }
+        self.index_if_stuck(id, &cursor);
         self.cursors.insert((id, cursor.group), cursor);
         Ok(())
     }

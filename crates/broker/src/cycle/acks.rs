@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use queen_planner::ack::Verdict;
 use queen_planner::consume::{
-    AckCall, AckFacts, AckItem, AckOutcome, AckQuestion, AckResult, DeadMessage,
-    FILED_FROM_AT_ONCE, ItemResult,
+    AckCall, AckDelays, AckFacts, AckItem, AckOutcome, AckQuestion, AckResult, DeadMessage,
+    EngineGroup, FILED_FROM_AT_ONCE, ItemResult, QUEUE_MODE,
 };
 use queen_planner::draft::Draft;
 use queen_planner::limits::check_names;
@@ -42,6 +42,8 @@ pub(super) struct AckGroup {
     pub(super) call: AckCall,
     /// Which input items it has, in order.
     pub(super) items: Vec<usize>,
+    /// The redelivery delay that each item asks for.
+    pub(super) delays: Vec<Option<u32>>,
 }
 
 struct Part {
@@ -64,14 +66,22 @@ pub(super) struct PendingAck {
 
 pub(super) const NO_PARTITION_ID: &str = "partitionId is not a partition id";
 pub(super) const LEASE_LOST: &str = "invalid or expired lease";
+/// Bytes of a group's name that an error repeats for each item.
+const NAME_SHOWN_MAX: usize = 100;
 const UNRESOLVED: &str = "unresolvable transactionId, or its offset is already committed";
 
 impl Cycle {
-    pub(super) fn ack(&mut self, state: &State, draft: &mut Draft<'_>, command: AckCommand) {
+    pub(super) fn ack(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        command: AckCommand,
+        delays: &AckDelays,
+    ) {
         let ticket = self.ticket();
         let mut results = vec![None; command.items.len()];
         let items = command.items.into_iter().map(|item| (None, item));
-        let (groups, strays) = group_items(command.tenant, self.is_full, items);
+        let (groups, strays) = group_items(command.tenant, self.is_full, items, delays);
         for at in strays {
             if let Some(slot) = results.get_mut(at) {
                 *slot = Some(Err(NO_PARTITION_ID.to_owned()));
@@ -114,7 +124,14 @@ impl Cycle {
             return;
         }
         let group = self.engine.group(tenant, queue, &ack.group);
-        match self.engine.ack(state, draft, group, &view, &part.group.call, &part.facts) {
+        if let Some(error) = self.wrong_group(state, (group, &ack.group), &part.group.call) {
+            if let Some(row) = state.partition(partition) {
+                self.tallies.acknowledged(row.queue, part.group.items.len());
+            }
+            return fail_part(ack, at, &error);
+        }
+        let call = (&part.group.call, &*part.group.delays);
+        match self.engine.ack_with_delays(state, draft, group, &view, call, &part.facts) {
             AckOutcome::Done(result) => {
                 put_results(&mut ack.results, &part.group.items, &result);
                 ack.open -= 1;
@@ -138,6 +155,34 @@ impl Cycle {
             }
             AckOutcome::Refused(refusal) => fail_part(ack, at, &refusal.to_string()),
         }
+    }
+
+    /// The error for an ack that omits or mistakes the group that holds its lease.
+    pub(super) fn wrong_group(
+        &self,
+        state: &State,
+        (group, name): (EngineGroup, &str),
+        call: &AckCall,
+    ) -> Option<String> {
+        let lease = if let Some(lease) = call.lease {
+            Some(lease?)
+        } else {
+            // Without a lease id, the only evidence is that nobody consumes the queue without a group.
+            let queue = state.queue_by_number(state.partition(call.partition)?.queue)?;
+            if name != QUEUE_MODE || queue.group(QUEUE_MODE).is_some() {
+                return None;
+            }
+            None
+        };
+        Some(match self.engine.other_holder((call.partition, group), lease)? {
+            QUEUE_MODE => {
+                format!("{LEASE_LOST}: the pop had no consumerGroup, so the ack must have none")
+            }
+            holder => format!(
+                "{LEASE_LOST}: the ack needs the consumerGroup of its pop, {:?}",
+                &holder[..holder.floor_char_boundary(NAME_SHOWN_MAX)]
+            ),
+        })
     }
 
     /// The queue of a tenant's partition, unless it is gone or going.
@@ -256,6 +301,7 @@ pub(super) fn group_items(
     tenant: Tenant,
     is_full: bool,
     items: impl Iterator<Item = (Option<String>, api::AckItem)>,
+    delays: &AckDelays,
 ) -> (Vec<AckGroup>, Vec<usize>) {
     let (mut groups, mut strays) = (Vec::new(), Vec::new());
     let mut known: Table<(PartitionId, Option<String>, Option<String>), usize> = Table::default();
@@ -274,7 +320,7 @@ pub(super) fn group_items(
                     let (_, lease, name) = key.clone();
                     let lease = lease.as_deref().map(Uuid::parse);
                     let call = AckCall { tenant, partition, lease, items: Vec::new() };
-                    groups.push(AckGroup { name, call, items: Vec::new() });
+                    groups.push(AckGroup { name, call, items: Vec::new(), delays: Vec::new() });
                     groups.len() - 1
                 });
                 last = Some((key, place));
@@ -283,6 +329,7 @@ pub(super) fn group_items(
         };
         if let Some(group) = groups.get_mut(place) {
             group.items.push(at);
+            group.delays.extend(delays.get(at));
             group.call.items.push(AckItem {
                 hash: tx_hash(&item.transaction_id),
                 verdict: verdict(item.status, is_full),

@@ -1,6 +1,6 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
-use queen_model::OptionsPatch;
+use queen_model::{OptionsPatch, RetryPatch};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
 use queen_planner::draft::Draft;
@@ -173,19 +173,26 @@ impl Cycle {
         state: &State,
         draft: &mut Draft<'_>,
         command: ConfigureCommand,
+        retry: &RetryPatch,
     ) {
+        let version = self.cluster_version(state);
         let ConfigureCommand { tenant, queue, patch, replace, reply } = command;
         let plan = self.proposed + 1;
         let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-        let answer: Box<dyn FnOnce() + Send> =
-            match catalog.configure(draft, (tenant, &queue), patch, replace) {
-                Ok((queue_id, options)) => {
-                    self.engine.release_held(tenant, &queue);
-                    let answer = Ok(Configured { queue_id, options });
-                    Box::new(move || drop(reply.send(answer)))
-                }
-                Err(refusal) => refuse(reply, refusal.into()),
-            };
+        let answer: Box<dyn FnOnce() + Send> = match catalog.configure_with_retry(
+            draft,
+            (tenant, &queue),
+            (patch, retry),
+            replace,
+            version,
+        ) {
+            Ok((queue_id, options)) => {
+                self.engine.release_held(tenant, &queue);
+                let answer = Ok(Configured { queue_id, options });
+                Box::new(move || drop(reply.send(answer)))
+            }
+            Err(refusal) => refuse(reply, refusal.into()),
+        };
         self.after_plan(draft, Ready::Done(answer));
     }
 

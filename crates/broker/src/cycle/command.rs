@@ -2,12 +2,20 @@
 //!
 //! [`Input`] and its commands are exhaustive public types, so they cannot grow. New commands are variants of [`Command`].
 
-use super::Input;
+use queen_model::RetryPatch;
+
+use super::{AckCommand, ConfigureCommand, Input, TransactionCommand};
 
 /// A request or event for the cycle.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Command {
+    /// Configures a queue, including its retry options.
+    Configure(Box<ConfigureCommand>, RetryPatch),
+    /// Acknowledgments, with the redelivery delay in milliseconds that each asks for.
+    Ack(AckCommand, Vec<Option<u32>>),
+    /// A transaction, with the redelivery delay that each of its acknowledgments asks for.
+    Transaction(Box<TransactionCommand>, Vec<Option<u32>>),
     /// One of the basic inputs.
     Input(Input),
 }
@@ -22,6 +30,9 @@ impl Command {
     /// The label of the command in metrics and log lines.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
+            Self::Configure(..) => "configure",
+            Self::Ack(..) => "ack",
+            Self::Transaction(..) => "transaction",
             Self::Input(input) => input.kind(),
         }
     }

@@ -120,6 +120,16 @@ impl Cycle {
         draft: &mut Draft<'_>,
         command: TransactionCommand,
     ) {
+        self.transaction_with_delays(state, draft, command, &[]);
+    }
+
+    pub(super) fn transaction_with_delays(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        command: TransactionCommand,
+        delays: &[Option<u32>],
+    ) {
         let TransactionCommand {
             is_own,
             tenant,
@@ -147,7 +157,7 @@ impl Cycle {
         }
         let ack_count = acks.len();
         let acks = acks.into_iter().map(|ack| (Some(ack.group), ack.item));
-        let (groups, strays) = acks::group_items(tenant, self.is_full, acks);
+        let (groups, strays) = acks::group_items(tenant, self.is_full, acks, delays);
         if !strays.is_empty() {
             self.requests.ended(request);
             let outcome = rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
@@ -319,6 +329,10 @@ impl Cycle {
             let name = group.name.as_deref().unwrap_or(QUEUE_MODE);
             check_names(queue, name).map_err(|refusal| of_refusal(&refusal))?;
             let id = self.engine.group(pending.tenant, queue, name);
+            if let Some(error) = self.wrong_group(state, (id, name), &group.call) {
+                let error = format!("transaction rolled back: {error}");
+                return Err(Rollback { reason: RollbackReason::RejectedAck, error });
+            }
             let ack = BundleAck { group: id, queue: view, call: group.call.clone() };
             acks.push((ack, facts.clone()));
         }
@@ -427,7 +441,8 @@ impl Cycle {
             Err(refused) => return TransactionOutcome::KeyRefused(refused),
         };
         let cycle = cycle.map(|cycle| Box::new(self.carry_out_cycle(state, draft, cycle)));
-        let settled = self.engine.settle_bundle(state, draft, acks, steps);
+        let delays = pending.groups.iter().map(|(group, _)| &*group.delays);
+        let settled = self.engine.settle_bundle_with_delays(state, draft, acks, steps, delays);
         let mut done = vec![AckDone::default(); pending.ack_count];
         for ((group, _), results) in pending.groups.iter().zip(&settled) {
             acks::put_done(&mut done, &group.items, results);

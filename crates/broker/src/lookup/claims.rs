@@ -239,7 +239,7 @@ impl Reader {
             None => None,
         };
         let newest = match too_young {
-            Some((offset, _)) => offset.0.checked_sub(1).map(Offset),
+            Some((offset, _)) => offset.0.checked_sub(1).map(|before| Offset(before).min(last)),
             None => Some(last),
         };
         let nothing = || ClaimRead {

@@ -9,7 +9,7 @@ use queen_state::{Partition, State};
 
 use super::named::Named;
 use super::part::Part;
-use super::{Engine, EngineGroup, PartKey, Start};
+use super::{AckDelays, Engine, EngineGroup, PartKey, Start};
 use crate::ack::{AckCursor, AckDecision, ItemVerdict, Marker, Place, Verdict, decide};
 use crate::draft::{Draft, Route};
 use crate::limits::cut_reason;
@@ -167,6 +167,19 @@ impl Engine {
         call: &AckCall,
         facts: &AckFacts,
     ) -> AckOutcome {
+        self.ack_with_delays(state, draft, group, queue, (call, &[]), facts)
+    }
+
+    /// Like [`Engine::ack`], for items that may ask for a redelivery delay.
+    pub fn ack_with_delays(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        group: EngineGroup,
+        queue: &QueueView,
+        (call, delays): (&AckCall, &AckDelays),
+        facts: &AckFacts,
+    ) -> AckOutcome {
         let key = (call.partition, group);
         let (now, max) = (draft.now(), self.limits.command_bytes_max);
         let Some(row) = state.partition(key.0) else {
@@ -191,10 +204,30 @@ impl Engine {
             }
             Judged::Decided(decision) => {
                 self.file(state, draft, key, (call, facts, &decision));
-                self.settle(state, key, &decision, now);
+                let retry_at =
+                    self.retry_time(state, draft, (key, queue), (call, delays), &decision);
+                self.settle_and_wait(state, key, &decision, now, retry_at);
                 AckOutcome::Done(results(&decision, leased))
             }
         }
+    }
+
+    /// The name of another group that holds a partition: under `lease`, or under any lease if that is `None`.
+    pub fn other_holder(
+        &self,
+        (partition, group): (PartitionId, EngineGroup),
+        lease: Option<Uuid>,
+    ) -> Option<&str> {
+        let own = self.state_of(group);
+        let holds = |group: EngineGroup| {
+            let held = self.parts.get(&(partition, group)).and_then(|part| part.lease);
+            held.is_some_and(|held| lease.is_none_or(|lease| held.worker == lease))
+        };
+        if holds(group) {
+            return None;
+        }
+        let groups = &self.by_queue.get(&(own.tenant, own.queue.clone()))?.groups;
+        groups.iter().find(|other| holds(**other)).map(|other| &*self.state_of(*other).name)
     }
 
     /// Adds the dead letters of a decision to the draft.
@@ -244,16 +277,37 @@ impl Engine {
         decision: &AckDecision,
         now: Micros,
     ) {
+        self.settle_and_wait(state, key, decision, now, None);
+    }
+
+    /// Moves the cursor as decided, and holds the partition until `retry_at`.
+    pub(super) fn settle_and_wait(
+        &mut self,
+        state: &State,
+        key: PartKey,
+        decision: &AckDecision,
+        now: Micros,
+        retry_at: Option<Micros>,
+    ) {
         let Some(part) = self.parts.get_mut(&key) else { return };
+        let progresses = decision.committed > part.committed;
         let held = part.live_lease(now).copied();
         let low = part.lease_low;
         let moved = advance(part, decision, now);
         if moved == Moved::LeaseEnds {
             self.end_lease(key);
+            if !decision.settled {
+                self.queue_if_final(key);
+            }
             if let Some(lease) = held.filter(|_| decision.settled) {
                 let messages = (lease.batch_end.0 + 1).saturating_sub(low.0);
                 self.state_of_mut(key.1).drained(messages, now.0 - lease.acquired.0);
             }
+        }
+        match retry_at {
+            Some(until) => self.wait_until(key, until),
+            None if progresses => self.release_hold(key),
+            None => {}
         }
         if moved == Moved::Nothing {
             self.unload_if_idle(key);
@@ -290,8 +344,12 @@ pub(super) fn advance(part: &mut Part, decision: &AckDecision, now: Micros) -> M
     if before.0 != after.0 {
         // What is being read for a pop begins at the old place: it reads again.
         part.reserved = None;
+        part.note_progress();
     }
     let ends = decision.release && leased;
+    if ends {
+        part.note_incomplete_batch();
+    }
     if ends && decision.settled {
         // One message that stands for its span is in the batch's place, and the span is what was settled.
         let low = |lease: Lease| {
@@ -346,7 +404,7 @@ pub(super) fn judge(
         batch_end: live.map(|lease| lease.batch_end),
         retries: part.retries,
         conflated,
-        retry_limit: u32::try_from(queue.retry_limit).unwrap_or(0),
+        retry_limit: part.retry_limit(queue),
         files_exhausted: queue.files_dead_letters,
     };
     let verdicts: Vec<_> =

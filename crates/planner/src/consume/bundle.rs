@@ -10,8 +10,8 @@ use queen_state::State;
 use super::ack::{Judged, Moved, advance, check_letters, judge, results};
 use super::part::Part;
 use super::{
-    AckCall, AckFacts, AckQuestion, AckResult, Engine, EngineGroup, ItemResult, PartKey, Start,
-    Table,
+    AckCall, AckDelays, AckFacts, AckQuestion, AckResult, Engine, EngineGroup, ItemResult, PartKey,
+    Start, Table,
 };
 use crate::ack::{AckDecision, ItemVerdict};
 use crate::draft::Draft;
@@ -188,13 +188,27 @@ impl Engine {
         acks: &[(BundleAck, AckFacts)],
         steps: Vec<BundleStep>,
     ) -> Vec<AckResult> {
+        self.settle_bundle_with_delays(state, draft, acks, steps, std::iter::empty())
+    }
+
+    /// Like [`Engine::settle_bundle`], with the redelivery delays that each call asks for.
+    pub fn settle_bundle_with_delays<'d>(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        acks: &[(BundleAck, AckFacts)],
+        steps: Vec<BundleStep>,
+        mut delays: impl Iterator<Item = &'d AckDelays>,
+    ) -> Vec<AckResult> {
         let now = draft.now();
         let mut answers = Vec::with_capacity(steps.len());
         for ((ack, facts), BundleStep { key, decision }) in acks.iter().zip(steps) {
             let part = self.load_part(state, key.0, key.1, Start::Stored);
             let leased = part.is_some_and(|part| part.live_lease(now).is_some());
             self.file(state, draft, key, (&ack.call, facts, &decision));
-            self.settle(state, key, &decision, now);
+            let call = (&ack.call, delays.next().unwrap_or_default());
+            let retry_at = self.retry_time(state, draft, (key, &ack.queue), call, &decision);
+            self.settle_and_wait(state, key, &decision, now, retry_at);
             answers.push(results(&decision, leased));
         }
         answers

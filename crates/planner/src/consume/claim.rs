@@ -9,6 +9,7 @@ use queen_model::Lease;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash, Uuid};
 use queen_state::{Partition, State};
 
+use super::poison::max_deliveries;
 use super::retention::pass_removed;
 use super::{Engine, EngineGroup, PartKey, QUEUE_MODE};
 use crate::overlay::{Overlay, QueueView, Subscription};
@@ -134,8 +135,13 @@ pub enum Taken {
     Lost,
 }
 
-enum Readiness {
-    Ready { from: ClaimFrom, available: u64 },
+pub(super) enum Readiness {
+    Ready {
+        from: ClaimFrom,
+        available: u64,
+    },
+    /// One message must be read first (`probe.rs`).
+    Probe(ClaimFrom),
     Later(Micros),
     Idle,
 }
@@ -157,10 +163,18 @@ impl Engine {
             && let Some(partition) = self.state_of_mut(group).take()
         {
             let claim = self.reserve(state, overlay, (partition, group), request, left);
-            if let Some(claim) = claim {
-                left -= claim.messages_max.min(left);
-                claims.push(claim);
+            let Some(claim) = claim else { continue };
+            if self.is_isolated(state, (partition, group)) {
+                if claims.is_empty() {
+                    return vec![claim];
+                }
+                // The next pop takes it alone.
+                self.state_of_mut(group).offer_first(partition);
+                self.give_back(state, group, request.token, &claim);
+                break;
             }
+            left -= claim.messages_max.min(left);
+            claims.push(claim);
         }
         claims
     }
@@ -200,6 +214,7 @@ impl Engine {
             || keeps_back
             || request.conflates
             || self.held.contains_key(&key)
+            || self.addressing.contains_key(&key.0)
         {
             return None;
         }
@@ -212,7 +227,7 @@ impl Engine {
             self.unload_if_idle(key);
             return None;
         }
-        part.reserved = Some(request.token);
+        (part.reserved, part.probe_window_us) = (Some(request.token), None);
         Some(Claim {
             partition: key.0,
             route: request.queue.route,
@@ -233,33 +248,38 @@ impl Engine {
     ) -> Option<Claim> {
         let row = state.partition(key.0).filter(|_| !overlay.is_partition_gone(key.0))?;
         let start = self.start(state, overlay, key.1, request.pinned_start);
-        match self.readiness(state, row, key, request, start) {
-            Readiness::Ready { from, available } => {
-                let route = request.queue.route;
-                if let Some(part) = self.parts.get_mut(&key) {
-                    part.reserved = Some(request.token);
-                }
-                let delay_us = request.queue.delay_us;
-                let available = u32::try_from(available).unwrap_or(u32::MAX);
-                Some(Claim {
-                    partition: key.0,
-                    route,
-                    from,
-                    start: self.log_start(key.0, row),
-                    messages_max: if request.conflates { 1 } else { available.min(left) },
-                    deliver_until: (delay_us > 0).then_some(Micros(request.now.0 - delay_us)),
-                })
+        let QueueView { route, delay_us, window_us, .. } = request.queue;
+        let (from, messages_max, probe_window_us) = match self
+            .readiness(state, row, key, request, start)
+        {
+            Readiness::Ready { from, .. } if request.conflates || self.is_isolated(state, key) => {
+                (from, 1, None)
             }
+            Readiness::Ready { from, available } => {
+                (from, u32::try_from(available).unwrap_or(u32::MAX).min(left), None)
+            }
+            Readiness::Probe(from) => (from, 1, Some(window_us)),
             Readiness::Later(at) => {
                 self.hold(key, at);
                 self.unload_if_idle(key);
-                None
+                return None;
             }
             Readiness::Idle => {
                 self.unload_if_idle(key);
-                None
+                return None;
             }
-        }
+        };
+        let part = self.parts.get_mut(&key)?;
+        (part.reserved, part.probe_window_us) = (Some(request.token), probe_window_us);
+        let age_us = probe_window_us.unwrap_or(delay_us);
+        Some(Claim {
+            partition: key.0,
+            route,
+            from,
+            start: self.log_start(key.0, row),
+            messages_max,
+            deliver_until: (age_us > 0).then_some(Micros(request.now.0 - age_us)),
+        })
     }
 
     /// Where the group starts in a partition that it has no cursor in; and whether only this pop says so, which must
@@ -296,7 +316,7 @@ impl Engine {
         }
         let Some(part) = self.load_part(state, key.0, key.1, start) else { return Readiness::Idle };
         if part.lease.is_some_and(|lease| lease.expires < request.now) {
-            self.end_lease(key);
+            self.expire_lease(key);
         }
         let log_start = self.log_start(key.0, row);
         let Some(part) = self.parts.get_mut(&key) else { return Readiness::Idle };
@@ -306,6 +326,8 @@ impl Engine {
         let behind = row.last_offset - part.committed;
         let wanted = part.wanted().max(log_start);
         let since = part.seed_time;
+        // A wait ends when retention removes its message.
+        let not_before = part.retry.not_before.filter(|_| wanted == part.wanted());
         // Whatever keeps a pinned group from taking something now: the next time it must not begin later.
         if part.created == Micros(0) && own && start != Start::All && since.is_none() {
             part.created = request.now;
@@ -314,19 +336,31 @@ impl Engine {
         if behind <= 0 {
             return Readiness::Idle;
         }
+        let wanted = self.skip_addressed(state, key, wanted, request.now);
         let available = row.next_offset().0.saturating_sub(wanted.0);
         if available == 0 {
             self.pass_to_end(key, row);
             return Readiness::Idle;
         }
-        let quiet_at = Micros(row.last_created.0 + request.queue.window_us);
-        if request.queue.window_us > 0 && quiet_at > request.now {
-            return Readiness::Later(quiet_at);
+        let later = self.defer_exhausted(state, key, request.now).or(not_before);
+        if let Some(later) = later.filter(|later| *later > request.now) {
+            return Readiness::Later(later);
         }
+        if let Some(waits) = self.await_window(row, key, request, (wanted, since)) {
+            return waits;
+        }
+        if let Some(time) = since
+            && state.addressed_from(key.0, Offset(0)).next().is_some()
+        {
+            // Where the batch must end depends on where it starts.
+            return Readiness::Probe(ClaimFrom::Time(time));
+        }
+        let available =
+            self.before_addressed(state, key, wanted, available.min(request.messages_max.into()));
         let from = match since {
             since if request.conflates => {
                 let last = Offset(u64::try_from(row.last_offset).unwrap_or(0));
-                ClaimFrom::Newest { wanted, last, since }
+                ClaimFrom::Newest { wanted, last: self.newest_for_group(state, key, last), since }
             }
             Some(time) => ClaimFrom::Time(time),
             None => ClaimFrom::Offset(wanted),
@@ -335,7 +369,7 @@ impl Engine {
     }
 
     /// Keeps a partition out of the ready list until a time.
-    fn hold(&mut self, key: PartKey, until: Micros) {
+    pub(super) fn hold(&mut self, key: PartKey, until: Micros) {
         if let Some(before) = self.held.insert(key, until) {
             self.due.remove(&(before, key));
         }
@@ -353,6 +387,7 @@ impl Engine {
         (now, delay_us, terms): (Micros, i64, LeaseTerms),
     ) -> Taken {
         let key = (claim.partition, group);
+        let is_for_others = self.before_addressed(state, key, delivered.first, 1) == 0;
         let (Some(log_start), Some(part)) = (
             state.partition(claim.partition).map(|row| self.log_start(claim.partition, row)),
             self.parts.get_mut(&key).filter(|part| part.reserved == Some(token)),
@@ -370,8 +405,18 @@ impl Engine {
         if part.created == Micros(0) {
             part.created = now;
         }
+        if let Some(window_us) = part.probe_window_us.take() {
+            self.probed(state, key, delivered, window_us);
+            return Taken::Nothing;
+        }
         let count = delivered.hashes.len();
         let conflated = matches!(claim.from, ClaimFrom::Newest { .. });
+        if conflated && count > 0 && is_for_others {
+            // A newer message for this group exists, and becomes deliverable within the delay.
+            self.hold(key, Micros(now.0 + delay_us.clamp(1, 1_000_000)));
+            self.unload_if_idle(key);
+            return Taken::Nothing;
+        }
         // The newest message says nothing about where the group starts.
         let sought = part.seed_time.is_some() && !conflated;
         if sought {
@@ -394,20 +439,19 @@ impl Engine {
                 part.consumed += u64::try_from(position - part.committed).unwrap_or(0);
                 part.committed = position;
                 (part.retries, part.attempt_offset, part.attempts) = (0, None, 0);
+                part.note_progress();
                 Grant { attempt: 1, passed_over }
             }
             LeaseTerms::Lease { id, expires } => {
-                // What stands for a span is a newer message each time; the span starts at the same place.
-                let start = if conflated { part.wanted() } else { delivered.first };
-                let again = part.attempt_offset == Some(start);
-                part.attempts = if again { part.attempts.saturating_add(1) } else { 1 };
-                part.attempt_offset = Some(start);
+                let limit = max_deliveries(state, claim.partition);
+                part.count_delivery((delivered.first, last), conflated, limit);
                 part.lease =
                     Some(Lease { worker: id, batch_end: last, expires, acquired: now, conflated });
                 part.lease_low = delivered.first;
                 part.keys = Some(Arc::from(&*delivered.hashes));
                 let attempt = part.attempts;
                 self.note_lease(id, key);
+                self.clear_final_if_shared(id);
                 self.due.insert((super::over(expires), key));
                 Grant { attempt, passed_over }
             }
@@ -464,6 +508,7 @@ impl Engine {
             return;
         }
         part.attempts = part.attempts.saturating_sub(1);
+        part.retry.final_delivery = None;
         if part.attempts == 0 {
             part.attempt_offset = None;
         }

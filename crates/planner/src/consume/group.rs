@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
-use queen_record::ids::{PartitionId, Tenant};
+use queen_record::ids::{Offset, PartitionId, Tenant};
 
 pub(super) struct GroupState {
     pub(super) tenant: Tenant,
@@ -25,6 +25,8 @@ pub(super) struct GroupState {
     pub(super) holders: usize,
     /// Messages settled per second of lease, smoothed; 0 while none was measured.
     drain_rate: u64,
+    /// For each partition whose `windowBuffer` has passed, the end of the messages that it had accumulated.
+    pub(super) buffered: super::Table<PartitionId, Offset>,
     ready: VecDeque<PartitionId>,
     queued: HashSet<PartitionId, FixedState>,
 }
@@ -42,6 +44,7 @@ impl GroupState {
             parts: 0,
             holders: 0,
             drain_rate: 0,
+            buffered: super::Table::default(),
             ready: VecDeque::new(),
             queued: HashSet::with_hasher(FixedState::default()),
         }
@@ -56,6 +59,13 @@ impl GroupState {
     pub(super) fn offer(&mut self, partition: PartitionId) {
         if self.queued.insert(partition) {
             self.ready.push_back(partition);
+        }
+    }
+
+    /// Puts a partition before the others, unless it is in the list.
+    pub(super) fn offer_first(&mut self, partition: PartitionId) {
+        if self.queued.insert(partition) {
+            self.ready.push_front(partition);
         }
     }
 
@@ -93,6 +103,7 @@ impl GroupState {
     /// Forgets the list: the next use fills it again.
     pub(super) fn unload(&mut self) {
         self.seen = None;
+        self.buffered = super::Table::default();
         self.ready = VecDeque::new();
         self.queued = HashSet::with_hasher(FixedState::default());
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use queen_model::{CursorSet, Lease, Released};
+use queen_model::{CursorSet, Lease, Released, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash};
 use queen_state::{Group, Partition, State};
 
 use super::{Engine, EngineGroup, QUEUE_MODE, Start};
-use crate::overlay::Subscription;
+use crate::overlay::{QueueView, Subscription};
 
 /// A group's place in one partition, as of everything planned.
 #[derive(Clone, Debug)]
@@ -24,12 +24,15 @@ pub(super) struct Part {
     pub(super) retries: u32,
     pub(super) attempt_offset: Option<Offset>,
     pub(super) attempts: u32,
+    pub(super) retry: RetryState,
     pub(super) consumed: u64,
     pub(super) created: Micros,
     pub(super) metadata: String,
     pub(super) released: Option<Released>,
     /// A claim is being read: the token of its pop.
     pub(super) reserved: Option<u64>,
+    /// The reserved claim is a probe, for a window of this length.
+    pub(super) probe_window_us: Option<i64>,
     pub(super) dirty: bool,
     pub(super) rows_in_flight: u32,
 }
@@ -64,6 +67,53 @@ impl Part {
             metadata: self.metadata.clone(),
             released: self.released,
         }
+    }
+
+    /// How many `failed` acks redeliver: none on a final delivery.
+    pub(super) fn retry_limit(&self, queue: &QueueView) -> u32 {
+        if self.retry.final_delivery.is_some() {
+            0
+        } else {
+            u32::try_from(queue.retry_limit).unwrap_or(0)
+        }
+    }
+
+    /// The cursor has advanced: forgets the retry state of the messages behind it.
+    pub(super) fn note_progress(&mut self) {
+        let redeliver_until = self.retry.redeliver_until.filter(|end| *end >= self.wanted());
+        self.retry = RetryState::default();
+        self.retry.redeliver_until = redeliver_until;
+    }
+
+    /// The lease is about to end. Records the messages that it leaves, and returns whether there are any.
+    pub(super) fn note_incomplete_batch(&mut self) -> bool {
+        let lease = self.lease.filter(|lease| lease.batch_end.0.cast_signed() > self.committed);
+        let end = lease.map(|lease| lease.batch_end);
+        self.retry.redeliver_until = self.retry.redeliver_until.max(end);
+        end.is_some()
+    }
+
+    /// Counts a leased delivery of the messages from `first` to `last`.
+    pub(super) fn count_delivery(
+        &mut self,
+        (first, last): (Offset, Offset),
+        conflated: bool,
+        max_deliveries: Option<u32>,
+    ) {
+        // What stands for a span is a newer message each time; the span starts at the same place.
+        let start = if conflated { self.wanted() } else { first };
+        let is_repeat = self.retry.redeliver_until >= Some(last);
+        let is_same_start = self.attempt_offset == Some(start);
+        // A limit needs the count of the message, not that of the position.
+        self.attempts = match max_deliveries {
+            Some(_) if conflated && !is_repeat => 1,
+            _ if is_same_start => self.attempts.saturating_add(1),
+            Some(_) if is_repeat => 2,
+            _ => 1,
+        };
+        self.attempt_offset = Some(start);
+        let is_final = first == last && max_deliveries.is_some_and(|max| self.attempts >= max);
+        (self.retry.final_delivery, self.retry.not_before) = (is_final.then_some(last), None);
     }
 
     /// First offset that the group has not done.
@@ -119,7 +169,10 @@ impl Engine {
             let stored = stored.filter(|_| !gone);
             let route = queue.route;
             let part = if let Some(cursor) = stored {
-                from_row(&cursor.to_effect(id, &name), route)
+                Part {
+                    retry: cursor.retry_state(),
+                    ..from_row(&cursor.to_effect(id, &name), route)
+                }
             } else {
                 let known = queue.group(&name).filter(|_| !gone);
                 fresh(row, subscribed(known, start), route)
@@ -146,6 +199,8 @@ fn from_row(row: &CursorSet, route: QueueId) -> Part {
         retries: row.retries,
         attempt_offset: row.attempt_offset,
         attempts: row.attempts,
+        retry: RetryState::default(),
+        probe_window_us: None,
         consumed: row.consumed,
         created: row.created,
         metadata: row.metadata.clone(),
@@ -182,6 +237,8 @@ impl Part {
             retries: 0,
             attempt_offset: None,
             attempts: 0,
+            retry: RetryState::default(),
+            probe_window_us: None,
             consumed: 0,
             created: Micros(0),
             metadata: String::new(),

@@ -128,5 +128,6 @@ pub(super) fn pass_removed(part: &mut Part, start: Offset) {
     if part.committed < floor {
         part.committed = floor;
         (part.retries, part.attempt_offset, part.attempts) = (0, None, 0);
+        part.note_progress();
     }
 }

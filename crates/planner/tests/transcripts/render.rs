@@ -105,7 +105,9 @@ impl World {
                     "{partition} starts at {log_start} with {oldest}, hashes at {txns_start}; {freed} bytes go"
                 )
             }
-            Effect::Noop | Effect::FlagSet { .. } => panic!("nobody plans {effect:?}"),
+            Effect::Noop | Effect::Delivery(_) | Effect::FlagSet { .. } => {
+                panic!("nobody plans {effect:?}")
+            }
         }
     }
 

@@ -52,6 +52,7 @@ impl Seen {
             Effect::Watermark(_) => "effect: marks moved",
             // Keys have their own tests, `tests/kv.rs`.
             Effect::Noop
+            | Effect::Delivery(_)
             | Effect::FlagSet { .. }
             | Effect::KvPut(_)
             | Effect::KvDelete { .. }

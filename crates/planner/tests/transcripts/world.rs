@@ -320,7 +320,9 @@ impl World {
                 | Effect::EphemeralSet(_)
                 | Effect::EphemeralDelete { .. } => Route::Anywhere,
                 Effect::Watermark(marks) => self.route_of(marks.id),
-                Effect::Noop | Effect::FlagSet { .. } => panic!("nobody plans {effect:?}"),
+                Effect::Noop | Effect::Delivery(_) | Effect::FlagSet { .. } => {
+                    panic!("nobody plans {effect:?}")
+                }
             };
             assert_eq!(*route, wanted, "the log of {effect:?}");
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{Effect, Entry};
+use queen_model::{DeliveryEffect, Effect, Entry};
 use queen_qlog::Qlog;
 use queen_record::hash::queue_id;
 use queen_record::ids::{EntryIndex, LogId, PartitionId, QueueId};
@@ -87,6 +87,7 @@ impl Routes {
             | Effect::EphemeralDelete { .. }
             | Effect::FlagSet { .. } => return Ok(SYSTEM_LOG),
             Effect::QueueUpsert { tenant, queue, .. }
+            | Effect::Delivery(DeliveryEffect::QueueRetry { tenant, queue, .. })
             | Effect::QueueDelete { tenant, queue }
             | Effect::GroupDelete { tenant, queue, .. }
             | Effect::DlqDelete { tenant, queue, .. } => return Ok(of_queue(*tenant, queue)),
@@ -105,7 +106,11 @@ impl Routes {
             }
             Effect::CursorSet(set) => set.id,
             Effect::Watermark(marks) => marks.id,
-            Effect::PartitionDelete { id } | Effect::CursorDelete { id, .. } => *id,
+            Effect::PartitionDelete { id }
+            | Effect::CursorDelete { id, .. }
+            | Effect::Delivery(
+                DeliveryEffect::CursorRetry { id, .. } | DeliveryEffect::Address { id, .. },
+            ) => *id,
         };
         // Of a partition that is gone nothing is read any more: any log does.
         let queue = self.queue_of(partition);

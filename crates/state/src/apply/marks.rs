@@ -17,6 +17,7 @@ impl State {
         if moved.log_start > next {
             return Err(format!("the log would start at {}, it ends at {next}", moved.log_start));
         }
+        self.drop_addresses_below(moved.id, moved.log_start);
         self.touch(&RowKey::Partition(moved.id));
         let row = self.partitions.get_mut(moved.id).ok_or("the partition is not there")?;
         let newest = (row.last_offset, row.last_created);

@@ -28,6 +28,8 @@ const AUTOPILOT_PARTITIONS_MAX: usize = 64;
 const AUTOPILOT_BATCH: std::ops::RangeInclusive<u64> = 100..=1000;
 /// The autopilot gives a consumer work for a fifth of a second.
 const AUTOPILOT_PER_SECOND: u64 = 5;
+/// Rounds of claiming and reading for one pop in one plan.
+const ATTEMPTS_MAX: usize = 1024;
 /// Seconds of a lease by labels that names no length.
 const LABELS_LEASE_S: i32 = 60;
 
@@ -78,12 +80,26 @@ impl Cycle {
         draft: &mut Draft<'_>,
         token: u64,
     ) -> Attempt {
+        // A claimed partition may turn out to have nothing deliverable yet, while the next one has.
+        (0..ATTEMPTS_MAX)
+            .find_map(|_| self.attempt_once(state, reader, draft, token))
+            .unwrap_or(Attempt::Nothing)
+    }
+
+    /// `None` if partitions were claimed, and none of them had a deliverable message.
+    fn attempt_once(
+        &mut self,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+        token: u64,
+    ) -> Option<Attempt> {
         // Out of the table while it is worked on; nothing below looks for it there.
-        let Some(mut pop) = self.pops.remove(&token) else { return Attempt::Taken };
+        let Some(mut pop) = self.pops.remove(&token) else { return Some(Attempt::Taken) };
         if pop.reply.is_closed() {
             self.pops.insert(token, pop);
             self.forget_pop(token);
-            return Attempt::Taken;
+            return Some(Attempt::Taken);
         }
         if let PopTarget::Queue(queue) = &pop.request.target {
             // The group may have been deleted, with its queue or alone, while the pop was parked.
@@ -98,7 +114,7 @@ impl Cycle {
         let takes_frames = pop.request.frames;
         self.pops.insert(token, pop);
         if claims.is_empty() {
-            return Attempt::Nothing;
+            return Some(Attempt::Nothing);
         }
         self.unpark(token);
         // Decryption, and finding out whether there is anything to decrypt, is no work for this thread.
@@ -132,7 +148,8 @@ impl Cycle {
         if let Some(pop) = self.pops.get_mut(&token) {
             pop.claims = held;
         }
-        if complete { self.grant(state, draft, token) } else { Attempt::Taken }
+        (!complete || matches!(self.grant(state, draft, token), Attempt::Taken))
+            .then_some(Attempt::Taken)
     }
 
     /// What a message of a claim counts in a JSON answer, which names group and partition with each.
@@ -193,6 +210,15 @@ impl Cycle {
                     claim.into_iter().collect()
                 }
             };
+            if let [claim] = &found[..]
+                && self.engine.is_isolated(state, (claim.partition, group))
+            {
+                if !claims.is_empty() {
+                    self.engine.give_back(state, group, token, claim);
+                    break;
+                }
+                left = Some(Sizes { messages: 0, ..now_left });
+            }
             if let Some(left) = &mut left {
                 let messages: u32 = found.iter().map(|claim| claim.messages_max).sum();
                 left.messages -= messages.min(left.messages);
@@ -363,6 +389,7 @@ impl Cycle {
                     self.tallies.conflated(row.queue, grant.passed_over);
                 }
                 let data = claim_data(state, (group, &claim), &delivered, records, grant.attempt);
+                self.log_if_stuck(&data, now);
                 granted.claims.push(data);
             }
         }

@@ -1,0 +1,52 @@
+//! The node's default retry delay, and reads of retry policies and stuck partitions.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use queen_model::RetryPolicy;
+use queen_record::ids::Tenant;
+
+use super::Broker;
+use crate::api::{StuckPartition, StuckPartitions};
+
+impl Broker {
+    /// Sets the retry delay of queues that have none of their own. It applies while this node is the leader.
+    pub fn set_default_retry_delay(&self, delay_ms: u32) {
+        self.shared.default_retry_delay_ms.store(delay_ms, Ordering::Release);
+    }
+
+    pub(super) fn policy_of(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
+        let default = self.shared.default_retry_delay_ms.load(Ordering::Acquire);
+        let state = self.shared.state.read();
+        state
+            .queue(tenant, queue)
+            .map(|queue| RetryPolicy::new(&queue.options, queue.retry, default))
+    }
+
+    pub(super) fn list_stuck(&self, tenant: Option<Tenant>, limit: usize) -> StuckPartitions {
+        let state = self.shared.state.read();
+        let (mut counts, mut ranked, mut total) = (BTreeMap::new(), Vec::new(), 0);
+        for stuck @ (queue, group, ..) in state.stuck_cursors() {
+            if tenant.is_none_or(|tenant| tenant == queue.tenant) {
+                let rank: &mut usize = counts.entry((queue.number, group.number)).or_default();
+                ranked.extend((*rank < limit).then_some((*rank, stuck)));
+                *rank += 1;
+                total += 1;
+            }
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let rows =
+            ranked.into_iter().take(limit).map(|(_, (queue, group, id, cursor))| StuckPartition {
+                tenant: queue.tenant,
+                queue: queue.name.to_string(),
+                partition: state
+                    .partition(id)
+                    .map_or("", |row| state.partition_name(row))
+                    .to_owned(),
+                group: group.name.to_string(),
+                offset: cursor.wanted(),
+                expired_leases: cursor.retry_state().expired_leases,
+            });
+        StuckPartitions { rows: rows.collect(), total }
+    }
+}

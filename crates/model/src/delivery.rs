@@ -1,0 +1,128 @@
+//! Effects that control redelivery, and their encoding. They need cluster version 7.
+//!
+//! | kind | body |
+//! | --- | --- |
+//! | 0x8001 | tenant, queue, explicit delay bool, backoff u32, delay cap u32, jitter u32, max deliveries u32 |
+//! | 0x8002 | partition u64, group, opt i64 not before, opt u64 redeliver until, opt u64 final delivery, expired leases u32 |
+//! | 0x8003 | partition u64, offset u64, group |
+
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+
+use crate::codec::{DecodeError, Put, Take};
+use crate::retry::{RetryOptions, RetryState};
+
+/// The cluster version from which entries may hold a [`DeliveryEffect`].
+pub const DELIVERY_VERSION: u32 = 7;
+
+pub(crate) const QUEUE_RETRY: u16 = 0x8001;
+const CURSOR_RETRY: u16 = 0x8002;
+pub(crate) const ADDRESS: u16 = 0x8003;
+
+/// A change to when, or to which group, messages are delivered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeliveryEffect {
+    /// Replaces the retry options of a queue.
+    QueueRetry {
+        /// The tenant.
+        tenant: Tenant,
+        /// Queue name.
+        queue: String,
+        /// The new options.
+        options: RetryOptions,
+    },
+    /// Sets the retry state of a cursor. It follows the cursor's `CursorSet`, which clears that state.
+    CursorRetry {
+        /// The partition.
+        id: PartitionId,
+        /// Group name.
+        group: String,
+        /// The new state.
+        state: RetryState,
+    },
+    /// Restricts a message to one group. It follows the message's `Append`.
+    Address {
+        /// The partition.
+        id: PartitionId,
+        /// The message.
+        offset: Offset,
+        /// The only group that receives it.
+        group: String,
+    },
+}
+
+impl DeliveryEffect {
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::QueueRetry { .. } => "queue retry options",
+            Self::CursorRetry { .. } => "cursor retry state",
+            Self::Address { .. } => "message address",
+        }
+    }
+
+    pub(crate) fn kind(&self) -> u16 {
+        match self {
+            Self::QueueRetry { .. } => QUEUE_RETRY,
+            Self::CursorRetry { .. } => CURSOR_RETRY,
+            Self::Address { .. } => ADDRESS,
+        }
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::QueueRetry { tenant, queue, options } => {
+                out.put_tenant(*tenant);
+                out.put_text(queue);
+                out.put_bool(options.is_delay_explicit);
+                out.put_u32(options.backoff);
+                out.put_u32(options.delay_max_ms);
+                out.put_u32(options.jitter);
+                out.put_u32(options.max_deliveries);
+            }
+            Self::CursorRetry { id, group, state } => {
+                out.put_u64(id.0);
+                out.put_text(group);
+                out.put_opt_i64(state.not_before.map(|time| time.0));
+                out.put_opt_u64(state.redeliver_until.map(|offset| offset.0));
+                out.put_opt_u64(state.final_delivery.map(|offset| offset.0));
+                out.put_u32(state.expired_leases);
+            }
+            Self::Address { id, offset, group } => {
+                out.put_u64(id.0);
+                out.put_u64(offset.0);
+                out.put_text(group);
+            }
+        }
+    }
+
+    pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
+        let offset = |body: &mut Take<'_>| body.u64("offset").map(Offset);
+        Ok(match kind {
+            QUEUE_RETRY => Self::QueueRetry {
+                tenant: body.tenant()?,
+                queue: body.text("queue")?.to_owned(),
+                options: RetryOptions {
+                    is_delay_explicit: body.bool("explicit delay")?,
+                    backoff: body.u32("retryBackoff")?,
+                    delay_max_ms: body.u32("retryDelayMax")?,
+                    jitter: body.u32("retryJitter")?,
+                    max_deliveries: body.u32("maxDeliveries")?,
+                },
+            },
+            CURSOR_RETRY => Self::CursorRetry {
+                id: PartitionId(body.u64("partition id")?),
+                group: body.text("group")?.to_owned(),
+                state: RetryState {
+                    not_before: body.option("not before", |body| body.i64("time").map(Micros))?,
+                    redeliver_until: body.option("redeliver until", offset)?,
+                    final_delivery: body.option("final delivery", offset)?,
+                    expired_leases: body.u32("expired leases")?,
+                },
+            },
+            _ => Self::Address {
+                id: PartitionId(body.u64("partition id")?),
+                offset: offset(body)?,
+                group: body.text("group")?.to_owned(),
+            },
+        })
+    }
+}

@@ -1,0 +1,211 @@
+//! Retry options of a queue, the policy that follows from them, and the retry state of a cursor.
+
+use queen_record::ids::{Micros, Offset};
+
+use crate::{Patch, QueueOptions, Refusal};
+
+/// The default `retryDelay`. The first release stored it for every queue, so it counts only when it was set explicitly.
+pub const RETRY_DELAY_DEFAULT_MS: i32 = 1000;
+/// The cap on backoff when `retryDelayMax` is not set: one hour.
+const DELAY_MAX_DEFAULT_MS: u32 = 3_600_000;
+/// 1.0 in the thousandths that factors are stored in.
+const ONE: u32 = 1000;
+const BACKOFF_MAX: u32 = 100 * ONE;
+
+/// The stored retry options of a queue, in addition to `retryLimit` and `retryDelay`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetryOptions {
+    /// Whether `retryDelay` was explicitly set to its default value.
+    pub is_delay_explicit: bool,
+    /// `retryBackoff`, in thousandths: each delay is the previous one times this factor.
+    pub backoff: u32,
+    /// `retryDelayMax`; 0 selects the default.
+    pub delay_max_ms: u32,
+    /// `retryJitter`, in thousandths: the largest share by which a delay is shortened at random.
+    pub jitter: u32,
+    /// `maxDeliveries`; 0 is unlimited.
+    pub max_deliveries: u32,
+}
+
+impl Default for RetryOptions {
+    fn default() -> Self {
+        Self {
+            is_delay_explicit: false,
+            backoff: ONE,
+            delay_max_ms: 0,
+            jitter: 0,
+            max_deliveries: 0,
+        }
+    }
+}
+
+/// The retry options that a configure request names, in the units of [`RetryOptions`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetryPatch {
+    /// `retryBackoff`.
+    pub backoff: Patch<u32>,
+    /// `retryDelayMax`.
+    pub delay_max_ms: Patch<u32>,
+    /// `retryJitter`.
+    pub jitter: Patch<u32>,
+    /// `maxDeliveries`.
+    pub max_deliveries: Patch<u32>,
+}
+
+impl RetryPatch {
+    /// The options after a request whose `retryDelay` is `delay`.
+    ///
+    /// # Errors
+    /// A factor is out of range.
+    pub fn applied(&self, base: RetryOptions, delay: &Patch<i32>) -> Result<RetryOptions, Refusal> {
+        let pick = |patch: &Patch<u32>, stored: u32, default: u32| match patch {
+            Patch::Absent => stored,
+            Patch::Reset => default,
+            Patch::Set(value) => *value,
+        };
+        let options = RetryOptions {
+            is_delay_explicit: match delay {
+                Patch::Absent => base.is_delay_explicit,
+                named => *named == Patch::Set(RETRY_DELAY_DEFAULT_MS),
+            },
+            backoff: pick(&self.backoff, base.backoff, ONE),
+            delay_max_ms: pick(&self.delay_max_ms, base.delay_max_ms, 0),
+            jitter: pick(&self.jitter, base.jitter, 0),
+            max_deliveries: pick(&self.max_deliveries, base.max_deliveries, 0),
+        };
+        if !(ONE..=BACKOFF_MAX).contains(&options.backoff) {
+            return Err(Refusal::BadRequest("retryBackoff must be between 1 and 100".to_owned()));
+        }
+        if options.jitter > ONE {
+            return Err(Refusal::BadRequest("retryJitter must be between 0 and 1".to_owned()));
+        }
+        Ok(options)
+    }
+}
+
+/// Where the delay of a policy comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DelaySource {
+    /// The queue's options.
+    Queue,
+    /// The node's default.
+    Node,
+    /// Neither sets one: retries are immediate.
+    None,
+}
+
+/// The retry policy in effect for a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetryPolicy {
+    /// The stored options.
+    pub options: RetryOptions,
+    /// The delay before the first retry.
+    pub delay_ms: u32,
+    /// The longest delay.
+    pub delay_max_ms: u32,
+    /// Where `delay_ms` comes from.
+    pub source: DelaySource,
+}
+
+impl RetryPolicy {
+    /// Combines a queue's options with the node's default delay.
+    pub fn new(queue: &QueueOptions, options: RetryOptions, node_delay_ms: u32) -> Self {
+        let own = u32::try_from(queue.retry_delay).unwrap_or(0);
+        let is_named = options.is_delay_explicit || queue.retry_delay != RETRY_DELAY_DEFAULT_MS;
+        let (delay_ms, source) = match node_delay_ms {
+            _ if is_named => (own, DelaySource::Queue),
+            // Backoff needs a delay to start from.
+            0 if options.backoff > ONE => (own, DelaySource::Queue),
+            0 => (0, DelaySource::None),
+            _ => (node_delay_ms, DelaySource::Node),
+        };
+        let delay_max_ms = match options.delay_max_ms {
+            0 => DELAY_MAX_DEFAULT_MS.max(delay_ms),
+            max => max,
+        };
+        Self { options, delay_ms: delay_ms.min(delay_max_ms), delay_max_ms, source }
+    }
+
+    /// The delay before retry number `retry`, counted from 1. `random` is called only with jitter.
+    pub fn delay_us(&self, retry: u32, random: impl FnOnce() -> u64) -> i64 {
+        let (one, max) = (i64::from(ONE), i64::from(self.delay_max_ms) * 1000);
+        let mut delay = i64::from(self.delay_ms) * 1000;
+        for _ in 1..retry {
+            let next = (delay.saturating_mul(self.options.backoff.into()) / one).min(max);
+            if next <= delay {
+                break;
+            }
+            delay = next;
+        }
+        match delay.saturating_mul(self.options.jitter.into()) / one {
+            0 => delay,
+            spread => delay - random().cast_signed().rem_euclid(spread + 1),
+        }
+    }
+}
+
+/// What a cursor records about deliveries that did not complete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetryState {
+    /// The partition delivers nothing to the group before this time.
+    pub not_before: Option<Micros>,
+    /// The end of a batch that was not completed: messages up to here have been delivered before.
+    pub redeliver_until: Option<Offset>,
+    /// The message that was delivered alone on its last permitted delivery.
+    pub final_delivery: Option<Offset>,
+    /// Leases that have expired since the cursor last moved.
+    pub expired_leases: u32,
+}
+
+impl RetryState {
+    /// Expired leases in a row after which a partition is reported as stuck.
+    pub const STUCK_AFTER: u32 = 3;
+
+    /// Whether leases keep expiring without progress.
+    pub fn is_stuck(&self) -> bool {
+        self.expired_leases >= Self::STUCK_AFTER
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn policy(retry_delay: i32, options: RetryOptions, node: u32) -> RetryPolicy {
+        RetryPolicy::new(&QueueOptions { retry_delay, ..QueueOptions::configured() }, options, node)
+    }
+
+    #[test]
+    fn the_stored_default_delay_counts_only_when_it_was_named() {
+        let plain = RetryOptions::default();
+        let named = RetryPatch::default().applied(plain, &Patch::Set(1000)).unwrap();
+        for (stored, options, node, expected) in [
+            (1000, plain, 0, 0),
+            (1000, plain, 250, 250),
+            (1000, named, 250, 1000),
+            (60_000, plain, 250, 60_000),
+            (0, plain, 250, 0),
+            (-5, plain, 250, 0),
+        ] {
+            assert_eq!(policy(stored, options, node).delay_ms, expected, "{stored} {node}");
+        }
+        assert_eq!(RetryPatch::default().applied(named, &Patch::Absent), Ok(named));
+        assert_eq!(RetryPatch::default().applied(named, &Patch::Reset), Ok(plain));
+    }
+
+    #[test]
+    fn backoff_grows_to_the_cap_and_jitter_only_shortens() {
+        let options = RetryOptions { backoff: 1500, delay_max_ms: 300, ..RetryOptions::default() };
+        let delays =
+            [1, 2, 3, 4, u32::MAX].map(|retry| policy(100, options, 0).delay_us(retry, || 7));
+        assert_eq!(delays, [100_000, 150_000, 225_000, 300_000, 300_000]);
+        let jittered = policy(100, RetryOptions { jitter: 500, ..options }, 0);
+        assert_eq!(jittered.delay_us(1, || 0), 100_000);
+        assert_eq!(jittered.delay_us(1, || 50_000), 50_000);
+        assert!((150_000..=300_000).contains(&jittered.delay_us(9, || u64::MAX)));
+    }
+}

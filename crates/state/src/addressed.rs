@@ -1,0 +1,96 @@
+//! Messages that only one group receives, such as a dead letter replayed to the group that failed it.
+//!
+//! Each has a row in the `cursors` table under `partition u64 | 0 u32 | offset u64`; no group has the number 0. The value is the
+//! group's name. The row is removed with its message.
+
+use std::sync::Arc;
+
+use queen_record::ids::{Offset, PartitionId};
+
+use crate::cut::RowKey;
+use crate::rows::{self, PutRow, RowError, TakeRow, VERSION};
+use crate::tables::State;
+
+const NO_GROUP: [u8; 4] = [0; 4];
+
+#[expect(clippy::big_endian_bytes, reason = "keys must sort as their numbers do")]
+pub(crate) fn key(id: PartitionId, offset: Offset) -> Vec<u8> {
+    rows::key_partition(id, &[&NO_GROUP[..], &offset.0.to_be_bytes()].concat())
+}
+
+/// Whether a key of the `cursors` table belongs to an addressed message.
+pub(crate) fn is_key(key: &[u8]) -> bool {
+    key.get(8..12) == Some(&NO_GROUP)
+}
+
+pub(crate) fn row(group: &str) -> Vec<u8> {
+    let mut row = vec![VERSION];
+    row.put_text(group);
+    row
+}
+
+pub(crate) fn from_row<'a>(
+    key: &[u8],
+    row: &'a [u8],
+) -> Result<(PartitionId, Offset, &'a str), RowError> {
+    let (id, rest) = rows::split_partition(key)?;
+    let (offset, _) = rows::split_partition(rows::split_u32(rest)?.1)?;
+    let mut take = TakeRow::versioned(row)?;
+    let group = take.text()?;
+    take.end()?;
+    Ok((id, Offset(offset.0), group))
+}
+
+impl State {
+    /// The retained offsets above `after` that `group` skips because they are addressed to another group, ascending.
+    pub fn addressed_to_others(
+        &self,
+        id: PartitionId,
+        group: &str,
+        after: i64,
+    ) -> impl DoubleEndedIterator<Item = Offset> {
+        let first = Offset(u64::try_from(after.saturating_add(1)).unwrap_or(0));
+        self.addressed_from(id, first).filter(move |(_, to)| *to != group).map(|(offset, _)| offset)
+    }
+
+    /// The addressed messages of a partition from an offset on, each with its group.
+    pub fn addressed_from(
+        &self,
+        id: PartitionId,
+        first: Offset,
+    ) -> impl DoubleEndedIterator<Item = (Offset, &str)> {
+        let rows = self.addressed.range((id, first)..=(id, Offset(u64::MAX)));
+        rows.map(|((_, offset), group)| (*offset, &**group))
+    }
+
+    pub(crate) fn address(
+        &mut self,
+        id: PartitionId,
+        offset: Offset,
+        group: &str,
+    ) -> Result<(), String> {
+        self.touch(&RowKey::Addressed(id, offset));
+        self.put_address(id, offset, group)
+    }
+
+    pub(crate) fn put_address(
+        &mut self,
+        id: PartitionId,
+        offset: Offset,
+        group: &str,
+    ) -> Result<(), String> {
+        let row = self.partitions.get(id).filter(|row| offset < row.next_offset());
+        let row = row.ok_or_else(|| format!("partition {id} has no offset {offset}"))?;
+        let known = self.queue_by_number(row.queue).and_then(|queue| queue.group(group));
+        let name = known.map_or_else(|| Arc::from(group), |known| known.name.clone());
+        self.addressed.insert((id, offset), name);
+        Ok(())
+    }
+
+    pub(crate) fn drop_addresses_below(&mut self, id: PartitionId, end: Offset) {
+        while let Some((&key, _)) = self.addressed.range((id, Offset(0))..(id, end)).next() {
+            self.touch(&RowKey::Addressed(id, key.1));
+            self.addressed.remove(&key);
+        }
+    }
+}
