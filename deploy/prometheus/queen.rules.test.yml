@@ -143,6 +143,19 @@ tests:
             exp_annotations:
               summary: a has seen more than 5 leader changes in 15 minutes
 
+  - name: a stuck partition
+    interval: 1m
+    input_series:
+      - series: queen_stuck_partition_expired_leases{queue="q", partition="p", group="g", instance="a"}
+        values: "3+1x10"
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: QueenPartitionStuck
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: q, partition: p, group: g }
+            exp_annotations:
+              summary: Leases of g keep expiring on q, partition p
+
   - name: the first dead letters of a queue, and old ones under another leader
     interval: 15s
     input_series:

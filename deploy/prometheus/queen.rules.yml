@@ -39,6 +39,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is running but not serving; /health gives the reason"
 
+      - alert: QueenPartitionStuck
+        expr: max without (instance) (queen_stuck_partition_expired_leases) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}, partition {{ $labels.partition }}"
+
       - alert: QueenFrequentElections
         expr: increase(queen_raft_leader_changes_total[15m]) > 5
         labels: { severity: warning }

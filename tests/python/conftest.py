@@ -5,6 +5,9 @@ import os
 import pytest_asyncio
 from queen import Queen
 
+# Warnings about options that the client's tests set on purpose. What the client sends by itself must cause none.
+DELIBERATE = ("maxSize ", "priority ")
+
 
 @pytest_asyncio.fixture
 async def client():
@@ -16,7 +19,14 @@ async def client():
         push_compression=forms,
         framed_pop=forms,
     )
+    warnings = set()
+
+    async def collect(response):
+        warnings.update(response.headers.get_list("queen-warning"))
+
+    queen._http_client._client.event_hooks["response"].append(collect)
     try:
         yield queen
     finally:
         await queen.close()
+    assert [text for text in warnings if not text.startswith(DELIBERATE)] == []

@@ -1,6 +1,7 @@
 //! The scenarios: a server on a fresh directory, a load, a line.
 
 mod autopilot;
+mod backoff;
 mod binary;
 mod checkpoint;
 mod cold;
@@ -79,6 +80,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
             let by_100 = consume::push_pop_ack(bed, 8, 100).await?;
             return Ok(vec![by_1, by_100]);
         }
+        "backoff-100k" => backoff::backoff(bed, bed.partitions(100_000)).await?,
         "paced" => consume::paced(bed).await?,
         "ladder" => return curves::ladder(bed).await,
         "memory" => return curves::memory(bed).await,

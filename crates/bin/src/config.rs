@@ -92,7 +92,9 @@ settings! {
         default_timeout_ms: u64 = ["DEFAULT_TIMEOUT", "POP_DEFAULT_TIMEOUT_MS"], "30000",
             (1, 60_000), "ms", "Wait of a pop that names none, and deadline of a push";
         subscription_mode: String = ["DEFAULT_SUBSCRIPTION_MODE"], "new", ANY, "",
-            "Where a new consumer group starts when its pop does not say: `new`, `new-only`, `new_only` and `newonly` mean from now, anything else from the oldest message";
+            "Where a new consumer group starts when its pop does not say: `new` or `latest` (also `new-only`, `new_only`, `newonly`, `now`), or `all` or `earliest`. Any other value means `all`, with a warning";
+        retry_delay_ms: u64 = ["QUEEN_DEFAULT_RETRY_DELAY_MS"], "0", (0, 2_147_483_647), "ms",
+            "Delay before a failed message is redelivered, for queues that do not set `retryDelay`. Use the same value on every node";
         http_threads: Threads = ["QUEEN_HTTP_THREADS"], "auto", (1, 1024), "threads",
             "Threads that serve HTTP; auto is half of the cores, and 1 on one or two";
     }

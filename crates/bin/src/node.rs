@@ -64,6 +64,7 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
             advise(&dir);
         }
     })?;
+    node.api().set_default_retry_delay(u32::try_from(settings.retry_delay_ms).unwrap_or(u32::MAX));
     boot.hooks.set(node.idle_hook(), Arc::new(|| {}));
     Ok(OpenNode { node, _lock: lock })
 }

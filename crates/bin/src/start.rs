@@ -303,7 +303,15 @@ fn app_options(
         body_timeout: BODY_TIMEOUT,
         default_timeout: Duration::from_millis(settings.default_timeout_ms),
         statement_timeout: Duration::from_millis(settings.statement_timeout_ms),
-        subscribe_default: SubscribeDefault::parse(&settings.subscription_mode),
+        subscribe_default: SubscribeDefault::known(&settings.subscription_mode).unwrap_or_else(
+            || {
+                let mode = &settings.subscription_mode;
+                tracing::warn!(
+                    "unknown DEFAULT_SUBSCRIPTION_MODE {mode:?} is treated as all: use new or all"
+                );
+                SubscribeDefault::All
+            },
+        ),
         auth: None,
         tenancy_header: settings.tenancy_header,
         hosts: hosts(settings),

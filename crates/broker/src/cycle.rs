@@ -320,7 +320,7 @@ impl Cycle {
             Command::Configure(command, retry) => self.configure(state, draft, *command, &retry),
             Command::Ack(command, delays) => self.ack(state, draft, command, &delays),
             Command::Transaction(command, delays) => {
-                self.transaction_with_delays(state, draft, *command, &delays)
+                self.transaction_with_delays(state, draft, *command, &delays);
             }
             Command::Input(input) => self.take(state, reader, draft, input),
         }
@@ -340,7 +340,7 @@ impl Cycle {
             Input::Flags(command) => self.set_flags(draft, command),
             Input::Extend(command) => self.extend(state, draft, command),
             Input::Configure(command) => {
-                self.configure(state, draft, command, &RetryPatch::default())
+                self.configure(state, draft, command, &RetryPatch::default());
             }
             Input::DeleteQueue(command) => self.delete_queue(state, draft, &command.0, command.1),
             Input::DeleteGroup(command) => self.delete_group(state, draft, command),

@@ -33,6 +33,8 @@ export async function call(method, path, { body, signal, exact = false, accept =
     if (signal?.aborted) throw error;
     throw new Failure(0, "The node does not answer.");
   }
+  const warning = answer.headers.get("queen-warning");
+  if (warning) document.dispatchEvent(new CustomEvent("queen-warning", { detail: { warning, method } }));
   const value = read(text, exact);
   if (answer.ok || accept.includes(answer.status)) return value ?? text;
   const said = value?.detail ?? value?.error ?? (text.slice(0, 300) || answer.statusText);

@@ -4,7 +4,7 @@ import { token } from "./api.js";
 import { h, show } from "./dom.js";
 import { area, field, form, open as dialog } from "./forms.js";
 import { follow, node, refresh, start } from "./node.js";
-import { badge, head } from "./parts.js";
+import { badge, head, say } from "./parts.js";
 import * as consumers from "./pages/consumers.js";
 import * as history from "./pages/history.js";
 import * as keys from "./pages/keys.js";
@@ -128,6 +128,12 @@ theme.onchange = () => {
 menu.onclick = () => fold(menu.getAttribute("aria-expanded") !== "true");
 document.getElementById("token").onclick = askToken;
 document.getElementById("skip").onclick = () => main.focus();
+// Pages poll, so the warning of a read is shown once.
+const warned = new Set();
+document.addEventListener("queen-warning", ({ detail: { warning, method } }) => {
+  if (method !== "GET" || !warned.has(warning)) say(`Warning: ${warning}`, "bad");
+  warned.add(warning);
+});
 window.addEventListener("hashchange", turn);
 start(forever);
 follow(forever, () => show(document.getElementById("node"), state()));

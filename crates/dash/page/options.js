@@ -6,7 +6,7 @@ import { span } from "./format.js";
 import { field, form, open, text } from "./forms.js";
 import { button, say } from "./parts.js";
 
-const [SECONDS, NUMBER, SWITCH, TEXT] = ["seconds", "number", "switch", "text"];
+const [SECONDS, NUMBER, FACTOR, SWITCH, TEXT] = ["seconds", "number", "factor", "switch", "text"];
 
 /** By area: name on the wire, name for people, kind, default, what it does. */
 const OPTIONS = [
@@ -21,6 +21,11 @@ const OPTIONS = [
         3,
         "Failed acknowledgments that bring a message back before the next one gives up on it.",
       ],
+      ["retryDelay", "Retry delay", NUMBER, null, "Milliseconds before a failed message is redelivered."],
+      ["retryBackoff", "Backoff multiplier", FACTOR, 1, "Each retry waits this many times longer: 1 to 100."],
+      ["retryDelayMax", "Longest retry delay", NUMBER, 0, "In milliseconds; 0 means one hour."],
+      ["retryJitter", "Jitter", FACTOR, 0, "Each delay is shortened at random by up to this share: 0 to 1."],
+      ["maxDeliveries", "Delivery limit", NUMBER, 0, "Dead-letters a message after this many deliveries; 0 is off."],
       [
         "deadLetterQueue",
         "Keep dead letters",
@@ -37,7 +42,7 @@ const OPTIONS = [
         "How long a transactionId is remembered; 0 is off.",
       ],
       ["delayedProcessing", "Delay", SECONDS, 0, "A message is delivered this long after its push."],
-      ["windowBuffer", "Quiet time", SECONDS, 0, "A partition delivers only after it was quiet this long."],
+      ["windowBuffer", "Batching window", SECONDS, 0, "Messages accumulate this long after the oldest one."],
     ],
   ],
   [
@@ -125,8 +130,8 @@ function control([name, label, kind, usual, hint], current) {
   const is = { [SWITCH]: { type: "checkbox", checked: before === true }, [TEXT]: {} }[kind] ?? {
     type: "number",
     min: "0",
-    step: "1",
-    required: true,
+    step: kind === FACTOR ? "any" : "1",
+    required: usual !== null,
   };
   const input = text(name, kind === SWITCH ? "on" : String(before), is);
   let isReset = false;

@@ -12,10 +12,11 @@ const BEHIND_S = 300;
  * What needs attention, the worst first: `{ weight, text, about, page }`. What is not known may be left out. `queues` are rows of
  * `resources/queues`, `groups` those of `consumer-groups`, `members` is the answer of `raft/liveness`.
  */
-export function findings({ health, series, queues = [], groups, members }) {
+export function findings({ health, series, queues = [], groups, members, stuck }) {
   return [
     ...ofNode(health, series),
     ...ofCluster(members),
+    ...ofStuck(stuck),
     ...ofGroups(groups ?? []),
     ...ofQueues(queues, groups),
   ].sort((a, b) => b.weight - a.weight);
@@ -72,6 +73,21 @@ function ofCluster(members) {
       page,
     },
   ];
+}
+
+/** Stuck partitions that are named. */
+const STUCK_MAX = 5;
+
+function ofStuck({ partitions = [], total = 0 } = {}) {
+  const others = total > STUCK_MAX ? ` ${count(total)} partitions are stuck in total.` : "";
+  return partitions.slice(0, STUCK_MAX).map((row) => ({
+    weight: 600,
+    text: `Partition ${row.partition} of ${row.queue} is stuck for ${group(row.consumerGroup)}`,
+    about:
+      `${of(row.expiredLeases, "lease")} expired at offset ${row.offset} without an ack. ` +
+      `Check the consumer, or set a delivery limit (maxDeliveries).${others}`,
+    page: to("queues", row.queue),
+  }));
 }
 
 const ofGroups = (groups) =>

@@ -32,7 +32,7 @@ use crate::origin;
 use crate::query::Query;
 use crate::routes::{self, Op, Route, ephemeral, kv, members, pop, switches, timers};
 use crate::stats::{self, HttpStats};
-use crate::tenancy;
+use crate::{parameters, tenancy, warning};
 
 /// The longest deadline of any call.
 const DEADLINE_MAX: Duration = Duration::from_mins(1);
@@ -76,6 +76,7 @@ pub struct App<A> {
     bodies: BodyBudget,
     answers: AnswerBudget,
     forwarder: Forwarder,
+    warnings: warning::Publisher,
 }
 
 /// A call whose body is there.
@@ -177,7 +178,7 @@ impl<A: Api> App<A> {
     pub fn new(gate: Arc<Gate<A>>, options: AppOptions) -> Self {
         let bodies = BodyBudget::new(options.body_bytes_max);
         let (answers, forwarder) = (AnswerBudget::default(), Forwarder::default());
-        Self { gate, options, bodies, answers, forwarder }
+        Self { gate, options, bodies, answers, forwarder, warnings: warning::Publisher::default() }
     }
 
     /// Answers one request; every failure is an answer too. Once `stopping` completes, no body is waited for.
@@ -193,11 +194,16 @@ impl<A: Api> App<A> {
     {
         let (parts, body) = request.into_parts();
         let found = Route::find(&parts.method, parts.uri.path());
-        let op = found.as_ref().ok().map(|route| route.spec.op);
+        let spec = found.as_ref().ok().map(|route| route.spec);
+        let op = spec.map(|spec| spec.op);
         // A future that panicked is never polled again, so no half-done state of it is used. The broker behind it guards its own:
         // it aborts the process when one of its threads panics.
-        let answer = AssertUnwindSafe(self.answer(&parts, found, body, taker, stopping));
-        match answer.catch_unwind().await {
+        let answer = pin!(
+            AssertUnwindSafe(self.answer(&parts, found, body, taker, stopping)).catch_unwind()
+        );
+        let (answer, warnings) =
+            warning::collect(spec.is_some_and(parameters::is_destructive), answer).await;
+        let mut response = match answer {
             Ok(Ok(mut answer)) => {
                 answer.body_mut().hold(&self.answers, taker);
                 answer
@@ -217,7 +223,9 @@ impl<A: Api> App<A> {
                 error.into_answer()
             }
             Err(_) => ApiError::panicked().into_answer(),
-        }
+        };
+        self.warnings.publish(&warnings, spec.map_or("", |spec| spec.path), &mut response);
+        response
     }
 
     async fn answer<B>(

@@ -60,7 +60,8 @@ pub fn push<T>(
 /// # Errors
 /// As the route answers.
 pub fn ack(body: &[u8]) -> Result<(String, Vec<AckItem>), Refused> {
-    Ok(ack::request(body)?)
+    let ack::Request { group, items, .. } = ack::request(body)?;
+    Ok((group, items))
 }
 
 /// Reads queue, options and whether the rest is replaced.
@@ -68,7 +69,7 @@ pub fn ack(body: &[u8]) -> Result<(String, Vec<AckItem>), Refused> {
 /// # Errors
 /// As the route answers.
 pub fn configure(body: &[u8]) -> Result<(String, OptionsPatch, bool), Refused> {
-    let configure::Request { queue, patch, replace } = configure::request(body)?;
+    let configure::Request { queue, patch, replace, .. } = configure::request(body)?;
     Ok((queue, patch, replace))
 }
 

@@ -39,6 +39,7 @@ mod metrics;
 mod openapi;
 mod options;
 mod origin;
+mod parameters;
 mod query;
 mod rates;
 mod read;
@@ -46,6 +47,7 @@ mod routes;
 mod server;
 mod stats;
 mod tenancy;
+mod warning;
 
 pub use activity::{Activity, Served};
 pub use app::App;

@@ -14,7 +14,8 @@ use serde_json::{Map, Value, json};
 use crate::auth::Level;
 use crate::routes::{RouteSpec, TABLE};
 use components::COMPONENTS;
-use describe::{Body, Described, describe};
+pub(crate) use describe::describe;
+use describe::{Body, Described};
 use notation::schema;
 use notes::notes;
 

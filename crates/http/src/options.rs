@@ -20,12 +20,27 @@ pub enum SubscribeDefault {
 }
 
 impl SubscribeDefault {
-    /// Reads a mode's text: `new`, `new-only`, `new_only`, `newonly`, any case, trimmed; all else is `All`.
+    /// Reads a mode's text. An unknown one is `All`, with a warning if it is part of a request.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        let text = text.trim();
-        let new = ["new", "new-only", "new_only", "newonly"];
-        if new.iter().any(|mode| text.eq_ignore_ascii_case(mode)) { Self::New } else { Self::All }
+        Self::known(text).unwrap_or_else(|| {
+            let mode = crate::warning::quoted(text);
+            crate::warning::warn(format!(
+                "unknown subscriptionMode {mode} is treated as all: use new or all"
+            ));
+            Self::All
+        })
+    }
+
+    /// Reads `new` or `latest`, `all` or `earliest`, and their variants, in any case.
+    #[must_use]
+    pub fn known(text: &str) -> Option<Self> {
+        let is_one_of =
+            |modes: &[&str]| modes.iter().any(|mode| text.trim().eq_ignore_ascii_case(mode));
+        if is_one_of(&["new", "new-only", "new_only", "newonly", "latest", "now"]) {
+            return Some(Self::New);
+        }
+        is_one_of(&["all", "earliest"]).then_some(Self::All)
     }
 }
 

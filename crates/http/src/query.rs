@@ -30,6 +30,11 @@ impl<'a> Query<'a> {
         self.0.is_empty()
     }
 
+    /// Each name with its undecoded value, in order.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &'a str)> {
+        self.0.iter().map(|(name, value)| (&**name, *value))
+    }
+
     /// The text of a parameter.
     pub(crate) fn text(&self, name: &str) -> Result<Option<Cow<'a, str>>, BadQuery> {
         let Some((_, raw)) = self.0.iter().rev().find(|(found, _)| found == name) else {
@@ -71,7 +76,7 @@ impl<'a> Query<'a> {
     /// A time in any accepted form.
     pub(crate) fn time(&self, name: &str) -> Result<Option<Micros>, BadQuery> {
         let Some(value) = self.filled(name)? else { return Ok(None) };
-        let at = time::parse(&value).ok_or_else(|| BadQuery(format!("{name} is not a time")))?;
+        let at = time::parse(&value).ok_or_else(|| BadQuery(time::invalid(name, &value)))?;
         Ok(Some(at))
     }
 }

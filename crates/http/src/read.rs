@@ -1,6 +1,6 @@
 //! Request bodies read without a tree: borrowed strings, payloads as slices of the body.
 //!
-//! One rule for every object of every route: unknown fields are skipped, and the last of several equal names
+//! One rule for every object of every route: unknown fields get a warning, and the last of several equal names
 //! counts. `null` is absence wherever a field's type is an `Option`.
 //!
 //! Depth. The parser skips raw values without recursion, so it has no depth limit of its own for them. A
@@ -11,11 +11,13 @@ use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
 
+use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::error::ApiError;
+use crate::warning;
 
 /// Levels of nesting that a raw value may have.
 pub(crate) const RAW_DEPTH_MAX: usize = 124;
@@ -28,6 +30,26 @@ pub(crate) fn body<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, ApiE
     serde_json::from_str(text).map_err(|error| {
         ApiError::bad_body(format!("the body is not what this route takes: {error}"))
     })
+}
+
+/// A body without its byte-order mark. UTF-16, which Windows PowerShell writes, is converted to UTF-8.
+pub(crate) fn without_bom(body: Bytes) -> Result<Bytes, ApiError> {
+    let (units, is_big_endian) = match &*body {
+        [0xef, 0xbb, 0xbf, ..] => return Ok(body.slice(3..)),
+        [0xff, 0xfe, rest @ ..] => (rest, false),
+        [0xfe, 0xff, rest @ ..] => (rest, true),
+        _ => return Ok(body),
+    };
+    let invalid =
+        || ApiError::bad_body("the body is not UTF-8, and not valid UTF-16 of at most 1 MiB");
+    // The converted copy is outside the budget for bodies.
+    let (pairs, []) = units.as_chunks::<2>() else { return Err(invalid()) };
+    if units.len() > 1 << 20 {
+        return Err(invalid());
+    }
+    let units = pairs.iter().map(|pair| u16::from_le_bytes(*pair));
+    let units = units.map(|unit| if is_big_endian { unit.swap_bytes() } else { unit });
+    char::decode_utf16(units).collect::<Result<String, _>>().map(Bytes::from).map_err(|_| invalid())
 }
 
 /// Whether a body holds nothing but blanks.
@@ -207,7 +229,7 @@ pub(crate) trait Fields<'de>: Default {
     /// What an object of this kind is called in an error.
     const NAME: &'static str;
 
-    /// Takes the value of a field, or leaves it to `skip`.
+    /// Takes the value of a field, or leaves it to `unknown`.
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error>;
 
     /// Elements that a [`Leading`] of these keeps at most.
@@ -224,7 +246,15 @@ pub(crate) trait Fields<'de>: Default {
     }
 }
 
-/// Passes over the value of an unknown field.
+/// Passes over the value of an unknown field, with a warning unless it is `null`. A destructive route refuses it.
+pub(crate) fn unknown<'de, A: MapAccess<'de>>(name: &str, map: &mut A) -> Result<(), A::Error> {
+    if map.next_value::<Raw<'de>>()?.0 == "null" {
+        return Ok(());
+    }
+    warning::ignored(format_args!("unknown field {}", warning::quoted(name))).map_err(Error::custom)
+}
+
+/// Passes over the value of a field that is expected and not needed.
 pub(crate) fn skip<'de, A: MapAccess<'de>>(map: &mut A) -> Result<(), A::Error> {
     map.next_value::<Raw<'de>>().map(|_| ())
 }

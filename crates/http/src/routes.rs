@@ -30,6 +30,7 @@ mod positions;
 pub(crate) mod push;
 mod queues;
 mod raft;
+mod retries;
 mod shared;
 mod status;
 mod streams;
@@ -161,6 +162,8 @@ pub(crate) async fn dispatch<A: Api>(
     route: Route,
     body: Bytes,
 ) -> Result<Answer, ApiError> {
+    let body = crate::read::without_bom(body)?;
+    crate::parameters::check(route.spec.op, &call.query, &body)?;
     let mut names = route.names.into_iter();
     // The table's own test holds that a path has the names that its handler takes.
     let mut name = || names.next().unwrap_or_default();
@@ -224,6 +227,7 @@ async fn dispatch_other<A: Api>(
         Op::Queue => queues::detail(call, name()).await,
         Op::Depth => depth::depth(call, name()).await,
         Op::BusyPartitions => depth::busy(call).await,
+        Op::StuckPartitions => retries::stuck(call),
         Op::Namespaces => overview::labels(call, Label::Namespace).await,
         Op::Tasks => overview::labels(call, Label::Task).await,
         Op::Overview => overview::overview(call).await,

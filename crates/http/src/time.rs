@@ -1,10 +1,15 @@
 //! Times as the API writes and reads them: UTC, to the microsecond.
 //!
-//! Read: `YYYY-MM-DD`, optionally `THH:MM[:SS[.fraction]]`, optionally `Z` or `±HH:MM`; no designator is UTC.
+//! Read: see [`parse()`].
 //! Written: `YYYY-MM-DDTHH:MM:SSZ` (iso0), `….mmmZ` (iso3) and `….uuuuuuZ` (iso6). Calendar arithmetic is proleptic
 //! Gregorian over 400-year eras (H. Hinnant, "chrono-compatible low-level date algorithms").
 
+mod parse;
+
 use queen_record::ids::Micros;
+
+pub(crate) use parse::invalid;
+pub use parse::parse;
 
 const SECOND_US: i64 = 1_000_000;
 const DAY_S: i64 = 86_400;
@@ -49,43 +54,6 @@ pub fn iso_offset(out: &mut Vec<u8>, time: Micros) {
         }
     }
     out.extend_from_slice(b"+00:00");
-}
-
-/// Reads any accepted form; digits below the microsecond are cut. `None` for anything else.
-#[must_use]
-pub fn parse(text: &str) -> Option<Micros> {
-    let mut input = Input(text.as_bytes());
-    let year = input.number(4)?;
-    input.byte(b'-')?;
-    let month = input.number(2)?;
-    input.byte(b'-')?;
-    let day = input.number(2)?;
-    if !(1..=12).contains(&month) || day < 1 || day > month_days(year, month) {
-        return None;
-    }
-    let (mut second, mut micros) = (0, 0);
-    if input.byte(b'T').or_else(|| input.byte(b't')).is_some() {
-        let hour = input.number(2)?;
-        input.byte(b':')?;
-        let minute = input.number(2)?;
-        let mut rest = 0;
-        if input.byte(b':').is_some() {
-            rest = input.number(2)?;
-            if input.byte(b'.').is_some() {
-                micros = input.fraction()?;
-            }
-        }
-        if hour > 23 || minute > 59 || rest > 59 {
-            return None;
-        }
-        second = hour * 3600 + minute * 60 + rest;
-    }
-    let offset = input.offset()?;
-    if !input.0.is_empty() {
-        return None;
-    }
-    let total = days_from_civil(year, month, day) * DAY_S + second - offset;
-    Some(Micros(total * SECOND_US + micros))
 }
 
 /// Appends everything before the fraction; returns the microseconds within the second.
@@ -134,83 +102,6 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
     let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
     (year_of_era + era * 400 + i64::from(month <= 2), month, day)
-}
-
-fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
-    let year = year - i64::from(month <= 2);
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let month_from_march = (month + 9) % 12;
-    let day_of_year = (153 * month_from_march + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * ERA_DAYS + day_of_era - EPOCH_DAYS
-}
-
-fn month_days(year: i64, month: i64) -> i64 {
-    match month {
-        4 | 6 | 9 | 11 => 30,
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        _ => 31,
-    }
-}
-
-/// What is left to read.
-struct Input<'a>(&'a [u8]);
-
-impl Input<'_> {
-    fn byte(&mut self, wanted: u8) -> Option<()> {
-        let (first, rest) = self.0.split_first()?;
-        if *first != wanted {
-            return None;
-        }
-        self.0 = rest;
-        Some(())
-    }
-
-    fn digit(&mut self) -> Option<i64> {
-        let (first, rest) = self.0.split_first()?;
-        if !first.is_ascii_digit() {
-            return None;
-        }
-        self.0 = rest;
-        Some(i64::from(first - b'0'))
-    }
-
-    fn number(&mut self, width: usize) -> Option<i64> {
-        let mut value = 0;
-        for _ in 0..width {
-            value = value * 10 + self.digit()?;
-        }
-        Some(value)
-    }
-
-    /// At least one digit; to the microsecond.
-    fn fraction(&mut self) -> Option<i64> {
-        let mut micros = self.digit()? * 100_000;
-        let mut weight = 10_000;
-        while let Some(digit) = self.digit() {
-            micros += digit * weight;
-            weight /= 10;
-        }
-        Some(micros)
-    }
-
-    /// Seconds east of UTC.
-    fn offset(&mut self) -> Option<i64> {
-        if self.0.is_empty() || self.byte(b'Z').or_else(|| self.byte(b'z')).is_some() {
-            return Some(0);
-        }
-        let sign = if self.byte(b'+').is_some() {
-            1
-        } else {
-            self.byte(b'-')?;
-            -1
-        };
-        let hours = self.number(2)?;
-        self.byte(b':')?;
-        let minutes = self.number(2)?;
-        (hours <= 23 && minutes <= 59).then_some(sign * (hours * 3600 + minutes * 60))
-    }
 }
 
 #[cfg(test)]
@@ -277,11 +168,9 @@ mod tests {
             "2026-10-02T9:14",
             "2026-10-02T24:00",
             "2026-10-02T09:60",
-            "2026-10-02T09:14:60",
+            "2026-10-02T09:14:61",
             "2026-10-02T09:14:03.",
-            "2026-10-02T09:14:03+0200",
             "2026-10-02T09:14:03+24:00",
-            "2026-10-02 09:14",
             "2026-10-02T09:14:03Zx",
             "１２３４-10-02",
         ] {
@@ -297,7 +186,7 @@ mod tests {
 
         #[test]
         fn any_text_is_read_without_a_panic(text in "\\PC{0,40}") {
-            proptest::prop_assert!(parse(&text).is_none() || text.len() >= 10);
+            proptest::prop_assert!(parse(&text).is_none() || text.contains(char::is_numeric));
         }
     }
 }

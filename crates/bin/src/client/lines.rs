@@ -7,6 +7,8 @@ const BUFFER_BYTES: usize = 1024 * 1024;
 /// Payload bytes after which a batch is full, far below what a request may have.
 const BATCH_BYTES: usize = 8 * 1024 * 1024;
 
+const BOM: &[u8] = "\u{feff}".as_bytes();
+
 /// One line without its end.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Line {
@@ -75,9 +77,12 @@ impl<R: Read> Lines<R> {
     fn line(&mut self) -> Result<Option<Line>, LineError> {
         let max = self.line_bytes_max;
         let mut bytes = Vec::new();
-        // Two more for the end of the line.
-        let bound = u64::try_from(max).unwrap_or(u64::MAX).saturating_add(2);
+        // Five more for a byte-order mark and the end of the line.
+        let bound = u64::try_from(max).unwrap_or(u64::MAX).saturating_add(5);
         self.input.by_ref().take(bound).read_until(b'\n', &mut bytes)?;
+        if self.number == 0 && bytes.starts_with(BOM) {
+            bytes.drain(..BOM.len());
+        }
         if bytes.is_empty() {
             return Ok(None);
         }
@@ -103,6 +108,12 @@ mod tests {
 
     fn texts(lines: &[Line]) -> Vec<&str> {
         lines.iter().map(|line| &*line.text).collect()
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_not_part_of_the_first_line() {
+        let (lines, _) = Lines::new("\u{feff}{}\r\n[]\r\n".as_bytes(), 2).batch(9);
+        assert_eq!(texts(&lines), ["{}", "[]"]);
     }
 
     /// An input that gives one part per read.

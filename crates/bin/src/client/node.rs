@@ -3,7 +3,7 @@
 mod address;
 mod error;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt::{self, Display};
 use std::io::{self, Read};
 use std::str::FromStr;
@@ -66,6 +66,8 @@ pub(super) struct Node {
     authorization: Option<HeaderValue>,
     /// Whether anything was ever answered: before that a lost connection is a wrong address.
     has_answered: Cell<bool>,
+    /// The warnings that were printed: a command that repeats a request shows each once.
+    warned: RefCell<Vec<HeaderValue>>,
 }
 
 impl Node {
@@ -90,6 +92,7 @@ impl Node {
             base,
             authorization: token.map(header).transpose()?,
             has_answered: Cell::new(false),
+            warned: RefCell::default(),
         })
     }
 
@@ -104,6 +107,12 @@ impl Node {
         });
         let (answer, body) = answer.map_err(|error| self.no_answer(&error))?;
         self.has_answered.set(true);
+        for warning in answer.headers().get_all("queen-warning") {
+            if !self.warned.borrow().contains(warning) {
+                super::note(&format!("warning: {}", String::from_utf8_lossy(warning.as_bytes())));
+                self.warned.borrow_mut().push(warning.clone());
+            }
+        }
         if answer.status().is_success() {
             return Ok(Reply { base: self.base.clone(), body });
         }

@@ -62,7 +62,9 @@ pub(crate) struct Args {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Origin {
+    #[value(alias = "earliest")]
     Start,
+    #[value(alias = "latest")]
     End,
 }
 

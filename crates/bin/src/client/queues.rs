@@ -67,6 +67,8 @@ struct Queue<'a> {
     #[serde(borrow)]
     name: Cow<'a, str>,
     partitions: u64,
+    #[serde(default)]
+    warnings: Vec<String>,
     messages: Counts,
 }
 
@@ -104,7 +106,8 @@ fn queues(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
     let mut rows: Vec<Queue<'_>> = reply.part(answer.queues)?;
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     let mut table = Table::new(QUEUES);
-    for Queue { name, partitions, messages: counts } in &rows {
+    for Queue { name, partitions, warnings, messages: counts } in &rows {
+        warn(name, warnings);
         let Counts { total, pending, processing, completed, dead_letter } = counts;
         table.row(&[name, partitions, total, pending, processing, completed, dead_letter]);
     }
@@ -119,10 +122,13 @@ fn partitions(args: &Args, node: &Node, queue: &str, output: &mut Output) -> Res
         partitions: &'a RawValue,
         #[serde(default)]
         partitions_truncated: bool,
+        #[serde(default)]
+        warnings: Vec<String>,
     }
     let reply = node.call(&Call::get(&["api", "v1", "resources", "queues", queue]));
     let reply = reply.map_err(|error| missing(error, queue))?;
     let answer: Answer<'_> = reply.read()?;
+    warn(queue, &answer.warnings);
     if answer.partitions_truncated {
         note("the queue has more partitions than the node shows at once");
     }
@@ -137,6 +143,12 @@ fn partitions(args: &Args, node: &Node, queue: &str, output: &mut Output) -> Res
         table.row(&[name, total, pending, processing, completed, dead_letter, &newest]);
     }
     output.table(&table, "no partitions")
+}
+
+fn warn(queue: &str, warnings: &[String]) {
+    for warning in warnings {
+        note(&format!("warning: queue {queue}: {warning}"));
+    }
 }
 
 /// A failure that may be the queue's absence.

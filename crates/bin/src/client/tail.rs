@@ -60,9 +60,10 @@ impl std::str::FromStr for From {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
-            "start" => Ok(Self::Start),
-            "end" => Ok(Self::End),
-            // A date begins like this; the node says whether the rest is right.
+            "start" | "earliest" => Ok(Self::Start),
+            "end" | "latest" => Ok(Self::End),
+            _ if queen_http::time::parse(text).is_some() => Ok(Self::Time(text.to_owned())),
+            // An invalid date: the node reports it.
             _ if text.split('-').count() >= 3 && text.starts_with(|c: char| c.is_ascii_digit()) => {
                 Ok(Self::Time(text.to_owned()))
             }
@@ -90,7 +91,12 @@ mod tests {
     fn a_tail_begins_at_an_end_or_a_time() {
         assert_eq!("start".parse(), Ok(From::Start));
         assert_eq!("end".parse(), Ok(From::End));
-        for time in ["2026-10-02", "2026-10-02T09:14:03.5+02:00"] {
+        for time in [
+            "2026-10-02",
+            "2026-10-02T09:14:03.5+02:00",
+            "Wed Jan  1 13:00:00 UTC 2020",
+            "1577883600",
+        ] {
             assert_eq!(time.parse(), Ok(From::Time(time.to_owned())));
         }
         for text in ["", "now", "-5", "10m", "1-2"] {

@@ -9,13 +9,19 @@ use serde_json::Value;
 pub(crate) struct Client {
     reader: BufReader<TcpStream>,
     writer: TcpStream,
+    /// The `Queen-Warning` headers of the last response.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Client {
     pub(crate) fn new(address: &str) -> Self {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
-        Self { reader: BufReader::new(stream.try_clone().unwrap()), writer: stream }
+        Self {
+            reader: BufReader::new(stream.try_clone().unwrap()),
+            writer: stream,
+            warnings: Vec::new(),
+        }
     }
 
     pub(crate) fn get(&mut self, path: &str) -> Value {
@@ -40,12 +46,16 @@ impl Client {
         self.reader.read_line(&mut line).unwrap();
         let status = line.split(' ').nth(1).unwrap().parse().unwrap();
         let mut length = 0;
+        self.warnings.clear();
         loop {
             line.clear();
             self.reader.read_line(&mut line).unwrap();
             match line.trim_end().to_ascii_lowercase().split_once(':') {
                 None => break,
                 Some(("content-length", value)) => length = value.trim().parse().unwrap(),
+                Some((name @ "queen-warning", _)) => {
+                    self.warnings.push(line[name.len() + 1..].trim().to_owned());
+                }
                 Some(_) => {}
             }
         }

@@ -2,9 +2,11 @@
 
 mod bounds;
 mod consume;
+mod input;
 mod messages;
 mod queues;
 mod retention;
+mod retries;
 mod settle;
 mod transactions;
 

@@ -113,16 +113,32 @@ async fn a_delayed_message_comes_after_its_time() {
 }
 
 #[tokio::test]
-async fn a_window_waits_for_quiet() {
+async fn a_window_counts_from_the_oldest_message_under_steady_writes() {
     let rig = Rig::new();
-    rig.configure("q", OptionsPatch { window_buffer: set(2), ..Default::default() }).await;
-    rig.push("q", "p", &["1"]).await;
-    rig.advance_seconds(1);
-    rig.push("q", "p", &["2"]).await;
-    rig.advance_seconds(1);
-    assert!(rig.pop("q", queue_mode(), 10).await.claims.is_empty());
-    rig.clock.advance_us(1_000_100);
-    assert_eq!(ids(&rig.pop("q", queue_mode(), 10).await), ["1", "2"]);
+    rig.configure("q", OptionsPatch { window_buffer: set(1), ..Default::default() }).await;
+    let mut sizes = Vec::new();
+    for step in 0..15 {
+        rig.push("q", "p", &[&step.to_string()]).await;
+        let request = PopRequest { commit_on_delivery: true, ..pop("q", "g", 100) };
+        sizes.push(ids(&rig.api().pop(request).await.unwrap()).len());
+        rig.clock.advance_us(300_000);
+    }
+    assert_eq!(sizes, [0, 0, 0, 0, 5].repeat(3));
+}
+
+#[tokio::test]
+async fn a_delayed_partition_does_not_hide_a_ready_one() {
+    let rig = Rig::new();
+    rig.configure("q", OptionsPatch { delayed_processing: set(5), ..Default::default() }).await;
+    rig.push("q", "a", &["a1"]).await;
+    rig.advance_seconds(6);
+    let popped = rig.pop("q", "g", 1).await;
+    rig.push("q", "b", &["b1"]).await;
+    rig.advance_seconds(6);
+    rig.push("q", "a", &["a2"]).await;
+    rig.ack("g", popped.lease, popped.claims[0].partition_id, &[("a1", AckStatus::Completed)])
+        .await;
+    assert_eq!(ids(&rig.pop("q", "g", 1).await), ["b1"]);
 }
 
 #[tokio::test]

@@ -24,6 +24,7 @@ mod reads;
 mod refuse;
 mod remembered;
 mod retention;
+mod retries;
 mod space;
 mod support;
 mod timers;

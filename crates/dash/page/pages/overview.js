@@ -65,6 +65,7 @@ export function open(root, _, life) {
     (signal) => get("api/v1/resources/queues", { signal }),
     keep("queues", (data) => data.queues),
   );
+  watch(life, (signal) => get("api/v1/resources/stuck-partitions", { signal }), keep("stuck"));
   watch(life, (signal) => get("api/v1/consumer-groups", { signal }), keep("groups"));
   watch(
     life,

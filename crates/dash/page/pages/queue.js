@@ -51,7 +51,7 @@ export function open(root, [queue], life) {
     button("Push a message", () => push({ queue }, refresh), "main"),
     button(
       "Change options",
-      () => row && edit(queue, { ...row.options, namespace: row.namespace, task: row.task }, refresh),
+      () => row && edit(queue, editable(row), refresh),
     ),
     button("Delete", () => remove(queue, row), "danger"),
   ];
@@ -76,7 +76,7 @@ export function open(root, [queue], life) {
       if (state.failure) return;
       samples.push({ at: Date.now(), waiting: row.messages.pending, leased: row.messages.processing });
       waiting.draw(samples);
-      show(options, described(row.options));
+      show(options, described(row));
       show(places, partitions(state.data, queue));
       const rows = state.data.partitions.slice(0, CELLS_MAX);
       cells.element.hidden = rows.length < CELLS_MIN;
@@ -145,14 +145,27 @@ const totals = ({ messages, partitions, retainedBytes, createdAt }) =>
     figure("Made", when(createdAt)),
   );
 
-function described(options) {
+/** The stored retryDelay is shown only if it is in effect. */
+function editable({ options, retryPolicy, namespace, task }) {
+  const retryDelay = retryPolicy?.source === "queue" ? options.retryDelay : (retryPolicy?.delayMs ?? 0);
+  return { ...options, retryDelay, namespace, task };
+}
+
+function retryDelay({ delayMs = 0, source } = {}) {
+  if (delayMs === 0) return "none";
+  return `${count(delayMs)} ms${source === "node" ? " (node default)" : ""}`;
+}
+
+function described({ options, retryPolicy, warnings = [] }) {
   const differ = notable(options);
   return [
     facts([
       ["Lease", span(options.leaseTime)],
       ["Retries", count(options.retryLimit)],
+      ["Retry delay", retryDelay(retryPolicy)],
       ...differ.filter(([label]) => label !== "Lease" && label !== "Retries"),
     ]),
+    ...warnings.map((warning) => h("p", { class: "fair" }, `Warning: ${warning}.`)),
     h(
       "p",
       { class: "note" },

@@ -37,7 +37,7 @@ pub(crate) const COMPONENTS: &[(&str, &str)] = &[
     ),
     (
         "Acknowledgment",
-        "{transactionId: string, partitionId: digits|nat, leaseId?: string|null, status?: string|null, error?: any}",
+        "{transactionId: string, partitionId: digits|nat, leaseId?: string|null, status?: string|null, error?: any, delayMs?: number|null}",
     ),
     (
         "Acknowledged",
@@ -45,7 +45,7 @@ pub(crate) const COMPONENTS: &[(&str, &str)] = &[
     ),
     (
         "Operation",
-        "{type: 'ack', transactionId: string, partitionId: digits|nat, consumerGroup?: string|null, leaseId?: string|null, status?: string|null, error?: any} | {type: 'push', items: PushItem[]} | {type: 'push', queue: string, payload: any, partition?: string|null, transactionId?: string|null, traceId?: any}",
+        "{type: 'ack', transactionId: string, partitionId: digits|nat, consumerGroup?: string|null, leaseId?: string|null, status?: string|null, error?: any, delayMs?: number|null} | {type: 'push', items: PushItem[]} | {type: 'push', queue: string, payload: any, partition?: string|null, transactionId?: string|null, traceId?: any}",
     ),
     (
         "SetPosition",
@@ -107,6 +107,10 @@ pub(crate) const COMPONENTS: &[(&str, &str)] = &[
     ),
     ("TracePage", "{traces: Trace[], events: Trace[], total: nat, pagination: Pagination}"),
     ("Options", "{*: any}"),
+    (
+        "RetryPolicy",
+        "{delayMs: nat, source: 'queue'|'node'|'none', backoff: number, delayMaxMs: nat, jitter: number, retryLimit: nat, maxDeliveries: nat}",
+    ),
     ("Pagination", "{limit: nat, offset: nat}"),
     (
         "Counts",
@@ -116,11 +120,11 @@ pub(crate) const COMPONENTS: &[(&str, &str)] = &[
     ("Segments", "{segments: nat, messages: nat}"),
     (
         "QueueRow",
-        "{id: uuid, name: string, queue: string, partitions: nat, createdAt: time, namespace?: string, task?: string, storage?: string, segments?: Segments, messages?: Counts, retainedBytes?: int, options?: Options}",
+        "{id: uuid, name: string, queue: string, partitions: nat, createdAt: time, namespace?: string, task?: string, storage?: string, segments?: Segments, messages?: Counts, retainedBytes?: int, options?: Options, retryPolicy?: RetryPolicy, warnings?: string[]}",
     ),
     (
         "QueueDetail",
-        "{id: uuid, name: string, namespace: string, task: string, createdAt: time, options: Options, partitions: {id: uuid, name: string, createdAt: time, messages: Counts, stats: Counts, cursor: {totalConsumed: nat, batchesConsumed: nat}, lastActivity: time|null, oldestMessage: time|null, newestMessage: time|null, retainedBytes: int}[], segments: Segments, totals: Counts, retainedBytes: int, partitionsTruncated?: bool}",
+        "{id: uuid, name: string, namespace: string, task: string, createdAt: time, options: Options, retryPolicy?: RetryPolicy, warnings?: string[], partitions: {id: uuid, name: string, createdAt: time, messages: Counts, stats: Counts, cursor: {totalConsumed: nat, batchesConsumed: nat}, lastActivity: time|null, oldestMessage: time|null, newestMessage: time|null, retainedBytes: int}[], segments: Segments, totals: Counts, retainedBytes: int, partitionsTruncated?: bool}",
     ),
     (
         "DeadLetter",

@@ -57,12 +57,12 @@ const POP: &[Param] = &[
     ("leaseSeconds", "int", "how long the messages are held; the queue's leaseTime by default"),
     ("commitOnDelivery", "bool", "nothing to acknowledge: delivered is done"),
     ("autoAck", "bool", "an older name of commitOnDelivery"),
+    ("subscriptionMode", "string", "start position of a new group: new or latest, all or earliest"),
     (
-        "subscriptionMode",
+        "subscriptionFrom",
         "string",
-        "where a group that does not exist yet starts: new, or all, as any other word",
+        "start position of a new group: a time, earliest, latest or now",
     ),
-    ("subscriptionFrom", "string", "the same as a time, or now"),
     ("conflation", "bool", "deliver only the newest message of a partition"),
     ("autopilot", "bool", "let the broker choose batch and partitions where they are left out"),
     ("frames", "bool", "answer with stored records, application/x-queen-pop"),
@@ -74,11 +74,17 @@ const LABELS: &[Param] = &[
     ("consumerGroup", "string", "who consumes"),
     ("batch", "int", "messages at most, 1 to 10000"),
     ("partitions", "int", "partitions at most, 1 to 64"),
+    ("wait", "bool", "accepted for client libraries; this route does not wait"),
+    ("timeout", "int", "timeout of the request in milliseconds, up to 60000"),
     ("leaseSeconds", "int", "how long the messages are held, 60 by default"),
     ("commitOnDelivery", "bool", "nothing to acknowledge"),
     ("autoAck", "bool", "an older name of commitOnDelivery"),
     ("subscriptionMode", "string", "where a new group starts"),
-    ("subscriptionFrom", "string", "the same as a time, or now"),
+    (
+        "subscriptionFrom",
+        "string",
+        "start position of a new group: a time, earliest, latest or now",
+    ),
     ("conflation", "bool", "deliver only the newest message of a partition"),
     ("autopilot", "bool", "let the broker choose batch and partitions where they are left out"),
     ("frames", "bool", "answer with stored records, application/x-queen-pop"),
@@ -107,9 +113,13 @@ const SOUGHT: &[(u16, &str, &str)] = &[
     (404, "Unsuccessful", "no such queue or partition"),
 ];
 
-const SEEK: &str = "{toEnd?: bool, timestamp?: string}";
+const SEEK: &str = "{toEnd?: bool, timestamp?: string|number}";
+const SEEK_QUERY: &[Param] = &[
+    ("timestamp", "string", "a time, earliest or latest"),
+    ("toEnd", "bool", "skip all messages"),
+];
 const REPLAY: &str = "{queue?: string|null, partition?: string|null}";
-const ACK: &str = "{transactionId: string, partitionId: digits|nat, leaseId?: string|null, consumerGroup?: string|null, status?: string|null, error?: any} | {acknowledgments: Acknowledgment[], consumerGroup?: string|null}";
+const ACK: &str = "{transactionId: string, partitionId: digits|nat, leaseId?: string|null, consumerGroup?: string|null, status?: string|null, error?: any, delayMs?: number|null, answer?: any} | {acknowledgments: Acknowledgment[], consumerGroup?: string|null, answer?: any}";
 const NOT_FOUND: (u16, &str, &str) = (404, "Error", "not there");
 
 const fn described(
@@ -149,7 +159,11 @@ pub(crate) const fn describe(op: Op) -> Described {
             "Settles messages",
             &[],
             Some(body(ACK)),
-            &[(200, "Acknowledged[]", "one element per acknowledgment in order")],
+            &[(
+                200,
+                "Acknowledged[]|{count: nat, success: nat, failed: nat, error: string|null}",
+                "one element per acknowledgment in order, or counts",
+            )],
         ),
         Op::Transaction => described(
             "messages",
@@ -210,7 +224,7 @@ pub(crate) const fn describe(op: Op) -> Described {
             )),
             &[(
                 200,
-                "{configured: bool, queueId: uuid, partitionId: null, queue: string, namespace: string, task: string, storage: string, options: Options}",
+                "{configured: bool, queueId: uuid, partitionId: null, queue: string, namespace: string, task: string, storage: string, options: Options, retryPolicy?: RetryPolicy, warnings?: string[]}",
                 "as it is now",
             )],
         ),
@@ -264,6 +278,7 @@ pub(crate) const fn describe(op: Op) -> Described {
                 "most pending first",
             )],
         ),
+        Op::StuckPartitions => status::STUCK,
         Op::Namespaces => described(
             "queues",
             "Sums by namespace",
@@ -453,7 +468,7 @@ pub(crate) const fn describe(op: Op) -> Described {
             "consumer groups",
             "Sets where a registered group starts, on every queue",
             &[],
-            Some(body("{subscriptionTimestamp: string}")),
+            Some(body("{subscriptionTimestamp: string|number}")),
             &[(
                 200,
                 "{success: bool, consumerGroup: string, newTimestamp: string, rowsUpdated: nat}",
@@ -463,14 +478,14 @@ pub(crate) const fn describe(op: Op) -> Described {
         Op::Seek => described(
             "consumer groups",
             "Moves a group's cursors to the end or to a time",
-            &[],
+            SEEK_QUERY,
             Some(optional(SEEK)),
             SOUGHT,
         ),
         Op::SeekPartition => described(
             "consumer groups",
             "The same for one partition",
-            &[],
+            SEEK_QUERY,
             Some(optional(SEEK)),
             SOUGHT,
         ),

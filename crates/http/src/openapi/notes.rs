@@ -24,11 +24,12 @@ acknowledges them. A pop of a queue that is not there makes it, so that a named 
 of a group stores where it starts (`subscriptionMode`, `subscriptionFrom`: from now on without either) and whether it \
 delivers only the newest message of a partition (`conflation`); later pops change neither. An answer has at most 8 MiB, escapes \
 and names counted, and one message beyond: the rest is there for the next pop. Parameters beyond their range are moved to the nearer \
-end; one that is no number, or neither true nor false, is refused."
+end, with a warning; one that is no number, or neither true nor false, is refused."
         }
         Op::Ack => {
-            "`status` is `completed`, `failed`, `retry` or `dlq`, in any case; **any other word counts as `completed`**, as \
-with the system whose clients this API serves. An acknowledgment is a commit: everything before it in the batch is done. \
+            "`status` is `completed`, `failed`, `retry` or `dlq`, in any case. `nack` and `error` mean `failed`; an unknown word gets a \
+[warning](input.md#ack-status). `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack. `\"answer\":\"counts\"` returns \
+three counts and the first error instead of the list. An acknowledgment is a commit: everything before it in the batch is done. \
 `failed` brings the message and all above it back, and after `retryLimit` of them files it as a dead letter; `retry` brings \
 it back without charge; `dlq` files it at once. Of an `error` the first 8 KiB are kept with a dead letter. **Without `leaseId` nothing is checked against a lease**: it settles \
 whatever lease is there. Look at `success` of every element: a refused one is answered 200 as well, and `error` says why. At most 131,072 \
@@ -55,15 +56,16 @@ The binary form begins with `QTB1`: the JSON body without its pushes, and framed
         }
         Op::Configure => {
             "`merge` (the default) keeps every option that is not named, `replace` puts it back to its default; `null` does \
-so in both. Unknown options are ignored: look at the answer, which has all of them.\n\n\
+so in both. An option that is unknown or has no effect gets a [warning](input.md#warnings).\n\n\
 | option | default | meaning |\n\
 | --- | --- | --- |\n\
 | `leaseTime` | 300 s (60 for a queue born from its first use) | how long a pop holds messages |\n\
 | `retryLimit` | 3 | `failed` acknowledgments that bring a message back before the next one files it |\n\
+| `retryDelay`, `retryBackoff`, `retryDelayMax`, `retryJitter`, `maxDeliveries` | | see [Retries](retries.md) |\n\
 | `deadLetterQueue`, `dlqAfterMaxRetries` | true | file what is exhausted when either is true; else it is dropped |\n\
 | `dedupWindowSeconds` | 3600 | how long a `transactionId` is remembered; 0 is off |\n\
 | `delayedProcessing` | 0 s | a message can be popped this long after its push |\n\
-| `windowBuffer` | 0 s | a partition delivers only after it was quiet this long |\n\
+| `windowBuffer` | 0 s | a partition accumulates messages this long, counted from its oldest undelivered one |\n\
 | `encryptionEnabled` | false | payloads are encrypted on the disk, on a node that has a key |\n\
 | `namespace`, `task` | the first two dotted parts of the name, or none | labels for pops by labels |\n\
 | `retentionEnabled` | false | switch for the next two |\n\
@@ -71,7 +73,7 @@ so in both. Unknown options are ignored: look at the answer, which has all of th
 | `completedRetentionSeconds` | 0 (off) | messages older than this are removed once every group has passed them; a group that is subscribed and has not read a partition holds it, and without any group none goes |\n\
 | `maxWaitTimeSeconds` | 0 (off) | messages older than this are removed, whatever `retentionEnabled` says |\n\
 | `retentionSinkHold`, `retentionSinkHoldMaxSeconds` | none, one week | with a name, the two retentions remove nothing that is younger than the maximum |\n\
-| `priority`, `retryDelay`, `ttl`, `maxSize`, `minPopWaitTime` | | stored and shown only |"
+| `priority`, `ttl`, `maxSize`, `minPopWaitTime` | | stored and shown only |"
         }
         Op::Depth => {
             "With `group`: what that group has left, partitions it has never read included. Without: the most that any named \
@@ -83,7 +85,7 @@ group has left in each partition; queue mode counts where no named group takes a
 `Dead` has not yet."
         }
         Op::Seek | Op::SeekPartition => {
-            "**Without a body the group goes to the end and everything unread is passed over**; `{}` is refused. A time goes \
+            "The target is in the body or in the query string. **Without either, the group goes to the end and everything unread is passed over**; `{}` is refused. A time goes \
 before the first message at or after it, never below what is retained. Live leases end, and waiting pops look again.\n\n\
 ```json\n{\"timestamp\":\"2026-10-02T09:14:03.512887Z\"}\n```"
         }

@@ -1,4 +1,4 @@
-//! `POST /api/v1/ack` and `POST /api/v1/ack/batch`: both read both shapes, both answer an array.
+//! `POST /api/v1/ack` and `POST /api/v1/ack/batch`: both read both shapes, and respond with an array or with counts.
 
 use queen_broker::api::{AckAnswer, AckDone, AckItem, AckStatus, Api, escaped_len};
 use queen_broker::offload::offload;
@@ -8,25 +8,34 @@ use serde::de::{Error, MapAccess};
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, List, Object, Raw, Text, skip};
+use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
 use crate::routes::shared::{self, ITEMS_MAX, wide};
+use crate::warning::{quoted, warn};
 
 /// Bytes of an answer's element, the transactionId aside.
 const ELEMENT_BYTES: usize = 130;
 /// Bytes of an answer's element at most, what it repeats of the acknowledgment aside.
 const ELEMENT_JSON_MAX: u64 = 400;
 
+/// Characters of a batch's status that are copied to each item.
+const STATUS_CHARS_MAX: usize = 32;
+
 /// Settles messages.
 pub(crate) async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.ack_requests, 1);
-    let (group, items) = offload(body.len(), || request(body))?;
+    let Request { group, items, delays, wants_counts } = offload(body.len(), || request(body))?;
     if items.is_empty() {
-        return Ok(error::ok(render(&[], &[])));
+        return Ok(error::ok(if wants_counts { render_counts(&[]) } else { render(&[], &[]) }));
     }
-    let room = call.mirror_room(items.iter().map(json_len).sum()).await?;
-    let ids: Vec<String> = items.iter().map(|item| item.transaction_id.clone()).collect();
-    let answers = call.api()?.ack(call.tenant, group, items, call.deadline()).await?;
+    let listed = if wants_counts { &[] } else { &*items };
+    let room = call.mirror_room(listed.iter().map(json_len).sum()).await?;
+    let ids: Vec<String> = listed.iter().map(|item| item.transaction_id.clone()).collect();
+    let answers =
+        call.api()?.ack_with_delays(call.tenant, group, (items, delays), call.deadline()).await?;
     count(call, &answers);
+    if wants_counts {
+        return Ok(error::ok(render_counts(&answers)));
+    }
     let json = offload(answers.len() * ELEMENT_BYTES, || render(&ids, &answers));
     Ok(error::ok_in(room, json))
 }
@@ -50,11 +59,70 @@ fn json_len(item: &AckItem) -> u64 {
     ELEMENT_JSON_MAX + 2 * escaped_len(&item.transaction_id) + lease
 }
 
-/// The group and the acknowledgments of a body.
-pub(crate) fn request(body: &[u8]) -> Result<(String, Vec<AckItem>), ApiError> {
-    let body = read::body::<Object<Body<'_>>>(body)?.0;
-    let group = shared::group(body.group.as_ref().map(|group| &*group.0));
-    Ok((group, body.items()?))
+/// A parsed body.
+pub(crate) struct Request {
+    pub(crate) group: String,
+    pub(crate) items: Vec<AckItem>,
+    delays: Vec<Option<u32>>,
+    wants_counts: bool,
+}
+
+/// Parses a body.
+pub(crate) fn request(body: &[u8]) -> Result<Request, ApiError> {
+    let mut body = read::body::<Object<Body<'_>>>(body)?.0;
+    let wants_counts = body.answer.is_some_and(|answer| answer.0 == r#""counts""#);
+    if body.answer.is_some() && !wants_counts {
+        warn(r#"ignored answer: the only value is "counts""#);
+    }
+    let group = body.single.group.take();
+    let items = body.items()?;
+    // A client may copy the group from each popped message instead of naming it once.
+    let named = group.iter().chain(items.iter().filter_map(|item| item.group.as_ref()));
+    let mut named = named.map(|group| &*group.0).filter(|group| !group.is_empty());
+    let group = shared::group(named.next());
+    if named.any(|other| other != group) {
+        warn(format!("a batch has one consumerGroup: using {}", quoted(&group)));
+    }
+    let delays = delays(items.iter().map(|item| item.delay));
+    Ok(Request {
+        group,
+        items: items.into_iter().map(Item::into_item).collect(),
+        delays,
+        wants_counts,
+    })
+}
+
+/// A `delayMs`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Delay(u32);
+
+impl<'de> serde::Deserialize<'de> for Delay {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // Computed delays often have a fraction.
+        let millis = Raw::deserialize(deserializer)?.0.parse::<f64>().ok();
+        let delay = millis.and_then(|millis| shared::rounded(millis).map(Self));
+        delay.ok_or_else(|| {
+            Error::custom(format_args!("delayMs must be a number from 0 to {}", u32::MAX))
+        })
+    }
+}
+
+/// The delay of each item; empty if none has one.
+pub(super) fn delays(delays: impl Iterator<Item = Option<Delay>> + Clone) -> Vec<Option<u32>> {
+    if delays.clone().all(|delay| delay.is_none()) {
+        return Vec::new();
+    }
+    delays.map(|delay| delay.map(|delay| delay.0)).collect()
+}
+
+fn render_counts(answers: &[AckAnswer]) -> Json {
+    let mut errors = answers.iter().filter_map(|answer| answer.result.as_ref().err());
+    let failed = errors.clone().count();
+    let mut json = Json::new();
+    json.raw("{").field("count").u64(wide(answers.len()));
+    json.field("success").u64(wide(answers.len() - failed)).field("failed").u64(wide(failed));
+    json.field("error").option(errors.next().map(String::as_str), Json::string).raw("}");
+    json
 }
 
 fn render(ids: &[String], answers: &[AckAnswer]) -> Json {
@@ -82,7 +150,7 @@ struct Body<'a> {
     /// A list, also an empty one, makes a body without a single acknowledgment complete.
     list: Option<List<Object<Item<'a>>, ITEMS_MAX>>,
     single: Item<'a>,
-    group: Option<Text<'a>>,
+    answer: Option<Raw<'a>>,
 }
 
 impl<'de> Fields<'de> for Body<'de> {
@@ -91,21 +159,42 @@ impl<'de> Fields<'de> for Body<'de> {
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
             "acknowledgments" => self.list = map.next_value()?,
-            "consumerGroup" => self.group = map.next_value()?,
+            "answer" => self.answer = map.next_value()?,
             _ => self.single.field(name, map)?,
         }
         Ok(())
     }
 }
 
-impl Body<'_> {
-    fn items(self) -> Result<Vec<AckItem>, ApiError> {
+impl<'a> Body<'a> {
+    fn items(self) -> Result<Vec<Item<'a>>, ApiError> {
         match self.list {
             Some(list) if list.is_too_long => Err(ApiError::too_many("acknowledgments", ITEMS_MAX)),
             Some(list) if !list.items.is_empty() || self.single.transaction_id.is_none() => {
-                Ok(list.items.into_iter().map(|item| item.0.into_item()).collect())
+                let Item { transaction_id, partition_id, lease, status, error, delay, .. } =
+                    &self.single;
+                if transaction_id.is_some()
+                    || partition_id.is_some()
+                    || lease.is_some()
+                    || error.is_some()
+                {
+                    warn(
+                        "ignored transactionId, partitionId, leaseId or error beside acknowledgments: set them on each item",
+                    );
+                }
+                // A status for the whole batch must not be read as "completed".
+                let with_defaults = |Object(item): Object<Item<'a>>| Item {
+                    status: item.status.or_else(|| {
+                        status
+                            .as_ref()
+                            .map(|status| Text(status.0.chars().take(STATUS_CHARS_MAX).collect()))
+                    }),
+                    delay: item.delay.or(*delay),
+                    ..item
+                };
+                Ok(list.items.into_iter().map(with_defaults).collect())
             }
-            _ if self.single.transaction_id.is_some() => Ok(vec![self.single.into_item()]),
+            _ if self.single.transaction_id.is_some() => Ok(vec![self.single]),
             _ => Err(ApiError::bad_body("transactionId or acknowledgments is required")),
         }
     }
@@ -119,6 +208,8 @@ pub(super) struct Item<'a> {
     pub(super) lease: Option<Text<'a>>,
     pub(super) status: Option<Text<'a>>,
     pub(super) error: Option<Raw<'a>>,
+    pub(super) group: Option<Text<'a>>,
+    pub(super) delay: Option<Delay>,
 }
 
 impl<'de> Fields<'de> for Item<'de> {
@@ -130,8 +221,10 @@ impl<'de> Fields<'de> for Item<'de> {
             "partitionId" => self.partition_id = map.next_value()?,
             "leaseId" => self.lease = map.next_value()?,
             "status" => self.status = map.next_value()?,
+            "consumerGroup" => self.group = map.next_value()?,
+            "delayMs" => self.delay = map.next_value()?,
             "error" => self.error = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }
@@ -144,11 +237,15 @@ impl<'de> Fields<'de> for Item<'de> {
 impl Item<'_> {
     pub(super) fn into_item(self) -> AckItem {
         let owned = |text: Text<'_>| text.0.into_owned();
+        let status = self.status.map_or(AckStatus::Completed, |text| status(&text.0));
+        if self.delay.is_some() && !matches!(status, AckStatus::Failed | AckStatus::Retry) {
+            warn("delayMs has no effect unless status is failed or retry");
+        }
         AckItem {
             transaction_id: self.transaction_id.map(owned).unwrap_or_default(),
             partition_id: self.partition_id.and_then(|raw| partition_id(raw.0)),
             lease: self.lease.map(owned).filter(|lease| !lease.is_empty()),
-            status: self.status.map_or(AckStatus::Completed, |text| status(&text.0)),
+            status,
             error: self.error.and_then(|raw| reason(raw.0)),
         }
     }
@@ -162,13 +259,42 @@ pub(super) fn partition_id(raw: &str) -> Option<PartitionId> {
 }
 
 fn status(text: &str) -> AckStatus {
-    let statuses = [
-        ("failed", AckStatus::Failed),
-        ("retry", AckStatus::Retry),
-        ("dlq", AckStatus::DeadLetter),
+    let is_one_of =
+        |words: &[&str]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
+    let known: [(&[&str], _); 4] = [
+        (&["completed", "success", "acked", "ok", ""], AckStatus::Completed),
+        (&["failed", "nack", "error"], AckStatus::Failed),
+        (&["retry"], AckStatus::Retry),
+        (&["dlq"], AckStatus::DeadLetter),
     ];
-    let found = statuses.iter().find(|(name, _)| text.eq_ignore_ascii_case(name));
-    found.map_or(AckStatus::Completed, |(_, status)| *status)
+    if let Some((_, status)) = known.iter().find(|(words, _)| is_one_of(words)) {
+        return *status;
+    }
+    let is_failure = is_one_of(&[
+        "fail",
+        "failure",
+        "false",
+        "errored",
+        "nak",
+        "nacked",
+        "reject",
+        "rejected",
+        "requeue",
+        "dead",
+        "deadletter",
+        "dead_letter",
+        "dead-letter",
+    ]);
+    let (status, name) = if is_failure {
+        (AckStatus::Failed, "failed")
+    } else {
+        (AckStatus::Completed, "completed")
+    };
+    warn(format!(
+        "unknown status {} is treated as {name}: use completed, failed, retry or dlq",
+        quoted(text)
+    ));
+    status
 }
 
 /// A reason is a text; any other value is kept as its JSON, since it is shown to a person only. An empty one says nothing.
@@ -201,7 +327,10 @@ mod tests {
     }
 
     #[test]
-    fn any_other_status_is_completed() {
+    fn a_status_that_means_failure_never_completes() {
+        for text in ["nack", "ERROR", " failed ", "rejected", "false"] {
+            assert_eq!(status(text), AckStatus::Failed, "{text}");
+        }
         assert_eq!(status("FAILED"), AckStatus::Failed);
         assert_eq!(status("Retry"), AckStatus::Retry);
         assert_eq!(status("dlq"), AckStatus::DeadLetter);

@@ -8,7 +8,7 @@ use serde::de::MapAccess;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, Integer, Object, Text, skip};
+use crate::read::{self, Fields, Integer, Object, Text, unknown};
 use crate::routes::shared::{Entries, UNKNOWN_QUEUE, count, entries};
 use crate::time;
 
@@ -61,7 +61,7 @@ impl<'de> Fields<'de> for Body<'de> {
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
             "entries" => self.entries = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }
@@ -84,7 +84,7 @@ impl<'de> Fields<'de> for Entry<'de> {
             "since" => self.since = map.next_value()?,
             "after" => self.after = map.next_value()?,
             "limit" => self.limit = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }
@@ -95,7 +95,8 @@ impl Entry<'_> {
         let queue = self.queue.map(|queue| queue.0).filter(|queue| !queue.is_empty());
         let queue = queue.ok_or_else(|| ApiError::bad_request("every entry needs a queue"))?;
         let since = self.since.map(|since| {
-            time::parse(&since.0).ok_or_else(|| ApiError::bad_request("since is not a time"))
+            time::parse(&since.0)
+                .ok_or_else(|| ApiError::bad_request(time::invalid("since", &since.0)))
         });
         let limit = self.limit.map_or(CHANGED_LIMIT_MAX, |limit| count(limit.0));
         Ok(ChangedQuery {

@@ -1,7 +1,9 @@
 //! `POST /api/v1/configure`.
 
+pub(super) mod advice;
+
 use queen_broker::api::Api;
-use queen_model::{OptionsPatch, Patch};
+use queen_model::{DelaySource, OptionsPatch, Patch, RetryPatch};
 
 use serde::de::MapAccess;
 
@@ -9,13 +11,16 @@ use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::read::{self, Fields, Object, Raw, Text, skip};
-use crate::routes::shared;
+use crate::routes::{retries, shared};
+use crate::warning::{warn, with_suggestion};
 
 /// Bytes of a `retentionSinkHold` name at most.
 const SINK_HOLD_BYTES_MAX: usize = 64;
 /// Seconds: one minute to one year.
 const SINK_HOLD_SECONDS: std::ops::RangeInclusive<i32> = 60..=31_536_000;
 
+/// Unknown options that are reported.
+const UNKNOWN_MAX: usize = 16;
 /// Letters of a mode that there is not that an error shows.
 const SHOWN_MAX: usize = 64;
 /// The fields that mean something, in the body or in its options.
@@ -29,6 +34,10 @@ const NAMES: &[&str] = &[
     "leaseTime",
     "retryLimit",
     "retryDelay",
+    "retryBackoff",
+    "retryDelayMax",
+    "retryJitter",
+    "maxDeliveries",
     "ttl",
     "deadLetterQueue",
     "dlqAfterMaxRetries",
@@ -49,15 +58,31 @@ const NAMES: &[&str] = &[
 
 /// Makes a queue or changes one.
 pub(crate) async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let Request { queue, patch, replace } = request(body)?;
+    let Request { queue, patch, retry, replace, named } = request(body)?;
+    let sets_delay = matches!(patch.retry_delay, Patch::Set(_));
     let deadline = call.deadline();
-    let done = call.api()?.configure(call.tenant, queue.clone(), patch, replace, deadline).await?;
+    let done = call
+        .api()?
+        .configure_with_retry(call.tenant, queue.clone(), (patch, retry), replace, deadline)
+        .await?;
+    let policy = call.api()?.retry_policy(call.tenant, &queue);
+    for (name, problem) in advice::problems(&done.options, policy) {
+        let is_same =
+            |given: &&&str| **given == name || (**given, name) == ("maxQueueSize", "maxSize");
+        if let Some(given) = named.iter().find(is_same) {
+            warn(format!("{given} {problem}"));
+        }
+    }
+    if sets_delay && policy.is_some_and(|policy| policy.source != DelaySource::Queue) {
+        warn("retryDelay 1000 has no effect during a rolling upgrade: set it again afterwards");
+    }
     let mut json = Json::new();
     json.raw("{").field("configured").bool(true).field("queueId").uuid(&done.queue_id);
     json.field("partitionId").null().field("queue").string(&queue);
     json.field("namespace").string(&done.options.namespace);
     json.field("task").string(&done.options.task).field("storage").string("segments");
-    shared::options(json.field("options"), &done.options).raw("}");
+    retries::option_fields(&mut json, &done.options, policy);
+    json.raw("}");
     Ok(error::ok(json))
 }
 
@@ -67,6 +92,9 @@ pub(crate) struct Request {
     pub(crate) queue: String,
     pub(crate) patch: OptionsPatch,
     pub(crate) replace: bool,
+    retry: RetryPatch,
+    /// The options that the request names.
+    named: Vec<&'static str>,
 }
 
 /// Reads a body.
@@ -86,19 +114,57 @@ pub(crate) fn request(body: &[u8]) -> Result<Request, ApiError> {
             }
         },
     };
-    Ok(Request { queue, patch: patch(&body)?, replace })
+    let nested = nested(&body)?;
+    let options = nested.as_ref().unwrap_or(&body);
+    let retry = {
+        let mut retry = RetryPatch::default();
+        retry.backoff = options.thousandths("retryBackoff", "a multiplier between 1 and 100")?;
+        retry.jitter = options.thousandths("retryJitter", "a number between 0 and 1")?;
+        retry.delay_max_ms = options.natural("retryDelayMax")?;
+        retry.max_deliveries = options.natural("maxDeliveries")?;
+        retry
+    };
+    let patch = patch(&body, nested.as_ref())?;
+    for (name, value) in [
+        ("dedupWindowSeconds", &patch.dedup_window_seconds),
+        ("minPopWaitTime", &patch.min_pop_wait_time),
+    ] {
+        if matches!(value, Patch::Set(..0)) {
+            warn(format!("{name} is negative and is treated as 0, which turns it off"));
+        }
+    }
+    let named = options.0.iter().map(|(name, _)| *name).collect();
+    Ok(Request { queue, patch, replace, retry, named })
+}
+
+/// The object `options`, if the body has one. Warns about fields on the wrong level.
+fn nested<'a>(body: &Named<'a>) -> Result<Option<Named<'a>>, ApiError> {
+    let nested = match body.get("options") {
+        None | Some("null" | "[]") => return Ok(None),
+        Some(options) if options.starts_with('{') => {
+            read::body::<Object<Named<'_>>>(options.as_bytes())?.0
+        }
+        Some(_) => {
+            warn("ignored options: it must be an object");
+            return Ok(None);
+        }
+    };
+    let is_outer = |name| matches!(name, "queue" | "mode" | "options");
+    for (name, _) in
+        body.0.iter().filter(|(name, _)| !is_outer(name) && !matches!(*name, "namespace" | "task"))
+    {
+        warn(format!("ignored {name}: it belongs inside options"));
+    }
+    for (name, _) in nested.0.iter().filter(|(name, _)| is_outer(name)) {
+        warn(format!("ignored {name}: it belongs outside options"));
+    }
+    Ok(Some(nested))
 }
 
 /// The options that the body mentions.
-fn patch(body: &Named<'_>) -> Result<OptionsPatch, ApiError> {
+fn patch(body: &Named<'_>, nested: Option<&Named<'_>>) -> Result<OptionsPatch, ApiError> {
     // Labels at the top level are sent as null by clients that mean nothing by it.
-    let nested = match body.get("options") {
-        Some(options) if options.starts_with('{') => {
-            Some(read::body::<Object<Named<'_>>>(options.as_bytes())?.0)
-        }
-        _ => None,
-    };
-    let (options, is_nested) = (nested.as_ref().unwrap_or(body), nested.is_some());
+    let (options, is_nested) = (nested.unwrap_or(body), nested.is_some());
     let label = |name| match options.text(name)? {
         Patch::Set(text) if !is_nested && text.is_empty() => Ok(Patch::Absent),
         Patch::Reset if !is_nested => Ok(Patch::Absent),
@@ -137,15 +203,24 @@ fn patch(body: &Named<'_>) -> Result<OptionsPatch, ApiError> {
 }
 
 /// The fields of a body or of its options that mean something, each still unread: a tree of all of them would be many
-/// times as large as the body.
+/// times as large as the body. The number counts unknown fields.
 #[derive(Debug, Default)]
-struct Named<'a>(Vec<(&'static str, Raw<'a>)>);
+struct Named<'a>(Vec<(&'static str, Raw<'a>)>, usize);
 
 impl<'de> Fields<'de> for Named<'de> {
     const NAME: &'static str = "an object with \"queue\" and \"options\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        let Some(name) = NAMES.iter().find(|known| **known == name) else { return skip(map) };
+        let Some(name) = NAMES.iter().find(|known| **known == name) else {
+            if self.1 < UNKNOWN_MAX {
+                self.1 += 1;
+                warn(format!(
+                    "ignored unknown option {}",
+                    with_suggestion(name, NAMES.iter().copied())
+                ));
+            }
+            return skip(map);
+        };
         let value = map.next_value()?;
         match self.0.iter_mut().find(|(known, _)| known == name) {
             Some((_, slot)) => *slot = value,
@@ -175,6 +250,14 @@ impl<'a> Named<'a> {
                 ApiError::bad_request(format!("{name} must be an integer of at most 32 bits"))
             })?),
         })
+    }
+
+    fn thousandths(&self, name: &str, kind: &str) -> Result<Patch<u32>, ApiError> {
+        self.read(name, kind, |raw| shared::rounded(raw.parse::<f64>().ok()? * 1000.0))
+    }
+
+    fn natural(&self, name: &str) -> Result<Patch<u32>, ApiError> {
+        self.read(name, "an integer from 0 to 4294967295", |raw| raw.parse().ok())
     }
 
     fn boolean(&self, name: &str) -> Result<Patch<bool>, ApiError> {
@@ -236,7 +319,8 @@ mod tests {
 
     fn read(body: &str) -> Result<OptionsPatch, u16> {
         let body = read::body::<Object<Named<'_>>>(body.as_bytes()).unwrap().0;
-        patch(&body).map_err(|error| error.into_answer().status().as_u16())
+        patch(&body, nested(&body).unwrap().as_ref())
+            .map_err(|error| error.into_answer().status().as_u16())
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde::de::MapAccess;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, Integer, Object, Raw, Text, skip};
+use crate::read::{self, Fields, Integer, Object, Raw, Text, unknown};
 use crate::routes::shared::{Entries, Place, UNKNOWN_QUEUE, entries, message_json_len, wide};
 use crate::time;
 
@@ -153,7 +153,7 @@ impl<'de, T: Fields<'de>> Fields<'de> for Body<T> {
             "maxBytes" => self.bytes_max = map.next_value()?,
             "maxWaitMs" => self.wait_ms = map.next_value()?,
             "minBytes" => self.bytes_min = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

@@ -1,13 +1,18 @@
 //! Changes of consumer groups: delete, subscription, seek.
 
+use std::time::UNIX_EPOCH;
+
 use queen_broker::api::{Api, Seek, SeekTo};
+use queen_record::ids::Micros;
 use serde::de::MapAccess;
 
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, Object, Raw, Text, skip};
-use crate::time;
+use crate::options::SubscribeDefault;
+use crate::query::Query;
+use crate::read::{self, Fields, Object, Raw, Text, unknown};
+use crate::{time, warning};
 
 /// Removes a group's cursors, and its subscription unless `deleteMetadata=false`; an unknown group is done.
 pub(crate) async fn delete<A: Api>(
@@ -37,15 +42,23 @@ pub(crate) async fn resubscribe<A: Api>(
     body: &[u8],
 ) -> Result<Answer, ApiError> {
     let wanted = read::body::<Object<Wanted<'_>>>(body)?.0;
-    let text = wanted.subscription.and_then(|raw| serde_json::from_str::<Text<'_>>(raw.0).ok());
-    let Some((text, at)) = text.and_then(|text| time::parse(&text.0).map(|at| (text, at))) else {
-        return Err(ApiError::bad_request("subscriptionTimestamp must be a time"));
+    for (name, field) in [("toEnd", wanted.to_end), ("timestamp", wanted.timestamp)] {
+        refuse_field(name, field)?;
+    }
+    let text = wanted.subscription.map(text_of).unwrap_or_default();
+    let at = match position(&text) {
+        Some(SeekTo::Time(at)) => at,
+        Some(SeekTo::End) => {
+            let since_epoch = UNIX_EPOCH.elapsed().unwrap_or_default();
+            Micros(i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX))
+        }
+        None => return Err(ApiError::bad_request(time::invalid("subscriptionTimestamp", &text))),
     };
     let name = group.clone();
     let updated = call.api()?.resubscribe(call.tenant, name, at, call.deadline()).await?;
     let mut json = Json::new();
     json.raw("{").field("success").bool(true).field("consumerGroup").string(&group);
-    json.field("newTimestamp").string(&text.0).field("rowsUpdated").u64(updated).raw("}");
+    json.field("newTimestamp").string(&text).field("rowsUpdated").u64(updated).raw("}");
     Ok(error::ok(json))
 }
 
@@ -55,7 +68,7 @@ pub(crate) async fn seek<A: Api>(
     (group, queue, partition): (String, String, Option<String>),
     body: &[u8],
 ) -> Result<Answer, ApiError> {
-    let (to, text) = seek_to(body)?;
+    let (to, text) = seek_to(&call.query, body)?;
     let seek = Seek {
         tenant: call.tenant,
         group: group.clone(),
@@ -77,20 +90,64 @@ pub(crate) async fn seek<A: Api>(
 }
 
 /// Where a seek goes, and the time as it was sent.
-fn seek_to(body: &[u8]) -> Result<(SeekTo, Option<String>), ApiError> {
-    if read::is_empty(body) {
-        return Ok((SeekTo::End, None));
+fn seek_to(query: &Query<'_>, body: &[u8]) -> Result<(SeekTo, Option<String>), ApiError> {
+    let (mut time, mut to_end) =
+        (query.text("timestamp")?.map(String::from), query.boolean("toEnd")?);
+    if !read::is_empty(body) {
+        let wanted = read::body::<Object<Wanted<'_>>>(body)?.0;
+        refuse_field("subscriptionTimestamp", wanted.subscription)?;
+        let body_time = wanted.timestamp.map(text_of).filter(|text| !text.is_empty());
+        time = agreed("timestamp", time, body_time)?;
+        to_end = agreed("toEnd", to_end, wanted.to_end.map(|raw| raw.0 == "true"))?.or(Some(false));
     }
-    let wanted = read::body::<Object<Wanted<'_>>>(body)?.0;
-    let refused = || ApiError::unsuccessful("Must specify toEnd=true or a timestamp");
-    if wanted.to_end.is_some_and(|raw| raw.0 == "true") {
-        return Ok((SeekTo::End, None));
+    match (time, to_end) {
+        (None, None | Some(true)) => Ok((SeekTo::End, None)),
+        (None, Some(false)) => {
+            Err(ApiError::unsuccessful("Must specify toEnd=true or a timestamp"))
+        }
+        (Some(_), Some(true)) => {
+            Err(ApiError::unsuccessful("Must specify toEnd=true or a timestamp, not both"))
+        }
+        (Some(text), _) => match position(&text) {
+            Some(to) => Ok((to, Some(text))),
+            None => Err(ApiError::unsuccessful(time::invalid("timestamp", &text))),
+        },
     }
-    let raw = wanted.timestamp.ok_or_else(refused)?;
-    let text = serde_json::from_str::<Text<'_>>(raw.0).map_err(|_| refused())?;
-    let at = time::parse(&text.0);
-    let at = at.ok_or_else(|| ApiError::unsuccessful("timestamp is not a time"))?;
-    Ok((SeekTo::Time(at), Some(text.0.into_owned())))
+}
+
+/// A value that may be in the query string or in the body.
+fn agreed<T: PartialEq>(
+    name: &str,
+    query: Option<T>,
+    body: Option<T>,
+) -> Result<Option<T>, ApiError> {
+    if query.is_some() && body.is_some() && query != body {
+        return Err(ApiError::unsuccessful(format!(
+            "{name} differs between the query string and the body"
+        )));
+    }
+    Ok(query.or(body))
+}
+
+/// A time, `earliest` or `latest`.
+fn position(text: &str) -> Option<SeekTo> {
+    match SubscribeDefault::known(text) {
+        Some(SubscribeDefault::All) => Some(SeekTo::Time(Micros(0))),
+        Some(SubscribeDefault::New) => Some(SeekTo::End),
+        None => time::parse(text).map(SeekTo::Time),
+    }
+}
+
+/// The content of a string, or the JSON of another value.
+fn text_of(raw: Raw<'_>) -> String {
+    serde_json::from_str::<Text<'_>>(raw.0)
+        .map_or_else(|_| raw.0.to_owned(), |text| text.0.into_owned())
+}
+
+/// Refuses a field that belongs to the other route of this module.
+fn refuse_field(name: &str, field: Option<Raw<'_>>) -> Result<(), ApiError> {
+    let refuse = |_| warning::ignored(format_args!("unknown field {name:?}"));
+    field.map_or(Ok(()), refuse).map_err(ApiError::bad_request)
 }
 
 #[derive(Debug, Default)]
@@ -108,7 +165,7 @@ impl<'de> Fields<'de> for Wanted<'de> {
             "subscriptionTimestamp" => self.subscription = map.next_value()?,
             "toEnd" => self.to_end = map.next_value()?,
             "timestamp" => self.timestamp = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

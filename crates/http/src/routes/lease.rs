@@ -6,7 +6,7 @@ use serde::de::MapAccess;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, Object, skip};
+use crate::read::{self, Fields, Object, unknown};
 
 const SECONDS_DEFAULT: i64 = 60;
 
@@ -22,7 +22,7 @@ pub(crate) async fn extend<A: Api>(
         read::body::<Object<Body>>(body)?.0.seconds.unwrap_or(SECONDS_DEFAULT)
     };
     // A lease's length is an i32 everywhere else.
-    let seconds = seconds.clamp(1, i64::from(i32::MAX));
+    let seconds = crate::warning::clamp("seconds", seconds, 1, i64::from(i32::MAX));
     let extended = call.api()?.extend(call.tenant, lease.clone(), seconds, call.deadline()).await?;
     let expires = extended.expires.filter(|_| extended.renewed > 0);
     let mut json = Json::new();
@@ -46,7 +46,7 @@ impl<'de> Fields<'de> for Body {
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
             "seconds" => self.seconds = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::query::Query;
-use crate::read::{self, Fields, List, Object, Text, skip};
+use crate::read::{self, Fields, List, Object, Text, unknown};
 use crate::routes::Op;
 
 /// Members of one call at most.
@@ -238,7 +238,7 @@ impl<'de> Fields<'de> for Body<'de> {
             "ids" => self.ids = map.next_value()?,
             "voters" => self.voters = map.next_value()?,
             "force" => self.force = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

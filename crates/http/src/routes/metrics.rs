@@ -2,6 +2,7 @@
 
 mod cluster;
 mod queues;
+mod stuck;
 
 use std::time::Duration;
 
@@ -74,6 +75,7 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
     if let Ok(api) = call.api()
         && health.role == "leader"
     {
+        stuck::add(&mut series, api);
         let letters = api.dead_letter_counts().into_iter();
         series.gauge(
             "queen_dlq_depth_by_queue",

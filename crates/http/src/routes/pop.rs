@@ -17,7 +17,7 @@ use crate::options::SubscribeDefault;
 use crate::query::{BadQuery, Query};
 use crate::routes::shared::{self, wide};
 use crate::routes::{Op, ephemeral};
-use crate::time;
+use crate::{time, warning};
 
 const PARTITIONS_MAX: i64 = 64;
 /// Milliseconds.
@@ -143,10 +143,17 @@ impl Policy {
 
 fn request<A>(call: &Call<'_, A>, target: PopTarget) -> Result<PopRequest, BadQuery> {
     let query = &call.query;
-    let clamped = |value: i64, max: i64| u32::try_from(value.clamp(1, max)).unwrap_or(u32::MAX);
-    let batch = query.integer("batch")?.map(|value| clamped(value, i64::from(BATCH_MAX)));
-    let partitions = query.integer("partitions")?.map(|value| clamped(value, PARTITIONS_MAX));
-    let lease_seconds = query.integer("leaseSeconds")?.filter(|seconds| *seconds > 0);
+    let clamped = |name, value: i64, max: i64| {
+        u32::try_from(warning::clamp(name, value, 1, max)).unwrap_or(u32::MAX)
+    };
+    let batch = query.integer("batch")?.map(|value| clamped("batch", value, i64::from(BATCH_MAX)));
+    let partitions =
+        query.integer("partitions")?.map(|value| clamped("partitions", value, PARTITIONS_MAX));
+    let lease_seconds = query.integer("leaseSeconds")?;
+    if lease_seconds.is_some_and(i64::is_negative) {
+        warning::warn("leaseSeconds is negative: using the default lease time");
+    }
+    let lease_seconds = lease_seconds.filter(|seconds| *seconds > 0);
     let commits = [query.boolean("commitOnDelivery")?, query.boolean("autoAck")?];
     let commit_on_delivery = commits.contains(&Some(true));
     let group = shared::group(query.text("consumerGroup")?.as_deref());
@@ -180,29 +187,39 @@ fn request<A>(call: &Call<'_, A>, target: PopTarget) -> Result<PopRequest, BadQu
 
 fn timeout(millis: Option<i64>, default: Duration) -> Duration {
     let millis = millis.unwrap_or_else(|| i64::try_from(default.as_millis()).unwrap_or(i64::MAX));
-    Duration::from_millis(u64::try_from(millis.clamp(1, TIMEOUT_MAX)).unwrap_or(1))
+    Duration::from_millis(
+        u64::try_from(warning::clamp("timeout", millis, 0, TIMEOUT_MAX).max(1)).unwrap_or(1),
+    )
 }
 
-/// Where a group that this pop registers starts: a time that parses, then `now`, then the mode.
+/// Where a group that this pop registers starts: a time that parses, then a keyword, then the mode.
 fn subscribe(
     query: &Query<'_>,
     group: &str,
     default: SubscribeDefault,
 ) -> Result<Subscribe, BadQuery> {
-    // Queue mode has no subscription and ignores both parameters.
     if group == QUEUE_MODE {
+        for name in ["subscriptionMode", "subscriptionFrom"] {
+            let asks_for_less =
+                |text: &str| SubscribeDefault::known(text) != Some(SubscribeDefault::All);
+            if query.filled(name).is_ok_and(|text| text.as_deref().is_some_and(asks_for_less)) {
+                warning::warn(format!("{name} has no effect without consumerGroup"));
+            }
+        }
         return Ok(Subscribe::All);
     }
+    let mut keyword = None;
     if let Some(from) = query.filled("subscriptionFrom")? {
         if let Some(at) = time::parse(&from) {
             return Ok(Subscribe::At(at));
         }
-        if from.eq_ignore_ascii_case("now") {
-            return Ok(Subscribe::New);
+        keyword = SubscribeDefault::known(&from);
+        if keyword.is_none() {
+            warning::warn(format!("ignored: {}", time::invalid("subscriptionFrom", &from)));
         }
     }
     let mode = query.filled("subscriptionMode")?;
-    let mode = mode.map_or(default, |mode| SubscribeDefault::parse(&mode));
+    let mode = keyword.or_else(|| mode.as_deref().map(SubscribeDefault::parse)).unwrap_or(default);
     Ok(match mode {
         SubscribeDefault::New => Subscribe::New,
         SubscribeDefault::All => Subscribe::All,
@@ -287,6 +304,10 @@ mod tests {
         check("subscriptionMode=all&subscriptionFrom=NOW", Subscribe::New);
         check("subscriptionMode=all&subscriptionFrom=yesterday", Subscribe::All);
         check("subscriptionFrom=yesterday", Subscribe::New);
+        check("subscriptionMode=latest", Subscribe::New);
+        check("subscriptionFrom=earliest", Subscribe::All);
+        check("subscriptionMode=all&subscriptionFrom=latest", Subscribe::New);
+        check("subscriptionFrom=1970-01-01T01:00:01+01:00", Subscribe::At(Micros(1_000_000)));
         check(
             "subscriptionMode=new&subscriptionFrom=1970-01-01T00:00:01.000002Z",
             Subscribe::At(Micros(1_000_002)),

@@ -7,7 +7,7 @@ use serde::de::MapAccess;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, List, Object, Raw, Text, skip};
+use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
 use crate::routes::shared::{Place, wide};
 
 /// Entries of one call at most.
@@ -79,7 +79,7 @@ impl<'de> Fields<'de> for Body<'de> {
         match name {
             "consumerGroup" => self.group = map.next_value()?,
             "entries" => self.entries = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

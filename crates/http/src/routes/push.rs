@@ -20,7 +20,7 @@ use crate::binary::{Binary, BinaryPush};
 use crate::budget::Room;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, List, Object, Raw, Text, skip};
+use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
 use crate::routes::shared::{ITEMS_MAX, wide};
 
 /// The partition of an item that names none.
@@ -187,7 +187,7 @@ impl<'de> Fields<'de> for Body<'de> {
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
             "items" => self.items = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }
@@ -221,7 +221,7 @@ impl<'de> Fields<'de> for Item<'de> {
             "payload" => self.payload = Some(map.next_value()?),
             "data" => self.data = Some(map.next_value()?),
             "traceId" => self.trace_id = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

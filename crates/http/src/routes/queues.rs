@@ -5,7 +5,8 @@ use queen_broker::api::{Api, PartitionSummary, QueueSummary};
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::routes::shared::{self, counts_gross, counts_net, options};
+use crate::routes::retries::option_fields;
+use crate::routes::shared::{self, counts_gross, counts_net};
 
 /// All queues, newest first; names and sizes only with `stats=lanes`.
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -21,6 +22,11 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
             lane(&mut json, queue);
         } else {
             row(&mut json, queue);
+            option_fields(
+                &mut json,
+                &queue.options,
+                call.api()?.retry_policy(call.tenant, &queue.name),
+            );
         }
         json.field("createdAt").iso6(queue.created).raw("}");
     }
@@ -51,7 +57,6 @@ fn row(json: &mut Json, queue: &QueueSummary) {
     segments(json, queue.log_files, counts.total);
     counts_net(json.field("messages"), &counts);
     json.field("retainedBytes").i64(queue.retained_bytes);
-    options(json.field("options"), &queue.options);
 }
 
 /// The queue's log files; 0 when its messages lie in logs that it shares.
@@ -72,7 +77,7 @@ pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<
     json.raw("{").field("id").uuid(&queue.id).field("name").string(&queue.name);
     json.field("namespace").string(&queue.options.namespace);
     json.field("task").string(&queue.options.task).field("createdAt").iso6(queue.created);
-    options(json.field("options"), &queue.options);
+    option_fields(&mut json, &queue.options, call.api()?.retry_policy(call.tenant, &queue.name));
     json.field("partitions").raw("[");
     for row in &detail.partitions {
         partition(&mut json, row);

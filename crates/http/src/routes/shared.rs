@@ -10,7 +10,7 @@ use serde::de::MapAccess;
 
 use crate::error::ApiError;
 use crate::json::Json;
-use crate::read::{Fields, List, Name, Object, Text, skip};
+use crate::read::{Fields, List, Name, Object, Text, unknown};
 use crate::routes::PARTITION_DEFAULT;
 
 /// Messages, acknowledgments or operations of one call at most.
@@ -45,7 +45,7 @@ impl<'de> Fields<'de> for Place<'de> {
         match name {
             "queue" => self.queue = map.next_value()?,
             "partition" => self.partition = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }
@@ -66,10 +66,14 @@ impl Place<'_> {
 
 /// A queue's options under the names that `configure` reads.
 pub(crate) fn options<'j>(json: &'j mut Json, options: &QueueOptions) -> &'j mut Json {
+    option_fields(json.raw("{"), options).raw("}")
+}
+
+/// The same without the braces.
+pub(crate) fn option_fields<'j>(json: &'j mut Json, options: &QueueOptions) -> &'j mut Json {
     let number = |json: &mut Json, name: &str, value: i32| {
         json.field(name).i64(i64::from(value));
     };
-    json.raw("{");
     number(json, "priority", options.priority);
     number(json, "leaseTime", options.lease_time);
     number(json, "retryLimit", options.retry_limit);
@@ -94,7 +98,7 @@ pub(crate) fn options<'j>(json: &'j mut Json, options: &QueueOptions) -> &'j mut
         seconds => seconds,
     };
     number(json, "retentionSinkHoldMaxSeconds", hold);
-    json.raw("}")
+    json
 }
 
 /// Counts as lists show them: `pending` without what is leased.
@@ -140,6 +144,12 @@ pub(crate) fn status(status: MessageStatus) -> &'static str {
 /// A number of rows asked for; below 0 it is 0, beyond the machine's width the largest.
 pub(crate) fn count(value: i64) -> usize {
     usize::try_from(value.max(0)).unwrap_or(usize::MAX)
+}
+
+/// The nearest integer, if it is in range.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range is checked")]
+pub(crate) fn rounded(value: f64) -> Option<u32> {
+    (0.0..=f64::from(u32::MAX)).contains(&value).then(|| value.round() as u32)
 }
 
 /// The group that a request means; none or an empty name is queue mode.

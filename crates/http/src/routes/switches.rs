@@ -7,7 +7,7 @@ use serde::de::MapAccess;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, Object, skip};
+use crate::read::{self, Fields, Object, unknown};
 use crate::routes::Op;
 
 /// How keys and timers stand.
@@ -100,7 +100,7 @@ impl<'de> Fields<'de> for Asked {
             "timersSchedule" => &mut self.schedule,
             "timersFire" => &mut self.fire,
             "enabled" => &mut self.enabled,
-            _ => return skip(map),
+            _ => return unknown(name, map),
         };
         // Here `null` is no absence: it may have been meant as either.
         *slot = Some(map.next_value()?);

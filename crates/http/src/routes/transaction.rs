@@ -63,7 +63,8 @@ pub(crate) async fn transaction<A: Api>(
     let pushes = PushBatch::Items(&items);
     let (tenant, request) = (call.tenant, call.request);
     let request = Transaction { tenant, acks, pushes, positions, kv, timers, request };
-    let answer = call.api()?.transaction(request, call.deadline()).await;
+    let answer =
+        call.api()?.transaction_with_delays(request, bundle.ack_delays(), call.deadline()).await;
     let answer = answer.map_err(ApiError::of_transaction)?;
     Ok(match answer {
         TransactionAnswer::RolledBack(rollback) => rolled_back(&id, &rollback),

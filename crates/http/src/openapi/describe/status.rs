@@ -254,3 +254,15 @@ pub(super) const LIVENESS: Described = described(
         "those with the most partitions first",
     )],
 );
+
+pub(super) const STUCK: Described = described(
+    "queues",
+    "Lists partitions whose leases keep expiring without an ack",
+    &[],
+    None,
+    &[(
+        200,
+        "{partitions: {queue: string, partition: string, consumerGroup: string, offset: nat, expiredLeases: nat}[], total: nat, truncated: bool}",
+        "up to 1,000 partitions; every queue and group has a row before any has a second",
+    )],
+);

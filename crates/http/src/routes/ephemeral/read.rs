@@ -5,7 +5,7 @@ use queen_model::FullPolicy;
 use serde::de::{Error, MapAccess};
 
 use crate::error::ApiError;
-use crate::read::{self, Fields, Integer, List, Object, Raw, Text, skip};
+use crate::read::{self, Fields, Integer, List, Object, Raw, Text};
 use crate::routes::shared::ITEMS_MAX;
 
 /// Messages of one push at most.
@@ -53,7 +53,7 @@ impl<'de> Fields<'de> for Push<'de> {
             "queue" => self.queue = map.next_value()?,
             "partition" => self.partition = map.next_value()?,
             "messages" => self.messages = map.next_value()?,
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -73,7 +73,7 @@ impl<'de> Fields<'de> for Message<'de> {
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
             "payload" => self.0 = Some(map.next_value()?),
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl<'de> Fields<'de> for Acks<'de> {
             "queue" => self.queue = map.next_value()?,
             "group" => self.group = map.next_value()?,
             "acks" => self.items = map.next_value()?,
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ impl<'de> Fields<'de> for Ack<'de> {
                 let status = status.map(|status| status.0.to_ascii_lowercase());
                 self.has_failed = match status.as_deref() {
                     None | Some("completed") => false,
-                    Some("failed" | "retry") => true,
+                    Some("failed" | "retry" | "nack" | "error") => true,
                     // A word that nobody knows must not consume anything.
                     Some(_) => {
                         let text = "status must be completed, failed or retry";
@@ -154,7 +154,7 @@ impl<'de> Fields<'de> for Ack<'de> {
                     }
                 };
             }
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -184,7 +184,7 @@ impl<'de> Fields<'de> for Named<'de> {
         match name {
             "queue" => self.queue = map.next_value()?,
             "options" => self.options = map.next_value()?,
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }

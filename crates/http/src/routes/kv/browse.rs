@@ -7,7 +7,7 @@ use super::read::check_namespace;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, Integer, Object, Text, skip};
+use crate::read::{self, Fields, Integer, Object, Text, unknown};
 use crate::routes::shared::wide;
 
 const ROWS: i64 = 100;
@@ -102,7 +102,7 @@ impl<'de> Fields<'de> for Asked<'de> {
             "limit" => self.limit = map.next_value()?,
             "keysOnly" => self.keys_only = map.next_value()?,
             "includeExpired" => self.include_expired = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

@@ -143,7 +143,7 @@ impl<'de> Fields<'de> for Top<'de> {
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
             "operations" => self.operations = Some(map.next_value()?),
-            _ => read::skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -195,7 +195,7 @@ impl<'de> Fields<'de> for Given<'de> {
             "delta" => &mut self.delta,
             "min" => &mut self.min,
             "max" => &mut self.max,
-            _ => return read::skip(map),
+            _ => return read::unknown(name, map),
         };
         *slot = Some(map.next_value()?);
         Ok(())

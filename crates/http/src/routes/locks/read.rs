@@ -105,7 +105,7 @@ impl<'de> Fields<'de> for Given<'de> {
             "limit" => &mut self.limit,
             "token" => &mut self.token,
             "slot" => &mut self.slot,
-            _ => return read::skip(map),
+            _ => return read::unknown(name, map),
         };
         *slot = Some(map.next_value()?);
         Ok(())

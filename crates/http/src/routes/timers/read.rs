@@ -135,7 +135,7 @@ impl<'de> Fields<'de> for Given<'de> {
             "partition" => &mut self.partition,
             "payloadZstd" => &mut self.zstd,
             "encrypted" => &mut self.encrypted,
-            _ => return read::skip(map),
+            _ => return read::unknown(name, map),
         };
         *slot = Some(map.next_value()?);
         Ok(())

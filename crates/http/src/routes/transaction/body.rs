@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::Slot;
 use crate::error::ApiError;
 use crate::options::{KvLimits, SubscribeDefault};
-use crate::read::{self, Fields, Leading, List, Object, Raw, Text, skip};
+use crate::read::{self, Fields, Leading, List, Object, Raw, Text, unknown};
 use crate::routes::kv::{self, KvOps};
 use crate::routes::push::PARTITION_DEFAULT;
 use crate::routes::shared::ITEMS_MAX;
@@ -102,6 +102,9 @@ impl<'a> Bundle<'a> {
                     ack_ids.push(id);
                 }
                 Kind::Push => {
+                    if operation.delay.is_some() {
+                        crate::warning::warn("delayMs has no effect on a push: use a timer");
+                    }
                     let before = items.len();
                     operation.put_items(&mut items)?;
                     order.extend((before..items.len()).map(Slot::Push));
@@ -113,6 +116,16 @@ impl<'a> Bundle<'a> {
             return Err("the transaction has no parts".to_owned());
         }
         Ok(Shape { acks, ack_ids, items, positions, order })
+    }
+
+    /// The redelivery delay that each acknowledgment asks for.
+    pub(crate) fn ack_delays(&self) -> Vec<Option<u32>> {
+        ack::delays(
+            self.operations
+                .iter()
+                .filter(|operation| operation.kind == Kind::Ack)
+                .map(|operation| operation.delay),
+        )
     }
 
     /// The one lease id that the whole body names, if it is one.
@@ -195,7 +208,7 @@ impl<'de> Fields<'de> for Top<'de> {
             "positions" => &mut self.positions,
             "kv" => &mut self.kv,
             "timers" => &mut self.timers,
-            _ => return skip(map),
+            _ => return unknown(name, map),
         };
         *slot = Some(map.next_value()?);
         Ok(())
@@ -219,6 +232,7 @@ struct Operation<'a> {
     partition_id: Option<Raw<'a>>,
     status: Option<Text<'a>>,
     error: Option<Raw<'a>>,
+    delay: Option<ack::Delay>,
     items: Option<Leading<Item<'a>>>,
     /// On the heap, so that the other operations are small.
     inline: Option<Box<push::Item<'a>>>,
@@ -249,6 +263,7 @@ impl<'de> Fields<'de> for Operation<'de> {
             "partitionId" => self.partition_id = map.next_value()?,
             "status" => self.status = map.next_value()?,
             "error" => self.error = map.next_value()?,
+            "delayMs" => self.delay = map.next_value()?,
             "items" => self.items = map.next_value()?,
             _ => self.inline.get_or_insert_default().field(name, map)?,
         }
@@ -317,6 +332,8 @@ impl Operation<'_> {
             lease: self.lease.as_ref().map(lent),
             status: self.status.as_ref().map(lent),
             error: self.error,
+            group: None,
+            delay: self.delay,
         };
         let group = shared::group(self.group.as_ref().map(|group| &*group.0));
         Ok((&id.0, TransactionAck { group, item: item.into_item() }))
@@ -366,7 +383,7 @@ impl<'de> Fields<'de> for Position<'de> {
             "offset" => self.offset = Some(map.next_value()?),
             "metadata" => self.metadata = map.next_value()?,
             "subscriptionMode" => self.mode = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

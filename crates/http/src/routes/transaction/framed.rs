@@ -60,7 +60,8 @@ pub(super) async fn transaction<A: Api>(
     let pushes = PushBatch::Framed(&groups, call.sub);
     let (tenant, request) = (call.tenant, call.request);
     let request = Transaction { tenant, acks, pushes, positions, kv, timers, request };
-    let answer = call.api()?.transaction(request, call.deadline()).await;
+    let answer =
+        call.api()?.transaction_with_delays(request, bundle.ack_delays(), call.deadline()).await;
     let (acks, pushes, kv, timers) = match answer.map_err(ApiError::of_transaction)? {
         TransactionAnswer::RolledBack(rollback) => return Ok(rolled_back(&id, &rollback)),
         TransactionAnswer::KeyRefused(refused) => {

@@ -1,0 +1,100 @@
+//! What partitions that wait for a retry cost the healthy partitions of the same queue and group.
+
+use anyhow::{Context, ensure};
+use serde_json::{Value, json};
+
+use crate::drain::{Ask, Drain, Goal, Work};
+use crate::http::Client;
+use crate::load::Shape;
+use crate::measure::Line;
+use crate::node::Node;
+use crate::scenarios::{Bed, drain_limit, warm_up};
+use crate::table::{median, sorted};
+
+const QUEUE: &str = "backoff";
+const CONNECTIONS: u32 = 32;
+const RATIO_MIN: f64 = 0.9;
+
+/// Push, pop and ack of single messages, alternately with `waiting` partitions in backoff and without those partitions.
+pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line> {
+    let mut runs = [Vec::new(), Vec::new()];
+    for pair in 0..bed.options.pairs {
+        for side in [pair % 2, 1 - pair % 2] {
+            runs[side].push(run(bed, [0, waiting][side]).await?);
+        }
+    }
+    let [without, with] = runs.each_ref().map(|runs| sorted(&Vec::from_iter(runs), "msg_s"));
+    let ratio = median(&with) / median(&without);
+    let mut line = Line::default();
+    let measured =
+        format!("{:.0} against {:.0} per second, {ratio:.2} x", median(&with), median(&without));
+    line.case(&format!("{waiting} partitions in backoff"), &measured);
+    line.require(&format!("at least {RATIO_MIN} x"), ratio >= RATIO_MIN);
+    line.add("rates_without", without);
+    line.add("rates", with);
+    line.is_wrong = runs.iter().flatten().any(|run| run.is_wrong);
+    Ok(line)
+}
+
+async fn run(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line> {
+    let scratch = bed.scratch()?;
+    let node = Node::start(&bed.broker(), scratch.path()).await?;
+    fail_partitions(&node, waiting).await?;
+    let load = bed.load(QUEUE, CONNECTIONS, Shape::OneLane(1));
+    // The checkpoint of the set-up is not part of the measurement.
+    tokio::time::sleep(super::REST).await;
+    warm_up(&load, &node).await?;
+    let drain = Drain {
+        queue: QUEUE.to_owned(),
+        connections: CONNECTIONS,
+        lanes: load.lanes,
+        ask: Ask::fixed(1, 1),
+        work: Work::None,
+        limit: bed.options.time * 6 + drain_limit(0),
+    };
+    let goal = Goal::open();
+    let pushing = async {
+        let pushed = load.run(&node).await;
+        goal.set(pushed.as_ref().map_or(0, |pushed| pushed.messages));
+        pushed
+    };
+    let (pushed, drained) = tokio::join!(pushing, drain.run(node.port, goal.clone()));
+    let (pushed, drained) = (pushed?, drained?);
+    let mut line = Line::default();
+    line.number("msg_s", (drained.messages as f64 / drained.seconds).round());
+    line.verdict(drained.check.verdict(&pushed.confirmed));
+    node.stop()?;
+    Ok(line)
+}
+
+/// Creates partitions whose only message waits an hour for its retry.
+async fn fail_partitions(node: &Node, count: u32) -> anyhow::Result<()> {
+    let mut client = Client::connect(node.port).await?;
+    post(&mut client, "configure", json!({"queue": QUEUE, "options": {"retryDelay": 3_600_000}}))
+        .await?;
+    for first in (0..count).step_by(64) {
+        let item = |n| json!({"queue": QUEUE, "partition": format!("waiting-{n}"), "payload": n});
+        let items: Vec<Value> = (first..count.min(first + 64)).map(item).collect();
+        post(&mut client, "push", json!({"items": items})).await?;
+        let popped = client.get(&format!("/api/v1/pop/queue/{QUEUE}?partitions=64")).await?;
+        let popped: Value = serde_json::from_slice(popped.body)?;
+        let nack = |message: &Value| json!({"transactionId": message["transactionId"], "partitionId": message["partitionId"], "status": "failed"});
+        let nacks: Vec<Value> = popped["messages"]
+            .as_array()
+            .context("the pop has no messages")?
+            .iter()
+            .map(nack)
+            .collect();
+        let counts =
+            post(&mut client, "ack/batch", json!({"acknowledgments": nacks, "answer": "counts"}))
+                .await?;
+        ensure!(counts["success"] == items.len(), "unexpected ack counts: {counts}");
+    }
+    Ok(())
+}
+
+async fn post(client: &mut Client, route: &str, body: Value) -> anyhow::Result<Value> {
+    let response = client.post(&format!("/api/v1/{route}"), body.to_string().as_bytes()).await?;
+    ensure!(response.status < 300, "{route}: {} {}", response.status, response.excerpt());
+    Ok(serde_json::from_slice(response.body)?)
+}

@@ -1,0 +1,121 @@
+//! Imperfect requests: read as they were meant, warned about, or refused.
+
+use serde_json::json;
+
+use super::{Rig, all_succeed, numbers};
+
+const SEEK: &str = "/api/v1/consumer-groups/g/queues/q/seek";
+const CONSUME: &str = "consumerGroup=g&subscriptionMode=earliest&autoAck=true";
+
+#[track_caller]
+fn assert_warns(rig: &Rig, expected: &str) {
+    let warnings = &rig.client.warnings;
+    assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{expected}: {warnings:?}");
+}
+
+#[test]
+fn a_seek_takes_its_target_from_the_query_string_or_the_body() {
+    let mut rig = Rig::new();
+    rig.push("q", "p", 0..2);
+    for (query, body, expected) in [
+        ("timestamp=latest", "", 0),
+        ("timestamp=2020-01-01", "", 2),
+        ("timestamp=2020-01-01T00:00:00+01:00", "{}", 2),
+        ("", "\u{feff}{\"timestamp\":\"earliest\"}", 2),
+        ("", r#"{"timestamp":1577836800000}"#, 2),
+    ] {
+        assert_eq!(
+            rig.client.send("POST", &format!("{SEEK}?{query}"), body).0,
+            200,
+            "{query} {body}"
+        );
+        assert_eq!(rig.pop("q", CONSUME).len(), expected, "{query} {body}");
+    }
+}
+
+#[test]
+fn a_destructive_route_refuses_what_it_would_ignore() {
+    let mut rig = Rig::new();
+    rig.push("q", "p", 0..3);
+    rig.pop("q", &format!("{CONSUME}&batch=1"));
+    for (method, path, body) in [
+        ("POST", &*format!("{SEEK}?timestmap=2020-01-01"), ""),
+        ("POST", &format!("{SEEK}?timestamp="), ""),
+        ("POST", &format!("{SEEK}?toEnd=false"), ""),
+        ("POST", &format!("{SEEK}?timestamp=2020-01-01"), r#"{"toEnd":true}"#),
+        ("POST", SEEK, r#"{"toEnd":true,"partition":"other"}"#),
+        ("DELETE", "/api/v1/resources/queues/q?dryRun=true", ""),
+        ("DELETE", "/api/v1/resources/queues/q", r#"{"partition":"other"}"#),
+        ("DELETE", "/api/v1/consumer-groups/g?queue=other", ""),
+        ("DELETE", "/api/v1/dlq?queue=other&queue=q", ""),
+        ("DELETE", "/api/v1/dlq?queue=q&group=other", ""),
+        ("DELETE", "/api/v1/kv/ns/key", r#"{"expected":1}"#),
+        ("POST", "/api/v1/ephemeral/reset", r#"{"queue":"e","partition":"other"}"#),
+    ] {
+        assert_eq!(rig.client.send(method, path, body).0, 400, "{path} {body}");
+    }
+    assert_eq!(numbers(&rig.pop("q", CONSUME)), [1, 2]);
+}
+
+#[test]
+fn input_without_effect_is_named_in_a_warning() {
+    let mut rig = Rig::new();
+    for (options, expected) in [
+        (json!({"leasetime": 5}), "\"leasetime\" (did you mean leaseTime?)"),
+        (json!({"retryLimit": -1}), "retryLimit"),
+        (json!({"ttl": 1}), "ttl"),
+        (json!({"maxSize": 1}), "maxSize"),
+        (json!({"retentionSeconds": 60}), "retentionEnabled"),
+        (json!({"mode": "replace"}), "outside options"),
+    ] {
+        rig.configure("q", &options);
+        assert_warns(&rig, expected);
+    }
+    assert_eq!(
+        rig.client.get("/api/v1/resources/queues/q")["warnings"].as_array().unwrap().len(),
+        4
+    );
+    rig.client
+        .post("/api/v1/push", &json!({"items": [{"queue": "r", "partiton": "p", "payload": 1}]}));
+    assert_warns(&rig, "partiton");
+    for (query, expected) in [
+        ("consumer_group=g", "did you mean consumerGroup"),
+        ("batch=0", "batch"),
+        ("consumerGroup=g&subscriptionFrom=yesterday", "\"yesterday\""),
+        ("consumerGroup=g&subscriptionMode=newest", "\"newest\""),
+        ("subscriptionMode=new", "without consumerGroup"),
+    ] {
+        rig.pop("q", query);
+        assert_warns(&rig, expected);
+    }
+    let defaults = rig.configure("fresh", &json!({}))["options"].clone();
+    rig.configure("fresh", &defaults);
+    assert_eq!(rig.client.warnings, [""; 0]);
+    let (_, log) = rig.node.stop();
+    assert!(format!("{log:?}").contains("request warning: ttl has no effect"));
+}
+
+#[test]
+fn an_ack_is_not_misread() {
+    let mut rig = Rig::new();
+    rig.push("q", "p", 0..1);
+    let pop = "consumerGroup=g&subscriptionMode=all";
+    for status in ["nack", "error"] {
+        let messages = rig.pop("q", pop);
+        assert!(messages.len() == 1 && all_succeed(&rig.ack(Some("g"), &messages, status)));
+    }
+    let messages = rig.pop("q", pop);
+    let mut unfenced = messages.clone();
+    unfenced[0]["leaseId"].take();
+    for messages in [&messages, &unfenced] {
+        let results = rig.ack(None, messages, "completed");
+        assert!(results[0]["error"].as_str().unwrap().ends_with("consumerGroup of its pop, \"g\""));
+    }
+    let items = [messages[0].clone(), json!({"transactionId": "x", "partitionId": "99"})];
+    let batch = json!({"acknowledgments": items, "status": "retry", "answer": "counts"});
+    let counts = rig.client.post("/api/v1/ack/batch", &batch);
+    assert_eq!(counts, json!({"count": 2, "success": 1, "failed": 1, "error": "no partition 99"}));
+    let messages = rig.pop("q", pop);
+    rig.ack(Some("g"), &messages, "finished");
+    assert_warns(&rig, "\"finished\" is treated as completed");
+}

@@ -1,0 +1,61 @@
+//! Retry options, settings and reports over HTTP.
+
+use serde_json::json;
+
+use super::{Rig, numbers};
+
+#[test]
+fn the_delay_comes_from_the_ack_or_the_queue_or_the_node() {
+    let mut rig = Rig::with(&[("QUEEN_DEFAULT_RETRY_DELAY_MS", "600000")]);
+    let options =
+        json!({"retryDelay": 1000, "retryBackoff": 1.5, "retryJitter": 0.2, "maxDeliveries": 5});
+    let policy = json!({"delayMs": 1000, "source": "queue", "backoff": 1.5, "delayMaxMs": 3_600_000, "jitter": 0.2,
+        "retryLimit": 3, "maxDeliveries": 5});
+    assert_eq!(rig.configure("own", &options)["retryPolicy"], policy);
+    assert_eq!(rig.configure("q", &json!({}))["retryPolicy"]["source"], "node");
+    for options in
+        [json!({"retryBackoff": 0.5}), json!({"retryJitter": 20}), json!({"maxDeliveries": -1})]
+    {
+        let body = json!({"queue": "own", "options": options}).to_string();
+        assert_eq!(rig.client.send("POST", "/api/v1/configure", &body).0, 400, "{options}");
+    }
+
+    rig.push("q", "p", 0..1);
+    let mut nack = json!({"transactionId": "p-0", "partitionId": rig.pop("q", "")[0]["partitionId"], "status": "failed", "delayMs": 20});
+    rig.client.post("/api/v1/ack", &nack);
+    assert_eq!(numbers(&rig.pop("q", "wait=true")), [0]);
+    nack["type"] = json!("ack");
+    rig.client.post("/api/v1/transaction", &json!({"operations": [nack]}));
+    assert_eq!(numbers(&rig.pop("q", "wait=true")), [0]);
+    nack["delayMs"].take();
+    rig.client.post("/api/v1/transaction", &json!({"operations": [nack]}));
+
+    let mut rig = rig.restarted(&[]);
+    assert!(rig.pop("q", "").is_empty());
+    assert_eq!(rig.client.get("/api/v1/resources/queues/own")["retryPolicy"], policy);
+}
+
+#[test]
+fn a_stuck_partition_is_named() {
+    let mut rig = Rig::new();
+    rig.configure("q", &json!({"leaseTime": 1, "retryLimit": 2}));
+    rig.push("q", "p", 0..1);
+    for _ in 0..4 {
+        assert_eq!(numbers(&rig.pop("q", "wait=true&consumerGroup=g&subscriptionMode=all")), [0]);
+    }
+    let row = json!({"queue": "q", "partition": "p", "consumerGroup": "g", "offset": 0, "expiredLeases": 3});
+    assert_eq!(rig.client.get("/api/v1/resources/stuck-partitions")["partitions"], json!([row]));
+    let metrics = ureq::get(format!("http://{}/metrics/prometheus", rig.node.address()))
+        .config()
+        .proxy(None)
+        .build()
+        .call();
+    let metrics = metrics.unwrap().body_mut().read_to_string().unwrap();
+    assert!(
+        metrics.contains(
+            r#"queen_stuck_partition_expired_leases{queue="q",partition="p",group="g"} 3"#
+        )
+    );
+    let (_, log) = rig.node.stop();
+    assert!(format!("{log:?}").contains("partition is stuck"));
+}

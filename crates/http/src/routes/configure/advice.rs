@@ -1,0 +1,50 @@
+//! Queue options that are stored but do not do what their names suggest.
+
+use queen_model::{QueueOptions, RetryOptions, RetryPolicy};
+
+/// Each affected option with its problem. Defaults have none.
+pub(crate) fn problems(
+    options: &QueueOptions,
+    policy: Option<RetryPolicy>,
+) -> impl Iterator<Item = (&'static str, &'static str)> {
+    const NEGATIVE: &str = "is negative and is treated as 0";
+    const NO_SWITCH: &str = "has no effect unless retentionEnabled is true";
+    const NO_DELAY: &str = "has no effect while retries are immediate: set retryDelay";
+    const OTHER_SWITCH: &str =
+        "has no effect unless deadLetterQueue and dlqAfterMaxRetries are both false";
+    let (retry, plain) =
+        (policy.map(|policy| policy.options).unwrap_or_default(), RetryOptions::default());
+    let is_immediate = policy.is_some_and(|policy| policy.delay_ms == 0);
+    let retains = options.retention_enabled;
+    let has_age = options.retention_seconds > 0 || options.completed_retention_seconds > 0;
+    let keeps_letters = options.files_dead_letters();
+    let caps_first_delay =
+        retry.delay_max_ms > 0 && i64::from(retry.delay_max_ms) < options.retry_delay.into();
+    #[rustfmt::skip]
+    let rules = [
+        ("ttl", ![0, QueueOptions::configured().ttl].contains(&options.ttl), "has no effect: to delete old messages, set retentionSeconds and retentionEnabled"),
+        ("maxSize", options.max_queue_size != 0, "has no effect: the size of a queue is not limited"),
+        ("priority", options.priority != 0, "has no effect: queues are served in turn"),
+        ("minPopWaitTime", options.min_pop_wait_time != 0, "has no effect: to collect larger batches, set windowBuffer"),
+        ("leaseTime", options.lease_time < 1, "is below 1 and is treated as 1 second"),
+        ("retryLimit", options.retry_limit < 0, "is negative and is treated as 0: a failed message is not retried"),
+        ("retryDelay", options.retry_delay < 0, NEGATIVE),
+        ("delayedProcessing", options.delayed_processing < 0, NEGATIVE),
+        ("windowBuffer", options.window_buffer < 0, NEGATIVE),
+        ("maxWaitTimeSeconds", options.max_wait_time_seconds < 0, NEGATIVE),
+        ("maxWaitTimeSeconds", (1..=options.delayed_processing).contains(&options.max_wait_time_seconds), "removes messages before delayedProcessing lets them be delivered"),
+        ("retentionSeconds", options.retention_seconds < 0, NEGATIVE),
+        ("retentionSeconds", options.retention_seconds > 0 && !retains, NO_SWITCH),
+        ("completedRetentionSeconds", options.completed_retention_seconds < 0, NEGATIVE),
+        ("completedRetentionSeconds", options.completed_retention_seconds > 0 && !retains, NO_SWITCH),
+        ("retentionSinkHold", !options.retention_sink_hold.is_empty() && !retains, NO_SWITCH),
+        ("retentionEnabled", retains && !has_age, "has no effect without retentionSeconds or completedRetentionSeconds"),
+        ("deadLetterQueue", !options.dead_letter_queue && keeps_letters, OTHER_SWITCH),
+        ("dlqAfterMaxRetries", !options.dlq_after_max_retries && keeps_letters, OTHER_SWITCH),
+        ("retryBackoff", retry.backoff != plain.backoff && is_immediate, NO_DELAY),
+        ("retryJitter", retry.jitter != 0 && is_immediate, NO_DELAY),
+        ("retryDelayMax", retry.delay_max_ms != 0 && is_immediate, NO_DELAY),
+        ("retryDelayMax", caps_first_delay && !is_immediate, "is below retryDelay and shortens it: both are in milliseconds"),
+    ];
+    rules.into_iter().filter(|(_, applies, _)| *applies).map(|(name, _, problem)| (name, problem))
+}

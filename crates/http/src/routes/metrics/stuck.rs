@@ -1,0 +1,26 @@
+//! Series that name stuck partitions.
+
+use queen_broker::api::Api;
+
+use super::queues::Series;
+
+/// Partitions that get a series. Their names are unbounded, so there are fewer than in other families.
+const NAMED_MAX: usize = 100;
+
+pub(super) fn add(series: &mut Series, api: &impl Api) {
+    let stuck = api.stuck_partitions(None, NAMED_MAX);
+    series.single(
+        "queen_stuck_partitions",
+        "partitions whose leases keep expiring, once for each group",
+        stuck.total,
+    );
+    let rows = stuck.rows.into_iter().map(|row| {
+        let labels = vec![("queue", row.queue), ("partition", row.partition), ("group", row.group)];
+        (row.tenant, labels, row.expired_leases)
+    });
+    series.gauge(
+        "queen_stuck_partition_expired_leases",
+        "leases that expired without progress, for the first 100 of queen_stuck_partitions",
+        rows.collect(),
+    );
+}
