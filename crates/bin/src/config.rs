@@ -279,6 +279,8 @@ settings! {
             "Remove partitions that are empty and that nobody used for `PARTITION_CLEANUP_DAYS`";
         cleanup_days: u64 = ["PARTITION_CLEANUP_DAYS"], "30", (0, 36_500), "days",
             "Age at which an empty partition that nobody uses is removed; 0 is at once";
+        cleanup_seconds: values::Override = ["PARTITION_CLEANUP_SECONDS"], "", (60, 3_153_600_000), "s",
+            "Overrides `PARTITION_CLEANUP_DAYS`. A partition is always kept until the deduplication window of its last message has passed";
         traces_kept_s: u64 = ["QUEEN_RAFT_TRACE_RETENTION_S"], "604800", (1, 2_147_483_647), "s",
             "How long the traces of messages are kept";
     }
@@ -339,6 +341,8 @@ settings! {
     "metrics" {
         metrics: bool = ["QUEEN_RAFT_METRICS"], "true", ANY, "",
             "Series of log, store, retention and consumption in /metrics/prometheus; most alert rules need them";
+        lag_cursors_max: u64 = ["QUEEN_METRICS_GROUP_LAG_MAX_CURSORS"], "200000", (0, 1 << 40), "cursors",
+            "With more cursors than this, the `queen_consumer_group_*` series are omitted and `queen_consumer_group_lag_complete` is 0";
         history_every_ms: u64 = ["METRICS_FLUSH_MS"], "60000", (1000, 3_600_000), "ms",
             "Time that one row of the node's own history covers";
         history_days: u64 = ["METRICS_RETENTION_DAYS"], "7", (1, 3650), "days",
@@ -347,6 +351,11 @@ settings! {
 }
 
 impl Settings {
+    /// Seconds after which an unused partition is removed; `None` for never.
+    pub(crate) fn cleanup_age_s(&self) -> Option<u64> {
+        self.cleanup_enabled.then(|| self.cleanup_seconds.0.unwrap_or(self.cleanup_days * 86_400))
+    }
+
     /// Reads and checks all settings.
     ///
     /// # Errors
@@ -446,6 +455,15 @@ mod tests {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let environment = Environment::new(pairs);
         Settings::read(&environment).map_err(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn cleanup_seconds_override_the_days() {
+        for (seconds, expected) in [("", 172_800), ("90", 90), ("1", 60)] {
+            let pairs = [("PARTITION_CLEANUP_DAYS", "2"), ("PARTITION_CLEANUP_SECONDS", seconds)];
+            assert_eq!(read(&pairs).unwrap().cleanup_age_s(), Some(expected));
+        }
+        refused("PARTITION_CLEANUP_SECONDS", "1h");
     }
 
     fn refused(name: &str, value: &str) {

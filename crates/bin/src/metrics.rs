@@ -3,6 +3,8 @@
 //! The recorder is not installed for the process: whoever has something to count gets it and registers handles,
 //! so several nodes in one process keep apart.
 
+mod io;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -120,6 +122,7 @@ impl NodeMetrics {
         for (counter, value) in self.served.iter().zip(served(&self.stats)) {
             counter.absolute(value.load(Ordering::Relaxed));
         }
+        io::update(&*self.recorder);
         self.handle.render()
     }
 }

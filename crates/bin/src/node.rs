@@ -66,6 +66,7 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     })?;
     node.api().set_default_retry_delay(u32::try_from(settings.retry_delay_ms).unwrap_or(u32::MAX));
     boot.hooks.set(node.idle_hook(), Arc::new(|| {}));
+    node.api().set_lag_cursors_max(settings.lag_cursors_max);
     Ok(OpenNode { node, _lock: lock })
 }
 
@@ -237,8 +238,6 @@ fn storage(settings: &Settings) -> StorageOptions {
     storage
 }
 
-const DAY_S: u64 = 86_400;
-
 fn options(settings: &Settings, dir: PathBuf) -> anyhow::Result<NodeOptions> {
     let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
     let small = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
@@ -272,7 +271,7 @@ fn options(settings: &Settings, dir: PathBuf) -> anyhow::Result<NodeOptions> {
             pop_margin_us: signed(settings.pop_reply_margin_ms).saturating_mul(1000),
             idle_unload_s: signed(settings.idle_unload_s),
             hash_window_min_s: signed(settings.txn_window_min_s),
-            cleanup_s: settings.cleanup_enabled.then(|| signed(settings.cleanup_days * DAY_S)),
+            cleanup_s: settings.cleanup_age_s().map(signed),
             key_sweep_us: signed(settings.kv_sweep_ms).saturating_mul(1000),
             key_sweep_rows: size(settings.kv_sweep_limit),
             ..CycleLimits::default()

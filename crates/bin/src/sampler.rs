@@ -2,13 +2,15 @@
 
 pub(crate) mod queues;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use queen_broker::api::Api;
-use queen_dash::history::{Count, Gauge, History, Row};
+use queen_dash::history::{Count, DiskUsage, Gauge, History, Row};
 use queen_http::HttpStats;
+use queen_io::{Disk, RealDisk};
 use tokio::sync::oneshot;
 use tracing::warn;
 
@@ -25,6 +27,8 @@ pub(crate) struct Sampler {
     pub(crate) history: Arc<History>,
     pub(crate) stats: Arc<HttpStats>,
     pub(crate) metrics: Arc<NodeMetrics>,
+    /// The data directory.
+    pub(crate) dir: PathBuf,
     /// Time that one row covers.
     pub(crate) every: Duration,
 }
@@ -115,7 +119,16 @@ impl Sampler {
 
     async fn keep(&self, minute: u32, row: Row) {
         let history = Arc::clone(&self.history);
-        let kept = tokio::task::spawn_blocking(move || history.add(minute, &row)).await;
+        let dir = self.dir.clone();
+        let add = move || {
+            // If the volume does not report its usage, the row has none.
+            let space = RealDisk.space(&dir).ok().flatten();
+            let usage = space.map(|space| {
+                DiskUsage::new(space.used, space.used.saturating_add(space.available))
+            });
+            history.add(minute, &row.with_disk(usage))
+        };
+        let kept = tokio::task::spawn_blocking(add).await;
         if let Ok(Err(error)) = kept {
             warn!("a row of this node's history is not kept: {error}");
         }
@@ -168,6 +181,7 @@ mod tests {
             history: Arc::new(history),
             stats: Arc::clone(&stats),
             metrics,
+            dir: directory.path().into(),
             every: Duration::from_mins(1),
         };
         let mut before = sampler.counters().map(|(_, value)| value);

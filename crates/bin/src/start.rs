@@ -176,6 +176,7 @@ impl Node<'_> {
                 history: Arc::clone(&rows),
                 stats,
                 metrics,
+                dir: (&self.settings.dir).into(),
                 every: Duration::from_millis(self.settings.history_every_ms),
             };
             let server = self.settings.server_id.0.clone();

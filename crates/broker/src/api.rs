@@ -15,6 +15,7 @@ mod kv;
 mod letters;
 mod members;
 mod messages;
+mod monitoring;
 mod overview;
 mod queues;
 mod reads;
@@ -58,6 +59,7 @@ pub use messages::{
     ConsumeMode, DamagedMessages, MESSAGES_DEPTH_MAX, MessageDetail, MessageGroup, MessagePage,
     MessageQuery, MessageRow, MessageStatus, PartitionRef,
 };
+pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals};
 pub use overview::{Label, LabelSummary, Overview, Spread};
 pub use queen_planner::consume::{BatchSettled, BatchStep};
 pub use queen_planner::kv::{

@@ -129,6 +129,7 @@ pub struct Cycle {
     pops: Table<u64, PendingPop>,
     /// Pops of each group that are waiting or under way.
     popping: Table<EngineGroup, u32>,
+    rotation: pops::Rotation,
     tickets: u64,
     waiters: Waiters,
     /// Ends of parked pops.
@@ -192,6 +193,7 @@ impl Cycle {
             transactions: Table::default(),
             pops: Table::default(),
             popping: Table::default(),
+            rotation: pops::Rotation::default(),
             tickets: 0,
             waiters: Waiters::default(),
             deadlines: BTreeSet::new(),

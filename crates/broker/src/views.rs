@@ -4,6 +4,7 @@
 //! V2. What the logs hold is shown verified or not at all: damage is an error, and is said in the node's health.
 //! V3. Whatever a request asks for, there is a ceiling to the rows, the bytes and the look-ups that it gets.
 
+mod backlog;
 mod browse;
 mod changed;
 mod dead_letters;
@@ -12,6 +13,8 @@ mod fetch;
 mod figures;
 mod groups;
 mod kv;
+mod lag_report;
+mod lagging;
 mod message;
 mod oldest;
 mod opened;
@@ -19,6 +22,7 @@ mod overview;
 mod queues;
 mod recent;
 mod sampled;
+mod starts;
 mod stored;
 mod streams;
 mod timers;
@@ -30,8 +34,10 @@ pub(crate) use changed::changed;
 pub(crate) use dead_letters::{dead_letters, letter_payload, letters_of_group};
 pub(crate) use depth::{busy, depth};
 pub(crate) use fetch::{Fetch, offsets};
-pub(crate) use groups::{group, groups, lagging, positions, positions_in};
+pub(crate) use groups::{group, groups, positions, positions_in};
 pub(crate) use kv::{kv_namespaces, kv_page};
+pub(crate) use lag_report::lag_report;
+pub(crate) use lagging::lagging;
 pub(crate) use message::{message, numbered};
 pub(crate) use overview::{labels, liveness, overview};
 pub(crate) use queues::{queue, queues};

@@ -14,7 +14,7 @@ export function comb(open) {
   const legend = h("p", { class: "legend" });
   const element = h("div", null, drawing, legend);
 
-  function draw({ partitions, walked }) {
+  function draw({ partitions, walked, truncated }) {
     // By name, not by rank: a cell keeps its place while its colour changes.
     const rows = [...partitions].sort((a, b) => order(a.queue, b.queue) || order(a.partition, b.partition));
     const most = Math.max(0, ...rows.map((row) => row.pending));
@@ -35,7 +35,8 @@ export function comb(open) {
       drawing,
       rows.map((row, at) => cell(row, most, size, [at % columns, Math.floor(at / columns)], open)),
     );
-    const left = walked > rows.length ? `The fullest ${count(rows.length)} of ${count(walked)}. ` : "";
+    const among = truncated ? `the first ${count(walked)}; the others were not examined` : count(walked);
+    const left = walked > rows.length ? `The fullest ${count(rows.length)} of ${among}. ` : "";
     show(legend, left, "Waiting in a partition: ", h("span", { class: "shades" }, "0 ", scale(), ` ${count(most)}`));
   }
 

@@ -1,4 +1,6 @@
-// Times to look back over.
+// Times to look back over, and what a history lacks.
+
+import { h } from "./dom.js";
 
 const HOUR = 60;
 
@@ -9,3 +11,12 @@ export const TIMES = {
   day: ["day", 24 * HOUR],
   week: ["week", 7 * 24 * HOUR],
 };
+
+/** A note for a response that lacks nodes, steps or queues. */
+export function gaps({ nodesMissing = [], truncated } = {}) {
+  const reasons = [
+    nodesMissing.length > 0 && `no response from node ${nodesMissing.join(", ")}`,
+    truncated && "the oldest steps or the least busy queues are omitted",
+  ].filter(Boolean);
+  return reasons.length > 0 && h("p", { class: "note" }, `This history is incomplete: ${reasons.join("; ")}.`);
+}

@@ -6,10 +6,11 @@
 //!
 //! ```text
 //! file  a ring of slots for each step: 420 of minutes, 104 of quarters, 87,600 of hours; what was never written takes no space
-//! slot  [xxh3 of the rest u64][minute u32][how many numbers u64][a row's numbers, u64 each], zeros up to 512 bytes
+//! slot  [xxh3 of the rest u64][minute u32][how many numbers u64][a row's numbers, u64 each][disk usage, 6 u64], zeros up to 512 bytes
 //! ```
 //! All little-endian.
 
+mod disk;
 pub mod queues;
 mod row;
 
@@ -21,6 +22,7 @@ use std::sync::{Mutex, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use disk::DiskUsage;
 pub use row::{Count, Gauge, Level, Row};
 
 /// Rows that cover as many minutes each.
@@ -43,7 +45,7 @@ const SLOT: usize = 512;
 const SUM: usize = 8;
 /// What stands before the numbers.
 const HEAD: usize = 20;
-const _: () = assert!(HEAD + 8 * row::VALUES <= SLOT, "a row must fit");
+const _: () = assert!(HEAD + 8 * (row::VALUES + disk::VALUES) <= SLOT, "a row must fit");
 /// Where the file ends at the most.
 const BYTES_MAX: u64 = (524 + 3_650 * 24) * SLOT as u64;
 
@@ -155,6 +157,7 @@ fn encoded(minute: u32, row: &Row) -> Vec<u8> {
     slot.extend(minute.to_le_bytes());
     slot.extend((values.len() as u64).to_le_bytes());
     slot.extend(values.into_iter().flat_map(u64::to_le_bytes));
+    slot.extend(row.disk().into_iter().flat_map(DiskUsage::values).flat_map(u64::to_le_bytes));
     slot.resize(SLOT, 0);
     let sum = sum_of(&slot);
     slot.splice(..SUM, sum);
@@ -168,8 +171,9 @@ fn decoded(minute: u32, slot: &[u8; SLOT]) -> Option<Row> {
     }
     let count = u64::from_le_bytes(head.get(SUM + 4..)?.try_into().ok()?);
     let (values, _) = rest.as_chunks();
-    let values = values.get(..usize::try_from(count).ok()?)?;
-    Row::from_values(&values.iter().copied().map(u64::from_le_bytes).collect::<Vec<_>>())
+    let values: Vec<u64> = values.iter().copied().map(u64::from_le_bytes).collect();
+    let (values, disk) = values.split_at_checked(usize::try_from(count).ok()?)?;
+    Some(Row::from_values(values)?.with_disk(DiskUsage::from_values(disk)))
 }
 
 fn sum_of(slot: &[u8]) -> [u8; SUM] {
@@ -187,6 +191,23 @@ mod tests {
     fn counts(history: &History, range: (u32, u32), width: u32) -> Vec<(u32, u64)> {
         let rows = history.read(range, width).unwrap();
         rows.into_iter().map(|(minute, row)| (minute, row.count(Count::PushMessages))).collect()
+    }
+
+    #[test]
+    fn a_slot_of_the_first_release_is_read_and_extended() {
+        let mut slot = [0; SLOT];
+        // Minute 7, 54 numbers, 1 sample, 9 pushed messages.
+        (slot[8], slot[12], slot[20], slot[36]) = (7, 54, 1, 9);
+        let sum = sum_of(&slot);
+        slot[..SUM].copy_from_slice(&sum);
+        let mut old = decoded(7, &slot).unwrap();
+        assert_eq!((old.count(Count::PushMessages), old.disk()), (9, None));
+        for used in [30, 10] {
+            old.add(&row(1).with_disk(Some(DiskUsage::new(used, 100))));
+        }
+        let new = decoded(7, &encoded(7, &old).try_into().unwrap()).unwrap();
+        assert_eq!(new.disk().unwrap().values(), [2, 10, 30, 10, 40, 100]);
+        assert_eq!(new.values().len(), 54, "older nodes accept no other length");
     }
 
     #[test]

@@ -42,6 +42,8 @@ enum Shape {
     NoRoute(String),
     /// `{"error":code,"reason","detail"}`, as the routes of keys have it.
     Reasoned(&'static str, &'static str),
+    /// The same, with the reason repeated in `code`.
+    ReasonAsCode(&'static str, &'static str),
 }
 
 /// A request that is not carried out.
@@ -357,6 +359,17 @@ impl ApiError {
         self
     }
 
+    /// For transactions, where clients display only `error` and `code`. On the KV and timer routes they match on `code` before
+    /// `error`, so those must not have one.
+    pub(crate) fn with_reason_as_code(mut self) -> Self {
+        if let Shape::Reasoned(error, reason) = self.shape
+            && !reason.is_empty()
+        {
+            self.shape = Shape::ReasonAsCode(error, reason);
+        }
+        self
+    }
+
     fn retry_after(mut self, seconds: u32) -> Self {
         self.retry_after_s = Some(seconds);
         self
@@ -392,6 +405,10 @@ impl ApiError {
                     json.field("reason").string(reason);
                 }
                 json.field("detail").string(&self.text)
+            }
+            Shape::ReasonAsCode(error, reason) => {
+                json.field("error").string(error).field("code").string(reason);
+                json.field("reason").string(reason).field("detail").string(&self.text)
             }
             Shape::NoRoute(path) => {
                 json.field("code").string("no_such_route").field("error").string(&self.text);

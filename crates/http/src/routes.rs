@@ -39,6 +39,7 @@ mod table;
 pub(crate) mod timers;
 mod traces;
 mod transaction;
+mod truncation;
 
 use std::time::Duration;
 
@@ -190,7 +191,9 @@ async fn dispatch_other<A: Api>(
             unreachable!("carried out before the others")
         }
         Op::PopLabels => pop::pop_labels(call).await,
-        Op::Transaction => transaction::transaction(call, &body).await,
+        Op::Transaction => {
+            transaction::transaction(call, &body).await.map_err(ApiError::with_reason_as_code)
+        }
         Op::Kv => kv::call(call, &body).await,
         Op::Timers => timers::call(call, &body).await,
         Op::TimerDelete => timers::cancel(call, name(), name()).await,

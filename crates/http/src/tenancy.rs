@@ -8,7 +8,7 @@ use queen_record::ids::{Tenant, Uuid};
 
 use crate::error::ApiError;
 
-const HEADER: &str = "x-queen-tenant";
+pub(crate) const HEADER: &str = "x-queen-tenant";
 
 /// The tenant of a request.
 ///

@@ -8,7 +8,7 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::State;
 
-use crate::consume::Start;
+use crate::consume::{QUEUE_MODE, Start};
 use crate::draft::{Draft, Route};
 use crate::limits::check_names;
 use crate::overlay::{Overlay, QueueView, Registration, Subscription};
@@ -152,7 +152,7 @@ impl Catalog<'_> {
             metadata,
         };
         draft.add(effect, Route::Queue(view.route), 100 + queue.len() + group.len());
-        Some((cursors, subscribed && metadata))
+        Some((cursors, subscribed && metadata && group != QUEUE_MODE))
     }
 
     /// The queue of a wildcard pop, made when it is missing, with the group registered on it.
@@ -171,9 +171,12 @@ impl Catalog<'_> {
             Some(view) => view,
             None => create_queue(self.overlay, self.plan, draft, (tenant, queue)),
         };
-        let known = group == crate::consume::QUEUE_MODE
-            || self.overlay.subscription(self.state, tenant, queue, group).is_some();
-        if !known {
+        if self.overlay.subscription(self.state, tenant, queue, group).is_none() {
+            // Queue mode is registered too, so that retention waits for workers that have received nothing yet.
+            let terms = match group {
+                QUEUE_MODE => GroupTerms { start: Start::All, conflation: false, ..terms },
+                _ => terms,
+            };
             self.subscribe(draft, (tenant, queue), group, &view, terms);
         }
         Ok(view)
@@ -218,7 +221,7 @@ impl Catalog<'_> {
     ) -> bool {
         let Some(view) = self.overlay.queue(self.state, tenant, queue) else { return false };
         let known = self.overlay.registration(self.state, tenant, queue, group);
-        let Some(known) = known else { return false };
+        let Some(known) = known.filter(|_| group != QUEUE_MODE) else { return false };
         let registration = Registration { start: Subscription::From(time), ..known };
         self.overlay.put_registration(self.plan, tenant, queue, group, Some(registration));
         let stored = self.state.queue(tenant, queue).and_then(|queue| queue.group(group));

@@ -349,8 +349,8 @@ impl<'a> RetentionContext<'a> {
 
 /// What the groups of a partition have yet to do: as applied, or as planned where the engine knows more.
 ///
-/// Shape: a registered group without a cursor here has its start; queue mode, which registers nothing, counts once it has
-/// a cursor.
+/// A subscribed group without a cursor here holds everything from its start on. Queue mode holds every partition of a queue that
+/// it has used. No group holds a message that is addressed to another.
 pub fn holds(
     state: &State,
     overlay: &Overlay,

@@ -141,7 +141,9 @@ impl Model {
                 Some(Subscription::All) => false,
                 Some(Subscription::From(from)) => made.created < from,
             };
-        any && passed && unseen
+        let workers_wait = places(2).is_none()
+            && self.wanted.keys().any(|(_, group)| GROUPS[*group] == QUEUE_MODE);
+        any && passed && unseen && !workers_wait
     }
 
     /// Where the log of a partition starts after retention came by, and where its hashes.
@@ -499,6 +501,32 @@ impl World {
             }
         }
     }
+}
+
+#[test]
+fn a_message_for_one_group_is_held_by_that_group_only() {
+    let mut world = World::new();
+    let (id, options) = (PartitionId(1), world.options());
+    let seek = |group, to| Op::Seek { partition: 1, group, to };
+    world.plan(&[Op::Push { partition: 1, count: 3 }], &options, false);
+    world.plan(&[seek(0, 1), seek(1, 1)], &options, false);
+    let address =
+        queen_model::DeliveryEffect::Address { id, offset: Offset(1), group: GROUPS[0].to_owned() };
+    let entry = Entry {
+        now: Micros(world.now.0 + 1),
+        pid_base: world.state.next_partition(),
+        kv_version_base: 1,
+        commands: Vec::new(),
+        effects: vec![Effect::Delivery(address)],
+    };
+    world.state.apply(world.state.applied().next(), 1, &entry).unwrap();
+    let first_held = |World { state, overlay, .. }: &World| {
+        queen_planner::retention::holds(state, overlay, None, (state.queue(T, QUEUE).unwrap(), id))
+            .wanted
+    };
+    assert_eq!(first_held(&world), Some(Offset(1)));
+    world.plan(&[seek(0, 3)], &options, false);
+    assert_eq!(first_held(&world), Some(Offset(2)));
 }
 
 proptest! {

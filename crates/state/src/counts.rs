@@ -1,7 +1,7 @@
 //! Message counts of one partition, as listings show them.
 
-use queen_model::SubscriptionMode;
-use queen_record::ids::{Micros, PartitionId};
+use queen_model::{Lease, SubscriptionMode};
+use queen_record::ids::{Micros, Offset, PartitionId};
 
 use crate::partition::Partition;
 use crate::queue::{Group, Queue};
@@ -20,40 +20,111 @@ pub struct PartitionCounts {
     pub consumed: u64,
 }
 
-/// The group of a consumer that names none: it has no subscription and starts at the oldest message.
+/// The group of a consumer that names none: it always starts at the oldest message.
 pub const QUEUE_MODE: &str = "__QUEUE_MODE__";
 
+/// What one group has left in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupBacklog {
+    /// Retained messages that the group has not consumed, including leased ones.
+    pub pending: u64,
+    /// Of these, the ones under a live lease.
+    pub processing: u64,
+    /// The oldest pending offset, if `pending` is not 0.
+    pub first: Offset,
+}
+
+impl Group {
+    /// Whether the group has a backlog and holds back completed retention. A name that only dead letters carry does not.
+    pub fn is_consumer(&self) -> bool {
+        self.cursor_count > 0 || self.subscription.is_some() || &*self.name == QUEUE_MODE
+    }
+
+    /// The time at which a `new` or timestamp subscription starts.
+    pub fn start_time(&self) -> Option<Micros> {
+        let stored = self.subscription.as_ref().filter(|_| &*self.name != QUEUE_MODE)?;
+        (stored.mode != SubscriptionMode::All).then_some(stored.subscribe_at)
+    }
+}
+
+impl Partition {
+    /// Whether every retained message is known to be from `time` or later.
+    pub fn is_all_since(&self, time: Micros) -> bool {
+        self.marks.as_ref().and_then(|marks| marks.oldest).unwrap_or(self.created) >= time
+    }
+}
+
 impl State {
-    /// The last message that a group has done in a partition, -1 for none; `None` where it takes nothing.
+    /// The last offset that a group has consumed or started after, -1 for none; `None` if it does not read the partition.
     ///
-    /// Shape: where it has no cursor yet, a group that takes the whole queue has done what is before its start. When only the
-    /// log could tell which messages that are, all but the newest count as done: a backlog is never shown too long.
+    /// Where [`State::unresolved_start`] returns a time, this is only an upper bound.
     pub fn done_by(
         &self,
-        queue: &Queue,
+        _queue: &Queue,
         group: &Group,
         (id, row): (PartitionId, &Partition),
     ) -> Option<i64> {
         if let Some(cursor) = self.cursor(id, group.number) {
             return Some(cursor.committed);
         }
-        if &*group.name == QUEUE_MODE {
-            // Beside named groups it may be one consumer of one partition.
-            return queue.groups().all(|group| &*group.name == QUEUE_MODE).then_some(-1);
+        match group.start_time() {
+            None => (group.subscription.is_some() || &*group.name == QUEUE_MODE).then_some(-1),
+            Some(start) if row.is_all_since(start) => Some(-1),
+            Some(start) if row.last_created < start => Some(row.last_offset),
+            Some(_) => Some(row.last_offset - 1),
         }
-        let subscription = group.subscription.as_ref()?;
-        let start = subscription.subscribe_at;
-        let is_before_all = subscription.mode == SubscriptionMode::All || row.created >= start;
-        Some(match row.last_offset {
-            last if is_before_all => last.min(-1),
-            last if row.last_created < start => last,
-            last => last - 1,
+    }
+
+    /// The group's start time, if it has no cursor in the partition and only the log can tell the offset for that time.
+    pub fn unresolved_start(
+        &self,
+        group: &Group,
+        (id, row): (PartitionId, &Partition),
+    ) -> Option<Micros> {
+        group.start_time().filter(|start| {
+            row.last_created >= *start
+                && !row.is_all_since(*start)
+                && row.retained_count() > 1
+                && self.cursor(id, group.number).is_none()
         })
     }
 
-    /// Counts of one partition at `now`.
-    ///
-    /// Source: the operator's page on what the numbers mean.
+    /// The first offset from `wanted` on that is neither removed nor addressed to another group.
+    pub fn next_for_group(
+        &self,
+        group: &str,
+        (id, row): (PartitionId, &Partition),
+        wanted: Offset,
+    ) -> Offset {
+        let first = wanted.max(row.log_start());
+        let skipped = self
+            .addressed_from(id, first)
+            .zip(first.0..)
+            .take_while(|((offset, to), next)| offset.0 == *next && *to != group);
+        Offset(first.0 + skipped.count() as u64)
+    }
+
+    /// The backlog of a group that has consumed everything up to `done` and holds `lease`.
+    pub fn group_backlog(
+        &self,
+        group: &str,
+        (id, row): (PartitionId, &Partition),
+        done: i64,
+        lease: Option<&Lease>,
+    ) -> GroupBacklog {
+        let wanted = Offset(u64::try_from(done.saturating_add(1)).unwrap_or(0));
+        let first = self.next_for_group(group, (id, row), wanted);
+        let count_below = |end: Offset| {
+            let addressed = self.addressed_from(id, first).take_while(|(offset, _)| *offset < end);
+            end.0.saturating_sub(first.0) - addressed.filter(|(_, to)| *to != group).count() as u64
+        };
+        let pending = count_below(row.next_offset());
+        let leased = lease.map_or(0, |lease| count_below(Offset(lease.batch_end.0 + 1)));
+        GroupBacklog { pending, processing: leased.min(pending), first }
+    }
+
+    /// Counts of one partition at `now`, from [`State::done_by`].
     pub fn counts(
         &self,
         queue: &Queue,
@@ -61,27 +132,36 @@ impl State {
         row: &Partition,
         now: Micros,
     ) -> PartitionCounts {
-        let (mut named, mut unnamed): (Option<i64>, Option<i64>) = (None, None);
-        let (mut leased, mut consumed) = (0i64, 0);
+        self.counts_with(queue, (id, row), now, |group| self.done_by(queue, group, (id, row))).0
+    }
+
+    /// Counts of one partition, given each group's last consumed offset; and the oldest pending offset.
+    pub fn counts_with(
+        &self,
+        queue: &Queue,
+        (id, row): (PartitionId, &Partition),
+        now: Micros,
+        done_by: impl Fn(&Group) -> Option<i64>,
+    ) -> (PartitionCounts, Offset) {
+        let (mut named, mut unnamed): (Option<GroupBacklog>, _) = (None, None);
+        let (mut leased, mut consumed) = (0, 0);
         for group in queue.groups() {
-            let Some(done) = self.done_by(queue, group, (id, row)) else { continue };
+            let Some(done) = done_by(group) else { continue };
             let cursor = self.cursor(id, group.number);
+            let lease = cursor.and_then(|cursor| cursor.live_lease(now));
+            let backlog = self.group_backlog(&group.name, (id, row), done, lease);
             consumed += cursor.map_or(0, |cursor| cursor.consumed);
-            if let Some(lease) = cursor.and_then(|cursor| cursor.live_lease(now)) {
-                let end = i64::try_from(lease.batch_end.0).unwrap_or(i64::MAX);
-                leased += (end - done).max(0);
-            }
+            leased += backlog.processing;
             if &*group.name == QUEUE_MODE {
-                unnamed = Some(done);
-            } else {
-                named = Some(named.map_or(done, |least| least.min(done)));
+                unnamed = Some(backlog);
+            } else if named.is_none_or(|slowest| slowest.pending < backlog.pending) {
+                named = Some(backlog);
             }
         }
-        let start = i64::try_from(row.log_start().0).unwrap_or(i64::MAX);
-        let floor = named.or(unnamed).unwrap_or(-1).max(start - 1);
-        let pending = u64::try_from(row.last_offset - floor).unwrap_or(0);
-        let processing = u64::try_from(leased).unwrap_or(0).min(pending);
-        PartitionCounts { total: row.retained_count(), pending, processing, consumed }
+        let unread = || self.group_backlog(QUEUE_MODE, (id, row), -1, None);
+        let GroupBacklog { pending, first, .. } = named.or(unnamed).unwrap_or_else(unread);
+        let processing = leased.min(pending);
+        (PartitionCounts { total: row.retained_count(), pending, processing, consumed }, first)
     }
 }
 
@@ -180,11 +260,25 @@ mod tests {
     }
 
     #[test]
+    fn a_message_for_another_group_is_not_pending() {
+        let to_h = |offset| {
+            Effect::Delivery(queen_model::DeliveryEffect::Address {
+                id: ID,
+                offset: Offset(offset),
+                group: "h".to_owned(),
+            })
+        };
+        check(vec![cursor("g", 3, None), cursor("h", 9, None), to_h(4), to_h(7)], 0, (10, 4, 0));
+        check(vec![cursor("g", 7, None), cursor("h", 8, None), to_h(8), to_h(9)], 0, (10, 1, 0));
+    }
+
+    #[test]
     fn what_retention_removed_is_neither_there_nor_pending() {
         check(Vec::new(), 4, (6, 6, 0));
         check(vec![cursor("g", 1, None)], 4, (6, 6, 0));
         check(vec![cursor("g", 6, Some(8))], 4, (6, 3, 2));
         check(vec![cursor("g", -1, Some(9))], 8, (2, 2, 2));
+        check(vec![cursor("g", -1, Some(4))], 4, (6, 6, 1));
         check(vec![cursor("g", 3, None)], 10, (0, 0, 0));
     }
 }

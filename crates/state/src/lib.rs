@@ -28,7 +28,7 @@ mod tables;
 mod timers;
 
 pub use apply::ApplyError;
-pub use counts::{PartitionCounts, QUEUE_MODE};
+pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
 pub use cut::StoredRow;
 pub use describe::{

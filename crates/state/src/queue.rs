@@ -32,7 +32,7 @@ pub struct Group {
     pub number: GroupNumber,
     /// Its name.
     pub name: Arc<str>,
-    /// Its subscription; a group that was only used pinned, or queue mode, has none.
+    /// Its subscription; a named group that was only used pinned has none.
     pub subscription: Option<GroupUpsert>,
     /// Cursor rows it has.
     pub cursor_count: u64,

@@ -132,6 +132,8 @@ fn cursors(args: &Args, node: &Node, group: &str, output: &mut Output) -> Result
     struct OnQueue<'a> {
         #[serde(borrow)]
         partitions: Vec<Cursor<'a>>,
+        #[serde(default, rename = "partitionsTruncated")]
+        truncated: bool,
     }
     let reply = node.call(&Call::get(&["api", "v1", "consumer-groups", group]));
     let reply = reply.map_err(|error| {
@@ -142,6 +144,11 @@ fn cursors(args: &Args, node: &Node, group: &str, output: &mut Output) -> Result
         }
     })?;
     let queues: BTreeMap<String, OnQueue<'_>> = reply.read()?;
+    if queues.values().any(|queue| queue.truncated) {
+        super::note(
+            "the list of partitions is truncated: `queen groups` shows the complete totals",
+        );
+    }
     let rows = queues
         .iter()
         .flat_map(|(queue, on)| on.partitions.iter().map(move |cursor| Row { queue, cursor }));

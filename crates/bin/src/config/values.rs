@@ -111,6 +111,25 @@ impl Parse for ServerId {
     }
 }
 
+/// A number that overrides another setting when it is set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Override(pub(crate) Option<u64>);
+
+impl fmt::Display for Override {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.map_or(Ok(()), |value| fmt::Display::fmt(&value, f))
+    }
+}
+
+impl Parse for Override {
+    const ACCEPTS: &'static str = "";
+    const TAKES_EMPTY: bool = true;
+
+    fn parse(text: &str, range: (u64, u64)) -> Result<Self, String> {
+        (!text.trim().is_empty()).then(|| u64::parse(text, range)).transpose().map(Self)
+    }
+}
+
 /// A share in percent, or the node's own choice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Percent(pub(crate) Option<u32>);

@@ -18,7 +18,7 @@ pub struct SubscriptionView {
     pub conflation: bool,
 }
 
-/// One group on one queue where it has a cursor.
+/// One group on one queue that it consumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSummary {
     /// Group name.
@@ -63,7 +63,7 @@ pub struct GroupOnQueue {
     pub queue: Arc<str>,
     /// Whether the group delivers only the newest message of a partition there.
     pub conflation: bool,
-    /// At least one, in the order the partitions were made.
+    /// Those with a cursor or a backlog, in order of creation.
     pub partitions: Vec<GroupPartition>,
 }
 

@@ -4,6 +4,7 @@ use std::future::Future;
 
 use queen_record::ids::{PartitionId, Tenant};
 
+use super::monitoring::{LagReport, Limited, QueueTotals};
 use super::{
     BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery,
     FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label,
@@ -150,7 +151,7 @@ pub trait Reads: Send + Sync + 'static {
     /// Everything in one view.
     fn overview(&self, tenant: Tenant) -> impl Future<Output = Result<Overview, CallError>> + Send;
 
-    /// Every group on every queue where it has a cursor, by group and queue.
+    /// Every group on every queue that it consumes, by group and queue.
     fn groups(
         &self,
         tenant: Tenant,
@@ -164,12 +165,75 @@ pub trait Reads: Send + Sync + 'static {
         cursors_max: usize,
     ) -> impl Future<Output = Result<Vec<GroupOnQueue>, CallError>> + Send;
 
-    /// Cursors whose oldest unconsumed message is older than this, oldest first.
+    /// Cursors whose oldest unconsumed message is older than this, oldest first. A cut list starts with one for each group and queue.
     fn lagging(
         &self,
         tenant: Tenant,
         seconds_min: i64,
     ) -> impl Future<Output = Result<Vec<LaggingCursor>, CallError>> + Send;
+
+    /// Like [`Reads::lagging`], with at most `limit` rows.
+    fn lagging_limited(
+        &self,
+        tenant: Tenant,
+        seconds_min: i64,
+        limit: usize,
+    ) -> impl Future<Output = Result<Limited<Vec<LaggingCursor>>, CallError>> + Send {
+        async move {
+            let mut value = self.lagging(tenant, seconds_min).await?;
+            let truncated = value.len() > limit;
+            value.truncate(limit);
+            Ok(Limited { value, truncated })
+        }
+    }
+
+    /// Like [`Reads::group`], and tells for each queue whether partitions were left out.
+    fn group_limited(
+        &self,
+        tenant: Tenant,
+        group: String,
+        cursors_max: usize,
+    ) -> impl Future<Output = Result<Vec<Limited<GroupOnQueue>>, CallError>> + Send {
+        async move {
+            let queues = self.group(tenant, group, cursors_max).await?;
+            Ok(queues.into_iter().map(Limited::whole).collect())
+        }
+    }
+
+    /// Like [`Reads::messages`], and tells whether more may follow.
+    fn messages_limited(
+        &self,
+        query: MessageQuery,
+    ) -> impl Future<Output = Result<Limited<MessagePage>, CallError>> + Send {
+        async move { self.messages(query).await.map(Limited::whole) }
+    }
+
+    /// Like [`Reads::queue`], with further totals.
+    fn queue_with_totals(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        partitions_max: usize,
+    ) -> impl Future<Output = Result<Option<(QueueDetail, QueueTotals)>, CallError>> + Send {
+        async move {
+            let groups = self.groups(tenant).await?;
+            let of_queue = groups.iter().filter(|group| *group.queue == *queue);
+            let totals = QueueTotals {
+                consumed: of_queue.map(|group| group.consumed).sum(),
+                age_seconds: 0,
+            };
+            Ok(self.queue(tenant, queue, partitions_max).await?.map(|detail| (detail, totals)))
+        }
+    }
+
+    /// The backlogs of all tenants. The default implementation reports the groups of the default tenant.
+    fn lag_report(&self) -> impl Future<Output = Result<LagReport, CallError>> + Send {
+        async move {
+            let groups = self.groups(Tenant::DEFAULT).await?;
+            let groups = groups.into_iter().map(|group| (Tenant::DEFAULT, group)).collect();
+            Ok(LagReport { groups, ..LagReport::default() })
+        }
+    }
 
     /// Where a group reads next: in these partitions, or wherever it has a cursor.
     fn positions(

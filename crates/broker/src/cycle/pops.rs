@@ -2,6 +2,7 @@
 
 mod appended;
 mod claims;
+mod rotation;
 
 use std::sync::Arc;
 
@@ -17,9 +18,10 @@ use smallvec::SmallVec;
 
 use super::waiters::Place;
 use super::{Cycle, Ready, Reply};
-use crate::api::{CallError, Chosen, PopRequest, PopTarget, Subscribe};
+use crate::api::{CallError, Chosen, PopRequest, PopTarget, QUEUE_MODE, Subscribe};
 use crate::lookup::Reader;
 use claims::{Attempt, PendingClaim};
+pub(super) use rotation::Rotation;
 
 /// A pop to be served.
 #[derive(Debug)]
@@ -198,9 +200,10 @@ impl Cycle {
                 self.labelled(state, tenant, (namespace.as_deref(), task.as_deref()))
             }
         };
-        // A pinned pop does not register its group, unless the policy must be kept.
+        // A pinned pop does not register a named group, unless the policy must be kept.
         let is_pinned = matches!(request.target, PopTarget::Partition { .. });
-        let registers = !is_pinned || request.conflation == Some(true);
+        let registers =
+            !is_pinned || request.conflation == Some(true) || request.group == QUEUE_MODE;
         let mut groups = SmallVec::new();
         for queue in &queues {
             check_names(queue, &request.group)?;

@@ -15,11 +15,17 @@ use crate::api::{
     QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally, Reads, Stored, TimerPage,
     TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
 };
+use crate::api::{LAGGING_DEFAULT, LagReport, Limited, QueueTotals};
 use crate::arrivals::Waiter;
 use crate::core::Shared;
 use crate::views::{self, Fetch};
 
 impl Broker {
+    /// Sets the number of cursors above which [`LagReport::exceeds_cursor_limit`] is set.
+    pub fn set_lag_cursors_max(&self, cursors: u64) {
+        *self.shared.sampled.lag_cursors_max.lock() = Some(cursors);
+    }
+
     /// Runs a read of the state off the serving threads.
     pub(super) async fn read<T: Send + 'static>(
         &self,
@@ -81,6 +87,15 @@ impl Reads for Broker {
         queue: String,
         partitions_max: usize,
     ) -> Result<Option<QueueDetail>, CallError> {
+        Ok(self.queue_with_totals(tenant, queue, partitions_max).await?.map(|(detail, _)| detail))
+    }
+
+    async fn queue_with_totals(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        partitions_max: usize,
+    ) -> Result<Option<(QueueDetail, QueueTotals)>, CallError> {
         self.read(move |shared| views::queue(shared, tenant, &queue, partitions_max)).await
     }
 
@@ -98,6 +113,13 @@ impl Reads for Broker {
     }
 
     async fn messages(&self, query: MessageQuery) -> Result<MessagePage, CallError> {
+        Ok(self.messages_limited(query).await?.value)
+    }
+
+    async fn messages_limited(
+        &self,
+        query: MessageQuery,
+    ) -> Result<Limited<MessagePage>, CallError> {
         self.read(move |shared| views::messages(shared, &query)).await
     }
 
@@ -169,7 +191,7 @@ impl Reads for Broker {
         partitions_max: usize,
     ) -> Result<Option<QueueDepth>, CallError> {
         self.read(move |shared| {
-            Ok(views::depth(shared, tenant, &queue, group.as_deref(), partitions_max))
+            views::depth(shared, tenant, &queue, group.as_deref(), partitions_max)
         })
         .await
     }
@@ -201,6 +223,16 @@ impl Reads for Broker {
         group: String,
         cursors_max: usize,
     ) -> Result<Vec<GroupOnQueue>, CallError> {
+        let queues = self.group_limited(tenant, group, cursors_max).await?;
+        Ok(queues.into_iter().map(|queue| queue.value).collect())
+    }
+
+    async fn group_limited(
+        &self,
+        tenant: Tenant,
+        group: String,
+        cursors_max: usize,
+    ) -> Result<Vec<Limited<GroupOnQueue>>, CallError> {
         self.read(move |shared| views::group(shared, tenant, &group, cursors_max)).await
     }
 
@@ -209,7 +241,20 @@ impl Reads for Broker {
         tenant: Tenant,
         seconds_min: i64,
     ) -> Result<Vec<LaggingCursor>, CallError> {
-        self.read(move |shared| views::lagging(shared, tenant, seconds_min)).await
+        Ok(self.lagging_limited(tenant, seconds_min, LAGGING_DEFAULT).await?.value)
+    }
+
+    async fn lagging_limited(
+        &self,
+        tenant: Tenant,
+        seconds_min: i64,
+        limit: usize,
+    ) -> Result<Limited<Vec<LaggingCursor>>, CallError> {
+        self.read(move |shared| views::lagging(shared, tenant, seconds_min, limit)).await
+    }
+
+    async fn lag_report(&self) -> Result<LagReport, CallError> {
+        self.read(views::lag_report).await
     }
 
     async fn positions(

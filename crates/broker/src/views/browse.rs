@@ -16,12 +16,13 @@ use std::sync::Arc;
 use queen_model::Refusal;
 use queen_record::ids::{Micros, Offset, PartitionId};
 
+use super::backlog::{self, Backlogs};
 use super::recent::{self, Newest, Placed, Selection, Write};
 use super::stored::{self, Shown, detach};
-use super::walk::{self, At, Target};
+use super::walk::{At, Target};
 use crate::api::{
-    CallError, ConsumeMode, MESSAGES_DEPTH_MAX, MessagePage, MessageQuery, MessageRow, QUEUE_MODE,
-    escaped_len,
+    CallError, ConsumeMode, Limited, MESSAGES_DEPTH_MAX, MessagePage, MessageQuery, MessageRow,
+    QUEUE_MODE, escaped_len,
 };
 use crate::core::Shared;
 use status::Consumed;
@@ -44,7 +45,10 @@ const MINUTE_US: i64 = 60_000_000;
 ///
 /// # Errors
 /// A refusal when the page is too deep, or its filter leaves too many partitions to look into.
-pub(crate) fn messages(shared: &Shared, query: &MessageQuery) -> Result<MessagePage, CallError> {
+pub(crate) fn messages(
+    shared: &Shared,
+    query: &MessageQuery,
+) -> Result<Limited<MessagePage>, CallError> {
     let depth = query.offset.saturating_add(query.limit);
     if depth > MESSAGES_DEPTH_MAX {
         let text = format!(
@@ -64,20 +68,21 @@ pub(crate) fn messages(shared: &Shared, query: &MessageQuery) -> Result<MessageP
     let newest = recent::newest(shared, query, &targets);
     let newest = newest.map(|newest| streams_of_newest(shared, &targets, &newest, &filter));
     let mut found = None;
-    if let Some(streams) = newest {
+    if let Some(streams) = newest.transpose()? {
         found = merge(shared, &targets, streams, &filter, range)?;
     }
     if found.is_none() {
-        let streams = streams(shared, &targets, query, &filter);
+        let streams = streams(shared, &targets, query, &filter)?;
         found = merge(shared, &targets, streams, &filter, range)?;
     }
-    let Some((places, mut unread)) = found else {
+    let Some((places, mut unread, has_more)) = found else {
         let named = if query.queue.is_some() { "a partition" } else { "a queue or a partition" };
         let text = format!("too many partitions would have to be looked into: name {named}");
         return Err(Refusal::BadRequest(text).into());
     };
-    let rows = rows(shared, &targets, &places, query, &mut unread)?;
-    Ok(MessagePage { rows, damaged: unread.named(shared, &targets), mode })
+    let Limited { value: rows, truncated } = rows(shared, &targets, &places, query, &mut unread)?;
+    let value = MessagePage { rows, damaged: unread.named(shared, &targets), mode };
+    Ok(Limited { value, truncated: truncated || has_more })
 }
 
 /// The queues to look into, and how they are consumed.
@@ -116,28 +121,31 @@ struct Streams {
 }
 
 /// A stream for each partition that may hold wanted messages; those with the newest ones when there are too many.
-fn streams(shared: &Shared, targets: &[Target], query: &MessageQuery, filter: &Filter) -> Streams {
+fn streams(
+    shared: &Shared,
+    targets: &[Target],
+    query: &MessageQuery,
+    filter: &Filter,
+) -> Result<Streams, CallError> {
     let mut kept = Selection::new(STREAMS_MAX);
     for (queue, target) in targets.iter().enumerate() {
-        let visit = |at: At<'_>| {
-            if let Some(stream) = Stream::of(at, queue, filter) {
+        let visit = |backlogs: Backlogs<'_>| {
+            if let Some(stream) = Stream::of(backlogs, queue, filter) {
                 kept.add(stream);
             }
         };
         match &query.partition {
-            None => walk::all(shared, target, visit),
+            None => backlog::all(shared, target, visit)?,
             Some(name) => {
                 let state = shared.state.read();
-                let found = target.queue(&state).and_then(|queue| {
-                    let id = state.partition_named(queue, name)?;
-                    Some(At { state: &state, queue, id, row: state.partition(id)? })
-                });
-                found.into_iter().for_each(visit);
+                let id = target.queue(&state).and_then(|queue| state.partition_named(queue, name));
+                drop(state);
+                backlog::some(shared, target, id.as_slice(), visit)?;
             }
         }
     }
     let (of, left_out) = kept.end();
-    Streams { of, left_out }
+    Ok(Streams { of, left_out })
 }
 
 /// The same of the partitions that were written last.
@@ -146,21 +154,28 @@ fn streams_of_newest(
     targets: &[Target],
     newest: &Newest,
     filter: &Filter,
-) -> Streams {
+) -> Result<Streams, CallError> {
     let numbers: BTreeMap<_, _> =
         targets.iter().enumerate().map(|(at, target)| (target.number(), at)).collect();
     let mut of = Vec::new();
     // A few rows at a time, as every walk does it.
     for some in newest.partitions.chunks(PARTITIONS_PER_HOLD) {
         let state = shared.state.read();
-        of.extend(some.iter().filter_map(|id| {
-            let row = state.partition(*id)?;
-            let at = *numbers.get(&row.queue)?;
-            let queue = targets.get(at)?.queue(&state)?;
-            Stream::of(At { state: &state, queue, id: *id, row }, at, filter)
-        }));
+        let mut by_queue: BTreeMap<usize, Vec<PartitionId>> = BTreeMap::new();
+        for id in some {
+            if let Some(queue) = state.partition(*id).and_then(|row| numbers.get(&row.queue)) {
+                by_queue.entry(*queue).or_default().push(*id);
+            }
+        }
+        drop(state);
+        for (queue, ids) in by_queue {
+            let Some(target) = targets.get(queue) else { continue };
+            backlog::some(shared, target, &ids, |backlogs| {
+                of.extend(Stream::of(backlogs, queue, filter));
+            })?;
+        }
     }
-    Streams { of, left_out: newest.left_out.filter(|(last, _)| *last >= filter.from) }
+    Ok(Streams { of, left_out: newest.left_out.filter(|(last, _)| *last >= filter.from) })
 }
 
 /// Where one wanted message lies.
@@ -171,21 +186,22 @@ struct Place {
     offset: u64,
 }
 
-/// The places from `skip` to `end` in the order of the merge; `None` when other partitions may have newer ones.
+/// The places from `skip` to `end` in the order of the merge, and whether more may follow; `None` when other partitions may have
+/// newer ones.
 fn merge(
     shared: &Shared,
     targets: &[Target],
     streams: Streams,
     filter: &Filter,
     (skip, end): (usize, usize),
-) -> Result<Option<(Vec<Place>, Unread)>, CallError> {
+) -> Result<Option<(Vec<Place>, Unread, bool)>, CallError> {
     let Streams { of, left_out } = streams;
     let mut streams = BinaryHeap::from(of);
     let (mut unread, mut budget) = (Unread::default(), Budget::default());
     let (mut places, mut seen) = (Vec::new(), 0);
     while seen < end {
         let Some(mut stream) = streams.pop() else {
-            return Ok(left_out.is_none().then_some((places, unread)));
+            return Ok(left_out.is_none().then_some((places, unread, false)));
         };
         let Some(target) = targets.get(stream.queue()) else { continue };
         if left_out > Some(stream.place()) || budget.is_spent() {
@@ -209,7 +225,7 @@ fn merge(
             streams.push(stream);
         }
     }
-    Ok(Some((places, unread)))
+    Ok(Some((places, unread, !streams.is_empty() || left_out.is_some())))
 }
 
 /// The rows of these places; fewer when their payloads are large.
@@ -219,7 +235,7 @@ fn rows(
     places: &[Place],
     query: &MessageQuery,
     unread: &mut Unread,
-) -> Result<Vec<MessageRow>, CallError> {
+) -> Result<Limited<Vec<MessageRow>>, CallError> {
     let mut wanted: BTreeMap<PartitionId, Vec<u64>> = BTreeMap::new();
     for place in places {
         wanted.entry(place.id).or_default().push(place.offset);
@@ -247,10 +263,10 @@ fn rows(
             rows.push(row);
         }
         if bytes >= BYTES_MAX || read_bytes >= READ_MAX {
-            break;
+            return Ok(Limited { value: rows, truncated: places.last() != Some(place) });
         }
     }
-    Ok(rows)
+    Ok(Limited::whole(rows))
 }
 
 /// Bytes of a row in an answer at most.
@@ -298,8 +314,8 @@ fn row(
     let now = shared.clock.now();
     let state = shared.state.read();
     let at = At { state: &state, queue: target.queue(&state)?, id, row: state.partition(id)? };
-    let consumed = Consumed::of(at, now);
     let position = i64::try_from(shown.message.offset.0).unwrap_or(i64::MAX);
+    let consumed = Consumed::around(at, now, (position, shown.message.created));
     let is_dead = at.queue.dead_letters_at(id, position..=position).next().is_some();
     let status = consumed.status(position, is_dead);
     // What it does may have changed since it was found.

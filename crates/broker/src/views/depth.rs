@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
-use super::figures::{done, left};
+use super::backlog::{self, Backlogs};
 use super::oldest::{ask, known_time, seconds_since};
 use super::sampled::EXACT_PARTITIONS;
 use super::walk::{self, At, Target, Walked};
@@ -26,8 +26,8 @@ pub(crate) fn depth(
     queue: &str,
     group: Option<&str>,
     partitions_max: usize,
-) -> Option<QueueDepth> {
-    let target = Target::find(shared, tenant, queue)?;
+) -> Result<Option<QueueDepth>, CallError> {
+    let Some(target) = Target::find(shared, tenant, queue) else { return Ok(None) };
     let now = shared.clock.now();
     let mut depth = QueueDepth {
         total: Backlog::default(),
@@ -38,10 +38,11 @@ pub(crate) fn depth(
         truncated: false,
     };
     let mut left = BYTES_MAX;
-    walk::all(shared, &target, |at| {
+    backlog::all(shared, &target, |backlogs| {
+        let at = backlogs.at;
         let backlog = match group {
-            Some(group) => of_group(at, group, now),
-            None => of_slowest(at, now),
+            Some(group) => of_group(backlogs, group, now),
+            None => of_slowest(backlogs, now),
         };
         depth.total.pending += backlog.pending;
         depth.total.processing += backlog.processing;
@@ -54,9 +55,9 @@ pub(crate) fn depth(
         } else {
             depth.truncated = true;
         }
-    });
+    })?;
     depth.partitions.sort_by(|(a, _), (b, _)| a.cmp(b));
-    Some(depth)
+    Ok(Some(depth))
 }
 
 fn conflates(shared: &Shared, target: &Target, group: Option<&str>) -> bool {
@@ -66,24 +67,16 @@ fn conflates(shared: &Shared, target: &Target, group: Option<&str>) -> bool {
 }
 
 /// A group that is not there has the whole retained partition before it.
-fn of_group(at: At<'_>, group: &str, now: Micros) -> Backlog {
-    let group = at.queue.group(group);
-    let cursor = group.and_then(|group| at.state.cursor(at.id, group.number));
-    let committed = group.and_then(|group| done(at, group)).unwrap_or(-1);
-    let lease = cursor.and_then(|cursor| cursor.live_lease(now));
-    let leased = lease.map_or(0, |lease| leased(lease.batch_end, committed));
-    let (pending, _) = left(at.row, committed);
-    Backlog { pending, processing: leased.min(pending) }
-}
-
-fn leased(batch_end: Offset, committed: i64) -> u64 {
-    let end = i64::try_from(batch_end.0).unwrap_or(i64::MAX);
-    u64::try_from(end.saturating_sub(committed)).unwrap_or(0)
+fn of_group(backlogs: Backlogs<'_>, name: &str, now: Micros) -> Backlog {
+    let At { state, queue, id, row } = backlogs.at;
+    let known = queue.group(name).and_then(|group| backlogs.of_group(group, now));
+    let left = known.unwrap_or_else(|| state.group_backlog(name, (id, row), -1, None));
+    Backlog { pending: left.pending, processing: left.processing }
 }
 
 /// The named group that is furthest behind; queue mode when the queue has no named group.
-fn of_slowest(at: At<'_>, now: Micros) -> Backlog {
-    let counts = at.state.counts(at.queue, at.id, at.row, now);
+fn of_slowest(backlogs: Backlogs<'_>, now: Micros) -> Backlog {
+    let (counts, _) = backlogs.counts(now);
     Backlog { pending: counts.pending, processing: counts.processing }
 }
 
@@ -121,7 +114,7 @@ pub(crate) fn busy(
         loop {
             let room = EXACT_PARTITIONS.saturating_sub(answer.walked);
             let most = usize::try_from(room).unwrap_or(usize::MAX);
-            let mut visit = |partition: At<'_>| {
+            let mut visit = |partition: Backlogs<'_>| {
                 answer.walked += 1;
                 top.insert(busy_of(partition, at, now));
                 if top.len() > limit {
@@ -129,7 +122,7 @@ pub(crate) fn busy(
                 }
                 ControlFlow::Continue(())
             };
-            match walk::hold(shared, target, from, most, &mut visit) {
+            match backlog::hold(shared, target, from, most, &mut visit)? {
                 Walked::Ended => break,
                 _ if room == 0 => {
                     answer.truncated = true;
@@ -146,12 +139,9 @@ pub(crate) fn busy(
     Ok(answer)
 }
 
-fn busy_of(at: At<'_>, queue: usize, now: Micros) -> Busy {
-    let counts = at.state.counts(at.queue, at.id, at.row, now);
-    let oldest = (counts.pending > 0).then(|| {
-        let wanted = Offset(at.row.next_offset().0 - counts.pending);
-        (wanted, known_time(at.row, wanted))
-    });
+fn busy_of(backlogs: Backlogs<'_>, queue: usize, now: Micros) -> Busy {
+    let (at, (counts, first)) = (backlogs.at, backlogs.counts(now));
+    let oldest = (counts.pending > 0).then(|| (first, known_time(at.row, first)));
     Busy {
         ready: counts.pending - counts.processing,
         processing: counts.processing,

@@ -1,14 +1,16 @@
 //! What one walk over a queue's partitions sums up: its counts and how far behind each group is.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 
-use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::{Group, GroupNumber, Partition};
+use queen_record::ids::{Micros, PartitionId};
+use queen_state::{GroupNumber, Partition, Queue};
 
+use super::backlog::{self, Backlogs};
 use super::oldest::Oldest;
 use super::sampled::Extent;
-use super::walk::{self, At, Target, Walked};
+use super::walk::{At, Target, Walked};
 use crate::api::{CallError, Counts};
 use crate::core::Shared;
 
@@ -21,7 +23,9 @@ pub(crate) struct QueueFigures {
     pub(crate) oldest: Option<Micros>,
     /// When its partitions were written to.
     pub(crate) writes: Writes,
-    /// Groups with a cursor, by number.
+    /// The [`subscriptions_hash`] at the first partition.
+    pub(crate) subscriptions: Option<u64>,
+    /// Groups that read any partition, by number.
     pub(crate) groups: Vec<GroupFigures>,
     /// When this was summed up.
     pub(crate) taken: Micros,
@@ -86,22 +90,21 @@ struct GroupSum {
 pub(crate) struct Gathering {
     now: Micros,
     visited: u64,
+    subscriptions: Option<u64>,
     counts: Counts,
     oldest: Oldest,
     writes: Writes,
     groups: BTreeMap<GroupNumber, GroupSum>,
 }
 
-/// Messages of a partition that a cursor has not passed, and the first of them.
-pub(crate) fn left(row: &Partition, committed: i64) -> (u64, Offset) {
-    let done = u64::try_from(committed.saturating_add(1)).unwrap_or(0);
-    let wanted = Offset(done).max(row.log_start());
-    (row.next_offset().0.saturating_sub(wanted.0), wanted)
-}
-
-/// The last message that a group has done in a partition; `None` where it takes nothing.
-pub(crate) fn done(at: At<'_>, group: &Group) -> Option<i64> {
-    at.state.done_by(at.queue, group, (at.id, at.row))
+/// Changes when a group is added or deleted, or its start is moved.
+pub(super) fn subscriptions_hash(queue: &Queue) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for group in queue.groups() {
+        (group.number, group.subscription.as_ref().map(|stored| stored.subscribe_at.0))
+            .hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 impl Gathering {
@@ -115,9 +118,10 @@ impl Gathering {
     }
 
     /// Adds one partition.
-    pub(crate) fn visit(&mut self, at: At<'_>) {
-        let At { state, queue, id, row } = at;
-        let counts = state.counts(queue, id, row, self.now);
+    pub(crate) fn visit(&mut self, backlogs: Backlogs<'_>) {
+        let At { state, queue, id, row } = backlogs.at;
+        let (counts, first) = backlogs.counts(self.now);
+        self.subscriptions.get_or_insert_with(|| subscriptions_hash(queue));
         self.visited += 1;
         self.writes.visit(row, self.now);
         self.counts.total += counts.total;
@@ -130,18 +134,18 @@ impl Gathering {
         };
         self.counts.completed += counts.total.saturating_sub(counts.pending + letters);
         if counts.pending > 0 {
-            self.oldest.add(id, Offset(row.next_offset().0 - counts.pending), row);
+            self.oldest.add(id, first, row);
         }
         for group in queue.groups() {
-            let Some(committed) = done(at, group) else { continue };
+            let Some(done) = backlogs.done(group) else { continue };
             let sum = self.groups.entry(group.number).or_default();
-            let (lag, wanted) = left(row, committed);
+            let left = state.group_backlog(&group.name, (id, row), done, None);
             sum.partitions += 1;
             sum.consumed += state.cursor(id, group.number).map_or(0, |cursor| cursor.consumed);
-            sum.lag += lag;
-            if lag > 0 {
+            sum.lag += left.pending;
+            if left.pending > 0 {
                 sum.with_lag += 1;
-                sum.oldest.add(id, wanted, row);
+                sum.oldest.add(id, left.first, row);
             }
         }
     }
@@ -169,9 +173,8 @@ impl Gathering {
         target: &Target,
         lookups: &mut usize,
     ) -> Result<QueueFigures, CallError> {
-        let letters = |state: &queen_state::State| {
-            target.queue(state).map_or(0, queen_state::Queue::dead_letter_count)
-        };
+        let letters =
+            |state: &queen_state::State| target.queue(state).map_or(0, Queue::dead_letter_count);
         let mut counts = self.counts;
         counts.dead_letter = letters(&shared.state.read());
         let route = target.route();
@@ -182,7 +185,14 @@ impl Gathering {
             let oldest = oldest.find(shared, route, lookups)?;
             groups.push(GroupFigures { number, partitions, with_lag, lag, consumed, oldest });
         }
-        Ok(QueueFigures { counts, oldest, writes: self.writes, groups, taken: self.now })
+        Ok(QueueFigures {
+            counts,
+            oldest,
+            writes: self.writes,
+            subscriptions: self.subscriptions,
+            groups,
+            taken: self.now,
+        })
     }
 }
 
@@ -193,7 +203,7 @@ pub(crate) fn exact(
     lookups: &mut usize,
 ) -> Result<QueueFigures, CallError> {
     let mut gathering = Gathering::new(shared.clock.now());
-    walk::all(shared, target, |at| gathering.visit(at));
+    backlog::all(shared, target, |backlogs| gathering.visit(backlogs))?;
     gathering.finish(shared, target, lookups)
 }
 
@@ -213,13 +223,13 @@ pub(crate) fn estimate(
         let Some(queue) = target.queue(&state) else { break };
         partitions = queue.partition_count();
         let last = (first + Extent::of(queue).afford(VISITS_PER_HOLD)).min(visits);
-        for turn in first..last {
+        let at_turn = |turn| {
             let rank = u128::from(turn) * u128::from(partitions) / u128::from(visits);
-            let id = queue.partition_at(u64::try_from(rank).unwrap_or(u64::MAX));
-            if let Some((id, row)) = id.and_then(|id| Some((id, state.partition(id)?))) {
-                gathering.visit(At { state: &state, queue, id, row });
-            }
-        }
+            queue.partition_at(u64::try_from(rank).unwrap_or(u64::MAX))
+        };
+        let ids: Vec<PartitionId> = (first..last).filter_map(at_turn).collect();
+        drop(state);
+        backlog::some(shared, target, &ids, |backlogs| gathering.visit(backlogs))?;
         first = last;
     }
     gathering.scale(partitions);
@@ -232,24 +242,30 @@ pub(crate) fn visit_some(
     target: &Target,
     from: PartitionId,
     gathering: &mut Gathering,
-) -> Option<PartitionId> {
-    let mut visit = |at: At<'_>| {
-        gathering.visit(at);
+) -> Result<Option<PartitionId>, CallError> {
+    let mut visit = |backlogs: Backlogs<'_>| {
+        gathering.visit(backlogs);
         ControlFlow::Continue(())
     };
-    match walk::hold(shared, target, from, usize::MAX, &mut visit) {
+    Ok(match backlog::hold(shared, target, from, usize::MAX, &mut visit)? {
         Walked::Paused(next) | Walked::Stopped(next) => Some(next),
         Walked::Ended => None,
-    }
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use queen_record::ids::Tenant;
+    use queen_record::ids::{Offset, Tenant};
     use queen_state::{Keyspace, State};
 
     use super::super::oldest::known_time;
     use super::*;
+
+    fn left(state: &State, committed: i64) -> (u64, Offset) {
+        let id = PartitionId(1);
+        let left = state.group_backlog("g", (id, state.partition(id).unwrap()), committed, None);
+        (left.pending, left.first)
+    }
 
     /// A checkpoint's rows of a queue with one partition of which retention removed the beginning, or nothing.
     fn state(last_offset: i64, log_start: Option<u8>) -> State {
@@ -287,7 +303,7 @@ mod tests {
             (9, (0, 10)),
             (20, (0, 21)),
         ] {
-            let (count, wanted) = left(row, committed);
+            let (count, wanted) = left(&state, committed);
             assert_eq!((count, wanted.0), expected, "{committed}");
         }
         let times = [(3, None), (4, Some(30)), (5, None), (9, Some(50)), (10, None)];
@@ -300,11 +316,10 @@ mod tests {
     fn the_first_message_has_the_time_of_its_partition() {
         let whole = state(9, None);
         let row = whole.partition(PartitionId(1)).unwrap();
-        assert_eq!(left(row, -1), (10, Offset(0)));
+        assert_eq!(left(&whole, -1), (10, Offset(0)));
         assert_eq!(known_time(row, Offset(0)), Some(Micros(20)));
         assert_eq!(known_time(row, Offset(1)), None);
         let empty = state(-1, None);
-        let row = empty.partition(PartitionId(1)).unwrap();
-        assert_eq!(left(row, -1), (0, Offset(0)));
+        assert_eq!(left(&empty, -1), (0, Offset(0)));
     }
 }

@@ -1,26 +1,25 @@
-//! Consumer groups: the list, one group's cursors, the cursors that lag, and positions.
+//! Consumer groups: the list, one group's cursors, and positions.
 
 use std::collections::BinaryHeap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use queen_model::Refusal;
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::{Group, GroupNumber};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_state::{Group, GroupBacklog, GroupNumber, QUEUE_MODE};
 
-use super::figures::{done, left};
+use super::backlog::{self, Backlogs};
 use super::oldest::{ask, known_time, seconds_since};
-use super::sampled;
-use super::walk::{self, At, Target};
+use super::sampled::{self, Figured};
+use super::walk::{self, Target};
 use crate::api::{
-    CallError, GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor, Position,
-    SubscriptionView, escaped_len,
+    CallError, GroupOnQueue, GroupPartition, GroupSummary, Limited, Position, SubscriptionView,
+    escaped_len,
 };
 use crate::core::Shared;
 
 /// Times that one read asks the logs.
 const LOOKUPS_MAX: usize = 2048;
-/// Rows of the lagging list at most.
-const LAGGING_MAX: usize = 1000;
 /// Bytes of a group's cursors in an answer as JSON at most, and one cursor beyond them.
 const GROUP_BYTES_MAX: u64 = 16 << 20;
 /// Bytes of a cursor in an answer at most, the name of its partition aside.
@@ -32,39 +31,41 @@ const POSITIONS_BYTES_MAX: u64 = 16 << 20;
 /// Bytes of a position in an answer at most, its texts aside.
 const POSITION_JSON_MAX: u64 = 80;
 
-/// Every group on every queue where it has a cursor, by group and queue.
+/// Every group on every queue that it consumes, by group and queue.
 pub(crate) fn groups(shared: &Arc<Shared>, tenant: Tenant) -> Result<Vec<GroupSummary>, CallError> {
     let figured = sampled::all(shared, tenant)?;
-    let now = shared.clock.now();
-    let mut rows = Vec::new();
-    for queue in &figured {
-        let state = shared.state.read();
-        let Some(row) = queue.target.queue(&state) else { continue };
-        for group in row.groups().filter(|group| group.cursor_count > 0) {
-            // A walk that is some time ago may not have met it.
-            let met = &queue.figures.groups;
-            let found = met.binary_search_by_key(&group.number, |figures| figures.number);
-            let figures = found.ok().and_then(|at| met.get(at));
-            let oldest = figures.and_then(|figures| figures.oldest);
-            rows.push(GroupSummary {
-                group: group.name.clone(),
-                queue: queue.target.name.clone(),
-                cursors: group.cursor_count,
-                partitions: figures.map_or(0, |figures| figures.partitions).max(group.cursor_count),
-                with_lag: figures.map_or(0, |figures| figures.with_lag),
-                lag: figures.map_or(0, |figures| figures.lag),
-                lag_seconds: oldest.map_or(0, |oldest| seconds_since(oldest, now)),
-                consumed: figures.map_or(0, |figures| figures.consumed),
-                subscription: subscription(group),
-            });
-        }
-    }
+    let mut rows: Vec<_> = figured.iter().flat_map(|queue| summaries(shared, queue)).collect();
     rows.sort_by(|a, b| (&a.group, &a.queue).cmp(&(&b.group, &b.queue)));
     Ok(rows)
 }
 
+/// The groups of one queue.
+pub(super) fn summaries(shared: &Shared, queue: &Figured) -> Vec<GroupSummary> {
+    let now = shared.clock.now();
+    let state = shared.state.read();
+    let Some(row) = queue.target.queue(&state) else { return Vec::new() };
+    let summary = |group: &Group| {
+        let met = &queue.figures.groups;
+        let found = met.binary_search_by_key(&group.number, |figures| figures.number);
+        let figures = found.ok().and_then(|at| met.get(at));
+        let oldest = figures.and_then(|figures| figures.oldest);
+        GroupSummary {
+            group: group.name.clone(),
+            queue: queue.target.name.clone(),
+            cursors: group.cursor_count,
+            partitions: figures.map_or(0, |figures| figures.partitions).max(group.cursor_count),
+            with_lag: figures.map_or(0, |figures| figures.with_lag),
+            lag: figures.map_or(0, |figures| figures.lag),
+            lag_seconds: oldest.map_or(0, |oldest| seconds_since(oldest, now)),
+            consumed: figures.map_or(0, |figures| figures.consumed),
+            subscription: subscription(group),
+        }
+    };
+    row.groups().filter(|group| group.is_consumer()).map(summary).collect()
+}
+
 fn subscription(group: &Group) -> Option<SubscriptionView> {
-    let stored = group.subscription.as_ref()?;
+    let stored = group.subscription.as_ref().filter(|_| &*group.name != QUEUE_MODE)?;
     Some(SubscriptionView {
         mode: stored.mode,
         at: stored.subscribe_at,
@@ -73,10 +74,10 @@ fn subscription(group: &Group) -> Option<SubscriptionView> {
     })
 }
 
-/// The group's number on a queue and whether it conflates there, if it has a cursor.
+/// The group's number on a queue and whether it conflates there, if it consumes the queue.
 fn on_queue(shared: &Shared, target: &Target, group: &str) -> Option<(GroupNumber, bool)> {
     let state = shared.state.read();
-    let group = target.queue(&state)?.group(group).filter(|group| group.cursor_count > 0)?;
+    let group = target.queue(&state)?.group(group).filter(|group| group.is_consumer())?;
     Some((group.number, subscription(group).is_some_and(|stored| stored.conflation)))
 }
 
@@ -96,7 +97,7 @@ pub(crate) fn group(
     tenant: Tenant,
     group: &str,
     cursors_max: usize,
-) -> Result<Vec<GroupOnQueue>, CallError> {
+) -> Result<Vec<Limited<GroupOnQueue>>, CallError> {
     let now = shared.clock.now();
     let (mut queues, mut lookups, mut room) = (Vec::new(), LOOKUPS_MAX, cursors_max);
     let mut bytes = 0;
@@ -104,13 +105,18 @@ pub(crate) fn group(
         let Some((number, conflation)) = on_queue(shared, &target, group) else { continue };
         let mut partitions = Vec::new();
         let mut unknown = BinaryHeap::new();
-        walk::all(shared, &target, |at| {
-            if partitions.len() < room && bytes < GROUP_BYTES_MAX {
-                bytes += GROUP_PARTITION_JSON_MAX + escaped_len(at.name());
-                let row = partitions.len();
-                partitions.extend(group_partition(at, number, now, row, &mut unknown));
+        let mut truncated = false;
+        backlog::until(shared, &target, |backlogs| {
+            let row = group_partition(backlogs, number, now, partitions.len(), &mut unknown);
+            let Some(row) = row else { return ControlFlow::Continue(()) };
+            truncated = partitions.len() >= room || bytes >= GROUP_BYTES_MAX;
+            if truncated {
+                return ControlFlow::Break(());
             }
-        });
+            bytes += GROUP_PARTITION_JSON_MAX + escaped_len(&row.partition);
+            partitions.push(row);
+            ControlFlow::Continue(())
+        })?;
         while let Some(Unknown { id, wanted, row, .. }) = unknown.pop()
             && let Some(left) = lookups.checked_sub(1)
         {
@@ -121,23 +127,23 @@ pub(crate) fn group(
             }
         }
         room -= partitions.len();
-        if !partitions.is_empty() {
-            queues.push(GroupOnQueue { queue: target.name.clone(), conflation, partitions });
-        }
+        let value = GroupOnQueue { queue: target.name.clone(), conflation, partitions };
+        queues.push(Limited { value, truncated });
     }
     Ok(queues)
 }
 
 fn group_partition(
-    at: At<'_>,
+    backlogs: Backlogs<'_>,
     group: GroupNumber,
     now: Micros,
     row: usize,
     unknown: &mut BinaryHeap<Unknown>,
 ) -> Option<GroupPartition> {
+    let at = backlogs.at;
     let cursor = at.state.cursor(at.id, group);
     let known = at.queue.groups().find(|known| known.number == group)?;
-    let (lag, wanted) = left(at.row, done(at, known)?);
+    let GroupBacklog { pending: lag, first: wanted, .. } = backlogs.of_group(known, now)?;
     if cursor.is_none() && lag == 0 {
         return None;
     }
@@ -153,106 +159,6 @@ fn group_partition(
         lag,
         lag_seconds: oldest.map_or(0, |oldest| seconds_since(oldest, now)),
     })
-}
-
-/// A cursor that may lag; ordered by the time that its oldest message is not younger than.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Candidate {
-    at_most: Micros,
-    queue: usize,
-    id: PartitionId,
-    group: Arc<str>,
-    wanted: Offset,
-    is_known: bool,
-    lag: u64,
-    lease: Option<Uuid>,
-    name: String,
-    uuid: Uuid,
-}
-
-/// Cursors whose oldest unconsumed message is older than `seconds_min`, oldest first.
-///
-/// Of more cursors than can be looked up, those are looked at whose partitions were not written for longest.
-pub(crate) fn lagging(
-    shared: &Shared,
-    tenant: Tenant,
-    seconds_min: i64,
-) -> Result<Vec<LaggingCursor>, CallError> {
-    let now = shared.clock.now();
-    let before = now.plus_seconds(seconds_min.saturating_neg());
-    let targets = walk::queues(shared, tenant);
-    let mut candidates: BinaryHeap<Candidate> = BinaryHeap::new();
-    for (queue, target) in targets.iter().enumerate() {
-        walk::all(shared, target, |at| {
-            // Nothing in it is older than its first message.
-            let first = known_time(at.row, at.row.log_start());
-            if first.is_some_and(|first| first < before) {
-                add_candidates(at, queue, now, &mut candidates);
-            }
-        });
-    }
-    let mut rows = Vec::new();
-    for candidate in candidates.into_sorted_vec() {
-        let Some(target) = targets.get(candidate.queue) else { continue };
-        let oldest = if candidate.is_known {
-            candidate.at_most
-        } else {
-            let found = ask(shared, target.route(), candidate.id, candidate.wanted)?;
-            found.unwrap_or(candidate.at_most)
-        };
-        if oldest < before {
-            rows.push(LaggingCursor {
-                group: candidate.group,
-                queue: target.name.clone(),
-                partition: candidate.name,
-                partition_uuid: candidate.uuid,
-                lease: candidate.lease,
-                lag: candidate.lag,
-                oldest,
-                lag_seconds: seconds_since(oldest, now),
-            });
-        }
-    }
-    rows.sort_by(|a, b| {
-        (a.oldest, &a.group, &a.queue, &a.partition).cmp(&(
-            b.oldest,
-            &b.group,
-            &b.queue,
-            &b.partition,
-        ))
-    });
-    rows.truncate(LAGGING_MAX);
-    Ok(rows)
-}
-
-fn add_candidates(at: At<'_>, queue: usize, now: Micros, candidates: &mut BinaryHeap<Candidate>) {
-    for group in at.queue.groups() {
-        let Some(committed) = done(at, group) else { continue };
-        let (lag, wanted) = left(at.row, committed);
-        if lag == 0 {
-            continue;
-        }
-        let known = known_time(at.row, wanted);
-        candidates.push(Candidate {
-            at_most: known.unwrap_or(at.row.last_created),
-            queue,
-            id: at.id,
-            group: group.name.clone(),
-            wanted,
-            is_known: known.is_some(),
-            lag,
-            lease: at
-                .state
-                .cursor(at.id, group.number)
-                .and_then(|cursor| cursor.live_lease(now))
-                .map(|lease| lease.worker),
-            name: at.name().to_owned(),
-            uuid: at.row.uuid,
-        });
-        if candidates.len() > LOOKUPS_MAX {
-            candidates.pop();
-        }
-    }
 }
 
 /// Where a group reads next in these partitions, one answer per question in order.

@@ -4,9 +4,9 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::Group;
 
-use super::figures::done;
+use super::backlog::{self, Backlogs};
 use super::stored::{self, Shown};
-use super::walk::At;
+use super::walk::{At, Target};
 use crate::api::{CallError, MessageDetail, MessageGroup, MessageStatus, PartitionRef, QUEUE_MODE};
 use crate::core::Shared;
 
@@ -21,21 +21,25 @@ pub(crate) fn message(
     transaction_id: &str,
 ) -> Result<Option<MessageDetail>, CallError> {
     let PartitionRef::Number(id) = numbered(shared, partition) else { return Ok(None) };
-    let route = {
+    let target = {
         let state = shared.state.read();
         let row = state.partition(id);
         let queue = row.and_then(|row| state.queue_by_number(row.queue));
         let queue = queue.filter(|queue| queue.tenant == tenant);
-        queue.map(|queue| queue.route)
+        queue.map(Target::of)
     };
-    let Some(route) = route else { return Ok(None) };
-    let log = shared.reader.qlog().log_of(route, Some(id));
+    let Some(target) = target else { return Ok(None) };
+    let log = shared.reader.qlog().log_of(target.route(), Some(id));
     let everywhere = Offset(0)..Offset(u64::MAX);
     let offsets = shared.reader.find(log, id, tx_hash(transaction_id), everywhere);
     let offsets = offsets.map_err(|error| shared.damaged_read(&error))?;
     let Some(offset) = offsets.last().copied() else { return Ok(None) };
     let Some(shown) = stored::message_at(shared, log, id, offset)? else { return Ok(None) };
-    Ok(detail(shared, id, shown))
+    let (mut shown, mut found) = (Some(shown), None);
+    backlog::some(shared, &target, &[id], |backlogs| {
+        found = shown.take().and_then(|shown| detail(backlogs, shown, shared.clock.now()));
+    })?;
+    Ok(found)
 }
 
 /// A partition by its number; one by a UUID that no partition has stays what it is.
@@ -64,19 +68,15 @@ fn partition_of(shared: &Shared, uuid: Uuid) -> Option<PartitionId> {
     }
 }
 
-fn detail(shared: &Shared, id: PartitionId, shown: Shown) -> Option<MessageDetail> {
-    let now = shared.clock.now();
-    let state = shared.state.read();
-    let row = state.partition(id)?;
-    let queue = state.queue_by_number(row.queue)?;
+fn detail(backlogs: Backlogs<'_>, shown: Shown, now: Micros) -> Option<MessageDetail> {
+    let At { state, queue, id, row } = backlogs.at;
     let offset = shown.message.offset;
     if offset >= row.next_offset() || offset < row.log_start() {
         return None;
     }
     let position = i64::try_from(offset.0).unwrap_or(i64::MAX);
-    let at = At { state: &state, queue, id, row };
     let groups: Vec<MessageGroup> =
-        queue.groups().filter_map(|group| group_view(at, group, position, now)).collect();
+        queue.groups().filter_map(|group| group_view(backlogs, group, position, now)).collect();
     let letter = queue.dead_letters_at(id, position..=position).next();
     Some(MessageDetail {
         message: shown.message,
@@ -92,13 +92,19 @@ fn detail(shared: &Shared, id: PartitionId, shown: Shown) -> Option<MessageDetai
     })
 }
 
-fn group_view(at: At<'_>, group: &Group, position: i64, now: Micros) -> Option<MessageGroup> {
-    let committed = done(at, group)?;
+fn group_view(
+    backlogs: Backlogs<'_>,
+    group: &Group,
+    position: i64,
+    now: Micros,
+) -> Option<MessageGroup> {
+    let (at, committed) = (backlogs.at, backlogs.done(group)?);
+    let skipped = at.state.addressed_to_others(at.id, &group.name, position - 1).next();
     let lease = at.state.cursor(at.id, group.number).and_then(|cursor| cursor.live_lease(now));
     Some(MessageGroup {
         name: group.name.to_string(),
         committed,
-        consumed: position <= committed,
+        consumed: position <= committed || skipped == Some(Offset(position.cast_unsigned())),
         lease_expires: lease.map(|lease| lease.expires),
     })
 }

@@ -7,10 +7,13 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant};
 use queen_state::Queue;
 
+use super::backlog::{self, Backlogs};
 use super::sampled::Extent;
-use super::walk::{self, At, Target};
+use super::walk::{At, Target};
 use super::{figures, oldest, sampled};
-use crate::api::{CallError, Counts, PartitionSummary, QueueDetail, QueueSummary, escaped_len};
+use crate::api::{
+    CallError, Counts, PartitionSummary, QueueDetail, QueueSummary, QueueTotals, escaped_len,
+};
 use crate::core::Shared;
 
 /// Bytes of a queue's partitions in an answer as JSON at most.
@@ -67,43 +70,50 @@ pub(crate) fn queue(
     tenant: Tenant,
     name: &str,
     partitions_max: usize,
-) -> Result<Option<QueueDetail>, CallError> {
+) -> Result<Option<(QueueDetail, QueueTotals)>, CallError> {
     let Some(target) = Target::find(shared, tenant, name) else { return Ok(None) };
     let now = shared.clock.now();
     let extent = target.queue(&shared.state.read()).map(Extent::of);
     let is_large = extent.is_some_and(Extent::is_large);
     let affordable = extent.map_or(0, |extent| extent.afford(partitions_max as u64));
-    let partitions_max = usize::try_from(affordable).unwrap_or(usize::MAX);
+    let partitions_max = usize::try_from(affordable).unwrap_or(usize::MAX).min(partitions_max);
     let mut partitions: Vec<PartitionSummary> = Vec::new();
     let mut left = BYTES_MAX;
     let mut gathering = figures::Gathering::new(now);
-    let is_whole = walk::until(shared, &target, |at| {
-        let bytes = PARTITION_JSON_MAX + escaped_len(at.name());
+    let mut is_whole = true;
+    backlog::until(shared, &target, |backlogs| {
+        let bytes = PARTITION_JSON_MAX + escaped_len(backlogs.at.name());
         let has_room = partitions.len() < partitions_max && bytes <= left;
         if has_room {
             left -= bytes;
-            partitions.push(partition_summary(at, now));
+            partitions.push(partition_summary(backlogs, now));
         } else if is_large {
+            is_whole = false;
             return ControlFlow::Break(());
         }
-        gathering.visit(at);
+        gathering.visit(backlogs);
         ControlFlow::Continue(())
-    });
+    })?;
     let Some(mut row) = target.queue(&shared.state.read()).map(summary) else { return Ok(None) };
     partitions.sort_by(|a, b| a.name.cmp(&b.name));
-    row.counts = Some(if is_whole {
-        gathering.finish(shared, &target, &mut 0)?.counts
+    let figures = if is_whole {
+        Arc::new(gathering.finish(shared, &target, &mut 0)?)
     } else {
-        sampled::large(shared, &target)?.counts
-    });
+        sampled::large(shared, &target)?
+    };
+    row.counts = Some(figures.counts);
+    let totals = QueueTotals {
+        consumed: figures.groups.iter().map(|group| group.consumed).sum(),
+        age_seconds: oldest::seconds_since(figures.taken, now),
+    };
     row.log_files = log_files(shared, tenant, name);
     let truncated = row.partitions > partitions.len() as u64;
-    Ok(Some(QueueDetail { summary: row, partitions, truncated }))
+    Ok(Some((QueueDetail { summary: row, partitions, truncated }, totals)))
 }
 
-fn partition_summary(at: At<'_>, now: Micros) -> PartitionSummary {
-    let At { state, queue, id, row } = at;
-    let counted = state.counts(queue, id, row, now);
+fn partition_summary(backlogs: Backlogs<'_>, now: Micros) -> PartitionSummary {
+    let at @ At { queue, id, row, .. } = backlogs.at;
+    let (counted, _) = backlogs.counts(now);
     let dead_letter = queue.dead_letters_at(id, i64::MIN..=i64::MAX).count() as u64;
     let counts = Counts {
         total: counted.total,

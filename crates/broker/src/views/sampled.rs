@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
 use super::figures::{self, Gathering, QueueFigures};
+use super::starts::StartCache;
 use super::walk::Target;
 use crate::api::CallError;
 use crate::core::Shared;
@@ -33,6 +34,8 @@ const ESTIMATE_US_MAX: i64 = 5_000_000;
 const ESTIMATE_VISITS: (u64, u64) = (1024, 16);
 /// The walker ends when nobody has asked for this long.
 const UNREAD_MAX: Duration = Duration::from_mins(10);
+const RETRY_AFTER_DAMAGE: Duration = Duration::from_secs(5);
+
 /// Times that one read asks the logs, over all queues and groups.
 const LOOKUPS_MAX: usize = 2048;
 
@@ -70,7 +73,13 @@ impl Extent {
 
 /// What the walker found.
 #[derive(Default)]
-pub(crate) struct Sampled(Mutex<Inner>, Mutex<()>);
+pub(crate) struct Sampled {
+    inner: Mutex<Inner>,
+    first_walk: Mutex<()>,
+    pub(super) starts: StartCache,
+    /// Cursors above which the lag report is marked as over its limit.
+    pub(crate) lag_cursors_max: Mutex<Option<u64>>,
+}
 
 #[derive(Default)]
 struct Inner {
@@ -90,11 +99,13 @@ struct Large {
 }
 
 impl Large {
-    fn known(&self, now: Micros) -> Option<Arc<QueueFigures>> {
+    /// Figures that were taken for other subscriptions are not used: a new group would show no lag.
+    fn known(&self, now: Micros, subscriptions: Option<u64>) -> Option<Arc<QueueFigures>> {
         let is_good = |estimate: &&Arc<QueueFigures>| {
             now.0.saturating_sub(estimate.taken.0) < ESTIMATE_US_MAX
         };
-        self.figures.as_ref().or(self.estimate.as_ref().filter(is_good)).cloned()
+        let mut known = self.figures.iter().chain(self.estimate.iter().filter(is_good));
+        known.find(|figures| figures.subscriptions == subscriptions).cloned()
     }
 }
 
@@ -106,10 +117,19 @@ pub(crate) struct Figured {
 
 /// The figures of all queues of a tenant, by name.
 pub(crate) fn all(shared: &Arc<Shared>, tenant: Tenant) -> Result<Vec<Figured>, CallError> {
+    of_queues(shared, |state| state.queues(tenant).collect())
+}
+
+/// The figures of the selected queues, by name.
+pub(super) fn of_queues(
+    shared: &Arc<Shared>,
+    select: impl FnOnce(&queen_state::State) -> Vec<&queen_state::Queue>,
+) -> Result<Vec<Figured>, CallError> {
     let mut queues: Vec<(Extent, Uuid, Target)> = {
         let state = shared.state.read();
+        shared.sampled.starts.forget_deleted(&state);
         let of = |queue: &queen_state::Queue| (Extent::of(queue), queue.id, Target::of(queue));
-        state.queues(tenant).map(of).collect()
+        select(&state).into_iter().map(of).collect()
     };
     queues.sort_by_key(|(extent, ..)| *extent);
     let (mut visits, mut estimated, mut lookups) =
@@ -147,12 +167,12 @@ fn of_large(
     }
     if extent.is_walked_first() {
         // One at a time: who comes meanwhile finds what it found.
-        let _walk = shared.sampled.1.lock();
+        let _walk = shared.sampled.first_walk.lock();
         if let Some(known) = remembered(shared, id, target) {
             return Ok(known);
         }
         let figures = Arc::new(figures::exact(shared, target, lookups)?);
-        if let Some(large) = shared.sampled.0.lock().queues.get_mut(&id) {
+        if let Some(large) = shared.sampled.inner.lock().queues.get_mut(&id) {
             large.figures = Some(figures.clone());
         }
         return Ok(figures);
@@ -161,7 +181,7 @@ fn of_large(
     let visits = most.min(extent.partitions).min(*estimated).max(least);
     *estimated = estimated.saturating_sub(visits);
     let estimate = Arc::new(figures::estimate(shared, target, extent.afford(visits), lookups)?);
-    if let Some(large) = shared.sampled.0.lock().queues.get_mut(&id) {
+    if let Some(large) = shared.sampled.inner.lock().queues.get_mut(&id) {
         large.estimate = Some(estimate.clone());
     }
     Ok(estimate)
@@ -169,12 +189,13 @@ fn of_large(
 
 /// What the last walk over a large queue found, or an estimate before; sees to it that there will be a walk.
 fn remembered(shared: &Arc<Shared>, id: Uuid, target: &Target) -> Option<Arc<QueueFigures>> {
+    let subscriptions = target.queue(&shared.state.read()).map(figures::subscriptions_hash);
     let (known, was_walking) = {
-        let mut inner = shared.sampled.0.lock();
+        let mut inner = shared.sampled.inner.lock();
         let now = shared.clock.now();
         inner.read = now;
         let new = || Large { target: target.clone(), figures: None, estimate: None };
-        let known = inner.queues.entry(id).or_insert_with(new).known(now);
+        let known = inner.queues.entry(id).or_insert_with(new).known(now, subscriptions);
         (known, std::mem::replace(&mut inner.is_walking, true))
     };
     if !was_walking {
@@ -189,7 +210,7 @@ struct Walking(Weak<Shared>);
 impl Drop for Walking {
     fn drop(&mut self) {
         if let Some(shared) = self.0.upgrade() {
-            shared.sampled.0.lock().is_walking = false;
+            shared.sampled.inner.lock().is_walking = false;
         }
     }
 }
@@ -208,7 +229,7 @@ async fn walk(walking: Walking) {
 /// The queues to walk, without those that are gone. `None`: nobody asks any more.
 fn wanted(shared: &Shared) -> Option<Vec<(Uuid, Target)>> {
     let state = shared.state.read();
-    let mut inner = shared.sampled.0.lock();
+    let mut inner = shared.sampled.inner.lock();
     inner.queues.retain(|_, large| large.target.queue(&state).is_some());
     let unread_us = shared.clock.now().0.saturating_sub(inner.read.0);
     if u128::try_from(unread_us).unwrap_or(0) >= UNREAD_MAX.as_micros() {
@@ -225,7 +246,16 @@ async fn walk_queue(shared: &Weak<Shared>, id: Uuid, target: &Target) -> Option<
     let mut from = Some(PartitionId(0));
     while let Some(next) = from {
         let before = gathering.visited();
-        from = figures::visit_some(&*shared.upgrade()?, target, next, &mut gathering);
+        let (node, queue) = (shared.upgrade()?, target.clone());
+        let step = move || {
+            figures::visit_some(&node, &queue, next, &mut gathering).map(|from| (from, gathering))
+        };
+        let Ok(stepped) = tokio::task::spawn_blocking(step).await.ok()? else {
+            // The damage is in the node's health. The last figures stay, and their age grows.
+            tokio::time::sleep(RETRY_AFTER_DAMAGE).await;
+            return Some(());
+        };
+        (from, gathering) = stepped;
         let extent = target.queue(&shared.upgrade()?.state.read()).map(Extent::of);
         let each = extent.map_or(1, |extent| (extent.visits / extent.partitions.max(1)).max(1));
         let visits = (gathering.visited() - before).saturating_mul(each);
@@ -238,7 +268,9 @@ async fn walk_queue(shared: &Weak<Shared>, id: Uuid, target: &Target) -> Option<
         let mut lookups = LOOKUPS_MAX;
         let figures = gathering.finish(&node, &target, &mut lookups);
         // What it met is noted where it was met; the last good figures stay.
-        if let (Ok(figures), Some(large)) = (figures, node.sampled.0.lock().queues.get_mut(&id)) {
+        if let (Ok(figures), Some(large)) = (figures, node.sampled.inner.lock().queues.get_mut(&id))
+            && large.figures.as_ref().is_none_or(|known| known.taken <= figures.taken)
+        {
             large.figures = Some(Arc::new(figures));
         }
     };

@@ -74,6 +74,10 @@ pub(crate) enum Walked {
     Stopped(PartitionId),
 }
 
+pub(super) fn partitions_per_hold(queue: &Queue) -> usize {
+    (ROWS_PER_HOLD / (1 + queue.groups().count())).max(PARTITIONS_PER_HOLD_MIN)
+}
+
 /// Visits partitions from `from` on under one hold of the lock, at most `max`.
 pub(crate) fn hold(
     shared: &Shared,
@@ -84,8 +88,7 @@ pub(crate) fn hold(
 ) -> Walked {
     let state = shared.state.read();
     let Some(queue) = target.queue(&state) else { return Walked::Ended };
-    let rows = 1 + queue.groups().count();
-    let most = (ROWS_PER_HOLD / rows).max(PARTITIONS_PER_HOLD_MIN).min(max);
+    let most = partitions_per_hold(queue).min(max);
     let mut ids = queue.partitions_from(from);
     let mut stopped = false;
     for id in ids.by_ref().take(most) {

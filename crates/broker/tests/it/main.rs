@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 mod asked_again;
+mod backlog_model;
 mod backup;
 mod basics;
 mod bytes;

@@ -80,8 +80,6 @@ struct Part {
 #[derive(Default)]
 struct Model {
     pushed: BTreeMap<(usize, String), Vec<(String, String)>>,
-    /// Which queues a named group has asked.
-    named: [bool; 2],
     next: u32,
 }
 
@@ -102,14 +100,12 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
             }
             Op::Take { queue, group, batch, verdict } => {
                 take(&rig, queue, group, batch, verdict).await;
-                model.named[queue] |= group == 0;
             }
             Op::Advance(micros) => rig.clock.advance_us(micros),
             Op::DeleteQueue(queue) => {
                 assert_eq!(rig.delete_queue(QUEUES[queue]).await, Ok(true));
                 rig.configure(QUEUES[queue], OptionsPatch::default()).await;
                 model.pushed.retain(|(of, _), _| *of != queue);
-                model.named[queue] = false;
             }
             Op::Restart => rig.restart(),
             Op::Look(queue) => {
@@ -137,7 +133,7 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
         check_offsets(&rig, &parts, &mut dice).await;
         check_changed(&rig, &parts, &mut dice).await;
     }
-    check_groups(&rig, &parts, model.named).await;
+    check_groups(&rig, &parts).await;
 }
 
 impl Model {
@@ -411,7 +407,7 @@ async fn check_changed(rig: &Rig, parts: &[Part], dice: &mut Roll) {
 const LATER_US: i64 = 1_000_000;
 
 /// Lags are what the positions and the messages say; they are exact while there are few partitions.
-async fn check_groups(rig: &Rig, parts: &[Part], named: [bool; 2]) {
+async fn check_groups(rig: &Rig, parts: &[Part]) {
     // The node's own time may be somewhat later: each of its entries and starts is, although the clock stands.
     let now = rig.clock_now();
     let listed = rig.api().groups(T).await.unwrap();
@@ -420,9 +416,7 @@ async fn check_groups(rig: &Rig, parts: &[Part], named: [bool; 2]) {
     let mut seen = 0;
     for group in [GROUPS[0], queue_mode()] {
         let positions = rig.api().positions(T, group.into(), None).await.unwrap();
-        for (queue, has_named) in QUEUES.iter().zip(named) {
-            // A registered group will come to every partition. Queue mode too, but beside it it may be of one partition only.
-            let takes_all = group == GROUPS[0] || !has_named;
+        for queue in &QUEUES[..2] {
             let mine: Vec<_> =
                 positions.iter().filter(|position| position.queue == *queue).collect();
             let row = listed.iter().find(|row| &*row.group == group && &*row.queue == *queue);
@@ -434,11 +428,7 @@ async fn check_groups(rig: &Rig, parts: &[Part], named: [bool; 2]) {
             let (mut lag, mut with_lag, mut longest) = (0, 0, [0; 2]);
             for part in parts.iter().filter(|part| part.queue == *queue) {
                 let position = mine.iter().find(|position| position.partition == part.name);
-                let next = match position {
-                    Some(position) => position.next.as_ref().unwrap().0,
-                    None if takes_all => 0,
-                    None => continue,
-                };
+                let next = position.map_or(0, |position| position.next.as_ref().unwrap().0);
                 let left = &part.messages[usize::try_from(next).unwrap()..];
                 let Some(oldest) = left.first() else { continue };
                 (lag, with_lag) = (lag + left.len() as u64, with_lag + 1);
@@ -470,16 +460,7 @@ async fn check_groups(rig: &Rig, parts: &[Part], named: [bool; 2]) {
                 .await
                 .unwrap()
                 .unwrap();
-            let without: u64 = parts
-                .iter()
-                .filter(|part| {
-                    part.queue == *queue
-                        && !takes_all
-                        && mine.iter().all(|position| position.partition != part.name)
-                })
-                .map(|part| part.messages.len() as u64)
-                .sum();
-            assert_eq!(depth.total.pending, lag + without);
+            assert_eq!(depth.total.pending, lag);
         }
     }
     assert_eq!(listed.len(), seen);

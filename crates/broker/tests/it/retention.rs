@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use queen_broker::api::{
-    AckAnswer, AckStatus, Api, FetchEntry, FetchError, FetchRequest, Fetched, QueueDetail, Reads,
-    Seek, SeekTo,
+    AckAnswer, AckStatus, Api, FetchEntry, FetchError, FetchRequest, Fetched, PopRequest,
+    QueueDetail, Reads, Seek, SeekTo,
 };
 use queen_broker::cycle::CycleLimits;
 use queen_model::OptionsPatch;
 use queen_record::ids::PartitionId;
 
-use crate::support::{DEADLINE, Rig, T, ids, queue_mode, set, statuses};
+use crate::support::{DEADLINE, Rig, T, ids, pop, queue_mode, set, statuses};
 
 /// Steps move over up to three pushes; hashes are kept as long as a queue's window says.
 fn rig() -> Rig {
@@ -307,7 +307,11 @@ async fn a_consumer_that_fell_behind_goes_on_at_the_start() {
     // Its message is removed while it is leased: the lease holds, and so does its ack.
     wait_start(&rig, "q", 2).await;
     let counts = detail(&rig, "q").await.summary.counts.unwrap();
-    assert_eq!((counts.total, counts.pending, counts.processing), (4, 4, 1));
+    assert_eq!(
+        (counts.total, counts.pending, counts.processing),
+        (4, 4, 0),
+        "no retained message is leased"
+    );
     assert!(ids(&rig.pop("q", "g", 1).await).is_empty());
     assert!(done(&rig.ack("g", taken.lease, id, &[("a0", AckStatus::Failed)]).await));
     let taken = rig.pop("q", "g", 2).await;
@@ -400,4 +404,28 @@ async fn a_node_that_does_not_look_removes_nothing() {
     rig.advance_seconds(1000);
     rig.restart();
     assert_eq!(start(&rig, "q").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn completed_retention_waits_for_paused_workers_without_a_group() {
+    for has_received in [true, false] {
+        let mut rig = rig();
+        rig.configure("q", completed(1)).await;
+        if has_received {
+            rig.push("q", "earlier", &["first"]).await;
+        }
+        let take = |group| PopRequest {
+            commit_on_delivery: true,
+            partitions: Some(2),
+            ..pop("q", group, 10)
+        };
+        rig.api().pop(take(queue_mode())).await.unwrap();
+        rig.restart();
+        rig.push("q", "p", &["kept"]).await;
+        assert!(ids(&rig.api().pop(take("named")).await.unwrap()).contains(&"kept".to_owned()));
+        rig.advance_seconds(2);
+        stays(&rig, "q", 0).await;
+        assert_eq!(ids(&rig.api().pop(take(queue_mode())).await.unwrap()), ["kept"]);
+        wait_start(&rig, "q", 1).await;
+    }
 }

@@ -26,7 +26,7 @@ function all(root, life) {
   });
   const list = h("div");
   root.append(
-    head("Consumers", "Groups that have read something, on each of their queues."),
+    head("Consumers", "Consumer groups on each of their queues."),
     h("div", { class: "filters" }, filter),
     list,
   );
@@ -62,7 +62,7 @@ function one(root, group, life) {
   );
   const load = async (signal) => {
     const rows = (await get("api/v1/consumer-groups", { signal })).filter((row) => row.name === group);
-    const cursors = rows.reduce((sum, row) => sum + row.partitionCursors, 0);
+    const cursors = rows.reduce((sum, row) => sum + Math.max(row.partitionCursors, row.partitionsWithLag), 0);
     const isListed = rows.length > 0 && cursors <= PLACES_MAX;
     return {
       rows,

@@ -5,7 +5,7 @@ import { chart } from "../chart.js";
 import { delay, disk, flow, worked } from "../charts.js";
 import { h, show } from "../dom.js";
 import { bytes } from "../format.js";
-import { TIMES } from "../history.js";
+import { TIMES, gaps } from "../history.js";
 import { head, missing, section, to } from "../parts.js";
 import { watch } from "../watch.js";
 
@@ -40,7 +40,7 @@ export function open(root, [chosen = "hour"], life) {
   };
   const gap = (data) => data.bucketMinutes * 90_000;
   watch(life, ask("worker-metrics"), ({ data, failure }) => {
-    show(trouble, failure && missing(failure));
+    show(trouble, failure ? missing(failure) : gaps(data));
     if (!data) return;
     const samples = data.timeSeries.toReversed().map((step) => worked(step.timestamp, step, step.lagCount > 0));
     work.draw(samples, gap(data));

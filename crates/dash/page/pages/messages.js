@@ -76,7 +76,7 @@ async function load({ queue, partition, status, since: age }, offset = 0, signal
   const answer = await get(`api/v1/messages${query({ ...asked, limit: LIMIT, offset })}`, { signal, exact: true });
   const { messages: rows, damaged = [] } = answer;
   const passed = damaged.reduce((sum, { leftOut }) => sum + leftOut, rows.length);
-  return { rows, damaged, next: passed >= LIMIT ? offset + passed : undefined };
+  return { rows, damaged, next: answer.truncated && passed > 0 ? offset + passed : undefined };
 }
 
 /** Says which messages cannot be shown, and why. */

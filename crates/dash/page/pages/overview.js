@@ -15,6 +15,7 @@ export const title = () => "Overview";
 
 /** Findings that are shown before somebody asks for the rest. */
 const FIRST = 6;
+const REST_MAX = 100;
 
 export function open(root, _, life) {
   const sentence = h("h1", { tabindex: "-1" });
@@ -100,7 +101,8 @@ function attention(found) {
         "details",
         { class: "rest" },
         h("summary", null, `${count(rest.length)} more`),
-        h("ul", { class: "attention" }, rest.slice(0, 100).map(item)),
+        h("ul", { class: "attention" }, rest.slice(0, REST_MAX).map(item)),
+        rest.length > REST_MAX && h("p", { class: "note" }, `The first ${count(REST_MAX)} of ${count(rest.length)}.`),
       ),
   ];
 }

@@ -83,7 +83,8 @@ export function open(root, [queue], life) {
       if (!cells.element.hidden)
         cells.draw({
           partitions: rows.map((each) => ({ ...each, queue, partition: each.name })),
-          walked: row.partitions,
+          walked: state.data.walked ?? row.partitions,
+          truncated: state.data.truncated,
         });
     },
   );
@@ -123,8 +124,8 @@ async function load(queue, signal) {
   const row = queues.find((each) => each.name === queue);
   if (!row) throw new Failure(404, "There is no queue of this name.");
   if (row.partitions > PARTITIONS_MAX) {
-    const { partitions } = await get(`api/v1/resources/partitions${query({ queue, limit: CELLS_MAX })}`, { signal });
-    return { row, partitions: partitions.map(({ partition, ...rest }) => ({ name: partition, ...rest })) };
+    const busy = await get(`api/v1/resources/partitions${query({ queue, limit: CELLS_MAX })}`, { signal });
+    return { ...busy, row, partitions: busy.partitions.map(({ partition, ...rest }) => ({ name: partition, ...rest })) };
   }
   const detail = await get(`api/v1/resources/queues/${segment(queue)}`, { signal });
   const partitions = detail.partitions.map(({ messages, ...rest }) => ({
@@ -174,7 +175,7 @@ function described({ options, retryPolicy, warnings = [] }) {
   ];
 }
 
-function partitions({ row, partitions: rows }, queue) {
+function partitions({ row, partitions: rows, walked, truncated }, queue) {
   const most = Math.max(...rows.map((each) => each.pending));
   const isWhole = rows.every((each) => each.total !== undefined);
   return [
@@ -198,6 +199,7 @@ function partitions({ row, partitions: rows }, queue) {
         "p",
         { class: "note" },
         `The fullest ${count(Math.min(rows.length, ROWS_MAX))} of ${of(row.partitions, "partition")}.`,
+        truncated && ` Only the first ${count(walked)} were examined.`,
       ),
   ];
 }

@@ -4,7 +4,7 @@ import { get, query } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { bytes, count, of, span } from "../format.js";
-import { TIMES } from "../history.js";
+import { TIMES, gaps } from "../history.js";
 import { bar, head, link, part, table, to } from "../parts.js";
 import { watch } from "../watch.js";
 
@@ -39,7 +39,7 @@ export function open(root, [kind = "queue", time = "hour"], life) {
     const from = new Date(Date.now() - minutes * 60_000).toISOString();
     return get(`api/v1/analytics/workload${query({ from, groupBy })}`, { signal });
   };
-  watch(life, load, (state) => part(list, state, (data) => shares(data.rows, groupBy)));
+  watch(life, load, (state) => part(list, state, (data) => [gaps(data), ...shares(data.rows, groupBy)]));
 }
 
 const work = ({ window }) => window.pushMessages + window.popMessages;

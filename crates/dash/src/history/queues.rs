@@ -37,6 +37,9 @@ const HEAD: usize = 20;
 const BLOCK_BYTES_MAX: usize = 1 << 20;
 /// Rows that are read at once.
 const ROWS_MAX: usize = 100_000;
+
+/// Key of the row that sums the queues beyond [`QUEUES_MAX`].
+const OTHERS: QueueKey = ([0; 16], String::new());
 /// Bytes of blocks that went before the file is written anew.
 const SPARE_BYTES: u64 = 1 << 20;
 
@@ -131,12 +134,25 @@ impl QueueHistory {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn read(&self, (from, to): (u32, u32), width: u32) -> io::Result<Vec<(u32, QueueRows)>> {
+    pub fn read(&self, minutes: (u32, u32), width: u32) -> io::Result<Vec<(u32, QueueRows)>> {
+        Ok(self.read_limited(minutes, width)?.0)
+    }
+
+    /// Like [`QueueHistory::read`], and tells whether steps were left out or the least busy queues were merged into one row.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn read_limited(
+        &self,
+        (from, to): (u32, u32),
+        width: u32,
+    ) -> io::Result<(Vec<(u32, QueueRows)>, bool)> {
+        let mut truncated = false;
         let width = width.max(1);
         let blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
         let fits = |(_, step): &(usize, u32)| width.is_multiple_of(*step);
         let Some((at, step)) = STEPS.into_iter().enumerate().rfind(fits) else {
-            return Ok(Vec::new());
+            return Ok((Vec::new(), truncated));
         };
         let first = blocks.places.keys().map(|(_, start)| *start).min().unwrap_or(u32::MAX);
         let last = blocks.places.keys().map(|(_, start)| *start).max().unwrap_or(0);
@@ -149,10 +165,14 @@ impl QueueHistory {
             if rows.is_empty() {
                 continue;
             }
+            truncated |= rows.contains_key(&OTHERS);
             let start = minute - minute % width;
             match found.last_mut().filter(|(last, _)| *last == start) {
                 Some((_, all)) => put_all(all, rows),
-                None if count >= ROWS_MAX => break,
+                None if count >= ROWS_MAX => {
+                    truncated = true;
+                    break;
+                }
                 None => {
                     count += rows.len();
                     found.push((start, rows));
@@ -160,7 +180,7 @@ impl QueueHistory {
             }
         }
         found.reverse();
-        Ok(found)
+        Ok((found, truncated))
     }
 }
 
@@ -272,7 +292,7 @@ fn busiest(rows: QueueRows) -> QueueRows {
     rows.sort_by_key(|(key, row)| (key.1.is_empty(), std::cmp::Reverse(row.traffic())));
     let others = rows.split_off(QUEUES_MAX - 1);
     let mut kept: QueueRows = rows.into_iter().collect();
-    let rest = kept.entry(([0; 16], String::new())).or_default();
+    let rest = kept.entry(OTHERS).or_default();
     for (_, row) in &others {
         rest.add(row);
     }

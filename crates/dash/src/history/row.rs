@@ -1,5 +1,7 @@
 //! One row: what a node did and was like in a minute, or in several.
 
+use super::DiskUsage;
+
 /// What adds up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
@@ -75,7 +77,16 @@ pub struct Level {
 }
 
 impl Level {
-    fn of(value: u64) -> Self {
+    pub(super) fn followed_by(self, later: Self) -> Self {
+        Self {
+            least: self.least.min(later.least),
+            most: self.most.max(later.most),
+            last: later.last,
+            total: self.total.saturating_add(later.total),
+        }
+    }
+
+    pub(super) fn of(value: u64) -> Self {
         Self { least: value, most: value, last: value, total: value }
     }
 }
@@ -86,13 +97,19 @@ pub struct Row {
     samples: u64,
     counts: [u64; COUNTS],
     gauges: [Level; GAUGES],
+    disk: Option<DiskUsage>,
 }
 
 impl Row {
     /// One sample.
     #[must_use]
     pub fn of(counts: &[(Count, u64)], gauges: &[(Gauge, u64)]) -> Self {
-        let mut row = Self { samples: 1, counts: [0; COUNTS], gauges: [Level::default(); GAUGES] };
+        let mut row = Self {
+            samples: 1,
+            counts: [0; COUNTS],
+            gauges: [Level::default(); GAUGES],
+            disk: None,
+        };
         for (count, value) in counts {
             if let Some(slot) = row.counts.get_mut(*count as usize) {
                 *slot = *value;
@@ -131,16 +148,24 @@ impl Row {
             *own = own.saturating_add(*other);
         }
         for (own, other) in self.gauges.iter_mut().zip(&later.gauges) {
-            *own = Level {
-                least: own.least.min(other.least),
-                most: own.most.max(other.most),
-                last: other.last,
-                total: own.total.saturating_add(other.total),
-            };
+            *own = own.followed_by(*other);
         }
+        self.disk = self.disk.into_iter().chain(later.disk).reduce(DiskUsage::followed_by);
     }
 
-    /// All of it as numbers.
+    /// Usage of the data volume, if it was sampled.
+    #[must_use]
+    pub fn disk(&self) -> Option<DiskUsage> {
+        self.disk
+    }
+
+    /// The row with this usage of the data volume.
+    #[must_use]
+    pub fn with_disk(self, disk: Option<DiskUsage>) -> Self {
+        Self { disk, ..self }
+    }
+
+    /// The counts and gauges as numbers.
     #[must_use]
     pub fn values(&self) -> Vec<u64> {
         let levels = self.gauges.iter().flat_map(|level| {
@@ -161,7 +186,7 @@ impl Row {
             *slot = Level { least, most, last, total };
         }
         let counts = counts.try_into().ok()?;
-        (*samples > 0).then_some(Self { samples: *samples, counts, gauges })
+        (*samples > 0).then_some(Self { samples: *samples, counts, gauges, disk: None })
     }
 }
 

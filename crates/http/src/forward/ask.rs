@@ -13,7 +13,7 @@ use hyper::{HeaderMap, Request, StatusCode, Uri};
 use tokio::time::timeout;
 
 use super::{Forwarder, Progress};
-use crate::attempt;
+use crate::{attempt, tenancy};
 
 /// The longest wait for the response head (two round trips on a new connection), and then for each part of the body.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
@@ -21,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(1500);
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl Forwarder {
-    /// Sends `GET path` to the member at `host:port`, with the authorization in `headers`.
+    /// Sends `GET path` to the member at `host:port`, with the authorization and tenant in `headers`.
     ///
     /// # Errors
     /// A message that says why there is no response.
@@ -37,6 +37,9 @@ impl Forwarder {
         *request.uri_mut() = uri.map_err(|error| format!("{address} is no address: {error}"))?;
         if let Some(right) = headers.get(AUTHORIZATION) {
             request.headers_mut().insert(AUTHORIZATION, right.clone());
+        }
+        if let Some(tenant) = headers.get(tenancy::HEADER) {
+            request.headers_mut().insert(tenancy::HEADER, tenant.clone());
         }
         attempt::mark(request.headers_mut());
         let response = timeout(SILENCE_MAX, self.0.request(request))

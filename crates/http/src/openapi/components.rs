@@ -83,7 +83,7 @@ pub(crate) const COMPONENTS: &[(&str, &str)] = &[
         "EphemeralOptions",
         "{maxBytes: nat, maxLength: nat, policy: 'reject'|'dropOldest', ttlSeconds: nat|null, leaseSeconds: nat, retryLimit: nat, windowBuffer: {ms: nat, count: nat}|null}",
     ),
-    ("KvError", "{error: string, reason?: string, detail: string}"),
+    ("KvError", "{error: string, code?: string, reason?: string, detail: string}"),
     (
         "KvOperation",
         "{op: 'get', ns: string, key: string} | {op: 'getMany', ns: string, keys?: string[]} | {op: 'getPrefix', ns: string, prefix: string, after?: string|null, limit?: int|null, keysOnly?: bool} | {op: 'put'|'putIfAbsent', ns: string, key: string, value: any, ttlSeconds?: int|null, forever?: bool, expect?: nat, required?: bool} | {op: 'delete', ns: string, key: string, expect?: nat, required?: bool} | {op: 'incr', ns: string, key: string, delta: number, min?: number, max?: number, ttlSeconds?: int|null, forever?: bool, required?: bool} | {op: 'check', ns: string, key: string, expect: nat, required?: bool}",

@@ -242,14 +242,17 @@ pub(crate) const fn describe(op: Op) -> Described {
         Op::Queue => described(
             "queues",
             "One queue with its partitions",
-            &[],
+            &[status::LIMIT],
             None,
             &[(200, "QueueDetail", "the queue"), NOT_FOUND],
         ),
         Op::Depth => described(
             "queues",
             "What is left to do on a queue",
-            &[("group", "string", "for this group; without it for the slowest of each partition")],
+            &[
+                ("group", "string", "for this group; without it for the slowest of each partition"),
+                status::LIMIT,
+            ],
             None,
             &[
                 (
@@ -274,7 +277,7 @@ pub(crate) const fn describe(op: Op) -> Described {
             None,
             &[(
                 200,
-                "{partitions: {queue: string, partition: string, id: uuid, pending: nat, processing: nat, lagSeconds: nat|null}[], walked: nat, truncated: bool}",
+                "{partitions: {queue: string, partition: string, id: uuid, pending: nat, processing: nat, lagSeconds: nat|null}[], walked: nat, truncated: bool, partitionsTruncated?: bool}",
                 "most pending first",
             )],
         ),
@@ -407,7 +410,7 @@ pub(crate) const fn describe(op: Op) -> Described {
             None,
             &[(
                 200,
-                "{messages: MessageRow[], total: nat, pagination: Pagination, damaged?: {queue: string, partition: string, partitionId: uuid, from: nat, to: nat, leftOut: nat, error: string}[], mode: Mode}",
+                "{messages: MessageRow[], total: nat, truncated?: bool, pagination: Pagination, damaged?: {queue: string, partition: string, partitionId: uuid, from: nat, to: nat, leftOut: nat, error: string}[], mode: Mode}",
                 "a page",
             )],
         ),
@@ -433,7 +436,7 @@ pub(crate) const fn describe(op: Op) -> Described {
             &[
                 (
                     200,
-                    "{*: {conflation: bool, kind: string, partitions: {partition: string, workerId: uuid|null, lastConsumedAt: null, totalConsumed: nat, offsetLag: nat, timeLagSeconds: nat, leaseActive: bool}[]}}",
+                    "{*: {conflation: bool, kind: string, partitions: {partition: string, workerId: uuid|null, lastConsumedAt: null, totalConsumed: nat, offsetLag: nat, timeLagSeconds: nat, leaseActive: bool}[], partitionsTruncated?: bool}}",
                     "by queue",
                 ),
                 NOT_FOUND,
@@ -442,12 +445,12 @@ pub(crate) const fn describe(op: Op) -> Described {
         Op::Lagging => described(
             "consumer groups",
             "Cursors that are far behind",
-            &[("minLagSeconds", "int", "how far, 3600 by default")],
+            &[("minLagSeconds", "int", "how far, 3600 by default"), status::LAGGING_LIMIT],
             None,
             &[(
                 200,
-                "{consumer_group: string, queue_name: string, partition_name: string, partition_id: uuid, worker_id: uuid|null, kind: string, offset_lag: nat, time_lag_seconds: nat, lag_hours: number, oldest_unconsumed_at: time, last_consumed_at: null}[]",
-                "oldest first",
+                "{consumer_group: string, queue_name: string, partition_name: string, partition_id: uuid, worker_id: uuid|null, kind: string, offset_lag: nat, time_lag_seconds: nat, lag_hours: number, oldest_unconsumed_at: time, last_consumed_at: null, partitionsTruncated?: bool}[]",
+                "oldest first; a cut list starts with one row for each lagging group and queue, and has the header `Queen-Truncated: true`",
             )],
         ),
         Op::DeleteGroup => described(

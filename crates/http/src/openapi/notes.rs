@@ -80,7 +80,7 @@ so in both. An option that is unknown or has no effect gets a [warning](input.md
 group has left in each partition; queue mode counts where no named group takes any."
         }
         Op::Groups => {
-            "One row for each group that has a cursor on the queue. `partitions` are those that it takes messages of, \
+            "One row for each group that has subscribed to the queue or has a cursor on it. `partitions` are those that it takes messages of, \
 `partitionCursors` those that it has been to; `totalLag` and `partitionsWithLag` count the former. `Lagging` is more than 300 seconds behind, `Stable` has consumed something, \
 `Dead` has not yet."
         }

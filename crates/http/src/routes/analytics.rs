@@ -16,26 +16,28 @@ use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::history::{self, Range, Told};
 use crate::routes::status::{loop_lag, merged, sum, workers};
+use crate::routes::truncation::Gaps;
 use crate::routes::wide;
 
 /// What rows of nodes are asked for.
-async fn told<A: Api>(call: &Call<'_, A>, range: Range) -> Result<Vec<Told>, ApiError> {
+async fn told<A: Api>(call: &Call<'_, A>, range: Range) -> Result<(Vec<Told>, Gaps), ApiError> {
     let server: Option<Cow<'_, str>> = call.query.filled("hostname")?;
     // A node has one worker, which is number 0.
     let has_worker = call.query.integer("workerId")?.is_none_or(|worker| worker == 0);
-    let mut told = history::gather(call, range).await?;
+    let (mut told, gaps) = history::gather(call, range).await?;
     told.retain(|told| has_worker && server.as_ref().is_none_or(|server| *server == told.server));
-    Ok(told)
+    Ok((told, gaps))
 }
 
 /// Processor, memory and log of each node.
 pub(crate) async fn system<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
-    let told = told(call, range).await?;
+    let (told, gaps) = told(call, range).await?;
     let points = told.iter().map(|told| told.rows.len()).sum();
     let mut json = Json::with_capacity(512 + points * 1024);
     json.raw("{");
     range.show(&mut json, points);
+    gaps.show(&mut json);
     json.field("replicaCount").u64(wide(told.len())).field("replicas").raw("[");
     for Told { server, port, rows } in &told {
         json.next().raw("{").field("hostname").string(server).field("port").u64((*port).into());
@@ -70,6 +72,16 @@ fn metrics(json: &mut Json, row: &Row) {
     json.raw("}").field("memory").raw("{");
     gauge(json, "rss_bytes", Gauge::ResidentBytes);
     gauge(json, "virtual_bytes", Gauge::VirtualBytes);
+    if let Some(disk) = row.disk() {
+        json.raw("}").field("disk").raw("{");
+        leaf(json.field("used_bytes"), disk.used, disk.samples);
+        let size = disk.total_bytes;
+        leaf(
+            json.field("total_bytes"),
+            Level { least: size, most: size, last: size, total: size },
+            1,
+        );
+    }
     json.raw("}").field("registries").raw("{");
     gauge(json, "response", Gauge::Parked);
     json.raw("}").field("raft").raw("{");
@@ -90,11 +102,13 @@ pub(crate) async fn worker<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
     let range = Range::of(call)?;
     // Both ask the other nodes.
     let (told, steps) = tokio::join!(told(call, range), queues::steps(call, range));
-    let (told, steps) = (told?, steps?);
+    let ((told, of_nodes), (steps, mut gaps)) = (told?, steps?);
+    gaps.nodes.extend(of_nodes.nodes);
     let rows = merged(&told);
     let mut json = Json::with_capacity(1024 + rows.len() * 768);
     json.raw("{");
     range.show(&mut json, rows.len());
+    gaps.show(&mut json);
     json.field("timeSeries").raw("[");
     for (minute, row) in &rows {
         step(&mut json, &range, *minute, row);

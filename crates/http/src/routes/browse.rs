@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 
 use queen_broker::api::{
-    Api, DamagedMessages, MessageQuery, MessageRow, MessageStatus, escaped_len,
+    Api, DamagedMessages, Limited, MessageQuery, MessageRow, MessageStatus, escaped_len,
 };
 
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::shared::{self, count, wide};
+use crate::routes::truncation;
 
 const LIMIT_DEFAULT: usize = 200;
 const LIMIT_MAX: usize = 1000;
@@ -18,11 +19,12 @@ const LIMIT_MAX: usize = 1000;
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let query = &call.query;
     let owned = |name| query.filled(name).map(|text| text.map(Cow::into_owned));
-    let limit = query.integer("limit")?.map_or(LIMIT_DEFAULT, count).clamp(1, LIMIT_MAX);
+    let limit = query.integer("limit")?.map_or(LIMIT_DEFAULT, count);
+    let limit = crate::warning::clamp("limit", limit, 1, LIMIT_MAX);
     let offset = query.integer("offset")?.map_or(0, count);
-    let page = call
+    let Limited { value: page, truncated } = call
         .api()?
-        .messages(MessageQuery {
+        .messages_limited(MessageQuery {
             tenant: call.tenant,
             queue: owned("queue")?,
             partition: owned("partition")?,
@@ -44,6 +46,7 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
         render(&mut json, row);
     }
     json.raw("]").field("total").u64(wide(page.rows.len()));
+    truncation::flag(&mut json, "truncated", truncated);
     json.field("pagination").raw("{").field("limit").u64(wide(limit));
     json.field("offset").u64(wide(offset)).raw("}");
     if !page.damaged.is_empty() {

@@ -8,6 +8,7 @@ use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::shared::{self, count};
+use crate::routes::truncation;
 
 const BUSY_DEFAULT: usize = 610;
 const BUSY_MAX: usize = 5000;
@@ -15,7 +16,7 @@ const BUSY_MAX: usize = 5000;
 /// The backlog of one queue, for one group or for the slowest of each partition.
 pub(crate) async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     let group = call.query.filled("group")?.map(Cow::into_owned);
-    let most = call.options.partitions_max;
+    let most = truncation::limit(call, call.options.partitions_max)?;
     let found = call.api()?.depth(call.tenant, queue.clone(), group.clone(), most).await?;
     let Some(depth) = found else { return Err(ApiError::not_found("Queue not found")) };
     let bytes = 512 + depth.partitions.len() * 96;
@@ -56,7 +57,8 @@ fn backlog(json: &mut Json, backlog: Backlog) {
 /// The partitions with the most pending messages; `pending` is without what is leased, as in every list.
 pub(crate) async fn busy<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let queue = call.query.filled("queue")?.map(Cow::into_owned);
-    let limit = call.query.integer("limit")?.map_or(BUSY_DEFAULT, count).clamp(1, BUSY_MAX);
+    let limit = call.query.integer("limit")?.map_or(BUSY_DEFAULT, count);
+    let limit = crate::warning::clamp("limit", limit, 1, BUSY_MAX);
     let busy = call.api()?.busy_partitions(call.tenant, queue, limit).await?;
     let bytes = 64 + busy.rows.len() * 192;
     let room = call.room(shared::wide(bytes)).await?;
@@ -70,6 +72,8 @@ pub(crate) async fn busy<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
         json.field("lagSeconds").option(row.lag_seconds, Json::u64).raw("}");
     }
     json.raw("]").field("walked").u64(busy.walked);
+    let is_cut = busy.rows.len() == limit && busy.walked > shared::wide(limit);
+    truncation::flag(&mut json, "partitionsTruncated", is_cut);
     json.field("truncated").bool(busy.truncated).raw("}");
     Ok(error::ok_in(room, json))
 }

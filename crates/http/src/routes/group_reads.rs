@@ -1,6 +1,6 @@
 //! `GET /api/v1/consumer-groups`, `/:group` and `/lagging`.
 
-use queen_broker::api::{Api, GroupSummary};
+use queen_broker::api::{Api, GroupSummary, LAGGING_DEFAULT, Limited};
 use queen_model::SubscriptionMode;
 use queen_record::ids::Uuid;
 
@@ -8,6 +8,7 @@ use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::shared;
+use crate::routes::truncation;
 
 /// A group that lags longer is shown as lagging.
 const LAGGING_SECONDS: u64 = 300;
@@ -15,7 +16,7 @@ const LAGGING_SECONDS: u64 = 300;
 const LAG_SECONDS_DEFAULT: i64 = 3600;
 const KIND: &str = "queen";
 
-/// Every group on every queue where it has a cursor: a bare array.
+/// Every group on every queue that it consumes: a bare array.
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let groups = call.api()?.groups(call.tenant).await?;
     let bytes = 2 + groups.len() * 512;
@@ -57,16 +58,16 @@ fn row(json: &mut Json, group: &GroupSummary) {
 
 /// One group's cursors under the names of their queues.
 pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Result<Answer, ApiError> {
-    let queues = call.api()?.group(call.tenant, group, call.options.partitions_max).await?;
+    let queues = call.api()?.group_limited(call.tenant, group, call.options.partitions_max).await?;
     if queues.is_empty() {
         return Err(ApiError::not_found("Consumer group not found"));
     }
-    let partitions: usize = queues.iter().map(|queue| queue.partitions.len()).sum();
+    let partitions: usize = queues.iter().map(|queue| queue.value.partitions.len()).sum();
     let bytes = queues.len() * 128 + partitions * 192;
     let room = call.room(shared::wide(bytes)).await?;
     let mut json = Json::with_capacity(bytes);
     json.raw("{");
-    for queue in &queues {
+    for Limited { value: queue, truncated } in &queues {
         json.next().string(&queue.queue).raw(":{").field("conflation").bool(queue.conflation);
         json.field("kind").string(KIND).field("partitions").raw("[");
         for row in &queue.partitions {
@@ -76,16 +77,18 @@ pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Result<
             json.field("offsetLag").u64(row.lag).field("timeLagSeconds").u64(row.lag_seconds);
             json.field("leaseActive").bool(row.lease.is_some()).raw("}");
         }
-        json.raw("]}");
+        truncation::flag(json.raw("]"), "partitionsTruncated", *truncated).raw("}");
     }
     json.raw("}");
     Ok(error::ok_in(room, json))
 }
 
-/// Cursors that are further behind than `minLagSeconds`, oldest first: a bare array.
+/// Cursors that are further behind than `minLagSeconds`: a bare array.
 pub(crate) async fn lagging<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let seconds = call.query.integer("minLagSeconds")?.unwrap_or(LAG_SECONDS_DEFAULT).max(0);
-    let rows = call.api()?.lagging(call.tenant, seconds).await?;
+    let limit = truncation::limit(call, LAGGING_DEFAULT)?;
+    let Limited { value: rows, truncated } =
+        call.api()?.lagging_limited(call.tenant, seconds, limit).await?;
     let bytes = 2 + rows.len() * 384;
     let room = call.room(shared::wide(bytes)).await?;
     let mut json = Json::with_capacity(bytes);
@@ -100,10 +103,11 @@ pub(crate) async fn lagging<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErr
         json.field("time_lag_seconds").u64(row.lag_seconds);
         hours(json.field("lag_hours"), row.lag_seconds);
         json.field("oldest_unconsumed_at").iso6(row.oldest);
-        json.field("last_consumed_at").null().raw("}");
+        json.field("last_consumed_at").null();
+        truncation::flag(&mut json, "partitionsTruncated", truncated).raw("}");
     }
     json.raw("]");
-    Ok(error::ok_in(room, json))
+    Ok(truncation::with_header(error::ok_in(room, json), truncated))
 }
 
 fn worker<'j>(json: &'j mut Json, lease: Option<&Uuid>) -> &'j mut Json {

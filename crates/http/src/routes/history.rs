@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use queen_broker::api::{Api, Member};
 use queen_dash::history::queues::{QueueHistory, QueueRow};
-use queen_dash::history::{History, Row};
+use queen_dash::history::{DiskUsage, History, Row};
 use queen_record::ids::Micros;
 use serde::Deserialize;
 use tokio::task::JoinSet;
@@ -16,6 +16,7 @@ use tracing::debug;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
+use crate::routes::truncation::{self, Gaps};
 use crate::routes::wide;
 use crate::time;
 
@@ -63,6 +64,12 @@ impl Range {
         steps.skip(left_out).collect()
     }
 
+    /// Whether [`Range::steps`] leaves out the oldest steps.
+    pub(super) fn has_too_many_steps(&self) -> bool {
+        let (from, to) = self.minutes();
+        (to / self.width - from / self.width) as usize >= STEPS_MAX
+    }
+
     /// Seconds of a step.
     pub(super) fn seconds(&self) -> u64 {
         60 * u64::from(self.width)
@@ -103,6 +110,9 @@ struct Written {
     server: String,
     port: u16,
     rows: Vec<(u32, Vec<u64>)>,
+    /// One for each row; earlier releases send none.
+    #[serde(default)]
+    disk: Vec<Vec<u64>>,
 }
 
 /// What queues did in a step, by its first minute.
@@ -114,6 +124,7 @@ pub(super) struct QueuesTold {
     pub(super) server: String,
     /// Oldest first.
     pub(super) steps: Vec<QueueStep>,
+    truncated: bool,
 }
 
 /// A queue's name and numbers.
@@ -124,6 +135,8 @@ type QueueWritten = (String, Vec<u64>);
 struct QueuesWritten {
     server: String,
     steps: Vec<(u32, Vec<QueueWritten>)>,
+    #[serde(default)]
+    truncated: bool,
 }
 
 /// A node's history, and who it is.
@@ -157,7 +170,15 @@ pub(crate) async fn rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
     let mut json = Json::new();
     json.raw("{").field("server").string(&server).field("port").u64(port.into());
     range.show(&mut json, rows.len());
-    json.field("rows").raw("[");
+    json.field("disk").raw("[");
+    for (_, row) in &rows {
+        json.next().raw("[");
+        for value in row.disk().into_iter().flat_map(DiskUsage::values) {
+            json.next().u64(value);
+        }
+        json.raw("]");
+    }
+    json.raw("]").field("rows").raw("[");
     for (minute, row) in &rows {
         json.next().raw("[").u64((*minute).into()).next().raw("[");
         for value in row.values() {
@@ -172,31 +193,33 @@ pub(crate) async fn rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
 
 async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, ApiError> {
     let Some(NodeHistory { queues, server, .. }) = call.options.history.get().cloned() else {
-        return Ok(QueuesTold { server: String::new(), steps: Vec::new() });
+        return Ok(QueuesTold { server: String::new(), steps: Vec::new(), truncated: false });
     };
     let tenant = call.tenant.0.0;
     let read = move || {
-        let steps =
-            queues.map_or(Ok(Vec::new()), |queues| queues.read(range.minutes(), range.width))?;
+        let (steps, truncated) = queues.map_or(Ok((Vec::new(), false)), |queues| {
+            queues.read_limited(range.minutes(), range.width)
+        })?;
         let own = |(minute, rows)| {
             let rows = BTreeMap::into_iter(rows).filter(|((of, _), _)| *of == tenant);
             (minute, rows.map(|((_, queue), row)| (queue, row)).collect())
         };
-        Ok::<_, std::io::Error>(steps.into_iter().map(own).collect::<Vec<QueueStep>>())
+        Ok::<_, std::io::Error>((steps.into_iter().map(own).collect::<Vec<QueueStep>>(), truncated))
     };
     let steps = tokio::task::spawn_blocking(read).await.map_err(|_| ApiError::panicked())?;
     let steps = steps.inspect_err(|error| debug!("the queues' history cannot be read: {error}"));
-    Ok(QueuesTold { server, steps: steps.unwrap_or_default() })
+    let (steps, truncated) = steps.unwrap_or((Vec::new(), true));
+    Ok(QueuesTold { server, steps, truncated })
 }
 
 /// The rows of queues of this node.
 pub(crate) async fn queue_rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
-    let QueuesTold { server, steps } = own_queues(call, range).await?;
+    let QueuesTold { server, steps, truncated } = own_queues(call, range).await?;
     let mut json = Json::new();
     json.raw("{").field("server").string(&server);
     range.show(&mut json, steps.len());
-    json.field("steps").raw("[");
+    truncation::flag(&mut json, "truncated", truncated).field("steps").raw("[");
     for (minute, rows) in &steps {
         json.next().raw("[").u64((*minute).into()).next().raw("[");
         for (queue, row) in rows {
@@ -217,21 +240,25 @@ pub(crate) async fn queue_rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, Api
 pub(super) async fn gather<A: Api>(
     call: &Call<'_, A>,
     range: Range,
-) -> Result<Vec<Told>, ApiError> {
+) -> Result<(Vec<Told>, Gaps), ApiError> {
     let mut told = vec![own(call, range).await?];
-    told.extend(ask_others(call, range, ("/api/v1/raft/history", ROWS_BYTES_MAX), read).await?);
-    Ok(told)
+    let (others, gaps) =
+        ask_others(call, range, ("/api/v1/raft/history", ROWS_BYTES_MAX), read).await?;
+    told.extend(others);
+    Ok((told, gaps))
 }
 
 /// The same of the rows of queues.
 pub(super) async fn gather_queues<A: Api>(
     call: &Call<'_, A>,
     range: Range,
-) -> Result<Vec<QueuesTold>, ApiError> {
+) -> Result<(Vec<QueuesTold>, Gaps), ApiError> {
     let mut told = vec![own_queues(call, range).await?];
     let path = ("/api/v1/raft/history/queues", QUEUES_BYTES_MAX);
-    told.extend(ask_others(call, range, path, read_queues).await?);
-    Ok(told)
+    let (others, mut gaps) = ask_others(call, range, path, read_queues).await?;
+    told.extend(others);
+    gaps.truncated = told.iter().any(|told| told.truncated);
+    Ok((told, gaps))
 }
 
 /// What the other members say about a time, in the order of their numbers; those that do not say it soon are left out.
@@ -240,8 +267,9 @@ async fn ask_others<A: Api, T: Send + 'static>(
     range: Range,
     (path, bytes_max): (&str, usize),
     read: fn(&[u8]) -> Result<T, String>,
-) -> Result<Vec<T>, ApiError> {
-    let Some(members) = call.api()?.members() else { return Ok(Vec::new()) };
+) -> Result<(Vec<T>, Gaps), ApiError> {
+    let mut gaps = Gaps::default();
+    let Some(members) = call.api()?.members() else { return Ok((Vec::new(), gaps)) };
     let mut path = format!("{path}?from=").into_bytes();
     time::iso6(&mut path, range.from);
     path.extend_from_slice(b"&to=");
@@ -261,24 +289,29 @@ async fn ask_others<A: Api, T: Send + 'static>(
     let mut others = Vec::new();
     while let Some(answer) = asked.join_next().await {
         let (node, answer) = answer.map_err(|_| ApiError::panicked())?;
+        gaps.nodes.extend(answer.is_none().then_some(node));
         others.extend(answer.map(|answer| (node, answer)));
     }
     others.sort_by_key(|(node, _)| *node);
-    Ok(others.into_iter().map(|(_, told)| told).collect())
+    Ok((others.into_iter().map(|(_, told)| told).collect(), gaps))
 }
 
 fn read_queues(text: &[u8]) -> Result<QueuesTold, String> {
-    let QueuesWritten { server, steps } =
+    let QueuesWritten { server, steps, truncated } =
         serde_json::from_slice(text).map_err(|error| error.to_string())?;
     let row = |(queue, values): QueueWritten| Some((queue, QueueRow::from_values(&values)?));
     let step = |(minute, rows): (u32, Vec<_>)| (minute, rows.into_iter().filter_map(row).collect());
-    Ok(QueuesTold { server, steps: steps.into_iter().map(step).collect() })
+    Ok(QueuesTold { server, steps: steps.into_iter().map(step).collect(), truncated })
 }
 
 fn read(text: &[u8]) -> Result<Told, String> {
-    let Written { server, port, rows } =
+    let Written { server, port, rows, disk } =
         serde_json::from_slice(text).map_err(|error| error.to_string())?;
-    let row = |(minute, values): (u32, Vec<u64>)| Some((minute, Row::from_values(&values)?));
+    let mut disk = disk.iter();
+    let row = |(minute, values): (u32, Vec<u64>)| {
+        let usage = disk.next().and_then(|values| DiskUsage::from_values(values));
+        Some((minute, Row::from_values(&values)?.with_disk(usage)))
+    };
     Ok(Told { server, port, rows: rows.into_iter().filter_map(row).collect() })
 }
 

@@ -1,16 +1,14 @@
 //! `/metrics` (for people), `/metrics/prometheus`, `/status`, and the refresh that has nothing to do.
 
 mod cluster;
+mod lag;
 mod queues;
 mod stuck;
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_broker::api::{Api, GroupSummary};
+use queen_broker::api::Api;
 use queen_dash::history::queues::QueueCount;
-use queen_record::ids::Tenant;
 
 use crate::app::Call;
 use crate::error::{self, Answer};
@@ -36,9 +34,6 @@ pub(crate) fn json<A: Api>(call: &Call<'_, A>) -> Answer {
     json.raw("}}");
     error::ok(json)
 }
-
-/// How long the figures of groups may take: a scrape does not wait for a node that is busy.
-const GROUPS_MAX: Duration = Duration::from_millis(500);
 
 /// The text that the program makes of its recorder, and series of single queues.
 pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
@@ -82,27 +77,7 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
             "dead letters of a queue",
             letters.map(|(tenant, queue, count)| (tenant, vec![("queue", queue)], count)).collect(),
         );
-        let groups = tokio::time::timeout(GROUPS_MAX, api.groups(Tenant::DEFAULT)).await;
-        let groups = groups.ok().and_then(Result::ok).unwrap_or_default();
-        let of = |value: fn(&GroupSummary) -> u64| {
-            let behind = groups.iter().filter(|group| group.lag > 0);
-            let one = behind.map(|group| {
-                let labels =
-                    vec![("queue", group.queue.to_string()), ("group", group.group.to_string())];
-                (Tenant::DEFAULT, labels, value(group))
-            });
-            one.collect()
-        };
-        series.gauge(
-            "queen_group_waiting_messages",
-            "messages that a group has not consumed",
-            of(|group| group.lag),
-        );
-        series.gauge(
-            "queen_group_oldest_wait_seconds",
-            "age of the oldest message that a group has not consumed",
-            of(|group| group.lag_seconds),
-        );
+        lag::add(&mut series, api).await;
     }
     text.push_str(&series.into_text());
     error::answer(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(text))

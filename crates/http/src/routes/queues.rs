@@ -7,6 +7,7 @@ use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::retries::option_fields;
 use crate::routes::shared::{self, counts_gross, counts_net};
+use crate::routes::truncation;
 
 /// All queues, newest first; names and sizes only with `stats=lanes`.
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -67,7 +68,8 @@ fn segments(json: &mut Json, log_files: u64, messages: u64) {
 
 /// One queue with its partitions.
 pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
-    let found = call.api()?.queue(call.tenant, queue, call.options.partitions_max).await?;
+    let limit = truncation::limit(call, call.options.partitions_max)?;
+    let found = call.api()?.queue(call.tenant, queue, limit).await?;
     let Some(detail) = found else { return Err(ApiError::not_found("Queue not found")) };
     let queue = &detail.summary;
     let counts = queue.counts.unwrap_or_default();

@@ -12,6 +12,7 @@ use crate::json::Json;
 use crate::routes::history::{self, Range, Told};
 use crate::routes::queues;
 use crate::routes::shared::{counts_net, options, wide};
+use crate::routes::truncation;
 
 /// Dead letters that are looked at for their reasons, the newest ones.
 const LETTERS_MAX: usize = 1000;
@@ -52,11 +53,12 @@ pub(crate) async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
             && is_wanted(&namespace, &found.options.namespace)
             && is_wanted(&task, &found.options.task)
     });
-    let told = history::gather(call, range).await?;
+    let (told, gaps) = history::gather(call, range).await?;
     let rows = merged(&told);
     let mut json = Json::with_capacity(2048 + queues.len() * 256 + rows.len() * 512);
     json.raw("{");
     range.show(&mut json, rows.len());
+    gaps.show(&mut json);
     json.field("throughput").raw("[");
     for (minute, row) in &rows {
         throughput(&mut json, &range, *minute, row);
@@ -174,6 +176,7 @@ async fn leases<A: Api>(call: &Call<'_, A>, json: &mut Json) -> Result<(), ApiEr
     json.field("leases").raw("{").field("active").u64(partitions);
     json.field("partitionsWithLeases").u64(partitions).field("totalBatchSize").u64(messages);
     json.field("totalAcked").u64(0).raw("}");
+    truncation::flag(json, "leasesTruncated", busy.truncated || busy.walked > wide(LEASED_MAX));
     Ok(())
 }
 
@@ -203,6 +206,11 @@ async fn letters<A: Api>(
     let all: u64 = counts.map(|counts| counts.dead_letter).sum();
     json.field("deadLetterQueue").raw("{").field("totalMessages").u64(all);
     json.field("currentMessages").u64(all);
+    truncation::flag(
+        json,
+        "truncated",
+        page.total > page.rows.len() || reasons.len() > REASONS_MAX,
+    );
     json.field("affectedPartitions").u64(wide(partitions.len())).field("topErrors").raw("[");
     for (reason, count) in reasons.into_iter().take(REASONS_MAX) {
         json.next().raw("{").field("error").string(reason).field("count").u64(count).raw("}");
@@ -233,8 +241,10 @@ pub(super) fn workers(json: &mut Json, range: Range, told: &[Told]) {
 
 /// One queue with its partitions.
 pub(crate) async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
-    let found = call.api()?.queue(call.tenant, queue, call.options.partitions_max).await?;
-    let Some(detail) = found else { return Err(ApiError::not_found("Queue not found")) };
+    let is_listed = call.query.boolean("includePartitions")?.unwrap_or(true);
+    let limit = if is_listed { truncation::limit(call, call.options.partitions_max)? } else { 0 };
+    let found = call.api()?.queue_with_totals(call.tenant, queue, limit).await?;
+    let Some((detail, totals)) = found else { return Err(ApiError::not_found("Queue not found")) };
     let queue = &detail.summary;
     let bytes = 1024 + detail.partitions.len() * 640;
     let room = call.room(wide(bytes)).await?;
@@ -250,7 +260,9 @@ pub(crate) async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Result<A
     for row in &detail.partitions {
         queues::partition(&mut json, row);
     }
-    json.raw("]").field("totals").raw("{");
+    truncation::flag(json.raw("]"), "partitionsTruncated", is_listed && detail.truncated);
+    json.field("statsAge").u64(totals.age_seconds).field("totals").raw("{");
+    json.field("partitions").u64(queue.partitions).field("consumed").u64(totals.consumed);
     counts_net(json.field("messages"), &queue.counts.unwrap_or_default()).raw("}}");
     Ok(error::ok_in(room, json))
 }

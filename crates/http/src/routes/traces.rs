@@ -77,7 +77,8 @@ pub(crate) async fn of_name<A: Api>(call: &Call<'_, A>, name: String) -> Result<
 
 /// How many rows are wanted, and how many are passed over.
 fn window<A>(call: &Call<'_, A>, default: i64) -> Result<(usize, usize), ApiError> {
-    let limit = call.query.integer("limit")?.unwrap_or(default).clamp(1, PAGE_MAX);
+    let limit = call.query.integer("limit")?.unwrap_or(default);
+    let limit = crate::warning::clamp("limit", limit, 1, PAGE_MAX);
     let offset = call.query.integer("offset")?.unwrap_or(0).max(0);
     Ok((usize::try_from(limit).unwrap_or(1), usize::try_from(offset).unwrap_or(usize::MAX)))
 }

@@ -111,7 +111,7 @@ async fn what_is_no_transaction_is_refused_and_what_lacks_a_part_is_rolled_back(
         let reply = node.post("/api/v1/transaction", body).await;
         let found = reply.json();
         assert_eq!((reply.status, &found["reason"]), (400, &json!(reason)), "{body}");
-        assert_eq!((&found["error"], found.get("code")), (&json!(error), None));
+        assert_eq!((&found["error"], &found["code"]), (&json!(error), &json!(reason)));
     }
     let long = format!(
         r#"{{"operations":[{{"type":"push","items":[{{"queue":"q","payload":1,"transactionId":"{}"}}]}}]}}"#,

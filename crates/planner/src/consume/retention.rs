@@ -51,26 +51,33 @@ impl Engine {
         holds: &mut Holds,
     ) {
         let group = self.index.get(&(queue.tenant, queue.name.clone(), name.clone())).copied();
-        if let Some(part) = group.and_then(|group| self.parts.get(&(id, group))) {
-            return match part.seed_time {
-                Some(time) => holds.from(time),
-                None => holds.at(part.wanted()),
+        let is_deleted = group.is_some_and(|group| self.fresh.contains_key(&group));
+        let is_forgotten = group.is_some_and(|group| self.forgotten.contains_key(&(id, group)));
+        let stored = queue.group(name).filter(|_| !is_deleted);
+        let cursor = stored.and_then(|group| state.cursor(id, group.number));
+        let subscription = || overlay.subscription(state, queue.tenant, &queue.name, name);
+        let (wanted, since) =
+            if let Some(part) = group.and_then(|group| self.parts.get(&(id, group))) {
+                (part.wanted(), part.seed_time)
+            } else if let Some(cursor) = cursor.filter(|_| !is_forgotten) {
+                (cursor.wanted(), None)
+            } else if &**name == QUEUE_MODE {
+                // Data of earlier releases has no subscription for queue mode, so any trace of it counts.
+                let has_parts = group.is_some_and(|group| self.state_of(group).parts > 0);
+                if stored.is_none() && !has_parts && subscription().is_none() {
+                    return;
+                }
+                (Offset(0), None)
+            } else {
+                match subscription() {
+                    Some(Subscription::All) => (Offset(0), None),
+                    Some(Subscription::From(time)) => (Offset(0), Some(time)),
+                    None => return,
+                }
             };
-        }
-        let gone = group.is_some_and(|group| {
-            self.fresh.contains_key(&group) || self.forgotten.contains_key(&(id, group))
-        });
-        let stored = queue.group(name).and_then(|group| state.cursor(id, group.number));
-        if let Some(cursor) = stored.filter(|_| !gone) {
-            return holds.at(cursor.wanted());
-        }
-        if &**name == QUEUE_MODE {
-            return;
-        }
-        match overlay.subscription(state, queue.tenant, &queue.name, name) {
-            Some(Subscription::All) => holds.at(row.log_start()),
-            Some(Subscription::From(time)) => holds.from(time),
-            None => {}
+        match since.filter(|time| !row.is_all_since(*time)) {
+            Some(time) => holds.from(time),
+            None => holds.at(state.next_for_group(name, (id, row), wanted)),
         }
     }
 

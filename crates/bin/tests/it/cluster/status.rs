@@ -1,9 +1,10 @@
 //! What members report about themselves and their peers while the cluster loses its majority.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::push;
 use super::trio::{Trio, wait};
+use crate::program::call_at;
 
 /// The value of a series, which must exist.
 fn metric(trio: &Trio, node: usize, series: &str) -> f64 {
@@ -67,5 +68,52 @@ fn an_outage_stays_visible_after_a_restart() {
         }
         assert!(metric(&trio, node, &of_lost("round_trip_seconds")).is_nan());
         trio.kill(node);
+    }
+}
+
+#[test]
+fn gathered_history_has_disk_usage_and_names_missing_nodes() {
+    let mut trio = Trio::start(&[
+        ("METRICS_FLUSH_MS", "1000"),
+        ("QUEEN_TENANCY_HEADER", "1"),
+        ("QUEEN_KV_TRUSTED_PROXY", "1"),
+    ]);
+    let leader = trio.leader();
+    let get = |trio: &Trio, path: &str| -> Value {
+        serde_json::from_str(&trio.call(leader, "GET", &format!("/api/v1/{path}"), "").1).unwrap()
+    };
+    let system = || get(&trio, "analytics/system-metrics");
+    let has_disk = |node: usize| {
+        let disk = &system()["replicas"][node]["timeSeries"][0]["metrics"]["disk"];
+        disk["total_bytes"]["last"].as_u64() > disk["used_bytes"]["last"].as_u64()
+    };
+    wait(|| (0..3).all(has_disk), || system().to_string());
+    assert_eq!(system()["nodesMissing"], json!([]));
+    let lost = (leader + 1) % 3;
+
+    push(&trio, leader, 1);
+    let queues_for = |headers: &str| {
+        let (_, body) =
+            call_at(&trio.http(lost), headers, ("GET", "/api/v1/analytics/queue-ops", ""));
+        serde_json::from_str::<Value>(&body).unwrap()["queues"].as_array().unwrap().len()
+    };
+    wait(|| queues_for("") > 0, || "the push is in no history".to_owned());
+    assert_eq!(queues_for("x-queen-tenant: 11111111-1111-1111-1111-111111111111\r\n"), 0);
+
+    trio.kill(lost);
+    assert_eq!(get(&trio, "status")["nodesMissing"], json!([lost + 1]));
+    for route in [
+        "system-metrics",
+        "worker-metrics",
+        "queue-ops",
+        "queue-parked-replicas",
+        "workload",
+        "retention",
+    ] {
+        assert_eq!(
+            get(&trio, &format!("analytics/{route}"))["nodesMissing"],
+            json!([lost + 1]),
+            "{route}"
+        );
     }
 }

@@ -170,9 +170,7 @@ impl Cycle {
     ) -> Vec<(EngineGroup, Claim)> {
         let mut groups = pop.groups.clone();
         if groups.len() > 1 {
-            // Each pop by labels begins at another queue, so that none waits behind the others for ever.
-            let first = usize::try_from(token).unwrap_or(0) % groups.len();
-            groups.rotate_left(first);
+            self.rotation.order(&self.engine, &mut groups);
         }
         let mut claims: Vec<(EngineGroup, Claim)> = Vec::new();
         let mut left: Option<Sizes> = None;
@@ -225,6 +223,9 @@ impl Cycle {
                 left.partitions -= u32::try_from(found.len()).unwrap_or(0).min(left.partitions);
             }
             claims.extend(found.into_iter().map(|claim| (group, claim)));
+        }
+        if let Some((first, _)) = claims.first().filter(|_| pop.groups.len() > 1) {
+            self.rotation.served_first(&self.engine, *first);
         }
         claims
     }

@@ -1,8 +1,8 @@
 //! What messages of a partition are doing, told from its cursors.
 
-use queen_record::ids::Micros;
+use queen_record::ids::{Micros, Offset};
+use queen_state::Group;
 
-use super::super::figures::done;
 use super::super::walk::At;
 use crate::api::{MessageStatus, QUEUE_MODE};
 
@@ -20,10 +20,21 @@ pub(super) struct Consumed {
 }
 
 impl Consumed {
-    pub(super) fn of(at: At<'_>, now: Micros) -> Self {
+    /// Valid for one message only. Its time tells on which side of a group's start it is, without a lookup.
+    pub(super) fn around(at: At<'_>, now: Micros, (position, created): (i64, Micros)) -> Self {
+        Self::of(at, now, |group| match at.state.unresolved_start(group, (at.id, at.row)) {
+            Some(start) => Some(position - i64::from(created >= start)),
+            None => at.state.done_by(at.queue, group, (at.id, at.row)),
+        })
+    }
+
+    pub(super) fn of(at: At<'_>, now: Micros, done_by: impl Fn(&Group) -> Option<i64>) -> Self {
         let mut consumed = Self::default();
         for group in at.queue.groups() {
-            let Some(done) = done(at, group) else { continue };
+            let Some(done) = done_by(group) else { continue };
+            let wanted = Offset(done.saturating_add(1).cast_unsigned());
+            let done =
+                at.state.next_for_group(&group.name, (at.id, at.row), wanted).0.cast_signed() - 1;
             let cursor = at.state.cursor(at.id, group.number);
             let lease = cursor.and_then(|cursor| cursor.live_lease(now)).map(|lease| lease.expires);
             consumed.lease_expires = consumed.lease_expires.max(lease);

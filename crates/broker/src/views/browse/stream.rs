@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use queen_record::ids::{Micros, Offset, PartitionId};
 
+use super::super::backlog::Backlogs;
 use super::super::recent::{Placed, Write};
 use super::super::stored::{check_missing, damaged};
 use super::super::walk::{At, Target};
@@ -67,14 +68,14 @@ pub(super) struct Stream {
 
 impl Stream {
     /// The stream of a partition; `None` when the state knows that nothing in it is wanted.
-    pub(super) fn of(at: At<'_>, queue: usize, filter: &Filter) -> Option<Self> {
-        let row = at.row;
+    pub(super) fn of(backlogs: Backlogs<'_>, queue: usize, filter: &Filter) -> Option<Self> {
+        let at @ At { row, .. } = backlogs.at;
         let oldest = super::super::oldest::known_time(row, row.log_start());
         if row.last_created < filter.from || oldest.is_none_or(|oldest| oldest >= filter.to) {
             return None;
         }
         let first = i64::try_from(row.log_start().0).unwrap_or(i64::MAX);
-        let consumed = Consumed::of(at, filter.now);
+        let consumed = Consumed::of(at, filter.now, |group| backlogs.done(group));
         let (first, last) = consumed.offsets(filter.status, first, row.last_offset);
         if filter.status == Some(MessageStatus::DeadLetter) {
             at.queue.dead_letters_at(at.id, first..=last).next()?;

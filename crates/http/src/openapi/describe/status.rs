@@ -8,6 +8,14 @@ const RANGE: [Param; 2] = [
     ("to", "string", "a time; now without it"),
 ];
 
+pub(super) const LIMIT: Param = (
+    "limit",
+    "int",
+    "partitions to list, 1 to 10,000; by default as many as fit in 16 MiB. Totals cover all partitions",
+);
+
+pub(super) const LAGGING_LIMIT: Param = ("limit", "int", "rows, 1 to 10,000; 1,000 by default");
+
 const FILTERED: &[Param] = &[
     RANGE[0],
     RANGE[1],
@@ -37,7 +45,7 @@ pub(super) const OVERVIEW: Described = described(
     &[
         (
             200,
-            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, throughput: {*: any}[], queues: {id: uuid, name: string, namespace: string, task: string, partitions: nat, totalConsumed: nat}[], messages: {*: any}, leases: {*: nat}, deadLetterQueue: {*: any}, workers: {*: any}[], errors: {*: nat}, statsAge: nat}",
+            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, nodesMissing: nat[], truncated?: bool, throughput: {*: any}[], queues: {id: uuid, name: string, namespace: string, task: string, partitions: nat, totalConsumed: nat}[], messages: {*: any}, leases: {*: nat}, leasesTruncated?: bool, deadLetterQueue: {*: any}, workers: {*: any}[], errors: {*: nat}, statsAge: nat}",
             "figures, the newest step first",
         ),
         FORBIDDEN,
@@ -59,12 +67,12 @@ pub(super) const QUEUES: Described = described(
 pub(super) const QUEUE: Described = described(
     "queues",
     "One queue with its partitions, in the words of older clients",
-    &[],
+    &[LIMIT, ("includePartitions", "bool", "false returns only the totals")],
     None,
     &[
         (
             200,
-            "{queue: {*: any}, partitions: {*: any}[], totals: {messages: {*: nat}}}",
+            "{queue: {*: any}, partitions: {*: any}[], partitionsTruncated?: bool, totals: {messages: {*: nat}, partitions: nat, consumed: nat}, statsAge: nat}",
             "the queue",
         ),
         NOT_FOUND,
@@ -91,7 +99,7 @@ pub(super) const SYSTEM: Described = described(
     &[
         (
             200,
-            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, replicaCount: nat, replicas: {hostname: string, port: nat, workerId: nat, timeSeries: {*: any}[]}[]}",
+            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, nodesMissing: nat[], truncated?: bool, replicaCount: nat, replicas: {hostname: string, port: nat, workerId: nat, timeSeries: {*: any}[]}[]}",
             "a series for each node",
         ),
         FORBIDDEN,
@@ -106,7 +114,7 @@ pub(super) const WORKER: Described = described(
     &[
         (
             200,
-            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, timeSeries: {*: any}[], workers: {*: any}[], queues: {*: any}[], summary: {*: nat}}",
+            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, nodesMissing: nat[], truncated?: bool, timeSeries: {*: any}[], workers: {*: any}[], queues: {*: any}[], summary: {*: nat}}",
             "the newest step first",
         ),
         FORBIDDEN,
@@ -121,7 +129,7 @@ pub(super) const HISTORY: Described = described(
     &[
         (
             200,
-            "{server: string, port: nat, timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, rows: any[]}",
+            "{server: string, port: nat, timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, rows: any[], disk: any[]}",
             "rows that only another node of the same build understands",
         ),
         FORBIDDEN,
@@ -149,7 +157,7 @@ pub(super) const QUEUE_HISTORY: Described = described(
     None,
     &[(
         200,
-        "{server: string, timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, steps: {*: any}[]}",
+        "{server: string, timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, truncated?: bool, steps: {*: any}[]}",
         "per step its first minute and the queues with their numbers; they differ between versions",
     )],
 );
@@ -161,7 +169,7 @@ pub(super) const QUEUE_OPERATIONS: Described = described(
     None,
     &[(
         200,
-        "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, series: {*: any}[], queues: string[]}",
+        "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, nodesMissing: nat[], truncated?: bool, series: {*: any}[], queues: string[]}",
         "a row for each queue and step, oldest first",
     )],
 );
@@ -174,7 +182,7 @@ pub(super) const QUEUE_LAGS: Described = described(
     &[(
         200,
         "{queueName: string, popCount: nat, avgLagMs: nat, maxLagMs: nat, bucketMinutes: nat, bucketTime: time}[]",
-        "newest first, without steps in which nothing was delivered",
+        "newest first, without steps in which nothing was delivered; an incomplete list has the header `Queen-Truncated: true`",
     )],
 );
 
@@ -185,7 +193,7 @@ pub(super) const QUEUE_PARKED: Described = described(
     None,
     &[(
         200,
-        "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, series: {bucket: time, queueName: string, hostname: string, workerId: nat, parkedCount: nat}[], replicas: {hostname: string, workerId: nat}[]}",
+        "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, nodesMissing: nat[], truncated?: bool, series: {bucket: time, queueName: string, hostname: string, workerId: nat, parkedCount: nat}[], replicas: {hostname: string, workerId: nat}[]}",
         "steps in which any waited",
     )],
 );
@@ -198,7 +206,7 @@ pub(super) const WORKLOAD: Described = described(
     &[
         (
             200,
-            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, groupBy: string, buckets: time[], rows: {*: any}[], tenant: {*: any}}",
+            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, nodesMissing: nat[], truncated?: bool, groupBy: string, buckets: time[], rows: {*: any}[], tenant: {*: any}}",
             "`window` sums the time up, `series` has a value for each of `buckets`, `now` is what there is",
         ),
         BAD,
@@ -213,7 +221,7 @@ pub(super) const REMOVALS: Described = described(
     &[
         (
             200,
-            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, series: {*: any}[], totals: {*: nat}, rows?: {*: any}[]}",
+            "{timeRange: {from: time, to: time}, bucketMinutes: nat, pointCount: nat, nodesMissing: nat[], truncated?: bool, series: {*: any}[], totals: {*: nat}, rows?: {*: any}[]}",
             "`rows` only with `groupBy`",
         ),
         BAD,
@@ -231,7 +239,7 @@ pub(super) const SIGNATURES: Described = described(
     &[
         (
             200,
-            "{queue: string, rowsNow: nat, sample: nat, retryCounts: {retries: nat, n: nat}[], groups: {group: string, n: nat}[], oldest: time|null, newest: time|null, avgBytes: nat|null, signatures: {text: string, n: nat, share: number}[], byDay: {day: string, n: nat}[]}",
+            "{queue: string, rowsNow: nat, sample: nat, retryCounts: {retries: nat, n: nat}[], groups: {group: string, n: nat}[], oldest: time|null, newest: time|null, avgBytes: nat|null, signatures: {text: string, n: nat, share: number}[], signaturesTruncated?: bool, byDay: {day: string, n: nat}[]}",
             "errors that differ only in numbers, ids and dates are one signature; the eight most frequent are shown",
         ),
         BAD,
@@ -250,7 +258,7 @@ pub(super) const LIVENESS: Described = described(
     None,
     &[(
         200,
-        "{capturedAt: time|null, rows: {queue: string, namespace: string, task: string, partitions: nat, live1h: nat, live24h: nat, live7d: nat, created24h: nat, pending: nat, oldestWriteAt: time|null, newestWriteAt: time|null}[]}",
+        "{capturedAt: time|null, truncated?: bool, rows: {queue: string, namespace: string, task: string, partitions: nat, live1h: nat, live24h: nat, live7d: nat, created24h: nat, pending: nat, oldestWriteAt: time|null, newestWriteAt: time|null}[]}",
         "those with the most partitions first",
     )],
 );

@@ -8,6 +8,7 @@ use queen_record::ids::Uuid;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
+use crate::routes::truncation;
 use crate::routes::wide;
 
 const LETTERS: i64 = 200;
@@ -23,7 +24,8 @@ const QUEUES_MAX: i64 = 200;
 pub(crate) async fn signatures<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let queue = call.query.filled("queue")?;
     let queue = queue.ok_or_else(|| ApiError::bare_bad_request("queue is required"))?.into_owned();
-    let limit = call.query.integer("limit")?.unwrap_or(LETTERS).clamp(1, LETTERS_MAX);
+    let limit = call.query.integer("limit")?.unwrap_or(LETTERS);
+    let limit = crate::warning::clamp("limit", limit, 1, LETTERS_MAX);
     let query = DeadLetterQuery {
         tenant: call.tenant,
         queue: Some(queue.clone()),
@@ -55,7 +57,8 @@ pub(crate) async fn signatures<A: Api>(call: &Call<'_, A>) -> Result<Answer, Api
         json.next().raw("{").field("text").string(text).field("n").u64(*n);
         json.field("share").ratio(*n, sample).raw("}");
     }
-    json.raw("]").field("byDay").raw("[");
+    truncation::flag(json.raw("]"), "signaturesTruncated", signatures.len() > SIGNATURES_MAX);
+    json.field("byDay").raw("[");
     let day = |letter: &DeadLetter| {
         let mut text = Vec::new();
         crate::time::iso0(&mut text, letter.failed);
@@ -140,18 +143,21 @@ pub(crate) async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiEr
     let [queue, namespace, task] =
         ["queue", "namespace", "task"].map(|name| call.query.filled(name));
     let (queue, namespace, task) = (queue?, namespace?, task?);
-    let limit = call.query.integer("limit")?.unwrap_or(QUEUES).clamp(1, QUEUES_MAX);
+    let limit = call.query.integer("limit")?.unwrap_or(QUEUES);
+    let limit = crate::warning::clamp("limit", limit, 1, QUEUES_MAX);
     let mut rows = call.api()?.liveness(call.tenant).await?;
     rows.retain(|row| {
         queue.as_ref().is_none_or(|queue| *queue == row.queue)
             && namespace.as_ref().is_none_or(|namespace| *namespace == row.namespace)
             && task.as_ref().is_none_or(|task| *task == row.task)
     });
+    let matching = rows.len();
     rows.truncate(usize::try_from(limit).unwrap_or(1));
     let mut json = Json::new();
     // The oldest figure speaks for all.
     let taken = rows.iter().map(|row| row.taken).min();
-    json.raw("{").field("capturedAt").option(taken, Json::iso6).field("rows").raw("[");
+    truncation::flag(json.raw("{"), "truncated", rows.len() < matching);
+    json.field("capturedAt").option(taken, Json::iso6).field("rows").raw("[");
     for row in &rows {
         json.next().raw("{").field("queue").string(&row.queue);
         json.field("namespace").string(&row.namespace).field("task").string(&row.task);

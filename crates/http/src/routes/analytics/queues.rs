@@ -10,15 +10,17 @@ use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::analytics::workload::{GroupBy, Labels};
 use crate::routes::history::{self, QueueStep, QueuesTold, Range};
+use crate::routes::truncation::{self, Gaps};
 use crate::routes::wide;
 
 /// The steps of all nodes as one, without the queues that are not asked for.
 pub(super) async fn steps<A: Api>(
     call: &Call<'_, A>,
     range: Range,
-) -> Result<Vec<QueueStep>, ApiError> {
+) -> Result<(Vec<QueueStep>, Gaps), ApiError> {
     let mut all: BTreeMap<u32, BTreeMap<String, QueueRow>> = BTreeMap::new();
-    for QueuesTold { steps, .. } in told(call, range).await? {
+    let (told, gaps) = told(call, range).await?;
+    for QueuesTold { steps, .. } in told {
         for (minute, rows) in steps {
             let step = all.entry(minute).or_default();
             for (queue, row) in rows {
@@ -26,17 +28,20 @@ pub(super) async fn steps<A: Api>(
             }
         }
     }
-    Ok(all.into_iter().collect())
+    Ok((all.into_iter().collect(), gaps))
 }
 
-async fn told<A: Api>(call: &Call<'_, A>, range: Range) -> Result<Vec<QueuesTold>, ApiError> {
+async fn told<A: Api>(
+    call: &Call<'_, A>,
+    range: Range,
+) -> Result<(Vec<QueuesTold>, Gaps), ApiError> {
     let queue = call.query.filled("queue")?;
-    let mut told = history::gather_queues(call, range).await?;
+    let (mut told, gaps) = history::gather_queues(call, range).await?;
     if let Some(queue) = queue {
         let steps = told.iter_mut().flat_map(|told| &mut told.steps);
         steps.for_each(|(_, rows)| rows.retain(|name, _| *name == queue));
     }
-    Ok(told)
+    Ok((told, gaps))
 }
 
 /// Mean and longest time from push to delivery, ms; `null` where nothing was delivered.
@@ -61,10 +66,11 @@ async fn done<A>(call: &Call<'_, A>, json: Json) -> Result<Answer, ApiError> {
 /// Everything that was done with each queue.
 pub(crate) async fn operations<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
-    let steps = steps(call, range).await?;
+    let (steps, gaps) = steps(call, range).await?;
     let mut json = Json::new();
     json.raw("{");
     range.show(&mut json, steps.len());
+    gaps.show(&mut json);
     json.field("series").raw("[");
     let mut queues = BTreeSet::new();
     for (minute, rows) in &steps {
@@ -118,7 +124,8 @@ pub(crate) async fn lags<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
     let range = Range::of(call)?;
     let mut json = Json::new();
     json.raw("[");
-    for (minute, rows) in steps(call, range).await?.iter().rev() {
+    let (steps, gaps) = steps(call, range).await?;
+    for (minute, rows) in steps.iter().rev() {
         for (queue, row) in rows {
             let delivered = row.count(QueueCount::PopMessages);
             if delivered == 0 {
@@ -132,18 +139,19 @@ pub(crate) async fn lags<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
         }
     }
     json.raw("]");
-    done(call, json).await
+    Ok(truncation::with_header(done(call, json).await?, gaps.truncated || !gaps.nodes.is_empty()))
 }
 
 /// Pops that waited on each node.
 pub(crate) async fn parked_by_node<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
-    let told = told(call, range).await?;
+    let (told, gaps) = told(call, range).await?;
     let mut json = Json::new();
     json.raw("{");
     range.show(&mut json, told.iter().map(|told| told.steps.len()).max().unwrap_or(0));
+    gaps.show(&mut json);
     json.field("series").raw("[");
-    for QueuesTold { server, steps } in &told {
+    for QueuesTold { server, steps, .. } in &told {
         for (minute, rows) in steps {
             for (queue, row) in rows.iter().filter(|(_, row)| row.count(QueueCount::Parked) > 0) {
                 json.next().raw("{").field("bucket").iso0(history::at(*minute));
@@ -166,13 +174,14 @@ pub(crate) async fn retention<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiE
     let range = Range::of(call)?;
     let group_by = GroupBy::asked(call)?;
     let labels = Labels::of(call, false).await?;
-    let mut steps = steps(call, range).await?;
+    let (mut steps, gaps) = steps(call, range).await?;
     for (_, rows) in &mut steps {
         rows.retain(|queue, _| labels.keeps(queue));
     }
     let mut json = Json::new();
     json.raw("{");
     range.show(&mut json, steps.len());
+    gaps.show(&mut json);
     json.field("series").raw("[");
     let (mut all, mut by_queue) = (QueueRow::default(), BTreeMap::<&str, QueueRow>::new());
     for (minute, rows) in &steps {

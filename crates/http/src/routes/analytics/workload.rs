@@ -89,11 +89,12 @@ pub(crate) async fn workload<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiEr
     for group in call.api()?.groups(call.tenant).await? {
         *groups_of.entry(group.queue.to_string()).or_default() += 1;
     }
-    let mut steps = steps(call, range).await?;
+    let (mut steps, mut gaps) = steps(call, range).await?;
     for (_, rows) in &mut steps {
         rows.retain(|queue, _| labels.0.contains_key(queue));
     }
     let buckets = range.steps();
+    gaps.truncated |= range.has_too_many_steps();
     let view = View { buckets: &buckets, steps: &steps, labels: &labels, groups_of: &groups_of };
     let mut keys: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for queue in labels.0.keys() {
@@ -102,6 +103,7 @@ pub(crate) async fn workload<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiEr
     let mut json = Json::new();
     json.raw("{");
     range.show(&mut json, steps.len());
+    gaps.show(&mut json);
     json.field("groupBy").string(group_by.word()).field("buckets").raw("[");
     for minute in &buckets {
         json.next().iso0(history::at(*minute));

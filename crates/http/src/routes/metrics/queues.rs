@@ -7,7 +7,7 @@ use std::fmt::{Display, Write};
 use queen_record::ids::Tenant;
 
 /// Series of one family at most; how many more there are is a series of its own.
-const SERIES_MAX: usize = 1000;
+pub(super) const SERIES_MAX: usize = 1000;
 
 const LEFT_OUT: &str = "queen_queue_series_left_out";
 

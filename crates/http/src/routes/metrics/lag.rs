@@ -1,0 +1,83 @@
+//! Backlog series of queues and consumer groups.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use queen_broker::api::{Api, GroupSummary, LagReport, QueueLag};
+
+use super::queues::{One, SERIES_MAX, Series};
+
+/// A scrape does not wait longer for a busy node.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub(super) async fn add(series: &mut Series, api: &impl Api) {
+    let report = tokio::time::timeout(REPORT_TIMEOUT, api.lag_report()).await;
+    let mut is_complete = false;
+    if let Ok(Ok(report)) = report {
+        queues(series, &report);
+        groups(series, &report);
+        series.single(
+            "queen_backlog_stats_age_seconds",
+            "age of the oldest backlog figure",
+            report.age_seconds,
+        );
+        is_complete = !report.exceeds_cursor_limit && report.groups.len() <= SERIES_MAX;
+    }
+    series.single(
+        "queen_consumer_group_lag_complete",
+        "1 if this scrape has the lag of every consumer group",
+        u8::from(is_complete),
+    );
+}
+
+fn queues(series: &mut Series, report: &LagReport) {
+    let of =
+        |value: fn(&QueueLag) -> u64| {
+            let waiting = report.queues.iter().filter(|queue| queue.pending > 0);
+            largest_first(waiting.map(|queue| {
+                (queue.tenant, vec![("queue", queue.queue.to_string())], value(queue))
+            }))
+        };
+    series.gauge(
+        "queen_queue_waiting_messages",
+        "pending messages of a queue, with or without a group",
+        of(|queue| queue.pending),
+    );
+    series.gauge(
+        "queen_queue_oldest_wait_seconds",
+        "age of the oldest pending message of a queue",
+        of(|queue| queue.lag_seconds),
+    );
+}
+
+fn groups(series: &mut Series, report: &LagReport) {
+    const MESSAGES: &str = "messages that a group has not consumed";
+    const SECONDS: &str = "age of the oldest message that a group has not consumed";
+    let of = |lag_min: u64, value: fn(&GroupSummary) -> u64| {
+        let shown = report.groups.iter().filter(|(_, group)| group.lag >= lag_min);
+        largest_first(shown.map(|(tenant, group)| {
+            let labels =
+                vec![("queue", group.queue.to_string()), ("group", group.group.to_string())];
+            (*tenant, labels, value(group))
+        }))
+    };
+    series.gauge("queen_group_waiting_messages", MESSAGES, of(1, |group| group.lag));
+    series.gauge("queen_group_oldest_wait_seconds", SECONDS, of(1, |group| group.lag_seconds));
+    if report.exceeds_cursor_limit {
+        return;
+    }
+    series.gauge("queen_consumer_group_lag_messages", MESSAGES, of(0, |group| group.lag));
+    series.gauge("queen_consumer_group_lag_seconds", SECONDS, of(0, |group| group.lag_seconds));
+    series.gauge(
+        "queen_consumer_group_partitions_behind",
+        "partitions in which a group has pending messages",
+        of(0, |group| group.with_lag),
+    );
+}
+
+/// If a family is cut, the series that an alert would fire on remain.
+fn largest_first(series: impl Iterator<Item = One<u64>>) -> Vec<One<u64>> {
+    let mut series: Vec<_> = series.collect();
+    series.sort_by_key(|(.., value)| Reverse(*value));
+    series
+}
