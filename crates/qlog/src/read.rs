@@ -437,8 +437,14 @@ impl Shared {
         let mut high = side.index_block_of((partition, Offset(u64::MAX)));
         let last_block = high.min(side.index_block_count().saturating_sub(1));
         let ours = |block: usize| -> Result<Vec<QidxRecord>, ReadError> {
-            let all = self.index_block(file, side, block, Wait::Yes)?.unwrap_or_default();
-            Ok(all.into_iter().filter(|record| record.partition == partition).collect())
+            // A walk over a queue asks for neighbouring partitions, which share a block.
+            let bytes = self.recent_index_block(file, side, block, Wait::Yes)?.unwrap_or_default();
+            let (all, _) = bytes.as_chunks::<QIDX_RECORD_LEN>();
+            let first = all.partition_point(|raw| {
+                QidxRecord::decode(raw).is_some_and(|record| record.partition < partition)
+            });
+            let records = all.iter().skip(first).filter_map(|raw| QidxRecord::decode(raw));
+            Ok(records.take_while(|record| record.partition == partition).collect())
         };
         while low < high {
             let middle = low.midpoint(high);
