@@ -93,6 +93,12 @@ settings! {
             (1, 60_000), "ms", "Wait of a pop that names none, and deadline of a push";
         subscription_mode: String = ["DEFAULT_SUBSCRIPTION_MODE"], "new", ANY, "",
             "Where a new consumer group starts when its pop does not say: `new` or `latest` (also `new-only`, `new_only`, `newonly`, `now`), or `all` or `earliest`. Any other value means `all`, with a warning";
+        dlq_max_rows: u64 = ["QUEEN_DLQ_MAX_ROWS_PER_QUEUE"], "0", ANY, "rows",
+            "Dead letters that a queue keeps; the oldest are deleted. 0 is unlimited";
+        dlq_max_bytes: u64 = ["QUEEN_DLQ_MAX_BYTES_PER_QUEUE"], "0", ANY, "bytes",
+            "Payload bytes of the dead letters that a queue keeps; the oldest are deleted. 0 is unlimited";
+        dlq_max_age_s: u64 = ["QUEEN_DLQ_MAX_AGE_S"], "0", ANY, "s",
+            "Age at which a dead letter is deleted. 0 is unlimited";
         retry_delay_ms: u64 = ["QUEEN_DEFAULT_RETRY_DELAY_MS"], "0", (0, 2_147_483_647), "ms",
             "Delay before a failed message is redelivered, for queues that do not set `retryDelay`. Use the same value on every node";
         http_threads: Threads = ["QUEEN_HTTP_THREADS"], "auto", (1, 1024), "threads",

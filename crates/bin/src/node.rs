@@ -233,6 +233,9 @@ fn storage(settings: &Settings) -> StorageOptions {
     let mut storage = StorageOptions::default();
     storage.verify_bytes = settings.verify_bytes.0;
     storage.verify_bytes_per_second = settings.verify_kb_per_s << 10;
+    storage.dlq_max_rows = settings.dlq_max_rows;
+    storage.dlq_max_bytes = settings.dlq_max_bytes;
+    storage.dlq_max_age_s = settings.dlq_max_age_s;
     storage.log_keep_bytes = settings.log_keep_bytes;
     storage.member_hold_percent = settings.member_hold_disk_pct.0;
     storage

@@ -21,6 +21,7 @@ mod queues;
 mod reads;
 mod rendered;
 mod retries;
+mod stream_state;
 mod streams;
 mod timers;
 mod traces;
@@ -41,7 +42,7 @@ pub use consume::{
     FramedClaim, FramedRecord, Message, PARTITIONS_DEFAULT, PopAnswer, PopRequest, PopTarget,
     Subscribe,
 };
-pub use dead_letters::{DeadLetter, DeadLetterPage, DeadLetterQuery};
+pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetter, DeadLetterPage, DeadLetterQuery};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
 pub use fetch::{
     Bounds, CHANGED_LIMIT_MAX, Changed, ChangedError, ChangedPage, ChangedPartition, ChangedQuery,
@@ -76,6 +77,10 @@ pub use queues::{
 pub use reads::Reads;
 pub use rendered::{MESSAGE_JSON_MAX, escaped_len};
 pub use retries::{StuckPartition, StuckPartitions};
+pub use stream_state::{
+    OVERDUE_AFTER_MS, QuerySummary, QuietClaim, QuietClaimed, QuietStatus, StatePartition,
+    StatePartitions, StatePartitionsQuery, WindowEnd,
+};
 pub use streams::{
     BatchSettle, CycleAnswer, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
 };
@@ -443,6 +448,44 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         to: ReplayTo,
         deadline: Duration,
     ) -> impl Future<Output = Result<Option<Replay>, CallError>> + Send;
+
+    /// Like [`Api::replay`], but only the group that failed the message receives the copy.
+    fn replay_to_group(
+        &self,
+        _tenant: Tenant,
+        _letter: LetterRef,
+        _to: ReplayTo,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<Replay>, CallError>> + Send {
+        async { Err(retries::unsupported("failedGroupOnly")) }
+    }
+
+    /// Replays the dead letters that match a filter, oldest first in each partition.
+    fn replay_matching(
+        &self,
+        _request: BulkReplay,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<BulkReplayed, CallError>> + Send {
+        async { Err(retries::unsupported("bulk replay")) }
+    }
+
+    /// Deletes the dead letters that [`Reads::dead_letters`] lists for one queue; those of all pages if the limit is `usize::MAX`.
+    fn delete_listed_letters(
+        &self,
+        _filter: DeadLetterQuery,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<u64, CallError>> + Send {
+        async { Err(retries::unsupported("deleting by filter")) }
+    }
+
+    /// Leases partitions that a query has read to the end; `None` if the query does not exist.
+    fn claim_quiet(
+        &self,
+        _request: QuietClaim,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<QuietClaimed>, CallError>> + Send {
+        async { Err(retries::unsupported("stream claims")) }
+    }
 
     /// Removes dead letters; returns how many.
     fn delete_letters(

@@ -33,7 +33,7 @@ const ROWS_PER_HOLD: usize = 256;
 /// goes on with what it put off.
 pub(crate) fn run(
     shared: &Arc<Shared>,
-    mut store: Box<dyn Checkpoint>,
+    store: &parking_lot::Mutex<Box<dyn Checkpoint>>,
     asked: &Receiver<()>,
     goals: Goals,
     scrub: StoreScrubPace,
@@ -62,6 +62,8 @@ pub(crate) fn run(
             shared.fail(&fault.to_string());
             return;
         }
+        // Reads of dead letters use the store between the steps.
+        let store = &mut **store.lock();
         let load = replay_load(shared);
         let copy = store.map_bytes().map_or(0, |map| map.used);
         let done = if let Some(request) = backup {

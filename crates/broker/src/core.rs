@@ -79,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) ephemeral: Arc<Ephemeral>,
     /// Whether writes that grow storage are taken.
     pub(crate) disk_gate: DiskGate,
+    /// The store, while the checkpoint thread owns it. Lock it before the state, never after.
+    pub(crate) store: std::sync::Weak<Mutex<Box<dyn queen_store::Checkpoint>>>,
     /// Who wants a backup.
     pub(crate) backups: Backups,
     /// Figures of queues that are too large to be walked by a read.

@@ -21,6 +21,7 @@ mod outcome;
 mod pipeline;
 mod pops;
 mod pushes;
+mod replay;
 mod requests;
 mod retention;
 mod retries;
@@ -71,6 +72,7 @@ use pops::PendingPop;
 pub use pops::{ClaimData, PopCommand, PopGranted};
 use pushes::PendingPush;
 pub use pushes::{PartAnswer, PushCommand};
+pub use replay::ReplayedLetter;
 pub use requests::RequestId;
 use requests::Requests;
 pub use retention::RetentionDone;
@@ -322,8 +324,12 @@ impl Cycle {
             Command::Configure(command, retry) => self.configure(state, draft, *command, &retry),
             Command::Ack(command, delays) => self.ack(state, draft, command, &delays),
             Command::Transaction(command, delays) => {
-                self.transaction_with_delays(state, draft, *command, &delays);
+                self.transaction_with(state, draft, *command, &delays, Vec::new());
             }
+            Command::Replay(command, letters) => {
+                self.transaction_with(state, draft, *command, &[], letters)
+            }
+            Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
             Command::Input(input) => self.take(state, reader, draft, input),
         }
     }

@@ -16,6 +16,7 @@ mod damage;
 mod digest;
 mod ephemeral;
 mod inbox;
+mod letter_limits;
 pub mod lookup;
 pub mod machine;
 pub mod metrics;

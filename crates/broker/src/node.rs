@@ -217,8 +217,13 @@ impl Node {
         let kind = if options.cluster.is_some() { Kind::Member } else { Kind::Local };
         let skips = Skips { named: options.skips.clone(), now_ms: clock.wall_us() / 1000 };
         let catalogue = options.cluster.as_ref().map_or(KINDS_VERSION, |cluster| cluster.catalogue);
-        let how = (kind, catalogue, &skips);
-        let opened = recover::open_as(&disk, &options.dir, &options.qlog, &mut *store, how)?;
+        let mut state = queen_state::State::reading(catalogue);
+        if store.can_read_rows() {
+            state.keep_letters_in_store();
+        }
+        let how = (kind, state, &skips);
+        let opened = recover::open_into(&disk, &options.dir, &options.qlog, &mut *store, how)?;
+        let store = Arc::new(Mutex::new(store));
         tell_layout(options.qlog.shards, opened.qlog.layout().shards());
         if let Some(key) = key {
             fingerprint::keep(&*disk, &options.dir, key, found)?;
@@ -266,12 +271,13 @@ impl Node {
             sampled: Sampled::default(),
             recent: Arc::new(Recent::new(options.pages)),
             tallies: Arc::default(),
+            store: Arc::downgrade(&store),
             backups,
             disk_gate,
             slow,
         });
         if options.store_scrub.at_start {
-            checkpoint::scrub_whole(&shared, &mut *store)?;
+            checkpoint::scrub_whole(&shared, &mut **store.lock())?;
         }
         let last_time = shared.state.read().last_time();
         shared.clock.begin_after(last_time);
@@ -321,7 +327,7 @@ impl Node {
         let store_scrub = options.store_scrub;
         others.push(spawn("checkpoint", {
             let shared = shared.clone();
-            move || checkpoint::run(&shared, store, &due, goals, store_scrub, &stager)
+            move || checkpoint::run(&shared, &store, &due, goals, store_scrub, &stager)
         })?);
         others.push(spawn("qlog-background", {
             let (shared, stopped) = (shared.clone(), background_stopped.clone());
@@ -340,6 +346,10 @@ impl Node {
                 scrub::verify_remaining(&shared, unverified, rate, &stopped);
                 scrub::run(&shared, pace, &stopped);
             })?);
+        }
+        if let Some(limits) = crate::letter_limits::LetterLimits::new(storage, recorder) {
+            let (shared, stopped) = (shared.clone(), background_stopped.clone());
+            others.push(spawn("dlq-limits", move || limits.run(&shared, &stopped))?);
         }
         others.push(spawn("ephemeral", {
             let ephemeral = shared.ephemeral.clone();

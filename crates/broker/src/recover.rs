@@ -81,6 +81,17 @@ pub fn open_as(
     store: &mut dyn Checkpoint,
     (kind, catalogue, skips): (Kind, u32, &Skips),
 ) -> Result<Opened, StartError> {
+    open_into(disk, dir, qlog, store, (kind, State::reading(catalogue), skips))
+}
+
+/// The same into an empty state that the caller has set up.
+pub(crate) fn open_into(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    qlog: &queen_qlog::Options,
+    store: &mut dyn Checkpoint,
+    (kind, mut state, skips): (Kind, State, &Skips),
+) -> Result<Opened, StartError> {
     if kind == Kind::Local && Kind::of(&**disk, dir)? == Kind::Member {
         let foreign = dir.join(queen_raft::DIR).join(queen_raft::STATE);
         return Err(StartError::Directory(format!(
@@ -91,7 +102,6 @@ pub fn open_as(
     if kind == Kind::Member {
         queen_raft::check_files(disk.clone(), dir)?;
     }
-    let mut state = State::reading(catalogue);
     let loaded = store.load(&mut |keyspace, key, value| {
         state.load_row(keyspace, key, value).map_err(|error| error.to_string())
     })?;

@@ -2,6 +2,8 @@
 
 mod ephemeral;
 mod flags;
+mod handed;
+mod letters;
 mod moves;
 mod reads;
 mod retries;
@@ -14,7 +16,6 @@ use std::time::Duration;
 
 use queen_model::{OptionsPatch, Refusal, RetryPatch, RetryPolicy};
 use queen_planner::limits::check_names;
-use queen_planner::push::{PushPart, PushVerdict};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -25,7 +26,7 @@ use crate::api::{
     AckAnswer, AckItem, Admission, Api, Backup, CallError, ClusterStats, Compared, Configured,
     CycleAnswer, Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome, LetterRef,
     LetterSelect, Members, MembersChange, MembersError, Place, PopAnswer, PopRequest, PushAnswer,
-    PushBatch, PushStatus, QueryCycle, Registered, Registration, Replay, ReplayTo, RequestId, Seek,
+    PushBatch, QueryCycle, Registered, Registration, Replay, ReplayTo, RequestId, Seek,
     TimerAction, TimerOp, TimerResult, Trace, Transaction, TransactionAnswer,
 };
 use crate::backup;
@@ -40,6 +41,7 @@ use crate::offload::offload;
 use crate::popped::{answer_of, framed_answer_of};
 use crate::prepare::{MintIds, Prepared, prepare};
 use crate::relay::{self, Relayed};
+use handed::{Handed, hand_over, push_answer};
 
 /// Settings of the front door.
 #[derive(Clone, Copy, Debug)]
@@ -535,7 +537,41 @@ impl Api for Broker {
         to: ReplayTo,
         deadline: Duration,
     ) -> Result<Option<Replay>, CallError> {
-        self.replay_letter(tenant, letter, to, deadline).await
+        self.replay_letter(tenant, letter, (to, false), deadline).await
+    }
+
+    async fn replay_to_group(
+        &self,
+        tenant: Tenant,
+        letter: LetterRef,
+        to: ReplayTo,
+        deadline: Duration,
+    ) -> Result<Option<Replay>, CallError> {
+        self.replay_letter(tenant, letter, (to, true), deadline).await
+    }
+
+    async fn replay_matching(
+        &self,
+        request: crate::api::BulkReplay,
+        deadline: Duration,
+    ) -> Result<crate::api::BulkReplayed, CallError> {
+        self.replay_in_bulk(request, deadline).await
+    }
+
+    async fn delete_listed_letters(
+        &self,
+        filter: crate::api::DeadLetterQuery,
+        deadline: Duration,
+    ) -> Result<u64, CallError> {
+        self.remove_listed(filter, deadline).await
+    }
+
+    async fn claim_quiet(
+        &self,
+        request: crate::api::QuietClaim,
+        deadline: Duration,
+    ) -> Result<Option<crate::api::QuietClaimed>, CallError> {
+        self.shared.call(deadline, |reply| Command::Claim(request, reply)).await
     }
 
     async fn delete_letters(
@@ -613,41 +649,5 @@ impl Api for Broker {
         limit: Duration,
     ) -> Result<(), MembersError> {
         cluster::change_members(&self.shared, change, limit).await
-    }
-}
-
-/// A prepared push that is handed over, and what its answers are made of.
-struct Handed {
-    parts: Vec<PushPart>,
-    /// The id that each item had.
-    minted: Vec<Vec<Uuid>>,
-    places: Vec<(u32, u32)>,
-}
-
-fn hand_over(prepared: Prepared) -> Handed {
-    let Prepared { parts, places } = prepared;
-    let ids = |part: &PushPart| part.items.iter().map(|item| item.id).collect();
-    let minted = parts.iter().map(ids).collect();
-    Handed { parts, minted, places }
-}
-
-fn push_answer(place: (u32, u32), minted: &[Vec<Uuid>], answers: &[PartAnswer]) -> PushAnswer {
-    let (part, item) = (place.0 as usize, place.1 as usize);
-    match answers.get(part) {
-        Some(Ok(verdicts)) => match verdicts.get(item) {
-            Some(PushVerdict::Queued { offset, id }) => {
-                PushAnswer { message_id: *id, status: PushStatus::Queued(*offset) }
-            }
-            Some(PushVerdict::Duplicate(original)) => PushAnswer {
-                message_id: original.id,
-                status: PushStatus::Duplicate(original.offset),
-            },
-            None => unreachable!("a part has a verdict for each of its items"),
-        },
-        Some(Err(refusal)) => {
-            let id = minted.get(part).and_then(|ids| ids.get(item)).copied().unwrap_or_default();
-            PushAnswer { message_id: id, status: PushStatus::Refused(refusal.clone()) }
-        }
-        None => unreachable!("a push has an answer for each of its parts"),
     }
 }

@@ -1,4 +1,4 @@
-//! Settings for verifying sealed files and for bounding the raft log.
+//! Settings for verifying sealed files, and for bounding the raft log and the dead letters.
 
 use queen_raft::LogRetention;
 
@@ -17,6 +17,12 @@ pub struct StorageOptions {
     pub log_keep_bytes: u64,
     /// Disk usage at which the hold for absent members ends; `None` is the disk gate's low mark.
     pub member_hold_percent: Option<u32>,
+    /// Dead letters that a queue keeps; 0 is unlimited.
+    pub dlq_max_rows: u64,
+    /// Payload bytes of the dead letters that a queue keeps; 0 is unlimited.
+    pub dlq_max_bytes: u64,
+    /// Seconds for which a dead letter is kept; 0 is unlimited.
+    pub dlq_max_age_s: u64,
 }
 
 impl Default for StorageOptions {
@@ -26,6 +32,9 @@ impl Default for StorageOptions {
             verify_bytes_per_second: 64 << 20,
             log_keep_bytes: 16 << 20,
             member_hold_percent: None,
+            dlq_max_rows: 0,
+            dlq_max_bytes: 0,
+            dlq_max_age_s: 0,
         }
     }
 }

@@ -19,6 +19,7 @@ pub(crate) fn is_destructive(spec: &RouteSpec) -> bool {
             Op::Seek
                 | Op::SeekPartition
                 | Op::Resubscribe
+                | Op::ReplayLetters
                 | Op::ReplayLetter
                 | Op::RetryMessage
                 | Op::EphemeralReset
@@ -51,7 +52,8 @@ pub(crate) fn check(op: Op, query: &Query<'_>, body: &[u8]) -> Result<(), ApiErr
         }
     }
     if described.body.is_none() && !matches!(body.trim_ascii(), b"" | b"{}" | b"null") {
-        ignored("request body on a route that takes none").map_err(ApiError::bad_request)?;
+        ignored("request body on a route that takes only query parameters")
+            .map_err(ApiError::bad_request)?;
     }
     Ok(())
 }

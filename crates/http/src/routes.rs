@@ -209,6 +209,9 @@ async fn dispatch_other<A: Api>(
         Op::Locks => locks::call(call, &body).await,
         Op::Register => streams::register(call, &body).await,
         Op::QueryState => streams::state(call, &body).await,
+        Op::Claim => streams::quiet::claim(call, &body).await,
+        Op::StatePartitions => streams::quiet::partitions(call, &body).await,
+        Op::Queries => streams::quiet::queries(call).await,
         Op::Cycle => streams::cycle(call, &body).await,
         Op::EphemeralPush => ephemeral::push(call, &body),
         Op::EphemeralPop => ephemeral::pop(call).await,
@@ -258,6 +261,7 @@ async fn dispatch_other<A: Api>(
             let of = |partition| LetterRef::Message { partition, transaction_id };
             dead_letters::replay(call, partition.map(of), &body).await
         }
+        Op::ReplayLetters => dead_letters::bulk::replay(call).await,
         Op::PurgeLetters => dead_letters::purge(call).await,
         Op::DeleteMessageLetters => {
             let partition = name();

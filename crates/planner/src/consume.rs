@@ -24,6 +24,7 @@ mod poison;
 mod polls;
 mod position;
 mod probe;
+mod quiet;
 mod retention;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -54,6 +55,7 @@ pub use poison::Exhausted;
 use polls::Polls;
 pub use position::Place;
 pub use queen_state::QUEUE_MODE;
+pub use quiet::QuietStatus;
 
 /// A consumer group on one queue, by its number in the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -417,7 +417,7 @@ impl State {
             *left -= 1;
             let Some(queue) = self.queue_by_number(number) else { return true };
             if let Some((key, row)) = queue.dead.first_key_value() {
-                let (key, id) = (*key, RowKey::Dead(row.letter.partition, row.letter.id));
+                let (key, id) = (*key, RowKey::Dead(row.header().partition, key.1));
                 self.touch(&id);
                 if let Some(queue) = self.queue_mut(number) {
                     queue.remove_dead(&key);

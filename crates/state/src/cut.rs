@@ -128,4 +128,6 @@ pub struct StoredRow {
 pub(crate) struct Cut {
     pub(crate) pending: RowSet,
     pub(crate) saved: BTreeMap<RowKey, Option<Vec<u8>>>,
+    /// Dead letters to unload when it is complete, each with the hash of its row.
+    pub(crate) letters: Vec<(PartitionId, Uuid, u64)>,
 }

@@ -29,10 +29,14 @@ pub(crate) struct Tally {
     sums: Digest,
 }
 
-fn add(sums: &mut Digest, keyspace: Keyspace, key: &[u8], value: &[u8]) {
+pub(crate) fn row_hash(key: &[u8], value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, xxh3_64_with_seed(key, 0))
+}
+
+fn add(sums: &mut Digest, keyspace: Keyspace, hash: u64) {
     let at = Keyspace::ALL.iter().position(|known| *known == keyspace);
     if let Some(sum) = at.and_then(|at| sums.get_mut(at)) {
-        *sum = sum.wrapping_add(xxh3_64_with_seed(value, xxh3_64_with_seed(key, 0)));
+        *sum = sum.wrapping_add(hash);
     }
 }
 
@@ -87,15 +91,17 @@ impl State {
     }
 
     fn count(&self, sums: &mut Digest, key: &RowKey) {
-        if let Some(value) = self.encode(key) {
+        if let Some(hash) = self.unloaded_hash(key) {
+            add(sums, Keyspace::DeadLetters, hash);
+        } else if let Some(value) = self.encode(key) {
             let (keyspace, key) = key.stored();
-            add(sums, keyspace, &key, &value);
+            add(sums, keyspace, row_hash(&key, &value));
         }
     }
 
     fn digest_of_scalars(&self) -> Digest {
         let mut sums = Digest::default();
-        add(&mut sums, Keyspace::Meta, SCALARS_KEY, &rows::scalars_row(&self.scalars));
+        add(&mut sums, Keyspace::Meta, row_hash(SCALARS_KEY, &rows::scalars_row(&self.scalars)));
         sums
     }
 }

@@ -18,6 +18,7 @@ mod ephemeral;
 mod flags;
 mod keyspace;
 mod kv;
+mod letters;
 mod partition;
 mod queue;
 mod retry;
@@ -37,6 +38,7 @@ pub use describe::{
 pub use digest::{DIGEST_FORMAT, Digest};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
+pub use letters::LetterEntry;
 pub use partition::{Marks, Partition, QueueNumber};
 pub use queue::{DeadLetterRow, Group, Queue, Tally};
 pub use retry::describe_delivery;

@@ -14,6 +14,7 @@ use roaring::RoaringTreemap;
 use std::hash::BuildHasher;
 
 use crate::cursor::GroupNumber;
+use crate::letters::LetterEntry;
 use crate::partition::{PartitionTable, QueueNumber};
 
 /// One dead letter and the group it belongs to.
@@ -82,7 +83,11 @@ pub struct Queue {
     pub(crate) members: RoaringTreemap,
     pub(crate) groups: BTreeMap<GroupNumber, Group>,
     pub(crate) group_names: BTreeMap<Arc<str>, GroupNumber>,
-    pub(crate) dead: BTreeMap<(Micros, Uuid), DeadLetterRow>,
+    pub(crate) dead: BTreeMap<(Micros, Uuid), Box<LetterEntry>>,
+    /// Bytes of their payloads.
+    dead_bytes: u64,
+    /// Whether the id of one does not begin with its time.
+    has_untimed_letter: bool,
     /// Keys of `dead` by partition and offset.
     dead_at: BTreeSet<(PartitionId, i64, Micros, Uuid)>,
 }
@@ -152,6 +157,11 @@ impl Names {
     }
 }
 
+/// The time that a version 7 UUID begins with.
+fn millis_of(id: Uuid) -> i64 {
+    id.0.iter().take(6).fold(0, |sum, byte| sum << 8 | i64::from(*byte))
+}
+
 fn hash(name: &[u8]) -> u64 {
     NAME_HASH.hash_one(name)
 }
@@ -183,6 +193,8 @@ impl Queue {
             groups: BTreeMap::new(),
             group_names: BTreeMap::new(),
             dead: BTreeMap::new(),
+            dead_bytes: 0,
+            has_untimed_letter: false,
             dead_at: BTreeSet::new(),
         }
     }
@@ -226,7 +238,7 @@ impl Queue {
 
     /// Its dead letters, oldest failure first. They outlive their group: a letter is a message that nobody may lose.
     pub fn dead_letters(&self) -> impl DoubleEndedIterator<Item = &DeadLetterRow> + '_ {
-        self.dead.values()
+        self.dead.values().map(|entry| &entry.row)
     }
 
     /// Its dead letters that failed before this one, or all, newest failure first.
@@ -234,13 +246,21 @@ impl Queue {
         &self,
         key: Option<(Micros, Uuid)>,
     ) -> impl Iterator<Item = &DeadLetterRow> + '_ {
+        self.letter_entries_before(key).map(|entry| &entry.row)
+    }
+
+    /// The same as entries, which also describe unloaded letters.
+    pub fn letter_entries_before(
+        &self,
+        key: Option<(Micros, Uuid)>,
+    ) -> impl DoubleEndedIterator<Item = &LetterEntry> + '_ {
         let end = key.map_or(Bound::Unbounded, Bound::Excluded);
-        self.dead.range((Bound::Unbounded, end)).rev().map(|(_, row)| row)
+        self.dead.range((Bound::Unbounded, end)).rev().map(|(_, entry)| &**entry)
     }
 
     /// The dead letter that was filed then under this id.
     pub fn dead_letter_filed(&self, failed: Micros, id: Uuid) -> Option<&DeadLetterRow> {
-        self.dead.get(&(failed, id))
+        self.dead.get(&(failed, id)).map(|entry| &entry.row)
     }
 
     /// The dead letter of this id.
@@ -248,11 +268,42 @@ impl Queue {
     /// An id begins with the millisecond at which its letter was filed, so mostly only the letters of that moment are
     /// looked at.
     pub fn dead_letter(&self, id: Uuid) -> Option<&DeadLetterRow> {
-        let millis = id.0.iter().take(6).fold(0i64, |sum, byte| sum << 8 | i64::from(*byte));
-        let (first, last) = (Uuid([0; 16]), Uuid([u8::MAX; 16]));
-        let moment = (Micros(millis * 1000), first)..=(Micros(millis * 1000 + 999), last);
-        let near = self.dead.range(moment).find(|((_, of), _)| *of == id);
-        near.or_else(|| self.dead.iter().find(|((_, of), _)| *of == id)).map(|(_, row)| row)
+        self.letter_entry(id).map(|entry| &entry.row)
+    }
+
+    /// The same as an entry.
+    pub fn letter_entry(&self, id: Uuid) -> Option<&LetterEntry> {
+        let (mut from, end) = if self.has_untimed_letter {
+            (i64::MIN, i64::MAX)
+        } else {
+            (millis_of(id) * 1000, millis_of(id) * 1000 + 999)
+        };
+        // One step for each distinct time: many letters may have been filed at once.
+        loop {
+            let ((failed, found), entry) = self
+                .dead
+                .range((Micros(from), id)..)
+                .next()
+                .filter(|((failed, _), _)| failed.0 <= end)?;
+            if *found == id {
+                return Some(entry);
+            }
+            from = failed.0.checked_add((*found > id).into())?;
+        }
+    }
+
+    /// Its dead letters by partition and offset, from a position in that order.
+    pub fn letter_entries_from(
+        &self,
+        from: Bound<(PartitionId, i64, Micros, Uuid)>,
+    ) -> impl Iterator<Item = &LetterEntry> + '_ {
+        let keys = self.dead_at.range((from, Bound::Unbounded));
+        keys.filter_map(|(_, _, failed, id)| self.dead.get(&(*failed, *id)).map(|entry| &**entry))
+    }
+
+    /// Bytes of the payloads of its dead letters.
+    pub fn dead_letter_bytes(&self) -> u64 {
+        self.dead_bytes
     }
 
     /// How many dead letters it holds.
@@ -272,19 +323,31 @@ impl Queue {
         let first = (partition, from, Micros(i64::MIN), Uuid([0; 16]));
         let last = (partition, to, Micros(i64::MAX), Uuid([0xff; 16]));
         let keys = (first <= last).then(|| self.dead_at.range(first..=last));
-        keys.into_iter().flatten().filter_map(|(_, _, failed, id)| self.dead.get(&(*failed, *id)))
+        keys.into_iter()
+            .flatten()
+            .filter_map(|(_, _, failed, id)| self.dead_letter_filed(*failed, *id))
     }
 
     /// Files a dead letter.
     pub(crate) fn put_dead(&mut self, row: DeadLetterRow) {
         let letter = &row.letter;
         self.dead_at.insert((letter.partition, letter.offset, letter.failed, letter.id));
-        self.dead.insert((letter.failed, letter.id), row);
+        self.has_untimed_letter |= millis_of(letter.id) != letter.failed.0.div_euclid(1000);
+        self.dead_bytes += letter.payload.len() as u64;
+        // The letters of a group share its name, also after the group is deleted.
+        let known = self.groups.get(&row.group).map(|group| &group.name).into_iter();
+        let mut known = known.chain(self.dead.values().next_back().map(|entry| &entry.group));
+        let group = known
+            .find(|name| ***name == *letter.group)
+            .map_or_else(|| Arc::from(&*letter.group), Arc::clone);
+        self.dead.insert((letter.failed, letter.id), Box::new(LetterEntry::new(row, group)));
     }
 
     /// Removes a dead letter.
     pub(crate) fn remove_dead(&mut self, key: &(Micros, Uuid)) {
-        if let Some(DeadLetterRow { letter, .. }) = self.dead.remove(key) {
+        if let Some(entry) = self.dead.remove(key) {
+            let letter = entry.header();
+            self.dead_bytes -= entry.payload_bytes() as u64;
             self.dead_at.remove(&(letter.partition, letter.offset, letter.failed, letter.id));
         }
     }

@@ -98,7 +98,7 @@ impl State {
         assert!(!self.is_cut(), "rows are compared while a checkpoint is under way");
         let mut rows = Vec::new();
         let is_more = self.walk(place, max, &mut |key| {
-            if !self.is_dirty(&key) {
+            if !self.is_dirty(&key) && self.unloaded_hash(&key).is_none() {
                 let value = self.encode(&key);
                 let (keyspace, key) = key.stored();
                 rows.push(StoredRow { keyspace, key, value });

@@ -182,9 +182,20 @@ impl State {
 
     /// The query of this name; looks at all of them, of which there are few.
     pub fn query_named(&self, tenant: Tenant, name: &str) -> Option<QueryView<'_>> {
+        self.queries(tenant).find(|query| query.name == name)
+    }
+
+    /// A tenant's queries, by id.
+    pub fn queries(&self, tenant: Tenant) -> impl Iterator<Item = QueryView<'_>> {
         let rows = self.streams.queries.rows_from(NOBODY, "", std::ops::Bound::Unbounded);
-        let mut queries = rows.filter_map(|row| QueryView::of(row).ok());
-        queries.find(|query| query.tenant == tenant && query.name == name)
+        rows.filter_map(|row| QueryView::of(row).ok()).filter(move |query| query.tenant == tenant)
+    }
+
+    /// The first partition above `after` for which any query has state.
+    pub fn next_partition_with_state(&self, after: PartitionId) -> Option<PartitionId> {
+        let from = format!("{:016x}", after.0.checked_add(1)?);
+        let space = self.streams.rows.spaces_from(NOBODY, &from).next()?;
+        u64::from_str_radix(space.get(..PARTITION_CHARS)?, 16).ok().map(PartitionId)
     }
 
     /// What a query keeps for a partition, from a key on, in the order of the keys' bytes.

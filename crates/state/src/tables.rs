@@ -11,7 +11,7 @@ use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 
 use crate::cursor::{Cursor, GroupNumber};
 use crate::cut::{Cut, RowKey, RowSet, StoredRow};
-use crate::digest::Tally;
+use crate::digest::{Tally, row_hash};
 use crate::ephemeral::{self, EphemeralTable};
 use crate::kv::{Keyed, KvTable};
 use crate::partition::{Partition, PartitionTable, QueueNumber};
@@ -22,6 +22,8 @@ use crate::{Keyspace, addressed, flags, rows::split_partition};
 
 /// What a row takes beside its value; all of a partition's.
 const ROW_BYTES: u64 = 100;
+/// Larger dead letters make a step of a cut shorter, which bounds its memory.
+const ROW_BYTES_TYPICAL: usize = 8192;
 /// Changed rows that are looked at, at most, to tell how large all are.
 const ROWS_LOOKED_AT: usize = 1000;
 
@@ -51,6 +53,7 @@ pub struct State {
     pub(crate) ephemeral: EphemeralTable,
     pub(crate) flags: Flags,
     pub(crate) logs: Vec<u8>,
+    pub(crate) unloads_letters: bool,
     dirty: RowSet,
     cut: Option<Cut>,
     pub(crate) tally: Option<Box<Tally>>,
@@ -90,6 +93,7 @@ impl State {
             ephemeral: EphemeralTable::new(),
             flags: Flags::default(),
             logs: Vec::new(),
+            unloads_letters: false,
             dirty: RowSet::default(),
             cut: None,
             tally: None,
@@ -288,7 +292,7 @@ impl State {
         assert!(self.cut.is_none(), "a checkpoint is already under way");
         self.logs = logs.to_vec();
         let pending = std::mem::take(&mut self.dirty);
-        self.cut = Some(Cut { pending, saved: BTreeMap::new() });
+        self.cut = Some(Cut { pending, saved: BTreeMap::new(), letters: Vec::new() });
         let meta = |key: &[u8], value: Vec<u8>| StoredRow {
             keyspace: Keyspace::Meta,
             key: key.to_vec(),
@@ -300,8 +304,8 @@ impl State {
     /// Takes up to `max` more rows of the cut, mostly in stored order; none when it is complete.
     pub fn next_of_cut(&mut self, max: usize) -> Vec<StoredRow> {
         let Some(mut cut) = self.cut.take() else { return Vec::new() };
-        let mut found = Vec::new();
-        while found.len() < max {
+        let (mut found, mut bytes) = (Vec::new(), 0usize);
+        while found.len() < max && bytes / ROW_BYTES_TYPICAL < max {
             let (key, value) = match cut.pending.pop() {
                 Some(key) => {
                     let value = self.encode(&key);
@@ -312,6 +316,12 @@ impl State {
                     None => break,
                 },
             };
+            if let (RowKey::Dead(partition, id), Some(value), true) =
+                (&key, &value, self.unloads_letters)
+            {
+                cut.letters.push((*partition, *id, row_hash(&key.stored().1, value)));
+                bytes += value.len();
+            }
             let (keyspace, key) = key.stored();
             found.push(StoredRow { keyspace, key, value });
         }
@@ -321,8 +331,12 @@ impl State {
 
     /// Ends the checkpoint: its rows are in the store.
     pub fn finish_cut(&mut self) {
-        let left = self.cut.take().map_or(0, |cut| cut.pending.len() + cut.saved.len() as u64);
+        let Some(cut) = self.cut.take() else { return };
+        let left = cut.pending.len() + cut.saved.len() as u64;
         assert!(left == 0, "a checkpoint ended with {left} rows unwritten");
+        for letter in cut.letters {
+            self.unload_letter(letter);
+        }
     }
 
     /// A row's stored value now; `None` when it is gone.
@@ -341,8 +355,12 @@ impl State {
             }
             RowKey::Cursor(id, group) => self.cursors.get(&(id, group)).map(rows::cursor_row),
             RowKey::Dead(id, letter) => {
-                let queue = self.queue_by_number(self.partitions.get(id)?.queue)?;
-                queue.dead_letter(letter).map(rows::dead_letter_row)
+                let entry = self.letter_entry(id, letter)?;
+                assert!(
+                    entry.stored_hash.is_none(),
+                    "dead letter {letter} is encoded without its payload"
+                );
+                Some(rows::dead_letter_row(&entry.row))
             }
             RowKey::Keyed(table, ref name) => self.keyed(table).view(name).map(rows::kv_row),
             RowKey::Ephemeral(ref name) => self.ephemeral.get(name).map(ephemeral::row),
@@ -382,7 +400,7 @@ impl State {
                 self.put_address(id, offset, group).map_err(RowError)
             }
             Keyspace::Cursors => self.load_cursor(key, value),
-            Keyspace::DeadLetters => self.load_dead_letter(value),
+            Keyspace::DeadLetters => self.load_dead_letter(key, value),
             Keyspace::Kv => self.kv.load(&rows::kv_from_row(key, value)?).map_err(RowError),
             Keyspace::Timers => {
                 self.timers.load(&rows::timer_from_row(key, value)?).map_err(RowError)
@@ -530,12 +548,15 @@ impl State {
         Ok(())
     }
 
-    fn load_dead_letter(&mut self, value: &[u8]) -> Result<(), RowError> {
+    fn load_dead_letter(&mut self, key: &[u8], value: &[u8]) -> Result<(), RowError> {
         let row: DeadLetterRow = rows::dead_letter_from_row(value)?;
-        let id = row.letter.partition;
+        let (id, letter) = (row.letter.partition, row.letter.id);
         let queue = self.partitions.get(id).ok_or_else(|| missing("partition", id.0))?.queue;
         if let Some(queue) = self.queue_mut(queue) {
             queue.put_dead(row);
+        }
+        if self.unloads_letters {
+            self.unload_letter((id, letter, row_hash(key, value)));
         }
         Ok(())
     }

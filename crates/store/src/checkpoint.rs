@@ -102,6 +102,25 @@ pub trait Checkpoint: Send {
         Ok(Merged::default())
     }
 
+    /// Whether [`Checkpoint::read_rows`] is implemented.
+    fn can_read_rows(&self) -> bool {
+        false
+    }
+
+    /// Reads and verifies rows as of the last write: one value per key, `None` for a row that does not exist.
+    ///
+    /// # Errors
+    /// `Damage` or `Fault`. Poisons nothing.
+    fn read_rows(
+        &mut self,
+        _keyspace: Keyspace,
+        _keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+        Err(StoreError::fault(Path::new("store"), "read rows")(
+            std::io::ErrorKind::Unsupported.into(),
+        ))
+    }
+
     /// The map as of the last transaction; `None` for a keeper that maps nothing.
     fn map_bytes(&self) -> Option<MapBytes> {
         None

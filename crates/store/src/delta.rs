@@ -121,6 +121,13 @@ pub(crate) struct DeltaRow<'b> {
     pub(crate) stored: Option<&'b [u8]>,
 }
 
+/// The rows of a batch if it belongs to this table, else none.
+pub(crate) fn rows_of(batch: &[u8], keyspace: Keyspace) -> impl Iterator<Item = DeltaRow<'_>> {
+    let is_of_table = batch.get(1..BATCH_HEAD) == Some(&keyspace_seed(keyspace).to_le_bytes());
+    let first = row_at(batch, BATCH_HEAD).filter(|_| is_of_table);
+    std::iter::successors(first, |(_, next)| row_at(batch, *next)).map(|(row, _)| row)
+}
+
 /// The row at a byte of a batch, and where the next one starts.
 pub(crate) fn row_at(batch: &[u8], at: usize) -> Option<(DeltaRow<'_>, usize)> {
     let (key_len, rest) = batch.get(at..)?.split_first_chunk::<2>()?;

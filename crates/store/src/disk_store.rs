@@ -191,6 +191,27 @@ impl Checkpoint for DiskStore {
         result
     }
 
+    fn can_read_rows(&self) -> bool {
+        true
+    }
+
+    fn read_rows(
+        &mut self,
+        keyspace: Keyspace,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+        let image = self.image.as_ref().filter(|_| !self.poisoned).ok_or(StoreError::Poisoned)?;
+        let read = |key: &Vec<u8>| {
+            let Some(stored) = image.rows.get(&(keyspace, key.clone())) else { return Ok(None) };
+            let (value, _) = self
+                .seals
+                .open(keyspace, key, stored)
+                .ok_or_else(|| self.row_damage(keyspace, key))?;
+            Ok(Some(value.to_vec()))
+        };
+        keys.iter().map(read).collect()
+    }
+
     /// An image is replaced, never changed: a second name keeps it.
     fn copy_image(&mut self, to: &Path) -> Result<&'static str, StoreError> {
         if self.image.is_none() {

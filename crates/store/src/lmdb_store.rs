@@ -40,6 +40,7 @@ use defer::{Deferred, Room, Tuning};
 use writer::Writer;
 
 mod defer;
+mod read;
 mod writer;
 
 const GIB: u64 = 1 << 30;
@@ -273,6 +274,21 @@ impl Checkpoint for LmdbStore {
         let mut copy = copy.map_err(StoreError::fault(to, "create"))?;
         std::io::copy(&mut from, &mut copy).map_err(StoreError::fault(to, "write"))?;
         Ok("data.mdb")
+    }
+
+    fn can_read_rows(&self) -> bool {
+        true
+    }
+
+    fn read_rows(
+        &mut self,
+        keyspace: Keyspace,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+        let rows = self.look_up(keyspace, keys);
+        // Unmaps the pages that were read, which would otherwise stay in the resident set.
+        self.env = None;
+        rows
     }
 
     fn map_bytes(&self) -> Option<MapBytes> {

@@ -1,4 +1,6 @@
-//! `queen dlq`: dead letters, one pushed again, or all of a queue deleted.
+//! `queen dlq`: lists, replays and deletes dead letters.
+
+mod redrive;
 
 use std::borrow::Cow;
 
@@ -33,9 +35,10 @@ const LETTERS: &[Column] = &[
   queen dlq orders --group billing
   queen dlq orders --json | jq -c '.[].payload'
   queen dlq replay 01a0fcc5-7656-7000-8144-b8981abf548a
+  queen dlq redrive --queue orders --failed-group-only --yes
   queen dlq purge orders --yes
 
-The newest failure is on top. Payloads are in --json only. The dead letters of a queue that is called replay or purge:
+The newest failure is on top. Payloads are in --json only. The dead letters of a queue named like a command:
 queen dlq -- replay."
 )]
 pub(crate) struct Args {
@@ -51,6 +54,8 @@ pub(crate) struct Args {
 enum Action {
     /// Push a copy of a dead letter to the end of a partition, and remove the letter.
     Replay(Replay),
+    /// Replay the dead letters that match a filter, oldest first in each partition.
+    Redrive(redrive::Args),
     /// Delete the dead letters of a queue, or of one group on it.
     Purge(Purge),
 }
@@ -83,6 +88,9 @@ struct Replay {
     /// Send it to this partition instead of its own.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
+    /// Deliver it only to the consumer group that failed it.
+    #[arg(long)]
+    failed_group_only: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -107,6 +115,7 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
             "what belongs to replay or purge stands behind it: see `queen dlq --help`",
         )),
         Some(Action::Replay(args)) => replay(args, &node),
+        Some(Action::Redrive(args)) => redrive::run(args, &node),
         Some(Action::Purge(args)) => purge(args, &node),
     }
 }
@@ -183,6 +192,8 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
     struct To<'a> {
         queue: Option<&'a str>,
         partition: Option<&'a str>,
+        #[serde(rename = "failedGroupOnly")]
+        is_group_only: bool,
     }
     #[derive(Debug, Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -197,7 +208,11 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
         transaction_id: String,
         offset: u64,
     }
-    let to = To { queue: args.queue.as_deref(), partition: args.partition.as_deref() };
+    let to = To {
+        queue: args.queue.as_deref(),
+        partition: args.partition.as_deref(),
+        is_group_only: args.failed_group_only,
+    };
     let call = Call::post(&["api", "v1", "dlq", &args.id, "replay"], &to)?;
     let reply = node.call(&call).map_err(|error| {
         if error.is_missing() {

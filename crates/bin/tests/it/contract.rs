@@ -3,12 +3,14 @@
 mod backlog;
 mod bounds;
 mod consume;
+mod dead_letters;
 mod input;
 mod messages;
 mod queues;
 mod retention;
 mod retries;
 mod settle;
+mod stream_claims;
 mod transactions;
 
 use std::path::Path;

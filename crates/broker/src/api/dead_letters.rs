@@ -63,3 +63,29 @@ pub struct DeadLetterPage {
     /// Matching rows in all.
     pub total: usize,
 }
+
+/// A replay of the dead letters that match a filter.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BulkReplay {
+    /// The filter. It must name a queue; `limit` bounds the replay, and `offset` is not used.
+    pub filter: DeadLetterQuery,
+    /// Whether only the group that failed a message receives its copy.
+    pub is_group_only: bool,
+    /// Whether to count only.
+    pub is_dry_run: bool,
+}
+
+/// The result of a [`BulkReplay`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BulkReplayed {
+    /// Dead letters that matched.
+    pub matched: usize,
+    /// Those that were replayed.
+    pub replayed: usize,
+    /// Those that are left.
+    pub remaining: usize,
+    /// All of them failed before this time. As the filter's `to`, it excludes copies that fail again.
+    pub before: Micros,
+    /// Why the replay stopped at a dead letter, if it did.
+    pub refusal: Option<String>,
+}

@@ -23,6 +23,23 @@ pub trait Reads: Send + Sync + 'static {
         counts: bool,
     ) -> impl Future<Output = Result<Vec<QueueSummary>, CallError>> + Send;
 
+    /// The partitions in which a query has state; `None` if the query does not exist.
+    fn state_partitions(
+        &self,
+        _query: super::StatePartitionsQuery,
+    ) -> impl Future<Output = Result<Option<super::StatePartitions>, CallError>> + Send {
+        async { Err(super::retries::unsupported("listing stream state")) }
+    }
+
+    /// A tenant's stream queries.
+    fn stream_queries(
+        &self,
+        _tenant: Tenant,
+        _window_end: super::WindowEnd,
+    ) -> impl Future<Output = Result<Vec<super::QuerySummary>, CallError>> + Send {
+        async { Err(super::retries::unsupported("listing stream queries")) }
+    }
+
     /// How much is stored beside messages, from memory only.
     fn stored(&self, tenant: Tenant) -> Stored;
 

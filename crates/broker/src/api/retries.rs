@@ -35,8 +35,9 @@ pub struct StuckPartitions {
 
 /// Refuses a request that uses a feature which the implementation lacks.
 pub(super) fn refuse_if(is_used: bool, feature: &str) -> Result<(), CallError> {
-    if is_used {
-        return Err(Refusal::BadRequest(format!("this broker does not support {feature}")).into());
-    }
-    Ok(())
+    if is_used { Err(unsupported(feature)) } else { Ok(()) }
+}
+
+pub(super) fn unsupported(feature: &str) -> CallError {
+    Refusal::BadRequest(format!("this broker does not support {feature}")).into()
 }

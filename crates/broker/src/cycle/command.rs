@@ -4,7 +4,8 @@
 
 use queen_model::RetryPatch;
 
-use super::{AckCommand, ConfigureCommand, Input, TransactionCommand};
+use super::{AckCommand, ConfigureCommand, Input, ReplayedLetter, Reply, TransactionCommand};
+use crate::api::{QuietClaim, QuietClaimed};
 
 /// A request or event for the cycle.
 #[derive(Debug)]
@@ -16,6 +17,10 @@ pub enum Command {
     Ack(AckCommand, Vec<Option<u32>>),
     /// A transaction, with the redelivery delay that each of its acknowledgments asks for.
     Transaction(Box<TransactionCommand>, Vec<Option<u32>>),
+    /// A transaction that pushes copies of dead letters.
+    Replay(Box<TransactionCommand>, Vec<ReplayedLetter>),
+    /// Leases partitions that a stream query has read to the end.
+    Claim(QuietClaim, Reply<Option<QuietClaimed>>),
     /// One of the basic inputs.
     Input(Input),
 }
@@ -32,7 +37,8 @@ impl Command {
         match self {
             Self::Configure(..) => "configure",
             Self::Ack(..) => "ack",
-            Self::Transaction(..) => "transaction",
+            Self::Claim(..) => "claim",
+            Self::Transaction(..) | Self::Replay(..) => "transaction",
             Self::Input(input) => input.kind(),
         }
     }

@@ -9,7 +9,9 @@ use queen_state::State;
 
 use super::transactions::{TransactionOutcome, of_refusal};
 use super::{Cycle, Ready, Reply, acks};
-use crate::api::{CycleDone, QueryCycle, Rollback, RollbackReason};
+use crate::api::{
+    CycleDone, QueryCycle, QuietClaim, QuietClaimed, QuietStatus, Rollback, RollbackReason,
+};
 
 /// A query to be registered.
 #[derive(Debug)]
@@ -48,6 +50,38 @@ impl Cycle {
         let place = (self.proposed + 1, tenant);
         let done = stream::register(state, &mut self.queries, draft, place, registration);
         self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(done))))));
+    }
+
+    pub(super) fn claim_quiet(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        request: &QuietClaim,
+        reply: Reply<Option<QuietClaimed>>,
+    ) {
+        let tenant = request.tenant;
+        let query = state.query(request.query).filter(|query| query.tenant == tenant);
+        let claimed = query.map(|query| {
+            let name = request.group.clone().unwrap_or_else(|| format!("streams.{}", query.name));
+            check_names(query.source, &name)?;
+            let (group, lease, now) =
+                (self.engine.group(tenant, query.source, &name), draft.mint(), draft.now());
+            let times = (now, now.plus_seconds(request.lease_seconds));
+            let partitions = request.partitions.iter().map(|&id| {
+                let is_source = self
+                    .queue_of_partition(state, tenant, id)
+                    .is_some_and(|(queue, _)| queue == query.source);
+                let Some(row) = state.partition(id).filter(|_| is_source) else {
+                    return (None, QuietStatus::Missing);
+                };
+                (
+                    Some(state.partition_name(row).to_owned()),
+                    self.engine.claim_quiet(state, (id, group), lease, times),
+                )
+            });
+            Ok(QuietClaimed { lease, now, partitions: partitions.collect() })
+        });
+        self.after_this(Ready::Done(Box::new(move || drop(reply.send(claimed.transpose())))));
     }
 
     /// Judges what a transaction does for a query; changes nothing.

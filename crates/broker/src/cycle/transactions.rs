@@ -23,7 +23,7 @@ use super::outcome::{self, Committed};
 use super::pops::start_of;
 use super::requests::{Arrival, RequestId};
 use super::streams::{self, Missing};
-use super::{Cycle, Ready, Reply, Table};
+use super::{Cycle, Ready, ReplayedLetter, Reply, Table};
 use crate::api::{
     AckDone, CallError, CycleDone, PositionSet, QueryCycle, Rollback, RollbackReason,
     TransactionAck,
@@ -55,6 +55,30 @@ pub struct TransactionCommand {
     pub request: Option<RequestId>,
     /// Where the outcome goes.
     pub reply: Reply<TransactionOutcome>,
+}
+
+impl TransactionCommand {
+    /// A transaction that only pushes.
+    pub fn of_pushes(
+        tenant: Tenant,
+        parts: Vec<PushPart>,
+        reply: Reply<TransactionOutcome>,
+    ) -> Self {
+        let (acks, positions, kv, timers, cycle, letter, request) = Default::default();
+        Self {
+            is_own: false,
+            tenant,
+            acks,
+            parts,
+            positions,
+            kv,
+            timers,
+            cycle,
+            letter,
+            request,
+            reply,
+        }
+    }
 }
 
 /// The end of a transaction.
@@ -96,7 +120,7 @@ pub(super) struct PendingTransaction {
     kv: Vec<KvOp>,
     timers: Vec<TimerOp>,
     cycle: Option<QueryCycle>,
-    letter: Option<(String, Uuid)>,
+    letters: Vec<ReplayedLetter>,
     request: Option<RequestId>,
     /// Answers of the log that are still to come.
     open: usize,
@@ -120,15 +144,16 @@ impl Cycle {
         draft: &mut Draft<'_>,
         command: TransactionCommand,
     ) {
-        self.transaction_with_delays(state, draft, command, &[]);
+        self.transaction_with(state, draft, command, &[], Vec::new());
     }
 
-    pub(super) fn transaction_with_delays(
+    pub(super) fn transaction_with(
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
         command: TransactionCommand,
         delays: &[Option<u32>],
+        mut letters: Vec<ReplayedLetter>,
     ) {
         let TransactionCommand {
             is_own,
@@ -163,6 +188,7 @@ impl Cycle {
             let outcome = rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
             return self.answer_transaction(draft, reply, Ok(outcome));
         }
+        letters.extend(letter.map(|(queue, id)| ReplayedLetter { queue, id, only_for: None }));
         let pending = PendingTransaction {
             is_own,
             tenant,
@@ -173,7 +199,7 @@ impl Cycle {
             kv,
             timers,
             cycle,
-            letter,
+            letters,
             request,
             open: 0,
             asked_at: None,
@@ -253,14 +279,8 @@ impl Cycle {
         ticket: u64,
         pending: &PendingTransaction,
     ) -> Judged {
-        if let Some((queue, id)) = &pending.letter {
-            let live = self.overlay.queue(state, pending.tenant, queue);
-            let applied = live.filter(|view| !view.in_flight);
-            let applied = applied.and_then(|_| state.queue(pending.tenant, queue));
-            let there = applied.and_then(|queue| queue.dead_letter(*id));
-            if there.is_none() || self.overlay.is_letter_gone(*id) {
-                return Judged::Ends(TransactionOutcome::LetterGone);
-            }
+        if let Err(outcome) = self.judge_letters(state, pending.tenant, &pending.letters) {
+            return Judged::Ends(outcome);
         }
         if let Some(cycle) = &pending.cycle
             && let Err(outcome) = self.judge_cycle(state, draft.now(), pending.tenant, cycle)
@@ -454,9 +474,8 @@ impl Cycle {
         for position in std::mem::take(&mut pending.positions) {
             self.set_position(state, draft, pending.tenant, position);
         }
-        if let Some((queue, id)) = pending.letter.take() {
-            self.remove_letter(draft, pending.tenant, queue, id);
-        }
+        let letters = std::mem::take(&mut pending.letters);
+        self.move_letters(state, draft, (tenant, letters), (&pending.parts, &parts));
         let timers = std::mem::take(&mut pending.timers);
         let timers = self.carry_out_timers(state, draft, tenant, timers);
         TransactionOutcome::Committed { acks: done, parts, kv, timers, cycle }

@@ -1,161 +1,20 @@
-//! Calls that look at the state first and then send one command or several: dead letters and seeks.
+//! Seeks: they look at the state first and then send one command or several.
 
 use std::time::Duration;
 
-use queen_model::DlqInsert;
 use queen_planner::consume::Place;
 use queen_record::hash::queue_id;
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::{Queue, State};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
-use super::{Broker, Handed, hand_over, push_answer};
-use crate::api::{
-    CallError, LetterRef, LetterSelect, PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus,
-    Replay, ReplayEnd, ReplayTo, Rollback, RollbackReason, Seek, SeekTo,
-};
+use super::Broker;
+use crate::api::{CallError, Seek, SeekTo};
 use crate::core::Shared;
-use crate::cycle::{
-    DeleteLettersCommand, Input, PartAnswer, SeekCommand, TransactionCommand, TransactionOutcome,
-};
-use crate::views;
+use crate::cycle::{Input, SeekCommand};
 
 /// Rows that one command changes at most: a plan must not hold up the others.
 const ROWS_PER_COMMAND: usize = 1024;
 
-/// A dead letter as a replay needs it, with its payload as it was pushed.
-struct FoundLetter {
-    letter: DlqInsert,
-    partition: String,
-}
-
 impl Broker {
-    pub(super) async fn replay_letter(
-        &self,
-        tenant: Tenant,
-        of: LetterRef,
-        to: ReplayTo,
-        deadline: Duration,
-    ) -> Result<Option<Replay>, CallError> {
-        crate::cluster::ready_to_read(&self.shared, deadline).await?;
-        let found = self.read(move |shared| {
-            let of = match of {
-                LetterRef::Message { partition, transaction_id } => {
-                    let partition = views::numbered(shared, partition);
-                    LetterRef::Message { partition, transaction_id }
-                }
-                id @ LetterRef::Id(_) => id,
-            };
-            let mut found = find_letter(&shared.state.read(), tenant, &of);
-            if let Some(FoundLetter { letter, partition }) = &mut found {
-                // It is stored anew, as the queue that it goes to wants it.
-                letter.payload = views::letter_payload(shared, letter, partition)?;
-            }
-            Ok(found)
-        });
-        let Some(FoundLetter { letter, partition }) = found.await? else { return Ok(None) };
-        let (queue, partition) =
-            (to.queue.unwrap_or_else(|| letter.queue.clone()), to.partition.unwrap_or(partition));
-        let copy_id = format!("dlq:{}", letter.id);
-        let item = PushItem {
-            queue: &queue,
-            partition: &partition,
-            transaction_id: Some(&copy_id),
-            payload: &letter.payload,
-            producer_sub: None,
-            trace_id: None,
-        };
-        let prepared = self.prepare(tenant, PushBatch::Items(&[item]));
-        let end = match prepared {
-            Err(CallError::Refused(refusal)) => {
-                let (reason, error) = (RollbackReason::of(&refusal), refusal.to_string());
-                Some(ReplayEnd::Refused(Rollback { reason, error }))
-            }
-            Err(error) => return Err(error),
-            Ok(prepared) => {
-                let handed = hand_over(prepared);
-                let letter = Some((letter.queue.clone(), letter.id));
-                self.send_replay(tenant, handed, letter, deadline).await?
-            }
-        };
-        let DlqInsert { id, group, transaction_id, .. } = letter;
-        Ok(end.map(|end| Replay { id, queue, partition, group, transaction_id, copy_id, end }))
-    }
-
-    async fn send_replay(
-        &self,
-        tenant: Tenant,
-        handed: Handed,
-        letter: Option<(String, Uuid)>,
-        deadline: Duration,
-    ) -> Result<Option<ReplayEnd>, CallError> {
-        let Handed { parts, minted, places } = handed;
-        let outcome = self.shared.call(deadline, |reply| {
-            let (acks, positions) = (Vec::new(), Vec::new());
-            let (kv, timers, request) = (Vec::new(), Vec::new(), None);
-            let command = TransactionCommand {
-                is_own: false,
-                tenant,
-                acks,
-                parts,
-                positions,
-                kv,
-                timers,
-                cycle: None,
-                letter,
-                request,
-                reply,
-            };
-            Input::Transaction(Box::new(command))
-        });
-        Ok(match outcome.await? {
-            TransactionOutcome::LetterGone => None,
-            TransactionOutcome::KeyRefused(_) | TransactionOutcome::NotThere(_) => {
-                unreachable!("no key and no cycle goes with it")
-            }
-            TransactionOutcome::RolledBack(rollback) => Some(ReplayEnd::Refused(rollback)),
-            TransactionOutcome::Duplicate(_, original) => {
-                let status = PushStatus::Duplicate(original.offset);
-                Some(ReplayEnd::Duplicate(PushAnswer { message_id: original.id, status }))
-            }
-            TransactionOutcome::Committed { parts, .. } => {
-                let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
-                let place = places.first().copied().unwrap_or_default();
-                Some(ReplayEnd::Moved(push_answer(place, &minted, &parts)))
-            }
-        })
-    }
-
-    pub(super) async fn remove_letters(
-        &self,
-        tenant: Tenant,
-        select: LetterSelect,
-        deadline: Duration,
-    ) -> Result<u64, CallError> {
-        crate::cluster::ready_to_read(&self.shared, deadline).await?;
-        let found = self.read(move |shared| {
-            let select = match select {
-                LetterSelect::Message { partition, transaction_id } => {
-                    let partition = views::numbered(shared, partition);
-                    LetterSelect::Message { partition, transaction_id }
-                }
-                queue @ LetterSelect::Queue { .. } => queue,
-            };
-            Ok(select_letters(shared, tenant, &select))
-        });
-        let Some((queue, ids)) = found.await? else { return Ok(0) };
-        let mut removed = 0;
-        for chunk in ids.chunks(ROWS_PER_COMMAND) {
-            let (queue, ids) = (queue.clone(), chunk.to_vec());
-            removed += self
-                .shared
-                .call(deadline, |reply| {
-                    Input::DeleteLetters(DeleteLettersCommand { tenant, queue, ids, reply })
-                })
-                .await?;
-        }
-        Ok(removed)
-    }
-
     /// Moves a group's cursors; `None` without such a queue or partition.
     pub(super) async fn seek_group(
         &self,
@@ -182,54 +41,6 @@ impl Broker {
                 .await?;
         }
         Ok((moved > 0).then_some(moved))
-    }
-}
-
-fn letters_of_message<'s>(
-    state: &'s State,
-    tenant: Tenant,
-    partition: PartitionRef,
-    transaction_id: &'s str,
-) -> Option<(&'s Queue, impl Iterator<Item = &'s DlqInsert>)> {
-    // No partition has a UUID that was not found.
-    let PartitionRef::Number(id) = partition else { return None };
-    let queue = state.queue_by_number(state.partition(id)?.queue)?;
-    let queue = Some(queue).filter(|queue| queue.tenant == tenant)?;
-    let letters = queue.dead_letters_at(id, i64::MIN..=i64::MAX).map(|row| &row.letter);
-    Some((queue, letters.filter(move |letter| letter.transaction_id == transaction_id)))
-}
-
-fn find_letter(state: &State, tenant: Tenant, of: &LetterRef) -> Option<FoundLetter> {
-    let letter = match of {
-        LetterRef::Id(id) => state
-            .queues(tenant)
-            .find_map(|queue| queue.dead_letter(*id))
-            .map(|row| row.letter.clone()),
-        LetterRef::Message { partition, transaction_id } => {
-            let (_, letters) = letters_of_message(state, tenant, *partition, transaction_id)?;
-            letters.max_by_key(|letter| (letter.failed, letter.id)).cloned()
-        }
-    }?;
-    let row = state.partition(letter.partition)?;
-    let partition = state.partition_name(row).to_owned();
-    Some(FoundLetter { letter, partition })
-}
-
-fn select_letters(
-    shared: &Shared,
-    tenant: Tenant,
-    select: &LetterSelect,
-) -> Option<(String, Vec<Uuid>)> {
-    match select {
-        LetterSelect::Queue { queue, group } => {
-            let ids = views::letters_of_group(shared, tenant, queue, group.as_deref())?;
-            Some((queue.clone(), ids))
-        }
-        LetterSelect::Message { partition, transaction_id } => {
-            let state = shared.state.read();
-            let (queue, letters) = letters_of_message(&state, tenant, *partition, transaction_id)?;
-            Some((queue.name.to_string(), letters.map(|letter| letter.id).collect()))
-        }
     }
 }
 

@@ -54,6 +54,21 @@ impl Reads for Broker {
         self.read(move |shared| views::queues(shared, tenant, counts)).await
     }
 
+    async fn state_partitions(
+        &self,
+        query: crate::api::StatePartitionsQuery,
+    ) -> Result<Option<crate::api::StatePartitions>, CallError> {
+        self.read(move |shared| Ok(views::state_partitions(shared, query))).await
+    }
+
+    async fn stream_queries(
+        &self,
+        tenant: Tenant,
+        window_end: crate::api::WindowEnd,
+    ) -> Result<Vec<crate::api::QuerySummary>, CallError> {
+        self.read(move |shared| Ok(views::query_summaries(shared, tenant, window_end))).await
+    }
+
     fn stored(&self, tenant: Tenant) -> Stored {
         let state = self.shared.state.read();
         let (keys, timers) = (state.kv_totals(tenant), state.timer_totals(tenant));

@@ -2,13 +2,12 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::ops::Bound;
 
-use bytes::Bytes;
-use queen_model::DlqInsert;
-use queen_record::ids::{Micros, Tenant, Uuid};
-use queen_state::{DeadLetterRow, State};
+use queen_record::ids::{Micros, Uuid};
+use queen_state::{LetterEntry, State};
 
-use super::opened::{opened, place};
+use super::stored_letters::{LoadedLetter, load_letters};
 use super::walk::{self, Target};
 use crate::api::{CallError, DeadLetter, DeadLetterPage, DeadLetterQuery, escaped_len};
 use crate::core::Shared;
@@ -28,80 +27,75 @@ pub(crate) fn dead_letters(
     shared: &Shared,
     query: &DeadLetterQuery,
 ) -> Result<DeadLetterPage, CallError> {
-    let (mut page, encrypted) = stored_dead_letters(shared, query);
-    for (letter, encrypted) in page.rows.iter_mut().zip(encrypted) {
-        let place = || place(&letter.queue, &letter.partition, letter.offset);
-        letter.payload = opened(shared, (&letter.payload, encrypted), place)?;
+    let (entries, total) = page(shared, query);
+    let rows = load_letters(shared, &entries)?.into_iter().map(dead_letter).collect();
+    Ok(DeadLetterPage { rows, total })
+}
+
+/// The ids of the dead letters that [`dead_letters`] lists. A limit of `usize::MAX` stands for all pages.
+pub(crate) fn listed_letters(shared: &Shared, query: &DeadLetterQuery) -> Vec<Uuid> {
+    if query.limit == usize::MAX {
+        return newest(shared, query, &targets(shared, query))
+            .0
+            .into_iter()
+            .map(|(_, id, _)| id)
+            .collect();
     }
-    Ok(page)
+    page(shared, query).0.iter().map(|entry| entry.header().id).collect()
 }
 
-/// A dead letter's payload as it was pushed.
-///
-/// # Errors
-/// It does not open.
-pub(crate) fn letter_payload(
+/// Up to `query.limit` matching dead letters by partition and offset, and how many match in all.
+pub(crate) fn oldest_letters(
     shared: &Shared,
-    letter: &DlqInsert,
-    partition: &str,
-) -> Result<Bytes, CallError> {
-    let place = || place(&letter.queue, partition, letter.offset);
-    opened(shared, (&letter.payload, letter.encrypted), place)
-}
-
-/// The ids of a queue's dead letters, of one group or of all, newest failure first; `None` without the queue. Lets the
-/// writer in between.
-pub(crate) fn letters_of_group(
-    shared: &Shared,
-    tenant: Tenant,
-    queue: &str,
-    group: Option<&str>,
-) -> Option<Vec<Uuid>> {
-    let target = Target::find(shared, tenant, queue)?;
-    let mut ids = Vec::new();
-    let mut before = None;
-    loop {
-        let state = shared.state.read();
-        let Some(queue) = target.queue(&state) else { break };
-        let mut seen = 0;
-        for row in queue.dead_letters_before(before).take(LETTERS_PER_HOLD) {
-            seen += 1;
-            before = Some((row.letter.failed, row.letter.id));
-            if group.is_none_or(|group| *group == *row.letter.group) {
-                ids.push(row.letter.id);
+    query: &DeadLetterQuery,
+) -> (Vec<LetterEntry>, usize) {
+    let (mut found, mut total) = (Vec::new(), 0);
+    for target in targets(shared, query) {
+        let mut from = Some(Bound::Unbounded);
+        while let Some(start) = from.take() {
+            let state = shared.state.read();
+            let Some(queue) = target.queue(&state) else { break };
+            for entry in queue.letter_entries_from(start).take(LETTERS_PER_HOLD) {
+                let letter = entry.header();
+                from = Some(Bound::Excluded((
+                    letter.partition,
+                    letter.offset,
+                    letter.failed,
+                    letter.id,
+                )));
+                if matches_query(&state, query, entry) {
+                    total += 1;
+                    found.extend((total <= query.limit).then(|| entry.clone()));
+                }
             }
         }
-        if seen < LETTERS_PER_HOLD {
-            break;
-        }
     }
-    Some(ids)
+    (found, total)
 }
 
 /// A letter's place among all: when it failed, its id, and which of the queues has it.
 type Place = (Micros, Uuid, usize);
 
-/// The page with payloads as stored, and which of them are sealed.
-fn stored_dead_letters(shared: &Shared, query: &DeadLetterQuery) -> (DeadLetterPage, Vec<bool>) {
+fn targets(shared: &Shared, query: &DeadLetterQuery) -> Vec<Target> {
     let is_asked = |target: &Target| query.queue.as_ref().is_none_or(|name| **name == *target.name);
-    let queues: Vec<Target> =
-        walk::queues(shared, query.tenant).into_iter().filter(is_asked).collect();
+    walk::queues(shared, query.tenant).into_iter().filter(is_asked).collect()
+}
+
+/// The entries of a page, and how many match in all.
+fn page(shared: &Shared, query: &DeadLetterQuery) -> (Vec<LetterEntry>, usize) {
+    let queues = targets(shared, query);
     let (places, total) = newest(shared, query, &queues);
     let state = shared.state.read();
     // One that was replayed or removed since is not shown.
-    let row =
-        |(failed, id, at): Place| queues.get(at)?.queue(&state)?.dead_letter_filed(failed, id);
+    let entry = |(_, id, at): Place| queues.get(at)?.queue(&state)?.letter_entry(id);
     let mut left = BYTES_MAX;
-    let fits = |row: &&DeadLetterRow| {
+    let fits = |entry: &&LetterEntry| {
         let had = left;
-        let bytes = json_len(&state, row);
+        let bytes = json_len(&state, entry);
         left = left.saturating_sub(bytes);
         had == BYTES_MAX || bytes <= had
     };
-    let page = places.into_iter().filter_map(row).take_while(fits);
-    let stored = |row: &DeadLetterRow| (dead_letter(&state, row), row.letter.encrypted);
-    let (rows, encrypted) = page.map(stored).unzip();
-    (DeadLetterPage { rows, total }, encrypted)
+    (places.into_iter().filter_map(entry).take_while(fits).cloned().collect(), total)
 }
 
 /// Where the letters of the page are, newest failure first, and how many match in all. Lets the writer in between.
@@ -120,12 +114,12 @@ fn newest(shared: &Shared, query: &DeadLetterQuery, queues: &[Target]) -> (Vec<P
             let state = shared.state.read();
             let Some(queue) = target.queue(&state) else { break };
             let is_recent =
-                |row: &&DeadLetterRow| query.from.is_none_or(|from| row.letter.failed >= from);
-            let rows = queue.dead_letters_before(before).take(LETTERS_PER_HOLD);
+                |row: &&LetterEntry| query.from.is_none_or(|from| row.header().failed >= from);
+            let rows = queue.letter_entries_before(before).take(LETTERS_PER_HOLD);
             let mut seen = 0;
             for row in rows.take_while(is_recent) {
                 seen += 1;
-                let (failed, id) = (row.letter.failed, row.letter.id);
+                let (failed, id) = (row.header().failed, row.header().id);
                 before = Some((failed, id));
                 if matches_query(&state, query, row) {
                     matching += 1;
@@ -151,38 +145,42 @@ fn newest(shared: &Shared, query: &DeadLetterQuery, queues: &[Target]) -> (Vec<P
 }
 
 /// Bytes of a letter in an answer at most.
-fn json_len(state: &State, row: &DeadLetterRow) -> u64 {
-    let letter = &row.letter;
-    let partition = state.partition(letter.partition);
-    let partition = partition.map_or(0, |row| escaped_len(state.partition_name(row)));
-    let names = escaped_len(&letter.queue) + partition + escaped_len(&letter.group);
-    let texts = escaped_len(&letter.transaction_id) + escaped_len(&letter.error);
-    // The payload is shown twice.
-    LETTER_JSON_MAX + names + texts + 2 * letter.payload.len() as u64
+fn json_len(state: &State, entry: &LetterEntry) -> u64 {
+    let letter = entry.header();
+    let row = state.partition(letter.partition);
+    let queue = row
+        .and_then(|row| state.queue_by_number(row.queue))
+        .map_or(0, |queue| escaped_len(&*queue.name));
+    let names = queue
+        + row.map_or(0, |row| escaped_len(state.partition_name(row)))
+        + escaped_len(entry.group());
+    // The payload is shown twice, and an escape has up to six bytes.
+    let unloaded = 2 * entry.payload_bytes() + 6 * entry.transaction_bytes();
+    LETTER_JSON_MAX + names + escaped_len(&letter.error) + unloaded as u64
 }
 
-fn matches_query(state: &State, query: &DeadLetterQuery, row: &DeadLetterRow) -> bool {
-    let letter = &row.letter;
+fn matches_query(state: &State, query: &DeadLetterQuery, entry: &LetterEntry) -> bool {
+    let letter = entry.header();
     let partition =
         || state.partition(letter.partition).map_or("", |row| state.partition_name(row));
-    query.group.as_ref().is_none_or(|group| *group == letter.group)
+    query.group.as_ref().is_none_or(|group| group == entry.group())
         && query.partition.as_ref().is_none_or(|name| name == partition())
+        && query.from.is_none_or(|from| letter.failed >= from)
+        && query.to.is_none_or(|to| letter.failed < to)
 }
 
-fn dead_letter(state: &State, row: &DeadLetterRow) -> DeadLetter {
-    let letter = &row.letter;
-    let partition = state.partition(letter.partition).map_or("", |row| state.partition_name(row));
+fn dead_letter(LoadedLetter { letter, partition }: LoadedLetter) -> DeadLetter {
     DeadLetter {
         id: letter.id,
-        queue: letter.queue.clone(),
-        partition: partition.to_owned(),
+        queue: letter.queue,
+        partition,
         partition_id: letter.partition,
-        group: letter.group.clone(),
+        group: letter.group,
         offset: letter.offset,
         message_id: letter.message_id,
-        transaction_id: letter.transaction_id.clone(),
-        payload: letter.payload.clone(),
-        error: letter.error.clone(),
+        transaction_id: letter.transaction_id,
+        payload: letter.payload,
+        error: letter.error,
         retries: letter.retries,
         failed: letter.failed,
         created: letter.message_id.map(created_of),

@@ -4,7 +4,7 @@ import { call, get, query, segment } from "../api.js";
 import { pages, queueNames } from "../browse.js";
 import { h, show } from "../dom.js";
 import { count, group as named, of, pretty } from "../format.js";
-import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
+import { choice, confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { bar, button, facts, fill, head, moment, say, table, when } from "../parts.js";
 
 export const title = () => "Dead letters";
@@ -131,6 +131,13 @@ function inspect(row, changed) {
   );
 }
 
+const RECIPIENTS = [
+  ["all", "Every consumer group"],
+  ["failed", "Only the group that failed"],
+];
+
+const recipients = () => field("Deliver to", choice("recipients", RECIPIENTS, "all"));
+
 /** A replay names the letter, not the message: a second one finds nothing to move. */
 function replay(row, changed) {
   dialog("Replay a dead letter", (close) =>
@@ -139,11 +146,13 @@ function replay(row, changed) {
         h("p", null, "A copy goes to the end of the partition, and this letter is removed, in one step."),
         field("Queue", text("queue", row.queue, { required: true })),
         field("Partition", text("partition", row.partition, { required: true })),
+        recipients(),
       ],
       action: "Replay",
       cancel: close,
-      send: async ({ queue, partition }) => {
-        const done = await call("POST", `api/v1/dlq/${segment(row.id)}/replay`, { body: { queue, partition } });
+      send: async ({ queue, partition, recipients }) => {
+        const body = { queue, partition, failedGroupOnly: recipients === "failed" };
+        const done = await call("POST", `api/v1/dlq/${segment(row.id)}/replay`, { body });
         if (done.result === "duplicate") {
           return h(
             "p",
@@ -177,5 +186,20 @@ function removal({ queue, consumerGroup }, total, changed) {
         changed();
       },
     });
-  return h("p", { class: "note" }, `${of(total, "letter")}. `, button("Remove all of them", ask, "danger"));
+  const redrive = () =>
+    confirm({
+      title: `Replay the dead letters of ${whose}?`,
+      about: `${of(total, "dead letter")} will be appended to their partitions, oldest first.`,
+      fields: [recipients()],
+      action: "Replay",
+      kind: "main",
+      send: async ({ recipients }) => {
+        const filter = { queue, consumerGroup, failedGroupOnly: recipients === "failed" };
+        const done = await call("POST", `api/v1/dlq/replay${query(filter)}`);
+        say(`${of(done.replayed, "dead letter")} replayed, ${count(done.remaining)} remaining.`);
+        changed();
+      },
+    });
+  const actions = [button("Redrive all", redrive), " ", button("Remove all of them", ask, "danger")];
+  return h("p", { class: "note" }, `${of(total, "letter")}. `, actions);
 }

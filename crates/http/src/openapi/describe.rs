@@ -3,6 +3,7 @@
 use crate::routes::Op;
 
 mod cluster;
+mod dead_letters;
 mod ephemeral;
 mod keys;
 mod status;
@@ -118,7 +119,7 @@ const SEEK_QUERY: &[Param] = &[
     ("timestamp", "string", "a time, earliest or latest"),
     ("toEnd", "bool", "skip all messages"),
 ];
-const REPLAY: &str = "{queue?: string|null, partition?: string|null}";
+const REPLAY: &str = "{queue?: string|null, partition?: string|null, failedGroupOnly?: bool|null}";
 const ACK: &str = "{transactionId: string, partitionId: digits|nat, leaseId?: string|null, consumerGroup?: string|null, status?: string|null, error?: any, delayMs?: number|null, answer?: any} | {acknowledgments: Acknowledgment[], consumerGroup?: string|null, answer?: any}";
 const NOT_FOUND: (u16, &str, &str) = (404, "Error", "not there");
 
@@ -190,6 +191,10 @@ pub(crate) const fn describe(op: Op) -> Described {
         Op::TraceNames => traces::NAMES,
         Op::Register => streams::REGISTER,
         Op::QueryState => streams::STATE,
+        Op::Claim => streams::CLAIM,
+        Op::StatePartitions => streams::STATE_PARTITIONS,
+        Op::Queries => streams::QUERIES,
+        Op::ReplayLetters => dead_letters::BULK_REPLAY,
         Op::Cycle => streams::CYCLE,
         Op::EphemeralPush => ephemeral::PUSH,
         Op::EphemeralPop => ephemeral::POP,
@@ -335,15 +340,7 @@ pub(crate) const fn describe(op: Op) -> Described {
         Op::DeadLetters => described(
             "dead letters",
             "A page of dead letters, newest failure first",
-            &[
-                ("queue", "string", "only of this queue"),
-                ("consumerGroup", "string", "only of this group"),
-                ("partition", "string", "only of this partition"),
-                ("from", "string", "only failed at or after this time"),
-                ("to", "string", "only failed before this time"),
-                ("limit", "int", "rows at most, 1 to 1000, 100 by default"),
-                ("offset", "int", "rows to skip"),
-            ],
+            dead_letters::PAGE,
             None,
             &[(200, "{messages: DeadLetter[], total: nat, pagination: Pagination}", "a page")],
         ),
@@ -363,8 +360,8 @@ pub(crate) const fn describe(op: Op) -> Described {
         ),
         Op::PurgeLetters => described(
             "dead letters",
-            "Removes the dead letters of a queue",
-            &[("queue", "string", "required"), ("consumerGroup", "string", "only of this group")],
+            "Deletes the dead letters of a queue that the same GET lists; without `limit` and `offset`, those of all pages",
+            dead_letters::PAGE,
             None,
             &[
                 (
@@ -375,7 +372,7 @@ pub(crate) const fn describe(op: Op) -> Described {
                 (
                     400,
                     "{success: bool, error: string, message: string}|Error",
-                    "no queue is named, or an empty group",
+                    "no queue is named, or a filter is empty",
                 ),
             ],
         ),

@@ -35,6 +35,11 @@ it back without charge; `dlq` files it at once. Of an `error` the first 8 KiB ar
 whatever lease is there. Look at `success` of every element: a refused one is answered 200 as well, and `error` says why. At most 131,072 \
 in a call: more are refused with 413 before any is settled."
         }
+        Op::Claim => {
+            "Takes 1 to 1,000 partitions for 1 to 600 seconds (30 by default), as the group `streams.<query name>` by default. A cycle \
+with `\"ack\":{\"leaseId\":...,\"status\":\"completed\",\"count\":0,\"transactionId\":\"\"}` releases its partition without moving the cursor. If the \
+lease is lost, the whole cycle is refused with the reason `bad_lease`."
+        }
         Op::Extend => {
             "An empty body means 60 seconds. Nothing extended (expired, settled, unknown) is `success:false`."
         }

@@ -1,5 +1,7 @@
 //! `/api/v1/dlq`: list, replay, delete; and the same by a message's partition and transactionId.
 
+pub(super) mod bulk;
+
 use hyper::StatusCode;
 use queen_broker::api::{
     Api, DeadLetter, DeadLetterQuery, LetterRef, LetterSelect, PushStatus, Replay, ReplayEnd,
@@ -10,32 +12,19 @@ use serde::de::MapAccess;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, Object, Text, skip};
+use crate::read::{self, Fields, Object, Text, unknown};
 use crate::routes::messages::partition_ref;
 use crate::routes::shared::{count, wide};
+use crate::warning::clamp;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
 /// A page of dead letters, newest failure first.
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
-    let query = &call.query;
-    let owned = |name| query.filled(name).map(|text| text.map(std::borrow::Cow::into_owned));
-    let limit = query.integer("limit")?.map_or(LIMIT_DEFAULT, count).clamp(1, LIMIT_MAX);
-    let offset = query.integer("offset")?.map_or(0, count);
-    let page = call
-        .api()?
-        .dead_letters(DeadLetterQuery {
-            tenant: call.tenant,
-            queue: owned("queue")?,
-            group: owned("consumerGroup")?,
-            partition: owned("partition")?,
-            from: query.time("from")?,
-            to: query.time("to")?,
-            limit,
-            offset,
-        })
-        .await?;
+    let query = page_query(call)?;
+    let (limit, offset) = (query.limit, query.offset);
+    let page = call.api()?.dead_letters(query).await?;
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + 128;
     let room = call.room(bytes).await?;
     let mut json = Json::with_capacity(usize::try_from(bytes).unwrap_or(0));
@@ -47,6 +36,29 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
     json.field("pagination").raw("{").field("limit").u64(wide(limit));
     json.field("offset").u64(wide(offset)).raw("}}");
     Ok(error::ok_in(room, json))
+}
+
+/// The filters and the page of a query string. Listing, deleting and replaying all use this.
+fn page_query<A>(call: &Call<'_, A>) -> Result<DeadLetterQuery, ApiError> {
+    let query = &call.query;
+    let owned = |name| query.filled(name).map(|text| text.map(std::borrow::Cow::into_owned));
+    Ok(DeadLetterQuery {
+        tenant: call.tenant,
+        queue: owned("queue")?,
+        group: owned("consumerGroup")?,
+        partition: owned("partition")?,
+        from: query.time("from")?,
+        to: query.time("to")?,
+        limit: clamp("limit", query.integer("limit")?.map_or(LIMIT_DEFAULT, count), 1, LIMIT_MAX),
+        offset: query.integer("offset")?.map_or(0, count),
+    })
+}
+
+/// A filter that is present and empty. An unset variable of a script must not widen a deletion or a replay.
+fn empty_filter<A>(call: &Call<'_, A>) -> Option<&'static str> {
+    ["consumerGroup", "partition", "from", "to"]
+        .into_iter()
+        .find(|name| call.query.pairs().any(|pair| pair == (name, "")))
 }
 
 /// Bytes of a letter in the answer at most.
@@ -78,11 +90,15 @@ pub(crate) async fn replay<A: Api>(
 ) -> Result<Answer, ApiError> {
     let to =
         if read::is_empty(body) { To::default() } else { read::body::<Object<To<'_>>>(body)?.0 };
+    let is_group_only = to.is_group_only == Some(true);
     let to = ReplayTo {
         queue: To::half("queue", to.queue.as_ref())?,
         partition: To::half("partition", to.partition.as_ref())?,
     };
     let found = match letter {
+        Some(letter) if is_group_only => {
+            call.api()?.replay_to_group(call.tenant, letter, to, call.deadline()).await?
+        }
         Some(letter) => call.api()?.replay(call.tenant, letter, to, call.deadline()).await?,
         None => None,
     };
@@ -128,6 +144,7 @@ fn render_replay(replay: &Replay) -> Answer {
 struct To<'a> {
     queue: Option<Text<'a>>,
     partition: Option<Text<'a>>,
+    is_group_only: Option<bool>,
 }
 
 impl<'de> Fields<'de> for To<'de> {
@@ -137,7 +154,8 @@ impl<'de> Fields<'de> for To<'de> {
         match name {
             "queue" => self.queue = map.next_value()?,
             "partition" => self.partition = map.next_value()?,
-            _ => skip(map)?,
+            "failedGroupOnly" => self.is_group_only = map.next_value()?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }
@@ -152,28 +170,43 @@ impl To<'_> {
     }
 }
 
-/// Removes the dead letters of a queue, or of one group on it.
+/// Removes the dead letters that the same query lists: those of all pages, unless it names a page.
 pub(crate) async fn purge<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
-    let query = &call.query;
-    let owned = |name| query.filled(name).map(|text| text.map(std::borrow::Cow::into_owned));
+    let mut filter = page_query(call)?;
     let refused = |error: &str, message: &str| {
         let mut json = Json::new();
         json.raw("{").field("success").bool(false).field("error").string(error);
         json.field("message").string(message).raw("}");
         error::json(StatusCode::BAD_REQUEST, json)
     };
-    let (queue, group) = (owned("queue")?, owned("consumerGroup")?);
+    let (queue, group) = (filter.queue.clone(), filter.group.clone());
     let Some(queue) = queue else {
         let message = "name the queue whose dead letters are to be deleted";
         return Ok(refused("queue is required", message));
     };
-    if group.is_none() && query.text("consumerGroup")?.is_some() {
-        // A script's variable that was not set must not delete what all others keep.
-        let message = "leave consumerGroup out to delete the dead letters of all groups";
-        return Ok(refused("consumerGroup must not be empty", message));
+    if let Some(name) = empty_filter(call) {
+        return Ok(refused(
+            &format!("{name} must not be empty"),
+            &format!("omit {name} to delete without that filter"),
+        ));
     }
-    let select = LetterSelect::Queue { queue: queue.clone(), group: group.clone() };
-    let deleted = call.api()?.delete_letters(call.tenant, select, call.deadline()).await?;
+    match (call.query.integer("limit")?, call.query.integer("offset")?) {
+        (None, None) => filter.limit = usize::MAX,
+        (Some(..1), _) | (_, Some(..0)) => {
+            return Ok(refused("invalid page", "limit must be at least 1, and offset at least 0"));
+        }
+        _ => {}
+    }
+    let deleted =
+        if let DeadLetterQuery {
+            partition: None, from: None, to: None, limit: usize::MAX, ..
+        } = filter
+        {
+            let select = LetterSelect::Queue { queue: queue.clone(), group: group.clone() };
+            call.api()?.delete_letters(call.tenant, select, call.deadline()).await?
+        } else {
+            call.api()?.delete_listed_letters(filter, call.deadline()).await?
+        };
     let mut json = Json::new();
     json.raw("{").field("success").bool(true).field("queue").string(&queue);
     json.field("consumerGroup").option(group.as_deref(), Json::string);

@@ -11,7 +11,7 @@ use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::options::SubscribeDefault;
 use crate::query::Query;
-use crate::read::{self, Fields, Object, Raw, Text, unknown};
+use crate::read::{self, Fields, Object, Raw, Text};
 use crate::{time, warning};
 
 /// Removes a group's cursors, and its subscription unless `deleteMetadata=false`; an unknown group is done.
@@ -45,6 +45,7 @@ pub(crate) async fn resubscribe<A: Api>(
     for (name, field) in [("toEnd", wanted.to_end), ("timestamp", wanted.timestamp)] {
         refuse_field(name, field)?;
     }
+    refuse_unknown(wanted.unknown)?;
     let text = wanted.subscription.map(text_of).unwrap_or_default();
     let at = match position(&text) {
         Some(SeekTo::Time(at)) => at,
@@ -99,6 +100,9 @@ fn seek_to(query: &Query<'_>, body: &[u8]) -> Result<(SeekTo, Option<String>), A
         let body_time = wanted.timestamp.map(text_of).filter(|text| !text.is_empty());
         time = agreed("timestamp", time, body_time)?;
         to_end = agreed("toEnd", to_end, wanted.to_end.map(|raw| raw.0 == "true"))?.or(Some(false));
+        if time.is_some() || to_end == Some(true) {
+            refuse_unknown(wanted.unknown)?;
+        }
     }
     match (time, to_end) {
         (None, None | Some(true)) => Ok((SeekTo::End, None)),
@@ -146,8 +150,12 @@ fn text_of(raw: Raw<'_>) -> String {
 
 /// Refuses a field that belongs to the other route of this module.
 fn refuse_field(name: &str, field: Option<Raw<'_>>) -> Result<(), ApiError> {
-    let refuse = |_| warning::ignored(format_args!("unknown field {name:?}"));
-    field.map_or(Ok(()), refuse).map_err(ApiError::bad_request)
+    refuse_unknown(field.map(|_| warning::quoted(name)))
+}
+
+fn refuse_unknown(quoted_name: Option<String>) -> Result<(), ApiError> {
+    let refuse = |name| warning::ignored(format_args!("unknown field {name}"));
+    quoted_name.map_or(Ok(()), refuse).map_err(ApiError::bad_request)
 }
 
 #[derive(Debug, Default)]
@@ -155,6 +163,7 @@ struct Wanted<'a> {
     subscription: Option<Raw<'a>>,
     to_end: Option<Raw<'a>>,
     timestamp: Option<Raw<'a>>,
+    unknown: Option<String>,
 }
 
 impl<'de> Fields<'de> for Wanted<'de> {
@@ -165,7 +174,12 @@ impl<'de> Fields<'de> for Wanted<'de> {
             "subscriptionTimestamp" => self.subscription = map.next_value()?,
             "toEnd" => self.to_end = map.next_value()?,
             "timestamp" => self.timestamp = map.next_value()?,
-            _ => unknown(name, map)?,
+            // Refused later, so that a body without a target keeps its own error.
+            _ => {
+                if map.next_value::<Option<Raw<'_>>>()?.is_some() {
+                    self.unknown = Some(warning::quoted(name));
+                }
+            }
         }
         Ok(())
     }

@@ -1,12 +1,13 @@
 //! `/streams/v1`: what stream processors register, keep and commit.
 
+pub(super) mod quiet;
 mod read;
 
 use bytes::Bytes;
 use hyper::StatusCode;
 use queen_broker::api::{
     Api, CycleAnswer, CycleDone, PushAnswer, PushBatch, PushItem, PushStatus, QueryStateQuery,
-    QueryStateRow, Registered, escaped_len,
+    QueryStateRow, Registered, RollbackReason, escaped_len,
 };
 use queen_broker::offload::offload;
 
@@ -99,7 +100,12 @@ pub(crate) async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<An
         CycleAnswer::NoPartition => return Err(ApiError::unsuccessful_missing(NO_PARTITION)),
         CycleAnswer::RolledBack(rollback) => {
             json.field("success").bool(false).field("error").string(&rollback.error);
-            json.field("reason").string(rollback.reason.code());
+            let lost_claim = rollback.reason == RollbackReason::RejectedAck && given.ends_claim();
+            json.field("reason").string(if lost_claim {
+                "bad_lease"
+            } else {
+                rollback.reason.code()
+            });
         }
         CycleAnswer::Committed { done, pushes } => {
             call.count(|stats| &stats.push_messages, pushes.len());

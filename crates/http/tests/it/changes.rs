@@ -269,7 +269,7 @@ async fn seeks() {
     };
     let answer = json!({"success":true,"consumerGroup":"g","queueName":"q","partitionName":null,
         "seekToEnd":true,"targetTimestamp":null,"partitionsUpdated":2,"updated":true});
-    for body in ["", r#"{"toEnd":true}"#, r#"{"toEnd":true,"timestamp":"x"}"#] {
+    for body in ["", r#"{"toEnd":true}"#] {
         assert_eq!(node.post(path, body).await.json(), answer, "{body}");
         assert_eq!(node.fake.seeks.lock().unwrap().pop(), Some(seek(None, SeekTo::End)));
     }
@@ -280,12 +280,16 @@ async fn seeks() {
     let asked = node.fake.seeks.lock().unwrap().pop();
     assert_eq!(asked, Some(seek(Some("a/b"), SeekTo::Time(Micros(2_000_000)))));
     let text = "Must specify toEnd=true or a timestamp";
-    for body in ["{}", r#"{"position":4}"#, r#"{"toEnd":false}"#, r#"{"timestamp":5}"#] {
+    for body in ["{}", r#"{"position":4}"#, r#"{"toEnd":false}"#] {
         let reply = node.post(path, body).await;
         let expected = json!({"success":false,"error":text});
         assert_eq!((reply.status, reply.json()), (400, expected), "{body}");
     }
-    assert_eq!(node.post(path, r#"{"timestamp":"soon"}"#).await.status, 400);
+    for body in
+        [r#"{"timestamp":"soon"}"#, r#"{"timestamp":5}"#, r#"{"toEnd":true,"timestamp":"x"}"#]
+    {
+        assert_eq!(node.post(path, body).await.status, 400, "{body}");
+    }
     *node.fake.count.lock().unwrap() = 0;
     assert_eq!(node.post(path, "").await.status, 404);
 }

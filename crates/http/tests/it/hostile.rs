@@ -111,7 +111,7 @@ async fn json_that_aims_at_the_parser() {
         item("01"),
         item("'a'"),
         item("\"\u{1}\""),
-        format!("\u{feff}{PUSH}"),
+        format!("\u{feff}\u{feff}{PUSH}"),
         r#"{"items":[{"queue":"\ud800","payload":1}]}"#.to_owned(),
         r#"{"items":[{"queue":"q","transactionId":"\udc00","payload":1}]}"#.to_owned(),
         format!("{{\"items\":[{}]}}", "{},".repeat(100_000).trim_end_matches(',')),

@@ -299,7 +299,7 @@ impl Engine {
             if !decision.settled {
                 self.queue_if_final(key);
             }
-            if let Some(lease) = held.filter(|_| decision.settled) {
+            if let Some(lease) = held.filter(|_| decision.settled && progresses) {
                 let messages = (lease.batch_end.0 + 1).saturating_sub(low.0);
                 self.state_of_mut(key.1).drained(messages, now.0 - lease.acquired.0);
             }

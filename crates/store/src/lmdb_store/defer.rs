@@ -140,7 +140,6 @@ impl Deferred {
         self.pending.first - 1
     }
 
-    #[cfg(test)]
     pub(super) fn pending(&self) -> Pending {
         self.pending
     }

@@ -56,3 +56,49 @@ pub(super) const CYCLE: Described = described(
         (404, "Unsuccessful", "no such query or partition"),
     ],
 );
+
+pub(super) const CLAIM: Described = described(
+    "streams",
+    "Leases source partitions that the query has read to the end, so that it can close their windows",
+    &[],
+    Some(body(
+        "{query_id: string, partition_ids: (digits|nat)[], consumer_group?: string|null, lease_seconds?: int|null}",
+    )),
+    &[
+        (
+            200,
+            "{success: bool, lease_id: uuid, lease_seconds: nat, now_ms: nat, partitions: {partition_id: digits, partition: string|null, status: 'claimed'|'busy'|'backlog'|'missing', lease_expires_at?: time}[]}",
+            "the status of each partition",
+        ),
+        (404, "Unsuccessful", "no such query"),
+    ],
+);
+
+pub(super) const STATE_PARTITIONS: Described = described(
+    "streams",
+    "Lists the partitions in which a query has state",
+    &[],
+    Some(body(
+        "{query_id: string, untouched_for_ms?: int|null, after?: digits|nat|null, limit?: int|null}",
+    )),
+    &[
+        (
+            200,
+            "{success: bool, partitions: {partition_id: digits, partition: string, queue: string, updated_at: time}[], next: digits|null}",
+            "up to `limit` partitions (1,000; at most 10,000) by id. Pass `next` as `after` until it is null",
+        ),
+        (404, "Unsuccessful", "no such query"),
+    ],
+);
+
+pub(super) const QUERIES: Described = described(
+    "streams",
+    "Lists the queries with their open and overdue windows",
+    &[],
+    None,
+    &[(
+        200,
+        "{queries: {query_id: uuid, name: string, source_queue: string, sink_queue: string|null, config_hash: string, partitions_with_state: nat, open_windows: nat, overdue_windows: nat, oldest_overdue_at: time|null, exact: bool}[], overdue_after_ms: nat}",
+        "the queries. Only a state value with a `windowEnd` can be overdue; `exact` is false beyond 200,000 rows",
+    )],
+);

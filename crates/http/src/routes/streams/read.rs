@@ -42,7 +42,7 @@ impl<'de> Fields<'de> for Registering<'de> {
             "sink_queue" => self.sink = map.next_value()?,
             "config_hash" => self.hash = map.next_value()?,
             "reset" => self.reset = map.next_value()?,
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl<'de> Fields<'de> for Question<'de> {
             "keys" => self.keys = map.next_value()?,
             "key_prefix" => self.prefix = map.next_value()?,
             "ripe_at_or_before" => self.ripe_until = map.next_value()?,
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -133,8 +133,12 @@ fn ids(query: Option<&Text<'_>>, partition: Option<Raw<'_>>) -> Result<Ids, ApiE
 
 /// Whether a kept value is a window that ends at `until` or before.
 pub(super) fn is_ripe(value: &[u8], until: i64) -> bool {
-    let window = serde_json::from_slice::<Object<Window>>(value);
-    window.is_ok_and(|window| window.0.end.is_some_and(|end| end <= until))
+    window_end(value).is_some_and(|end| end <= until)
+}
+
+/// The end of the window that a state value holds, in Unix milliseconds.
+pub(super) fn window_end(value: &[u8]) -> Option<i64> {
+    serde_json::from_slice::<Object<Window>>(value).ok()?.0.end
 }
 
 #[derive(Debug, Default)]
@@ -178,7 +182,7 @@ impl<'de> Fields<'de> for Given<'de> {
             "push_items" => self.outputs = map.next_value()?,
             "ack" => self.ack = map.next_value()?,
             "release_lease" => self.release = map.next_value()?,
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -199,6 +203,13 @@ impl<'a> Given<'a> {
     /// Query and partition; `None` for an id that is nobody's.
     pub(super) fn place(&self) -> Result<Ids, ApiError> {
         ids(self.query.as_ref(), self.partition)
+    }
+
+    /// Whether the cycle releases the empty batch of a claim.
+    pub(super) fn ends_claim(&self) -> bool {
+        self.ack
+            .as_ref()
+            .is_some_and(|ack| ack.0.names_no_message && ack.0.count == Some(Integer(0)))
     }
 
     pub(super) fn op_count(&self) -> usize {
@@ -251,7 +262,7 @@ impl<'de> Fields<'de> for Op<'de> {
             "type" => self.kind = map.next_value()?,
             "key" => self.key = map.next_value()?,
             "value" => self.value = Some(map.next_value()?),
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }
@@ -295,6 +306,7 @@ struct Ack<'a> {
     lease: Option<Text<'a>>,
     status: Option<Text<'a>>,
     count: Option<Integer>,
+    names_no_message: bool,
 }
 
 impl<'de> Fields<'de> for Ack<'de> {
@@ -304,8 +316,9 @@ impl<'de> Fields<'de> for Ack<'de> {
         match name {
             "leaseId" => self.lease = map.next_value()?,
             "status" => self.status = map.next_value()?,
+            "transactionId" => self.names_no_message = map.next_value::<Raw<'_>>()?.0 == r#""""#,
             "count" => self.count = map.next_value()?,
-            _ => skip(map)?,
+            _ => read::unknown(name, map)?,
         }
         Ok(())
     }

@@ -1,0 +1,92 @@
+//! Deletes the oldest dead letters of queues that exceed the configured count, size or age. Runs on the leader.
+
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+use metrics::{Counter, Recorder};
+use queen_record::ids::{Micros, Uuid};
+use queen_state::{LetterEntry, Queue};
+use tokio::sync::oneshot;
+
+use crate::core::Shared;
+use crate::cycle::{DeleteLettersCommand, Input};
+use crate::storage::StorageOptions;
+
+/// Dead letters that one pass deletes from a queue.
+const PASS_ROWS: usize = 1024;
+const PASS_EVERY: Duration = Duration::from_millis(250);
+const LOG_EVERY: Duration = Duration::from_mins(1);
+
+pub(crate) struct LetterLimits {
+    rows: u64,
+    bytes: u64,
+    age_s: u64,
+    deleted: Counter,
+}
+
+impl LetterLimits {
+    /// `None` if no limit is set.
+    pub(crate) fn new(options: &StorageOptions, recorder: &dyn Recorder) -> Option<Self> {
+        let deleted = metrics::with_local_recorder(recorder, || {
+            metrics::describe_counter!(
+                "queen_dlq_evicted_total",
+                "dead letters deleted by the configured limits"
+            );
+            metrics::counter!("queen_dlq_evicted_total")
+        });
+        let limits = [options.dlq_max_rows, options.dlq_max_bytes, options.dlq_max_age_s];
+        let [rows, bytes, age_s] = limits.map(|limit| if limit == 0 { u64::MAX } else { limit });
+        (limits != [0; 3]).then_some(Self { rows, bytes, age_s, deleted })
+    }
+
+    /// Runs until the sender of `stopped` is dropped.
+    pub(crate) fn run(&self, shared: &Shared, stopped: &Receiver<()>) {
+        let mut logged: Option<Instant> = None;
+        while stopped.recv_timeout(PASS_EVERY) == Err(RecvTimeoutError::Timeout) {
+            if !shared.is_leading() {
+                continue;
+            }
+            let now = shared.clock.own();
+            let excess = |queue: &Queue| {
+                let ids = self.excess(queue, now);
+                (!ids.is_empty()).then(|| (queue.tenant, queue.name.clone(), ids))
+            };
+            let due: Vec<_> = shared.state.read().all_queues().filter_map(excess).collect();
+            for (tenant, queue, ids) in due {
+                let (reply, response) = oneshot::channel();
+                let command = DeleteLettersCommand { tenant, queue: queue.to_string(), ids, reply };
+                if shared.inbox.send_now(Input::DeleteLetters(command)).is_err() {
+                    return;
+                }
+                // Without a response this node is no longer the leader. The next leader continues.
+                let Ok(Ok(count)) = response.blocking_recv() else { break };
+                self.deleted.increment(count);
+                if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+                    logged = Some(Instant::now());
+                    tracing::warn!(
+                        queue = &*queue,
+                        count,
+                        "deleted dead letters beyond a QUEEN_DLQ_MAX_* limit"
+                    );
+                }
+            }
+        }
+    }
+
+    fn excess(&self, queue: &Queue, now: Micros) -> Vec<Uuid> {
+        let (mut rows, mut bytes) = (queue.dead_letter_count(), queue.dead_letter_bytes());
+        let is_excess = |entry: &&LetterEntry| {
+            let age_s = u64::try_from((now.0 - entry.header().failed.0) / 1_000_000).unwrap_or(0);
+            let is_excess = rows > self.rows || bytes > self.bytes || age_s >= self.age_s;
+            (rows, bytes) = (rows - 1, bytes - entry.payload_bytes() as u64);
+            is_excess
+        };
+        queue
+            .letter_entries_before(None)
+            .rev()
+            .take(PASS_ROWS)
+            .take_while(is_excess)
+            .map(|entry| entry.header().id)
+            .collect()
+    }
+}

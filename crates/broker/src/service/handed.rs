@@ -1,0 +1,48 @@
+//! From a prepared push to the result of each of its items.
+
+use queen_planner::push::{PushPart, PushVerdict};
+use queen_record::ids::Uuid;
+
+use crate::api::{PushAnswer, PushStatus};
+use crate::cycle::PartAnswer;
+use crate::prepare::Prepared;
+
+/// A prepared push that is handed over, and what its answers are made of.
+pub(super) struct Handed {
+    pub(super) parts: Vec<PushPart>,
+    /// The id that each item had.
+    pub(super) minted: Vec<Vec<Uuid>>,
+    pub(super) places: Vec<(u32, u32)>,
+}
+
+pub(super) fn hand_over(prepared: Prepared) -> Handed {
+    let Prepared { parts, places } = prepared;
+    let ids = |part: &PushPart| part.items.iter().map(|item| item.id).collect();
+    let minted = parts.iter().map(ids).collect();
+    Handed { parts, minted, places }
+}
+
+pub(super) fn push_answer(
+    place: (u32, u32),
+    minted: &[Vec<Uuid>],
+    answers: &[PartAnswer],
+) -> PushAnswer {
+    let (part, item) = (place.0 as usize, place.1 as usize);
+    match answers.get(part) {
+        Some(Ok(verdicts)) => match verdicts.get(item) {
+            Some(PushVerdict::Queued { offset, id }) => {
+                PushAnswer { message_id: *id, status: PushStatus::Queued(*offset) }
+            }
+            Some(PushVerdict::Duplicate(original)) => PushAnswer {
+                message_id: original.id,
+                status: PushStatus::Duplicate(original.offset),
+            },
+            None => unreachable!("a part has a verdict for each of its items"),
+        },
+        Some(Err(refusal)) => {
+            let id = minted.get(part).and_then(|ids| ids.get(item)).copied().unwrap_or_default();
+            PushAnswer { message_id: id, status: PushStatus::Refused(refusal.clone()) }
+        }
+        None => unreachable!("a push has an answer for each of its parts"),
+    }
+}

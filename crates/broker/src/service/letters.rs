@@ -1,0 +1,282 @@
+//! Replaying and deleting dead letters.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use queen_model::{DlqInsert, NIL, Refusal};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_state::LetterEntry;
+use tokio::time::Instant;
+
+use super::{Broker, Handed, hand_over, push_answer};
+use crate::api::{
+    BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterRef, LetterSelect, PartitionRef,
+    PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd, ReplayTo, Rollback,
+    RollbackReason,
+};
+use crate::cluster::ready_to_read;
+use crate::core::Shared;
+use crate::cycle::{
+    Command, DeleteLettersCommand, Input, PartAnswer, ReplayedLetter, TransactionCommand,
+    TransactionOutcome,
+};
+use crate::views::{self, LoadedLetter};
+
+/// Dead letters of one command, so that a plan does not hold up other requests.
+const ROWS_PER_COMMAND: usize = 1024;
+/// Payload bytes after which a replay command takes no further dead letter.
+const BYTES_PER_COMMAND: usize = 2 << 20;
+
+impl Broker {
+    pub(super) async fn replay_letter(
+        &self,
+        tenant: Tenant,
+        of: LetterRef,
+        (to, is_group_only): (ReplayTo, bool),
+        deadline: Duration,
+    ) -> Result<Option<Replay>, CallError> {
+        ready_to_read(&self.shared, deadline).await?;
+        let found = self.read(move |shared| {
+            views::load_letters(shared, find_letter(shared, tenant, of).as_slice())
+        });
+        let Some(mut found) = found.await?.pop() else { return Ok(None) };
+        let queue = to.queue.unwrap_or_else(|| found.letter.queue.clone());
+        let partition = to.partition.unwrap_or_else(|| found.partition.clone());
+        if is_group_only && (queue != found.letter.queue || partition != found.partition) {
+            let text = "failedGroupOnly cannot be combined with another queue or partition";
+            return Err(Refusal::BadRequest(text.to_owned()).into());
+        }
+        found.partition.clone_from(&partition);
+        let end = self
+            .send_replay((tenant, &queue), std::slice::from_ref(&found), is_group_only, deadline)
+            .await?;
+        let DlqInsert { id, group, transaction_id, .. } = found.letter;
+        Ok(end.map(|end| Replay {
+            id,
+            queue,
+            partition,
+            group,
+            transaction_id,
+            copy_id: copy_id(id),
+            end,
+        }))
+    }
+
+    /// Replays in chunks, one after the other, and stops at the first refusal so that no partition's order has a gap.
+    pub(super) async fn replay_in_bulk(
+        &self,
+        request: BulkReplay,
+        deadline: Duration,
+    ) -> Result<BulkReplayed, CallError> {
+        let BulkReplay { mut filter, is_group_only, is_dry_run } = request;
+        let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
+        let stop_at = Instant::now() + deadline / 2;
+        ready_to_read(&self.shared, deadline).await?;
+        let next = Micros(self.shared.state.read().last_time().0 + 1);
+        let before = *filter.to.insert(filter.to.map_or(next, |to| to.min(next)));
+        let (entries, matched) =
+            self.read(move |shared| Ok(views::oldest_letters(shared, &filter))).await?;
+        let mut done =
+            BulkReplayed { matched, replayed: 0, remaining: matched, before, refusal: None };
+        let mut entries = entries.into_iter();
+        while !is_dry_run && entries.len() > 0 && (done.replayed == 0 || Instant::now() < stop_at) {
+            let chunk = next_chunk(&mut entries);
+            let letters = self.read(move |shared| {
+                views::load_letters(shared, &chunk).map(|letters| (letters, chunk.len()))
+            });
+            let (letters, selected) = letters.await?;
+            done.remaining -= selected - letters.len();
+            let (mut rest, mut step) = (&letters[..], letters.len().max(1));
+            while let Some((batch @ [first, ..], later)) = rest.split_at_checked(step) {
+                match self.send_replay((tenant, &queue), batch, is_group_only, deadline).await? {
+                    Some(ReplayEnd::Moved(_)) => done.replayed += step,
+                    // One of them fails the whole chunk: find it.
+                    _ if step > 1 => {
+                        step = 1;
+                        continue;
+                    }
+                    None => {}
+                    Some(end) => {
+                        let reason = if let ReplayEnd::Refused(rollback) = &end {
+                            &rollback.error
+                        } else {
+                            "its copy already exists"
+                        };
+                        return Ok(BulkReplayed {
+                            refusal: Some(format!("dead letter {}: {reason}", first.letter.id)),
+                            ..done
+                        });
+                    }
+                }
+                (rest, done.remaining) = (later, done.remaining - step);
+            }
+        }
+        Ok(done)
+    }
+
+    /// Replays all of the dead letters or none. The result describes the first; `None` if one no longer exists.
+    async fn send_replay(
+        &self,
+        (tenant, queue): (Tenant, &str),
+        letters: &[LoadedLetter],
+        is_group_only: bool,
+        deadline: Duration,
+    ) -> Result<Option<ReplayEnd>, CallError> {
+        let ids: Vec<String> = letters.iter().map(|found| copy_id(found.letter.id)).collect();
+        let items: Vec<_> = letters
+            .iter()
+            .zip(&ids)
+            .map(|(found, id)| PushItem {
+                queue,
+                partition: &found.partition,
+                transaction_id: Some(id),
+                payload: &found.letter.payload,
+                producer_sub: None,
+                trace_id: None,
+            })
+            .collect();
+        let Handed { parts, minted, places } = match self.prepare(tenant, PushBatch::Items(&items))
+        {
+            Err(CallError::Refused(refusal)) => {
+                let (reason, error) = (RollbackReason::of(&refusal), refusal.to_string());
+                return Ok(Some(ReplayEnd::Refused(Rollback { reason, error })));
+            }
+            prepared => hand_over(prepared?),
+        };
+        let moved = letters
+            .iter()
+            .zip(&places)
+            .map(|(LoadedLetter { letter, .. }, place)| ReplayedLetter {
+                queue: letter.queue.clone(),
+                id: letter.id,
+                only_for: is_group_only.then(|| (letter.group.clone(), *place)),
+            })
+            .collect();
+        let command = |reply| {
+            Command::Replay(Box::new(TransactionCommand::of_pushes(tenant, parts, reply)), moved)
+        };
+        Ok(match self.shared.call(deadline, command).await? {
+            TransactionOutcome::LetterGone => None,
+            TransactionOutcome::KeyRefused(_) | TransactionOutcome::NotThere(_) => {
+                unreachable!("a replay has no keys and no cycle")
+            }
+            TransactionOutcome::RolledBack(rollback) => Some(ReplayEnd::Refused(rollback)),
+            TransactionOutcome::Duplicate(_, original) => {
+                let status = PushStatus::Duplicate(original.offset);
+                Some(ReplayEnd::Duplicate(PushAnswer { message_id: original.id, status }))
+            }
+            TransactionOutcome::Committed { parts, .. } => {
+                let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
+                let place = places.first().copied().unwrap_or_default();
+                Some(ReplayEnd::Moved(push_answer(place, &minted, &parts)))
+            }
+        })
+    }
+
+    pub(super) async fn remove_letters(
+        &self,
+        tenant: Tenant,
+        select: LetterSelect,
+        deadline: Duration,
+    ) -> Result<u64, CallError> {
+        match select {
+            LetterSelect::Queue { queue, group } => {
+                let filter = DeadLetterQuery {
+                    tenant,
+                    queue: Some(queue),
+                    group,
+                    limit: usize::MAX,
+                    ..DeadLetterQuery::default()
+                };
+                self.remove_listed(filter, deadline).await
+            }
+            LetterSelect::Message { partition, transaction_id } => {
+                ready_to_read(&self.shared, deadline).await?;
+                let found = self.read(move |shared| {
+                    Ok(letters_of_message(shared, tenant, partition, &transaction_id))
+                });
+                let Some((queue, entries)) = found.await? else { return Ok(0) };
+                let ids: Vec<Uuid> = entries.iter().map(|entry| entry.header().id).collect();
+                self.remove_ids((tenant, &queue), &ids, deadline).await
+            }
+        }
+    }
+
+    pub(super) async fn remove_listed(
+        &self,
+        filter: DeadLetterQuery,
+        deadline: Duration,
+    ) -> Result<u64, CallError> {
+        let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
+        ready_to_read(&self.shared, deadline).await?;
+        let ids = self.read(move |shared| Ok(views::listed_letters(shared, &filter))).await?;
+        self.remove_ids((tenant, &queue), &ids, deadline).await
+    }
+
+    async fn remove_ids(
+        &self,
+        (tenant, queue): (Tenant, &str),
+        ids: &[Uuid],
+        deadline: Duration,
+    ) -> Result<u64, CallError> {
+        let mut removed = 0;
+        for chunk in ids.chunks(ROWS_PER_COMMAND) {
+            let (queue, ids) = (queue.to_owned(), chunk.to_vec());
+            let command =
+                |reply| Input::DeleteLetters(DeleteLettersCommand { tenant, queue, ids, reply });
+            removed += self.shared.call(deadline, command).await?;
+        }
+        Ok(removed)
+    }
+}
+
+fn copy_id(letter: Uuid) -> String {
+    format!("dlq:{letter}")
+}
+
+fn required_queue(filter: &DeadLetterQuery) -> Result<String, Refusal> {
+    filter.queue.clone().ok_or_else(|| Refusal::BadRequest("queue is required".to_owned()))
+}
+
+fn next_chunk(entries: &mut impl Iterator<Item = LetterEntry>) -> Vec<LetterEntry> {
+    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    while chunk.len() < ROWS_PER_COMMAND
+        && bytes < BYTES_PER_COMMAND
+        && let Some(entry) = entries.next()
+    {
+        bytes += entry.payload_bytes() + entry.transaction_bytes();
+        chunk.push(entry);
+    }
+    chunk
+}
+
+/// The queue of a message, and the message's dead letters.
+fn letters_of_message(
+    shared: &Shared,
+    tenant: Tenant,
+    partition: PartitionRef,
+    transaction_id: &str,
+) -> Option<(String, Vec<LetterEntry>)> {
+    let PartitionRef::Number(id) = views::numbered(shared, partition) else { return None };
+    let (state, hash) = (shared.state.read(), tx_hash(transaction_id));
+    let queue =
+        state.queue_by_number(state.partition(id)?.queue).filter(|queue| queue.tenant == tenant)?;
+    let entries = queue.letter_entries_from(Bound::Included((id, i64::MIN, Micros(i64::MIN), NIL)));
+    let entries = entries
+        .take_while(|entry| entry.header().partition == id)
+        .filter(|entry| entry.transaction() == hash);
+    Some((queue.name.to_string(), entries.cloned().collect()))
+}
+
+fn find_letter(shared: &Shared, tenant: Tenant, of: LetterRef) -> Option<LetterEntry> {
+    match of {
+        LetterRef::Id(id) => {
+            shared.state.read().queues(tenant).find_map(|queue| queue.letter_entry(id)).cloned()
+        }
+        LetterRef::Message { partition, transaction_id } => {
+            let (_, entries) = letters_of_message(shared, tenant, partition, &transaction_id)?;
+            entries.into_iter().max_by_key(|entry| (entry.header().failed, entry.header().id))
+        }
+    }
+}
