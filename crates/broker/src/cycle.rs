@@ -327,7 +327,7 @@ impl Cycle {
                 self.transaction_with(state, draft, *command, &delays, Vec::new());
             }
             Command::Replay(command, letters) => {
-                self.transaction_with(state, draft, *command, &[], letters)
+                self.transaction_with(state, draft, *command, &[], letters);
             }
             Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
             Command::Input(input) => self.take(state, reader, draft, input),

@@ -41,6 +41,11 @@ pub(crate) async fn collect<T>(
     COLLECTOR.scope(Collector { is_destructive, texts: RefCell::default() }, collecting).await
 }
 
+/// Parses stored data, whose problems are not those of the current request.
+pub(crate) fn muted<T>(parse: impl FnOnce() -> T) -> T {
+    COLLECTOR.sync_scope(Collector { is_destructive: false, texts: RefCell::default() }, parse)
+}
+
 /// Adds a warning to the current request. Does nothing outside a request.
 pub(crate) fn warn(text: impl Into<String>) {
     let add = |collector: &Collector| {

@@ -133,6 +133,9 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "digests compared",
         "batches of keys",
         "guarded writes",
+        "retry waits",
+        "delivery limits reached",
+        "group replays",
         "guarded writes refused",
         "planned on entries in flight",
         "window abandoned",
@@ -235,6 +238,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
     for _ in 0..3 {
         clients.push(tokio::spawn(next(rng).hold()));
     }
+    clients.push(tokio::spawn(next(rng).retry()));
     clients
 }
 

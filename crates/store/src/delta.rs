@@ -123,8 +123,8 @@ pub(crate) struct DeltaRow<'b> {
 
 /// The rows of a batch if it belongs to this table, else none.
 pub(crate) fn rows_of(batch: &[u8], keyspace: Keyspace) -> impl Iterator<Item = DeltaRow<'_>> {
-    let is_of_table = batch.get(1..BATCH_HEAD) == Some(&keyspace_seed(keyspace).to_le_bytes());
-    let first = row_at(batch, BATCH_HEAD).filter(|_| is_of_table);
+    let is_of_table = batch.get(1..HEAD) == Some(&keyspace_seed(keyspace.name()).to_le_bytes());
+    let first = row_at(batch, HEAD).filter(|_| is_of_table);
     std::iter::successors(first, |(_, next)| row_at(batch, *next)).map(|(row, _)| row)
 }
 

@@ -145,7 +145,12 @@ impl Run {
         let query = DeadLetterQuery { tenant: T, limit: 1, ..DeadLetterQuery::default() };
         let api = self.rig.api();
         for letter in api.dead_letters(query).await.unwrap().rows {
-            api.replay(T, LetterRef::Id(letter.id), ReplayTo::default(), DEADLINE).await.unwrap();
+            let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());
+            if letter.offset % 2 == 0 {
+                api.replay(T, id, to, DEADLINE).await.unwrap();
+            } else {
+                api.replay_to_group(T, id, to, DEADLINE).await.unwrap();
+            }
         }
     }
 

@@ -80,8 +80,13 @@ pub(crate) async fn pop<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> 
         check_name("partition", partition)?;
     }
     let group = group(name("group")?.as_deref())?.to_owned();
-    let batch = query.integer("batch")?.unwrap_or(1).clamp(1, BATCH_MAX);
-    let wait_ms = query.integer("timeout")?.unwrap_or(WAIT_MS).clamp(0, WAIT_MS_MAX);
+    let batch = crate::warning::clamp("batch", query.integer("batch")?.unwrap_or(1), 1, BATCH_MAX);
+    let wait_ms = crate::warning::clamp(
+        "timeout",
+        query.integer("timeout")?.unwrap_or(WAIT_MS),
+        0,
+        WAIT_MS_MAX,
+    );
     let wait = Duration::from_millis(wait_ms.unsigned_abs()).saturating_sub(call.waited);
     let waits = query.boolean("wait")?.unwrap_or(false);
     let commits = [query.boolean("autoAck")?, query.boolean("commitOnDelivery")?];

@@ -103,6 +103,10 @@ fn positive(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0).max(1)
 }
 
+/// The times that stand for the keywords. No number or date yields them.
+const EARLIEST: Micros = Micros(i64::MIN + 1);
+const LATEST: Micros = Micros(i64::MAX - 1);
+
 /// The first offsets at or after given times.
 pub(crate) async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body = read::body::<Object<Body<TimeEntry<'_>>>>(body)?.0;
@@ -121,7 +125,11 @@ pub(crate) async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<A
 fn offset(json: &mut Json, query: &OffsetQuery, answer: &OffsetFound) {
     json.next().raw("{").field("queue").string(&query.queue);
     json.field("partition").string(&query.partition);
-    json.field("offset").option(answer.found.map(|(offset, _)| offset), Json::u64);
+    let end = [EARLIEST, LATEST]
+        .contains(&query.at)
+        .then_some(answer.bounds.high_watermark)
+        .filter(|_| !answer.unknown);
+    json.field("offset").option(answer.found.map(|(offset, _)| offset).or(end), Json::u64);
     json.field("ts").option(answer.found.map(|(_, created)| created), Json::iso6);
     bounds(json, answer.bounds);
     if answer.unknown {
@@ -223,8 +231,22 @@ impl TimeEntry<'_> {
 /// Milliseconds since the epoch, or a time in any accepted form.
 fn timestamp(raw: &str) -> Option<Micros> {
     match read::integer(raw) {
-        Some(millis) => Some(Micros(0).plus_millis(millis)),
-        None => time::parse(&serde_json::from_str::<Text<'_>>(raw).ok()?.0),
+        Some(millis) => {
+            if millis < 0 || (1_000_000_000..10_000_000_000).contains(&millis) {
+                crate::warning::warn(
+                    "an integer timestamp is read as milliseconds since 1970; earliest and latest are strings",
+                );
+            }
+            Some(Micros(0).plus_millis(millis))
+        }
+        None => {
+            let text = serde_json::from_str::<Text<'_>>(raw).ok()?.0;
+            match crate::SubscribeDefault::known(&text) {
+                Some(crate::SubscribeDefault::All) => Some(EARLIEST),
+                Some(crate::SubscribeDefault::New) => Some(LATEST),
+                None => time::parse(&text),
+            }
+        }
     }
 }
 

@@ -119,7 +119,12 @@ pub(super) async fn compare<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErr
 
 /// How long a change may take.
 fn limit(query: &Query<'_>) -> Result<Duration, ApiError> {
-    let millis = query.integer("timeoutMs")?.unwrap_or(CHANGE_DEFAULT).clamp(1, CHANGE_MAX);
+    let millis = crate::warning::clamp(
+        "timeoutMs",
+        query.integer("timeoutMs")?.unwrap_or(CHANGE_DEFAULT),
+        1,
+        CHANGE_MAX,
+    );
     Ok(Duration::from_millis(millis.unsigned_abs()))
 }
 

@@ -124,7 +124,12 @@ pub(crate) async fn page<A: Api>(call: &Call<'_, A>, queue: String) -> Result<An
             return Err(ApiError::bad_timers("timers_read_mode_unknown", text));
         }
     }
-    let limit = call.query.integer("limit")?.unwrap_or(PAGE_ROWS).clamp(1, PAGE_ROWS_MAX);
+    let limit = crate::warning::clamp(
+        "limit",
+        call.query.integer("limit")?.unwrap_or(PAGE_ROWS),
+        1,
+        PAGE_ROWS_MAX,
+    );
     let after = call.query.filled("after")?.map(Cow::into_owned);
     let limit = usize::try_from(limit).unwrap_or(1);
     let query = TimerQuery { tenant: call.tenant, queue: queue.clone(), after, limit };

@@ -11,7 +11,7 @@ use serde::de::MapAccess;
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, List, Object, Raw, Text, skip};
+use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
 use crate::routes::messages::partition_ref;
 use crate::routes::push::filled;
 use crate::routes::shared::wide;
@@ -98,7 +98,7 @@ async fn page<A: Api>(call: &Call<'_, A>, of: Option<TracesOf>) -> Result<Answer
     let mut list = Json::new();
     list.raw("[");
     for (body, created) in &page.rows {
-        let stored = serde_json::from_slice::<Object<Given<'_>>>(body);
+        let stored = crate::warning::muted(|| serde_json::from_slice::<Object<Given<'_>>>(body));
         let stored = stored.map_err(|_| ApiError::panicked())?.0;
         stored.show(list.next(), *created);
     }
@@ -166,7 +166,7 @@ impl<'de> Fields<'de> for Given<'de> {
             "worker" | "worker_id" => self.worker = map.next_value()?,
             "queue_name" => self.queue = map.next_value()?,
             "partition_name" => self.partition = map.next_value()?,
-            _ => skip(map)?,
+            _ => unknown(name, map)?,
         }
         Ok(())
     }

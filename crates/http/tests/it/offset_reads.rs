@@ -152,7 +152,7 @@ async fn first_offsets_at_a_time() {
         r#"{"entries":[{"queue":"q"}]}"#,
         r#"{"entries":[{"queue":"q","timestamp":null}]}"#,
         r#"{"entries":[{"queue":"q","timestamp":1.5}]}"#,
-        r#"{"entries":[{"queue":"q","timestamp":"now"}]}"#,
+        r#"{"entries":[{"queue":"q","timestamp":"soon"}]}"#,
         r#"{"entries":[{"queue":"q","timestamp":[]}]}"#,
         r#"{"entries":[{"timestamp":1}]}"#,
     ] {

@@ -350,7 +350,7 @@ impl Engine {
             return waits;
         }
         if let Some(time) = since
-            && state.addressed_from(key.0, Offset(0)).next().is_some()
+            && (request.conflates || state.addressed_from(key.0, Offset(0)).next().is_some())
         {
             // Where the batch must end depends on where it starts.
             return Readiness::Probe(ClaimFrom::Time(time));

@@ -2,6 +2,7 @@
 
 mod batches;
 mod locks;
+mod retries;
 mod stream;
 
 use std::time::Duration;
@@ -12,8 +13,8 @@ use queen_broker::api::{
 };
 use queen_broker::cipher::Sealing;
 use queen_broker::cycle::{
-    AckCommand, Input, KvCommand, PopCommand, PopGranted, PushCommand, Reply, TransactionCommand,
-    TransactionOutcome,
+    AckCommand, Command, Input, KvCommand, PopCommand, PopGranted, PushCommand, Reply,
+    TransactionCommand, TransactionOutcome,
 };
 use queen_broker::prepare::{Prepared, prepare};
 use queen_planner::push::PushVerdict;
@@ -104,10 +105,10 @@ impl Client {
     }
 
     /// Asks whoever leads.
-    async fn call<T: Send>(
+    async fn call<T: Send, C: Into<Command>>(
         &self,
         what: &'static str,
-        input: impl FnOnce(&LiveNode, Reply<T>) -> Result<Input, String> + Send,
+        input: impl FnOnce(&LiveNode, Reply<T>) -> Result<C, String> + Send,
     ) -> Outcome<T> {
         self.judge().count("operations");
         let Some(node) = self.world.leader() else {

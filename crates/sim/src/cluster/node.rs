@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use queen_broker::cipher::Vault;
-use queen_broker::cycle::{Cycle, CycleLimits, Input, hash_window_s};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, Input, hash_window_s};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::{Machine, Round};
 use queen_broker::prepare::ClockIds;
@@ -148,20 +148,20 @@ impl Stopped {
 
 #[derive(Default)]
 struct Inbox {
-    inputs: Mutex<Vec<Input>>,
+    inputs: Mutex<Vec<Command>>,
     arrived: Notify,
 }
 
 impl Inbox {
-    fn put(&self, input: Input) {
-        self.inputs.lock().push(input);
+    fn put(&self, input: impl Into<Command>) {
+        self.inputs.lock().push(input.into());
         self.arrived.notify_one();
     }
 }
 
 impl LiveNode {
     /// Hands it a command.
-    pub(crate) fn send(&self, input: Input) {
+    pub(crate) fn send(&self, input: impl Into<Command>) {
         self.inbox.put(input);
     }
 
@@ -475,7 +475,7 @@ impl Core {
                 }
                 continue;
             }
-            let round = match self.machine.try_round(now, &mut || self.rng.draw(), &mut inputs) {
+            let round = match self.machine.try_round_of(now, &mut || self.rng.draw(), &mut inputs) {
                 Ok(round) => round,
                 Err(reason) => return reason,
             };

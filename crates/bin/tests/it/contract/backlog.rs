@@ -126,3 +126,14 @@ fn each_group_alternates_between_the_queues_that_have_messages() {
         assert_eq!(served.map(|(_, order)| order), ["ababab"; 2]);
     }
 }
+
+#[test]
+fn a_conflating_lease_does_not_count_messages_before_the_subscription() {
+    let mut rig = Rig::new();
+    let query = "consumerGroup=g&subscriptionMode=new&conflation=true";
+    rig.push("q", "p", 0..100);
+    assert!(rig.pop("q", query).is_empty());
+    rig.push("q", "p", 100..150);
+    assert_eq!(rig.pop("q", query).len(), 1);
+    assert_eq!(rig.client.get("/api/v1/consumer-groups")[0]["totalLag"], 50);
+}

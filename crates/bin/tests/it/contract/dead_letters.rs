@@ -111,7 +111,7 @@ fn each_limit_deletes_the_oldest() {
         let deadline = Instant::now() + Duration::from_secs(30);
         while numbers(&rig.letters("q")) != kept {
             assert!(Instant::now() < deadline, "{limit:?}");
-            std::thread::sleep(Duration::from_millis(20));
+            rig.pop("idle", "wait=true&timeout=20");
         }
     }
 }

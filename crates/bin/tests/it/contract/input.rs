@@ -119,3 +119,13 @@ fn an_ack_is_not_misread() {
     rig.ack(Some("g"), &messages, "finished");
     assert_warns(&rig, "\"finished\" is treated as completed");
 }
+
+#[test]
+fn an_offset_lookup_takes_earliest_and_latest() {
+    let mut rig = Rig::new();
+    rig.push("q", "p", 0..3);
+    let entries =
+        ["earliest", "latest"].map(|at| json!({"queue": "q", "partition": "p", "timestamp": at}));
+    let found = rig.client.post("/api/v1/fetch/offsets", &json!({"entries": entries}));
+    assert_eq!([0, 1].map(|at| &found["entries"][at]["offset"]), [0, 3]);
+}
