@@ -207,6 +207,9 @@ impl Shared {
 /// What is under way when the node stops has this long to end; then its callers get no answer.
 const FINISH_MAX: Duration = Duration::from_secs(20);
 
+/// Bytes of new dead letters that make a checkpoint due: it frees their memory.
+const CHECKPOINT_LETTER_BYTES: u64 = 8 << 20;
+
 /// The core.
 pub(crate) struct Core {
     pub(crate) shared: Arc<Shared>,
@@ -377,7 +380,10 @@ impl Core {
         let parked = self.machine.cycle().parked() + self.shared.arrivals.waiting();
         metrics.parked.set(parked as f64);
         metrics.group_logs.set(stats.logs_touched as f64 / stats.groups.max(1) as f64);
-        if stats.appended_bytes - self.seen.checkpoint_at >= self.checkpoint_bytes {
+        let has_letters = self.shared.state.read().letter_bytes_to_unload()
+            >= CHECKPOINT_LETTER_BYTES
+            && !self.shared.disk_gate.is_closed();
+        if has_letters || stats.appended_bytes - self.seen.checkpoint_at >= self.checkpoint_bytes {
             self.seen.checkpoint_at = stats.appended_bytes;
             // A full channel means that one is due already.
             let _told = self.checkpoint_due.try_send(());

@@ -281,6 +281,7 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
         let Transaction { tenant, acks, pushes, positions, kv, mut timers, request } = transaction;
+        self.throttle_failures(&acks, |ack| ack.item.status).await;
         let request = self.shared_request(request);
         self.check_growth(sum_of(kv.iter().map(growth)))?;
         self.check_growth(sum_of(
@@ -373,6 +374,7 @@ impl Api for Broker {
         (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
         deadline: Duration,
     ) -> Result<Vec<AckAnswer>, CallError> {
+        self.throttle_failures(&items, |item| item.status).await;
         let results = self
             .shared
             .call(deadline, |reply| {

@@ -352,6 +352,7 @@ impl State {
             self.partitions.get(letter.partition).ok_or("the partition is not there")?.queue;
         let group = self.group_number(queue, &letter.group)?;
         self.touch(&RowKey::Dead(letter.partition, letter.id));
+        self.loaded_letter_bytes += letter.payload.len() as u64;
         if let Some(queue) = self.queue_mut(queue) {
             queue.put_dead(DeadLetterRow { group, letter: letter.clone() });
         }

@@ -130,4 +130,5 @@ pub(crate) struct Cut {
     pub(crate) saved: BTreeMap<RowKey, Option<Vec<u8>>>,
     /// Dead letters to unload when it is complete, each with the hash of its row.
     pub(crate) letters: Vec<(PartitionId, Uuid, u64)>,
+    pub(crate) letter_bytes: u64,
 }

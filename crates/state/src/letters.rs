@@ -92,6 +92,11 @@ impl State {
         self.unloads_letters = true;
     }
 
+    /// Payload bytes that leave memory with the next checkpoints, at most.
+    pub fn letter_bytes_to_unload(&self) -> u64 {
+        if self.unloads_letters { self.loaded_letter_bytes } else { 0 }
+    }
+
     /// The dead letter of this id in a partition.
     pub fn letter_entry(&self, partition: PartitionId, id: Uuid) -> Option<&LetterEntry> {
         self.queue_by_number(self.partitions.get(partition)?.queue)?.letter_entry(id)
@@ -179,7 +184,9 @@ mod tests {
         let digest = written.digest();
         let rows = [written.begin_cut(&[]), written.next_of_cut(1000)].concat();
         assert_eq!(written.letter_entry(partition, id).unwrap().header(), &letter);
+        assert_eq!(written.letter_bytes_to_unload(), 100_000);
         written.finish_cut();
+        assert_eq!(written.letter_bytes_to_unload(), 0);
         for row in &rows {
             loaded.load_row(row.keyspace, &row.key, row.value.as_ref().unwrap()).unwrap();
         }

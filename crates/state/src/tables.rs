@@ -54,6 +54,8 @@ pub struct State {
     pub(crate) flags: Flags,
     pub(crate) logs: Vec<u8>,
     pub(crate) unloads_letters: bool,
+    /// Payload bytes of the dead letters that were added since the last complete cut began.
+    pub(crate) loaded_letter_bytes: u64,
     dirty: RowSet,
     cut: Option<Cut>,
     pub(crate) tally: Option<Box<Tally>>,
@@ -94,6 +96,7 @@ impl State {
             flags: Flags::default(),
             logs: Vec::new(),
             unloads_letters: false,
+            loaded_letter_bytes: 0,
             dirty: RowSet::default(),
             cut: None,
             tally: None,
@@ -292,7 +295,12 @@ impl State {
         assert!(self.cut.is_none(), "a checkpoint is already under way");
         self.logs = logs.to_vec();
         let pending = std::mem::take(&mut self.dirty);
-        self.cut = Some(Cut { pending, saved: BTreeMap::new(), letters: Vec::new() });
+        self.cut = Some(Cut {
+            pending,
+            saved: BTreeMap::new(),
+            letters: Vec::new(),
+            letter_bytes: self.loaded_letter_bytes,
+        });
         let meta = |key: &[u8], value: Vec<u8>| StoredRow {
             keyspace: Keyspace::Meta,
             key: key.to_vec(),
@@ -334,6 +342,7 @@ impl State {
         let Some(cut) = self.cut.take() else { return };
         let left = cut.pending.len() + cut.saved.len() as u64;
         assert!(left == 0, "a checkpoint ended with {left} rows unwritten");
+        self.loaded_letter_bytes -= cut.letter_bytes;
         for letter in cut.letters {
             self.unload_letter(letter);
         }

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use super::{Broker, Handed, hand_over, push_answer};
 use crate::api::{
-    BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterRef, LetterSelect, PartitionRef,
-    PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd, ReplayTo, Rollback,
-    RollbackReason,
+    AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterRef, LetterSelect,
+    PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd, ReplayTo,
+    Rollback, RollbackReason,
 };
 use crate::cluster::ready_to_read;
 use crate::core::Shared;
@@ -28,7 +28,27 @@ const ROWS_PER_COMMAND: usize = 1024;
 /// Payload bytes after which a replay command takes no further dead letter.
 const BYTES_PER_COMMAND: usize = 2 << 20;
 
+/// Payload bytes awaiting a checkpoint above which negative acks are slowed down.
+const LOADED_BYTES_MAX: u64 = 32 << 20;
+const THROTTLE_STEP: Duration = Duration::from_millis(10);
+const THROTTLE_MAX: Duration = Duration::from_millis(500);
+
 impl Broker {
+    /// Delays acks that may create dead letters while the checkpoint is behind, so that a mass failure does not fill memory.
+    /// The delay is short, because the lease keeps running.
+    pub(super) async fn throttle_failures<T: Sync>(&self, acks: &[T], status: fn(&T) -> AckStatus) {
+        if !acks.iter().any(|ack| matches!(status(ack), AckStatus::Failed | AckStatus::DeadLetter))
+        {
+            return;
+        }
+        let until = Instant::now() + THROTTLE_MAX;
+        while self.shared.state.read().letter_bytes_to_unload() > LOADED_BYTES_MAX
+            && Instant::now() < until
+        {
+            Box::pin(tokio::time::sleep(THROTTLE_STEP)).await;
+        }
+    }
+
     pub(super) async fn replay_letter(
         &self,
         tenant: Tenant,

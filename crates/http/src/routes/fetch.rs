@@ -230,22 +230,19 @@ impl TimeEntry<'_> {
 
 /// Milliseconds since the epoch, or a time in any accepted form.
 fn timestamp(raw: &str) -> Option<Micros> {
-    match read::integer(raw) {
-        Some(millis) => {
-            if millis < 0 || (1_000_000_000..10_000_000_000).contains(&millis) {
-                crate::warning::warn(
-                    "an integer timestamp is read as milliseconds since 1970; earliest and latest are strings",
-                );
-            }
-            Some(Micros(0).plus_millis(millis))
+    if let Some(millis) = read::integer(raw) {
+        if millis < 0 || (1_000_000_000..10_000_000_000).contains(&millis) {
+            crate::warning::warn(
+                "an integer timestamp is read as milliseconds since 1970; earliest and latest are strings",
+            );
         }
-        None => {
-            let text = serde_json::from_str::<Text<'_>>(raw).ok()?.0;
-            match crate::SubscribeDefault::known(&text) {
-                Some(crate::SubscribeDefault::All) => Some(EARLIEST),
-                Some(crate::SubscribeDefault::New) => Some(LATEST),
-                None => time::parse(&text),
-            }
+        Some(Micros(0).plus_millis(millis))
+    } else {
+        let text = serde_json::from_str::<Text<'_>>(raw).ok()?.0;
+        match crate::SubscribeDefault::known(&text) {
+            Some(crate::SubscribeDefault::All) => Some(EARLIEST),
+            Some(crate::SubscribeDefault::New) => Some(LATEST),
+            None => time::parse(&text),
         }
     }
 }
