@@ -143,6 +143,43 @@ tests:
             exp_annotations:
               summary: a has seen more than 5 leader changes in 15 minutes
 
+  - name: clock, memory and connections
+    interval: 1m
+    input_series:
+      - series: queen_clock_offset_seconds{instance="a"}
+        values: "-60+0x10"
+      - series: queen_clock_steps_total{direction="forward", instance="a"}
+        values: "0 1+0x9"
+      - series: queen_memory_pressure{instance="a"}
+        values: "2+0x10"
+      - series: queen_http_limited_total{limit="connections", instance="a"}
+        values: "0+5x10"
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: QueenClockDisagrees
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a has a clock that disagrees with stored times
+      - eval_time: 6m
+        alertname: QueenClockStepped
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a saw its system clock step
+      - eval_time: 6m
+        alertname: QueenMemoryPressure
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a refuses requests because it is close to its memory limit
+      - eval_time: 6m
+        alertname: QueenConnectionLimit
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a has reached its connection limit
+
   - name: a stuck partition
     interval: 1m
     input_series:

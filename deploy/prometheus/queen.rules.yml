@@ -46,6 +46,32 @@ groups:
         annotations:
           summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}, partition {{ $labels.partition }}"
 
+      - alert: QueenClockDisagrees
+        expr: abs(queen_clock_offset_seconds) >= 5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has a clock that disagrees with stored times"
+
+      - alert: QueenClockStepped
+        expr: sum without (direction) (increase(queen_clock_steps_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} saw its system clock step"
+
+      - alert: QueenMemoryPressure
+        expr: queen_memory_pressure > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses requests because it is close to its memory limit"
+
+      - alert: QueenConnectionLimit
+        expr: sum without (limit) (increase(queen_http_limited_total{limit="connections"}[5m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has reached its connection limit"
+
       - alert: QueenFrequentElections
         expr: increase(queen_raft_leader_changes_total[15m]) > 5
         labels: { severity: warning }

@@ -28,6 +28,7 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "fanout-5g",
     "parked-10k",
     "overload",
+    "memory-limit",
     "autopilot",
     "checkpoint-1m",
     "restart-1m",
@@ -56,7 +57,7 @@ cargo xtask bench table FILE        a table of the lines in FILE: median, least 
 
 scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 dedup restart
            push-binary pop-framed txn-3q txn-full fanout-5g parked-10k overload autopilot
-           checkpoint-1m restart-1m reads-1m cold-read reclaim-load
+           checkpoint-1m restart-1m reads-1m cold-read reclaim-load memory-limit
            kv-put kv-incr-hot locks timers-1m ephemeral backoff-100k
            ladder memory starts: curves, a line for each point
   --nodes 3       push-1 push-100 push-pop-ack txn-3q kv-put failover: on one node, then through the leader and through a

@@ -105,6 +105,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
         "ephemeral" => ephemeral::turns(bed).await?,
         "fanout-5g" => fanout::five_groups(bed).await?,
         "parked-10k" => parked::parked(bed).await?,
+        "memory-limit" => overload::memory_limit(bed).await?,
         "overload" => overload::overload(bed).await?,
         "autopilot" => autopilot::autopilot(bed, bed.sized(100_000, 500_000)).await?,
         "checkpoint-1m" => checkpoint::checkpoint(bed, bed.partitions(1_000_000)).await?,

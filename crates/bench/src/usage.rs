@@ -75,6 +75,11 @@ pub(crate) fn memory_now(pid: u32) -> Memory {
     Memory { rss_bytes: field(&text, "VmRSS") << 10, anon_bytes: field(&text, "RssAnon") << 10 }
 }
 
+/// The highest resident memory that a process has had, including mapped files.
+pub(crate) fn peak_rss_bytes(pid: u32) -> u64 {
+    field(&read(&format!("/proc/{pid}/status")), "VmHWM") << 10
+}
+
 /// Open files and threads of a process.
 pub(crate) fn handles(pid: u32) -> (u64, u64) {
     let files = fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, |found| found.count() as u64);

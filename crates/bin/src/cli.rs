@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::config::{Environment, Settings, show};
+use crate::config::{Environment, show};
 use crate::{client, examine, logging, node, promote, relayout, restore, start};
 
 const TEACH: &str = r#"Run one:
@@ -99,7 +99,12 @@ enum Command {
 
 /// Does what the command line says; an error is the text of the FATAL line.
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
-    match Cli::parse().command {
+    let command = Cli::parse().command;
+    if command.is_some() {
+        // The offline tools open as many files as a node does.
+        crate::descriptors::raise();
+    }
+    match command {
         Some(Command::Client(command)) => return Ok(client::run(&command)),
         Some(Command::Examine(command)) => return Ok(examine::run(&command)),
         Some(Command::Restore(args)) => return Ok(restore::run(&args)),
@@ -107,7 +112,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Relayout(args)) => return Ok(relayout::run(&args)),
         None => {
             let environment = Environment::of_process();
-            let settings = Settings::read(&environment)?;
+            let settings = crate::memory::fitted_settings(&environment)?;
             logging::start(&settings)?;
             crate::panics::abort_on_panic();
             return start::run(&settings, &environment, node::open);
@@ -127,7 +132,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Config { markdown: true }) => print(&show::markdown())?,
         Some(Command::Config { markdown: false }) => {
             let environment = Environment::of_process();
-            print(&show::table(&Settings::read(&environment)?, &environment))?;
+            print(&show::table(&crate::memory::fitted_settings(&environment)?, &environment))?;
             if let Some(unknown) = environment.unknown() {
                 client::note(&unknown);
             }

@@ -104,6 +104,24 @@ settings! {
         http_threads: Threads = ["QUEEN_HTTP_THREADS"], "auto", (1, 1024), "threads",
             "Threads that serve HTTP; auto is half of the cores, and 1 on one or two";
     }
+    "limits" {
+        connections_max: u64 = ["QUEEN_MAX_CONNECTIONS"], "16384", (1, 1 << 24), "connections",
+            "HTTP connections that may stay open, if the open-file limit allows. Further ones serve one request and cannot long-poll";
+        header_timeout_ms: u64 = ["QUEEN_HTTP_HEADER_READ_TIMEOUT_MS"], "0", (0, 86_400_000), "ms",
+            "Close an HTTP/1 connection after this long idle or without complete request headers; 0 is 75 s idle and 10 s for headers";
+        parked_pops_max: u64 = ["QUEEN_MAX_PARKED_POPS"], "0", (0, 1 << 24), "pops",
+            "Pops with `wait=true` in progress on this node. Further ones return at once, empty if no message is ready; 0 is no limit";
+        memory_limit_bytes: u64 = ["QUEEN_MEMORY_LIMIT_BYTES"], "0", ANY, "bytes",
+            "Limit for the memory guard and for default cache sizes. The cgroup's limit applies if it is lower or this is 0; see docs/host.md";
+        memory_soft_pct: u64 = ["QUEEN_MEMGUARD_SOFT_PCT"], "80", (1, 100), "%",
+            "Memory use at which heavy reads get 503 `memory_pressure`";
+        memory_hard_pct: u64 = ["QUEEN_MEMGUARD_HARD_PCT"], "90", (1, 100), "%",
+            "Memory use at which heavy reads and writes that add data get 503 `memory_pressure`";
+        heavy_reads_max: u64 = ["QUEEN_HEAVY_READS_MAX"], "32", (0, 1 << 20), "requests",
+            "Heavy reads that run at once. Another waits 2 s and then gets 503 `busy`; 0 is no limit";
+        fetch_wake_ms: u64 = ["QUEEN_FETCH_TOPIC_WAKE_MS"], "5", (0, 60_000), "ms",
+            "A fetch that has waited this long and read nothing returns once another partition of its queue is written; 0 keeps it waiting";
+    }
     "logging" {
         log_filter: Filter = ["RUST_LOG", "LOG_LEVEL"], "info", ANY, "",
             "What is logged, as level or target=level list";

@@ -16,9 +16,10 @@ const LOG_FILES_MIN: u64 = 8;
 const CONNECTIONS_MIN: u64 = 16;
 
 /// Raises the limit; the connections that may be open at once, `wanted` at most.
-pub(crate) fn connections_max(wanted: u32, fd_cache: u64) -> u32 {
+pub(crate) fn connections_max(wanted: u32, fd_cache: u64, is_member: bool) -> u32 {
     let limit = raise();
-    let connections = connections_within(limit, wanted, fd_cache);
+    let available = connections_within(limit, u32::MAX, fd_cache);
+    let connections = if is_member { with_forwarding(available) } else { available }.min(wanted);
     let shown = limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string());
     info!(descriptors = shown, connections, "limits");
     if connections < wanted {
@@ -44,7 +45,7 @@ fn log_files_within(limit: Option<u64>, wanted: u64) -> u64 {
 }
 
 /// Raises the soft limit to the hard one; the limit in force, none when there is none.
-fn raise() -> Option<u64> {
+pub(crate) fn raise() -> Option<u64> {
     let now = getrlimit(Resource::Nofile);
     if now.current == now.maximum {
         return now.current;
@@ -57,6 +58,11 @@ fn raise() -> Option<u64> {
             now.current
         }
     }
+}
+
+/// A cluster member needs a second descriptor for each request that it forwards, also on overflow connections.
+fn with_forwarding(available: u32) -> u32 {
+    (available.saturating_sub(queen_http::OVERFLOW_CONNECTIONS_MAX) / 2).max(available / 4)
 }
 
 fn connections_within(limit: Option<u64>, wanted: u32, fd_cache: u64) -> u32 {
@@ -92,6 +98,11 @@ mod tests {
         for (limit, expected) in [(None, 256), (Some(1024), 256), (Some(200), 50), (Some(16), 8)] {
             assert_eq!(log_files_within(limit, 256), expected, "{limit:?}");
         }
+    }
+
+    #[test]
+    fn a_member_keeps_descriptors_for_forwarding() {
+        assert_eq!([640, 16].map(with_forwarding), [296, 4]);
     }
 
     #[test]

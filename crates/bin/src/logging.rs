@@ -1,19 +1,25 @@
 //! Logs: one event, one line, to standard error; text or JSON.
 
+mod queue;
+
 use std::io::{self, Write};
 
+use anyhow::Context;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::config::Settings;
+pub(crate) use queue::{dropped, flush};
 
 /// Starts logging as the settings say.
 ///
 /// # Errors
-/// The filter does not parse, which the settings have checked.
+/// The filter does not parse, which the settings have checked, or the writer thread does not start.
 pub(crate) fn start(settings: &Settings) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(with_library(&settings.log_filter.0))?;
-    let builder = fmt().with_env_filter(filter).with_ansi(false).with_writer(Lines(io::stderr));
+    queue::start().context("cannot start the log writer thread")?;
+    let builder =
+        fmt().with_env_filter(filter).with_ansi(false).with_writer(Lines(|| queue::Writer));
     let started = if settings.log_json { builder.json().try_init() } else { builder.try_init() };
     started.map_err(|error| anyhow::anyhow!("logging does not start: {error}"))
 }
@@ -25,9 +31,17 @@ fn with_library(filter: &str) -> String {
 
 /// Starts logging with the defaults unless it runs already: for a start that is refused for its settings.
 pub(crate) fn start_default() {
-    let started = fmt().with_ansi(false).with_writer(Lines(io::stderr)).try_init();
+    // The subscriber would report a failed write with `eprintln!`, which panics.
+    let started =
+        fmt().log_internal_errors(false).with_ansi(false).with_writer(Lines(io::stderr)).try_init();
     // It runs already: then the event goes where the settings said.
     started.unwrap_or_default();
+}
+
+/// Logs a line regardless of the filter.
+pub(crate) fn unfiltered(text: &str) {
+    // The queue never fails.
+    Line(queue::Writer).write_all(format!("{text}\n").as_bytes()).unwrap_or_default();
 }
 
 /// Makes writers that keep an event on one line.

@@ -10,6 +10,7 @@ mod descriptors;
 mod examine;
 mod fatal;
 mod logging;
+mod memory;
 mod metrics;
 mod node;
 mod panics;
@@ -30,7 +31,7 @@ use tracing::error;
 static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
-    match cli::run() {
+    let code = match cli::run() {
         Ok(code) => code,
         Err(reason) => {
             // A start refused for its settings has no logging of its own yet.
@@ -38,5 +39,7 @@ fn main() -> ExitCode {
             error!("FATAL: {}", fatal::text(&reason));
             ExitCode::FAILURE
         }
-    }
+    };
+    logging::flush();
+    code
 }

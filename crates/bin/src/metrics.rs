@@ -20,6 +20,7 @@ pub(crate) struct NodeMetrics {
     uptime: Gauge,
     resident: Gauge,
     loop_lag: Gauge,
+    log_dropped: Counter,
     /// By kind: in use, free, mapped.
     heap: [Gauge; 3],
     /// In the order of [`served`].
@@ -87,8 +88,22 @@ impl NodeMetrics {
         ];
         recorder.describe_gauge("queen_build_info".into(), None, "Always 1".into());
         recorder.register_gauge(&Key::from_parts("queen_build_info", labels), &METADATA).set(1.0);
+        let name = "queen_log_dropped_lines_total";
+        recorder.describe_counter(name.into(), None, "Log lines that could not be written".into());
+        let log_dropped = recorder.register_counter(&Key::from_static_name(name), &METADATA);
         let handle = recorder.handle();
-        Self { recorder, handle, stats, uptime, resident, loop_lag, heap, served, forwarded }
+        Self {
+            recorder,
+            handle,
+            stats,
+            uptime,
+            resident,
+            loop_lag,
+            log_dropped,
+            heap,
+            served,
+            forwarded,
+        }
     }
 
     /// Where the node registers its own series.
@@ -109,8 +124,9 @@ impl NodeMetrics {
     /// The text of `/metrics/prometheus`.
     pub(crate) fn render(&self) -> String {
         self.uptime.set(self.stats.uptime().as_secs_f64());
+        self.log_dropped.absolute(crate::logging::dropped());
         self.resident.set(approximate(resident_bytes()));
-        let (in_use, mapped) = (queen_memory::in_use_bytes(), memory("RssAnon:"));
+        let (in_use, mapped) = (queen_memory::in_use_bytes(), anonymous_bytes());
         for (gauge, bytes) in self.heap.iter().zip([in_use, mapped.saturating_sub(in_use), mapped])
         {
             gauge.set(approximate(bytes));
@@ -143,13 +159,18 @@ fn served(stats: &HttpStats) -> [&AtomicU64; 7] {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a size in a graph needs no 54th bit")]
-fn approximate(bytes: u64) -> f64 {
+pub(crate) fn approximate(bytes: u64) -> f64 {
     bytes as f64
 }
 
 /// Resident memory as the kernel counts it; 0 where it does not say.
 pub(crate) fn resident_bytes() -> u64 {
     memory("VmRSS:")
+}
+
+/// Resident memory that no file backs, so the kernel cannot reclaim it; 0 if unknown.
+pub(crate) fn anonymous_bytes() -> u64 {
+    memory("RssAnon:")
 }
 
 /// Address space, which costs nothing by itself.

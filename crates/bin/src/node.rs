@@ -30,6 +30,7 @@ pub(crate) struct OpenNode {
     node: Node,
     /// Held until the process ends, so that no second one uses the directory.
     _lock: File,
+    _memory_guard: Option<std::sync::mpsc::Sender<()>>,
 }
 
 /// Opens the node of the settings' data directory; blocks until it has loaded.
@@ -67,7 +68,10 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     node.api().set_default_retry_delay(u32::try_from(settings.retry_delay_ms).unwrap_or(u32::MAX));
     boot.hooks.set(node.idle_hook(), Arc::new(|| {}));
     node.api().set_lag_cursors_max(settings.lag_cursors_max);
-    Ok(OpenNode { node, _lock: lock })
+    node.set_fetch_topic_wake(settings.fetch_wake_ms);
+    let guard = crate::memory::start_guard(settings, &*boot.recorder, node.memory_pressure_hook())
+        .context("cannot start the memory guard")?;
+    Ok(OpenNode { node, _lock: lock, _memory_guard: guard })
 }
 
 impl start::Broker for OpenNode {
@@ -112,6 +116,9 @@ fn advise(dir: &Path) {
 /// # Errors
 /// The text of the FATAL line.
 pub(crate) fn check_finished(dir: &Path) -> anyhow::Result<()> {
+    if crate::restore::is_unfinished(dir) {
+        bail!("{} holds an unfinished `queen restore`: run the same command again", dir.display());
+    }
     if dir.join(queen_relayout::MARK).exists() {
         bail!(
             "{} is the unfinished work of `queen relayout`: run the same command again, or remove the directory",
@@ -121,10 +128,11 @@ pub(crate) fn check_finished(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Entries that a directory without data may have.
+pub(crate) const USUAL: [&str; 3] = ["lost+found", "queen.lock", "ballast"];
+
 /// Warns before a data directory is begun among the files of something else: the name may be wrong.
 fn warn_of_others(dir: &Path) -> anyhow::Result<()> {
-    // A new volume has this one.
-    const USUAL: [&str; 3] = ["lost+found", "queen.lock", "ballast"];
     if ["qlog", "store", queen_raft::DIR].iter().any(|name| dir.join(name).exists()) {
         return Ok(());
     }
@@ -236,6 +244,7 @@ fn storage(settings: &Settings) -> StorageOptions {
     storage.dlq_max_rows = settings.dlq_max_rows;
     storage.dlq_max_bytes = settings.dlq_max_bytes;
     storage.dlq_max_age_s = settings.dlq_max_age_s;
+    storage.memory_limit_bytes = crate::memory::limit_bytes(settings);
     storage.log_keep_bytes = settings.log_keep_bytes;
     storage.member_hold_percent = settings.member_hold_disk_pct.0;
     storage

@@ -4,14 +4,14 @@ use std::backtrace::Backtrace;
 
 /// Installs the panic hook. Logging must be started.
 pub(crate) fn abort_on_panic() {
-    let default = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
+    std::panic::set_hook(Box::new(|panic| {
         if tracing::enabled!(tracing::Level::ERROR) {
             let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
             tracing::error!(thread = thread.name(), %backtrace, "core panic: aborting: {panic}");
         } else {
-            default(panic);
+            crate::logging::unfiltered(&panic.to_string());
         }
+        crate::logging::flush();
         std::process::abort();
     }));
 }

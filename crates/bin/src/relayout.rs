@@ -77,8 +77,9 @@ fn make(args: &Args) -> Result<ExitCode, Failure> {
             "{dir} holds no node's data: name the directory that has `qlog` and `store` in it"
         )));
     }
-    let partial = beside(&args.to, "partial")?;
-    let to = partial.with_file_name(args.to.file_name().unwrap_or_default());
+    let to = lock::resolved(&args.to);
+    let partial = beside(&to, "partial")?;
+    let to = partial.with_file_name(to.file_name().unwrap_or_default());
     check_apart(&args.from, &to)?;
     let _new = if to.is_dir() { lock::take(&to)? } else { None };
     let job = Job {

@@ -3,6 +3,8 @@
 //! It grows beside its place, is verified against the backup's sums and examined by the doctor, and only then gets its
 //! name. An interrupted restore is begun again with the same command; what is there is compared and not written twice.
 
+mod destination;
+
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,12 +14,14 @@ use queen_archive::{ArchiveError, Manifest, Place, Progress, read_archive, read_
 use queen_doctor::Verdict;
 use queen_io::RealDisk;
 
-use crate::client::backup::{beside, of_archive, open, put_in_place, said, take_dir};
+use crate::client::backup::{of_archive, open, said, take_dir};
 use crate::client::failure::Failure;
 use crate::client::output::Output;
 use crate::client::{counted, ended};
 use crate::examine::doctor;
 use crate::watch::{copying, watched};
+use destination::Destination;
+pub(crate) use destination::is_unfinished;
 
 /// Exit code 0: a node would start from it, and the doctor found nothing. 1: nothing was restored. 3: restored, and the
 /// doctor found something that a start lives with.
@@ -31,7 +35,7 @@ pub(crate) struct Args {
     /// What `queen backup` made: a file, a directory, or `-` for standard input.
     #[arg(long, value_name = "FILE.tar|DIR|-")]
     from: PathBuf,
-    /// The data directory: missing, or empty.
+    /// The data directory: missing, or empty apart from `lost+found`. It may be a mount point.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
 }
@@ -43,8 +47,8 @@ pub(crate) fn run(args: &Args) -> ExitCode {
 
 fn restore(args: &Args) -> Result<ExitCode, Failure> {
     let to = &*args.to;
-    let growing = beside(to, "restoring")?;
-    check_empty(to)?;
+    let destination = Destination::prepare(to)?;
+    let growing = destination.staging.clone();
     // The settings first: a wrong key costs no copy.
     let target = doctor::target(&growing)?;
     let _lock = take_dir(&growing)?;
@@ -61,7 +65,7 @@ fn restore(args: &Args) -> Result<ExitCode, Failure> {
             "the backup is whole, but a node would not start from it ({text}); it is left in {growing}"
         )));
     }
-    put_in_place(&growing, to)?;
+    destination.commit()?;
     let files = counted(manifest.members.len() as u64, "file");
     let (index, bytes) = (manifest.index, manifest.bytes());
     output.line(&format!(
@@ -110,18 +114,4 @@ fn archive_file(from: &Path) -> Result<File, Failure> {
     Err(Failure::said(format!(
         "{from} is packed: unpack it on the way, as in `{unpack} {from} | queen restore --from - --to DIR`"
     )))
-}
-
-fn check_empty(to: &Path) -> Result<(), Failure> {
-    match std::fs::read_dir(to) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(said(to, "cannot be listed")(error)),
-        Ok(mut names) => match names.next() {
-            None => Ok(()),
-            Some(_) => Err(Failure::said(format!(
-                "{} is not empty: restore beside it, or move it away first",
-                to.display()
-            ))),
-        },
-    }
 }

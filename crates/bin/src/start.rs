@@ -23,8 +23,8 @@ use queen_dash::history::History;
 use queen_dash::history::queues::QueueHistory;
 use queen_front::serve;
 use queen_http::{
-    App, AppOptions, Gate, HttpMetrics, HttpStats, KvLimits, KvRates, NodeHistory, Rate,
-    ServeOptions, SubscribeDefault, TimerLimits,
+    App, AppOptions, Gate, HttpMetrics, HttpStats, KvLimits, KvRates, LoadLimits, NodeHistory,
+    Rate, ServeOptions, SubscribeDefault, TimerLimits,
 };
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
@@ -91,13 +91,13 @@ pub(crate) fn run<B: Broker>(
     environment: &Environment,
     open: impl FnOnce(&Boot<'_>) -> anyhow::Result<B>,
 ) -> anyhow::Result<ExitCode> {
-    announce(settings, environment);
-    // Before the directory is opened: a wrong key costs no recovery.
-    let auth = Auth::open(settings)?;
     let hooks = Hooks::default();
     let runtime = runtime::build(settings.http_threads.0, &hooks)
         .context("QUEEN_HTTP_THREADS: the system gives no threads")?;
     let signals = runtime.block_on(async { Signals::listen() }).context("no signal handlers")?;
+    announce(settings, environment);
+    // Before the directory is opened: a wrong key costs no recovery.
+    let auth = Auth::open(settings)?;
     let is_open = Arc::new(AtomicBool::new(false));
     let stopped = signals.watch(&runtime, Arc::clone(&is_open));
     let node = Node { settings, auth, hooks, runtime, is_open };
@@ -141,7 +141,8 @@ impl Node<'_> {
         let auth = self.auth.start(&self.runtime);
         let app = AppOptions { auth, ..app_options(self.settings, Arc::clone(&stats), &metrics) };
         let history = Arc::clone(&app.history);
-        let app = App::new(Arc::clone(&gate), app);
+        let app = App::new(Arc::clone(&gate), app)
+            .with_limits(load_limits(self.settings), &*metrics.recorder());
         let (stop, mut stopping) = watch::channel(false);
         let until = Box::pin(async move {
             // The sender outlives the server; without it the server stops too.
@@ -275,9 +276,23 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
 
 /// Limits of the listener that leave the logs their file descriptors.
 fn serve_options(settings: &Settings) -> ServeOptions {
-    let defaults = ServeOptions::default();
-    let connections_max = descriptors::connections_max(defaults.connections_max, settings.fd_cache);
-    ServeOptions { connections_max, ..defaults }
+    let wanted = u32::try_from(settings.connections_max).unwrap_or(u32::MAX);
+    let is_member = settings.replicator != Replicator::Local;
+    let connections_max = descriptors::connections_max(wanted, settings.fd_cache, is_member);
+    let mut options = ServeOptions { connections_max, ..ServeOptions::default() };
+    if settings.header_timeout_ms > 0 {
+        options.head_timeout = Duration::from_millis(settings.header_timeout_ms);
+        options.idle_timeout = options.head_timeout;
+    }
+    options
+}
+
+fn load_limits(settings: &Settings) -> LoadLimits {
+    let mut limits = LoadLimits::default();
+    limits.memory_bytes = crate::memory::limit_bytes(settings);
+    limits.heavy_reads_max = u32::try_from(settings.heavy_reads_max).unwrap_or(u32::MAX);
+    limits.parked_pops_max = u32::try_from(settings.parked_pops_max).unwrap_or(u32::MAX);
+    limits
 }
 
 /// The names that the node may be asked under: those that are set, and with them its cluster's.
@@ -368,6 +383,8 @@ struct Signals {
 
 impl Signals {
     fn listen() -> std::io::Result<Self> {
+        // By default this signal kills a process whose log file reaches `ulimit -f`. The handler stays installed.
+        drop(signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?);
         let terminate = signal(SignalKind::terminate())?;
         Ok(Self { terminate, interrupt: signal(SignalKind::interrupt())? })
     }
@@ -407,6 +424,7 @@ impl Signals {
 
 #[expect(clippy::exit, reason = "the main thread is loading or stopping and cannot be asked")]
 fn exit(code: i32) -> ! {
+    crate::logging::flush();
     std::process::exit(code)
 }
 

@@ -36,6 +36,7 @@ use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 
 pub use crate::admission::Admission;
 pub use crate::cycle::RequestId;
+pub use crate::memory::MemoryPressure;
 pub use backup::Backup;
 pub use consume::{
     AckAnswer, AckDone, AckItem, AckStatus, BATCH_DEFAULT, BATCH_MAX, Chosen, Claim, Extended,
@@ -548,6 +549,11 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
 
     /// The node's state, from memory only.
     fn health(&self) -> Health;
+
+    /// How close the node is to its memory limit.
+    fn memory_pressure(&self) -> MemoryPressure {
+        MemoryPressure::None
+    }
 
     /// What the node knows of its cluster, from memory only; `None` for a node alone.
     fn members(&self) -> Option<Members>;

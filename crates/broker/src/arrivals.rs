@@ -4,16 +4,18 @@
 //! append, and only those who wait for its partition wake.
 //!
 //! A1. Whoever registers and then reads the state misses nothing: the counter goes up before the read, and the core
-//!     looks at it after it gave the state's lock back.
+//!     looks at it after it gave the state's write lock back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use queen_model::{Effect, Entry};
 use queen_record::hash::queue_id;
 use queen_record::ids::{PartitionId, QueueId};
+use queen_state::State;
 use tokio::sync::Notify;
 
 /// What somebody waits for.
@@ -23,6 +25,14 @@ pub(crate) enum Watched {
     Partition(PartitionId),
     /// A partition of this name.
     Name(QueueId, Arc<str>),
+    /// A message in any partition of this queue.
+    Queue(QueueId),
+}
+
+#[derive(Default)]
+struct Signal {
+    wake: Notify,
+    is_queue_written: AtomicBool,
 }
 
 /// Registrations at most, over all who wait; one that does not fit is answered at once.
@@ -33,6 +43,7 @@ const WATCHED_MAX: usize = 1 << 20;
 pub(crate) struct Arrivals {
     waiting: AtomicUsize,
     stopped: AtomicBool,
+    topic_wake_ms: AtomicU64,
     table: Mutex<Table>,
 }
 
@@ -40,7 +51,7 @@ pub(crate) struct Arrivals {
 struct Table {
     next: u64,
     /// By what is waited for and by who waits.
-    waiters: BTreeMap<(Watched, u64), Arc<Notify>>,
+    waiters: BTreeMap<(Watched, u64), Arc<Signal>>,
 }
 
 /// One registration; ends when it is dropped.
@@ -48,7 +59,7 @@ pub(crate) struct Waiter {
     arrivals: Arc<Arrivals>,
     number: u64,
     watched: Vec<Watched>,
-    notify: Arc<Notify>,
+    notify: Arc<Signal>,
 }
 
 impl Arrivals {
@@ -60,7 +71,7 @@ impl Arrivals {
             return None;
         }
         table.next += 1;
-        let (number, notify) = (table.next, Arc::new(Notify::new()));
+        let (number, notify) = (table.next, Arc::<Signal>::default());
         for key in &watched {
             table.waiters.insert((key.clone(), number), notify.clone());
         }
@@ -69,14 +80,20 @@ impl Arrivals {
     }
 
     /// Wakes whom an applied entry concerns.
-    pub(crate) fn applied(&self, entry: &Entry) {
+    pub(crate) fn applied(&self, state: &State, entry: &Entry) {
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
         }
         let table = self.table.lock();
         for effect in &entry.effects {
             match effect {
-                Effect::Append(append) => table.wake(&Watched::Partition(append.id)),
+                Effect::Append(append) => {
+                    let row = state.partition(append.id);
+                    if let Some(queue) = row.and_then(|row| state.queue_by_number(row.queue)) {
+                        table.wake(&Watched::Queue(queue.route));
+                    }
+                    table.wake(&Watched::Partition(append.id));
+                }
                 Effect::PartitionCreate(create) => {
                     let queue = queue_id(create.tenant, &create.queue);
                     table.wake(&Watched::Name(queue, (&*create.partition).into()));
@@ -86,6 +103,16 @@ impl Arrivals {
                 _ => {}
             }
         }
+    }
+
+    pub(crate) fn set_topic_wake(&self, after_ms: u64) {
+        self.topic_wake_ms.store(after_ms, Ordering::Relaxed);
+    }
+
+    /// The shortest wait of a fetch that a write to another partition ends; `None` if such writes end none.
+    pub(crate) fn topic_wake(&self) -> Option<Duration> {
+        let after_ms = self.topic_wake_ms.load(Ordering::Relaxed);
+        (after_ms > 0).then(|| Duration::from_millis(after_ms))
     }
 
     /// How many wait.
@@ -110,19 +137,25 @@ impl Table {
     fn wake(&self, key: &Watched) {
         let all = (key.clone(), 0)..=(key.clone(), u64::MAX);
         for waiter in self.waiters.range(all) {
-            waiter.1.notify_one();
+            waiter.1.is_queue_written.fetch_or(matches!(key, Watched::Queue(_)), Ordering::SeqCst);
+            waiter.1.wake.notify_one();
         }
     }
 
     fn wake_all(&self) {
-        self.waiters.values().for_each(|waiter| waiter.notify_one());
+        self.waiters.values().for_each(|waiter| waiter.wake.notify_one());
     }
 }
 
 impl Waiter {
     /// Completes once something arrived since the registration or the last call.
     pub(crate) async fn woken(&self) {
-        self.notify.notified().await;
+        self.notify.wake.notified().await;
+    }
+
+    /// Whether a [`Watched::Queue`] was written since the registration.
+    pub(crate) fn is_queue_written(&self) -> bool {
+        self.notify.is_queue_written.load(Ordering::SeqCst)
     }
 
     /// What it waits for.
@@ -185,10 +218,10 @@ mod tests {
         let waits = |key| arrivals.wait_for(vec![key]).unwrap();
         let named = waits(Watched::Name(queue, "p".into()));
         let other = waits(Watched::Name(queue, "other".into()));
-        arrivals.applied(&entry(vec![made("q", "p"), made("elsewhere", "other")]));
+        arrivals.applied(&State::new(), &entry(vec![made("q", "p"), made("elsewhere", "other")]));
         assert!(is_woken(&named) && !is_woken(&named) && !is_woken(&other));
         let gone = Effect::QueueDelete { tenant: Tenant::DEFAULT, queue: "x".to_owned() };
-        arrivals.applied(&entry(vec![gone]));
+        arrivals.applied(&State::new(), &entry(vec![gone]));
         assert!(is_woken(&named) && is_woken(&other));
     }
 

@@ -183,7 +183,7 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
         let age_us = shared.clock.now().0 - shared.state.read().last_now().0;
         shared.readiness.lag(behind, age_us)
     };
-    let moved = shared.moved.age(behind, applied, shared.clock.now());
+    let moved = shared.moved.age(behind, applied, Micros(shared.clock.monotonic_us()));
     let (role, reason) = role(shared, cluster, &view, (behind, lag));
     let reason = reason.or_else(|| Readiness::stuck(behind, moved));
     Standing {

@@ -12,13 +12,14 @@ use parking_lot::{Mutex, RwLock};
 use queen_model::Flag;
 use queen_qlog::Damage;
 use queen_raft::{Cluster, Refused, Skipped};
+use queen_record::ids::Micros;
 use queen_state::State;
 use tokio::sync::{oneshot, watch};
 
 use crate::api::CallError;
 use crate::arrivals::Arrivals;
 use crate::backup::Backups;
-use crate::clock::LeaderClock;
+use crate::clock::{ClockMonitor, LeaderClock};
 use crate::cluster::{Moved, Readiness};
 use crate::cycle::{Command, Input};
 use crate::damage::DamageMet;
@@ -26,6 +27,7 @@ use crate::ephemeral::Ephemeral;
 use crate::inbox::{Inbox, NotTaken};
 use crate::lookup::{Lookup, Reader};
 use crate::machine::Machine;
+use crate::memory::Memory;
 use crate::metrics::BrokerMetrics;
 use crate::slow::SlowCommands;
 use crate::space::DiskGate;
@@ -81,6 +83,7 @@ pub(crate) struct Shared {
     pub(crate) disk_gate: DiskGate,
     /// The store, while the checkpoint thread owns it. Lock it before the state, never after.
     pub(crate) store: std::sync::Weak<Mutex<Box<dyn queen_store::Checkpoint>>>,
+    pub(crate) memory: Memory,
     /// Who wants a backup.
     pub(crate) backups: Backups,
     /// Figures of queues that are too large to be walked by a read.
@@ -136,8 +139,14 @@ impl Shared {
         }
     }
 
-    /// Refuses what makes storage grow by so many bytes while the disk has no room for it.
+    /// Refuses a write that adds data while memory or the disk is full.
     pub(crate) fn check_growth(&self, bytes: usize) -> Result<(), CallError> {
+        self.memory.check_growth()?;
+        self.check_disk(bytes)
+    }
+
+    /// Refuses what makes storage grow by so many bytes while the disk has no room for it.
+    pub(crate) fn check_disk(&self, bytes: usize) -> Result<(), CallError> {
         if self.disk_gate.takes(bytes as u64) {
             return Ok(());
         }
@@ -209,6 +218,8 @@ const FINISH_MAX: Duration = Duration::from_secs(20);
 
 /// Bytes of new dead letters that make a checkpoint due: it frees their memory.
 const CHECKPOINT_LETTER_BYTES: u64 = 8 << 20;
+/// An idle core wakes this often to notice a step of the clock.
+const SLEEP_MAX: Duration = Duration::from_millis(500);
 
 /// The core.
 pub(crate) struct Core {
@@ -219,6 +230,7 @@ pub(crate) struct Core {
     pub(crate) checkpoint_due: Sender<()>,
     pub(crate) checkpoint_bytes: u64,
     pub(crate) seen: Seen,
+    pub(crate) clock_monitor: ClockMonitor,
 }
 
 /// Counters as they were at the last report.
@@ -240,7 +252,7 @@ impl Core {
                 self.shared.inbox.take(&mut inputs);
             }
             let due = self.machine.next_due();
-            let now = self.shared.clock.now();
+            let now = self.read_clock();
             let idle =
                 inputs.is_empty() && due.is_none_or(|due| due > now) && !self.machine.has_work();
             if self.shared.failed.lock().is_some() {
@@ -251,10 +263,10 @@ impl Core {
                 return;
             }
             if idle {
-                let wait = due.map(|due| {
+                let wait = due.map_or(SLEEP_MAX, |due| {
                     Duration::from_micros(u64::try_from(due.0 - now.0).unwrap_or(0).max(1))
                 });
-                self.shared.inbox.sleep(wait);
+                self.shared.inbox.sleep(Some(wait.min(SLEEP_MAX)));
                 continue;
             }
             let started = Instant::now();
@@ -300,10 +312,11 @@ impl Core {
     fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<usize, String> {
         self.machine
             .set_default_retry_delay(self.shared.default_retry_delay_ms.load(Ordering::Acquire));
+        let now = self.read_clock();
         let metrics = &self.shared.metrics;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         metrics.drain_commands.record(inputs.len() as f64);
-        let now = self.shared.clock.now();
+        self.machine.set_budgets(self.shared.memory.budgets());
         self.machine.hold_growth(self.shared.disk_gate.is_closed());
         let round = self.machine.round_of(now, &mut *self.entropy, inputs)?;
         metrics.plan_seconds.record(round.took.plan.as_secs_f64());
@@ -336,6 +349,15 @@ impl Core {
         }
         self.report();
         Ok(round.answered)
+    }
+
+    fn read_clock(&mut self) -> Micros {
+        let reading = self.shared.clock.follow_wall();
+        self.machine.observe_clock(reading);
+        let ahead_us =
+            if self.machine.is_leading() { 0 } else { self.machine.cycle().ahead_of_log_us() };
+        self.clock_monitor.observe(&self.shared.clock, reading, ahead_us);
+        reading.now
     }
 
     fn role_changed(&self) {

@@ -11,6 +11,7 @@
 
 mod acks;
 mod admin;
+mod clock;
 mod command;
 mod ephemeral;
 mod flags;
@@ -53,6 +54,7 @@ use tokio::sync::oneshot;
 
 use crate::api::CallError;
 use crate::lookup::{Found, Lookup, Reader};
+use crate::memory::Budgets;
 use crate::tallies::Tallies;
 use acks::PendingAck;
 pub use acks::{AckCommand, AckDoneItem};
@@ -121,6 +123,8 @@ pub struct Cycle {
     proposed: u64,
     applied: u64,
     frontier: Frontier,
+    timeline: clock::Timeline,
+    budgets: Budgets,
     /// Whether a write that changes nothing still needs an entry (C6).
     confirms_leadership: bool,
     /// The last plan with such a write.
@@ -188,6 +192,8 @@ impl Cycle {
             proposed: state.applied().0,
             applied: state.applied().0,
             frontier: Frontier::default(),
+            timeline: clock::Timeline::default(),
+            budgets: Budgets::default(),
             confirms_leadership: false,
             confirming_plan: 0,
             pushes: Table::default(),
@@ -235,7 +241,12 @@ impl Cycle {
 
     /// This node's own clock moves on, whether it plans or not.
     pub fn clock(&mut self, now: Micros) {
-        self.requests.clock(now);
+        self.requests.clock(self.timeline.monotonic().unwrap_or(now));
+    }
+
+    pub(crate) fn set_budgets(&mut self, budgets: Budgets) {
+        self.budgets = budgets;
+        self.requests.bytes_max = Some(budgets.outcomes);
     }
 
     /// All other members read this catalogue of effects.
@@ -264,6 +275,7 @@ impl Cycle {
     ) -> Planned {
         let now = stamp.now;
         let mut draft = self.new_draft(state, stamp);
+        self.compensate_clock(state, &mut draft);
         self.engine.fire_due(now);
         self.expire_filter(state, now);
         self.engine.set_retry_context(self.retries.default_delay_ms, self.cluster_version(state));
@@ -391,6 +403,7 @@ impl Cycle {
     pub fn applied(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
         assert!(index.0 == self.applied + 1, "entry {index} is applied after {}", self.applied);
         self.applied = index.0;
+        self.timeline.applied(entry.now);
         self.engine.applied(index.0);
         self.overlay.retire(index.0);
         self.kv.retire(index.0);
@@ -413,6 +426,7 @@ impl Cycle {
     /// An entry of another node is applied: its hashes and its outcomes are of use here.
     pub fn followed(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
         self.passed(index);
+        self.timeline.applied(entry.now);
         self.expire_filter(state, entry.now);
         self.requests.applied(entry);
         let band = Band { from: index, to: index };
@@ -441,10 +455,12 @@ impl Cycle {
         let (is_stopping, tickets) = (self.stopping, self.tickets);
         let mut requests = std::mem::take(&mut self.requests);
         requests.begin_anew();
+        let (timeline, budgets) = (std::mem::take(&mut self.timeline), self.budgets);
         let default_delay_ms = self.retries.default_delay_ms;
         let (tallies, confirms_leadership) = (self.tallies.clone(), self.confirms_leadership);
         *self = Self { confirms_leadership, tallies, ..Self::new(state, filter, self.limits) };
         (self.stopping, self.tickets, self.requests) = (is_stopping, tickets, requests);
+        (self.timeline, self.budgets) = (timeline.after_role_change(), budgets);
         self.set_default_retry_delay(default_delay_ms);
     }
 
@@ -516,6 +532,7 @@ impl Cycle {
         !self.left_over.is_empty()
             || !self.proposed_retention.is_empty()
             || !self.revoke.is_empty()
+            || self.timeline.is_due()
             || self.waiters.any_woken(&self.engine)
             || self.may_sweep(state)
     }

@@ -19,6 +19,7 @@ mod inbox;
 mod letter_limits;
 pub mod lookup;
 pub mod machine;
+mod memory;
 pub mod metrics;
 mod node;
 pub mod offload;
@@ -41,7 +42,7 @@ mod views;
 
 pub use self::core::End;
 pub use checkpoint::StoreScrubPace;
-pub use clock::LeaderClock;
+pub use clock::{ClockReading, LeaderClock};
 pub use cluster::{Readiness, StateOwners};
 pub use node::{Node, NodeOptions, NodeParts, RetentionOptions, StartError};
 pub use scrub::ScrubPace;

@@ -15,9 +15,11 @@ use queen_record::layout::SYSTEM_LOG;
 use queen_state::State;
 
 use crate::arrivals::Arrivals;
+use crate::clock::ClockReading;
 use crate::cycle::{Command, Cycle, Input, RetentionDone, wants_digest};
 use crate::ephemeral::Ephemeral;
 use crate::lookup::{Lookup, Reader};
+use crate::memory::Budgets;
 use crate::views::Recent;
 
 /// A node's moving parts.
@@ -158,6 +160,15 @@ impl Machine {
     /// Timers that are due wait while the disk is full, as pushes do.
     pub(crate) fn hold_growth(&mut self, is_full: bool) {
         self.cycle.hold_growth(is_full);
+    }
+
+    /// Call before each round, with the reading whose time that round gets. Without it, a jump of the time ends leases.
+    pub fn observe_clock(&mut self, reading: ClockReading) {
+        self.cycle.observe_clock(reading);
+    }
+
+    pub(crate) fn set_budgets(&mut self, budgets: Budgets) {
+        self.cycle.set_budgets(budgets);
     }
 
     /// Whether this node plans: it is alone, or leads its cluster.
@@ -417,10 +428,10 @@ impl Machine {
         if let Some(recent) = &self.recent {
             recent.applied(&state, entry);
         }
-        drop(state);
         if let Some(arrivals) = &self.arrivals {
-            arrivals.applied(entry);
+            arrivals.applied(&state, entry);
         }
+        drop(state);
         if let Some(ephemeral) = &self.ephemeral {
             ephemeral.applied(entry);
         }

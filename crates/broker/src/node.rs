@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use crate::backup::{Backups, Snapshots, Stager};
 use crate::checkpoint::StoreScrubPace;
 use crate::cipher::{EncryptionKey, FingerprintError, Vault, VaultCounters, fingerprint};
-use crate::clock::LeaderClock;
+use crate::clock::{ClockMonitor, LeaderClock};
 use crate::cluster::{Moved, Readiness, StateOwners};
 use crate::core::{Core, End, Seen, Shared};
 use crate::cycle::{Cycle, CycleLimits, Input, hash_window_s};
@@ -36,6 +36,7 @@ use crate::ephemeral::Ephemeral;
 use crate::inbox::Inbox;
 use crate::lookup::{Lookup, Reader};
 use crate::machine::Machine;
+use crate::memory::Memory;
 use crate::metrics::{BrokerMetrics, EphemeralMetrics};
 use crate::prepare::{ClockIds, MintIds};
 use crate::recover::Kind;
@@ -274,6 +275,7 @@ impl Node {
             store: Arc::downgrade(&store),
             backups,
             disk_gate,
+            memory: Memory::new(storage.memory_limit_bytes),
             slow,
         });
         if options.store_scrub.at_start {
@@ -283,7 +285,9 @@ impl Node {
         shared.clock.begin_after(last_time);
         let ids = ids.unwrap_or_else(|| Arc::new(ClockIds::new(shared.clock.clone(), last_time)));
         let since = shared.clock.now().plus_seconds(-window_s);
-        let filter = recover::warm_filter(&opened.qlog, since)?;
+        let budgets = shared.memory.budgets();
+        shared.reader.unpacked().resize(budgets.unpacked);
+        let filter = recover::warm_filter_within(&opened.qlog, since, budgets.filter_table)?;
         let unverified =
             verify::sealed_files(&opened.qlog, storage.verify_bytes, &options.damage_accepted)?;
         let cycle = Cycle::new(&shared.state.read(), filter, options.cycle);
@@ -321,6 +325,7 @@ impl Node {
             checkpoint_due,
             checkpoint_bytes: options.durable_every_bytes,
             seen: Seen::default(),
+            clock_monitor: ClockMonitor::new(recorder),
         };
         let mut others = Vec::new();
         let goals = checkpoint::Goals { every: options.durable_every };
@@ -382,6 +387,18 @@ impl Node {
     /// What the edges call.
     pub fn api(&self) -> Arc<Broker> {
         self.api.clone()
+    }
+
+    /// Returns a function that sets the memory pressure. The broker does not measure it itself.
+    pub fn memory_pressure_hook(&self) -> impl Fn(crate::api::MemoryPressure) + Send + use<> {
+        let shared = self.shared.clone();
+        move |pressure| shared.memory.set_pressure(pressure)
+    }
+
+    /// Makes a waiting fetch that has read nothing return once another partition of its queue is written, but no sooner than
+    /// `after_ms` from its start. 0, the default, turns this off.
+    pub fn set_fetch_topic_wake(&self, after_ms: u64) {
+        self.shared.arrivals.set_topic_wake(after_ms);
     }
 
     /// To be called by every serving thread when it runs out of ready work: hands the core what gathered.

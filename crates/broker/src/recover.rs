@@ -198,7 +198,16 @@ fn check_reapplicable(disk: &Arc<dyn Disk>, qlog: &Path) -> Result<(), StartErro
 /// # Errors
 /// A damaged log.
 pub fn warm_filter(qlog: &Qlog, since: Micros) -> Result<DuplicateFilter, ReadError> {
-    let mut filter = DuplicateFilter::default();
+    warm_filter_within(qlog, since, usize::MAX)
+}
+
+/// Like [`warm_filter`], with tables of at most `table_bytes`.
+pub(crate) fn warm_filter_within(
+    qlog: &Qlog,
+    since: Micros,
+    table_bytes: usize,
+) -> Result<DuplicateFilter, ReadError> {
+    let mut filter = DuplicateFilter::with_table_limit(table_bytes);
     qlog.hashes_since(since, &mut |_, range, partition, hashes, created| {
         let band = Band { from: range.from, to: range.to };
         for hash in hashes {

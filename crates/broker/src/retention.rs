@@ -64,6 +64,7 @@ struct Closed;
 
 fn scan_slice(shared: &Shared, scanner: &mut Scanner) -> Result<(), Closed> {
     let now = shared.clock.own();
+    scanner.follow_clock(now);
     let mut walked = 0;
     while walked < SLICE && scanner.next_due() <= now {
         let visits = scanner.walk(&shared.state.read(), now, ROWS_PER_HOLD);

@@ -391,7 +391,12 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<KvOutcome, CallError> {
-        self.check_growth(sum_of(ops.iter().map(growth)))?;
+        // Consumers may need their locks to keep working under memory pressure.
+        let is_lock = ops.iter().all(|op| op.namespace == queen_model::LOCK_NAMESPACE);
+        match sum_of(ops.iter().map(growth)) {
+            Some(bytes) if is_lock => self.shared.check_disk(bytes)?,
+            bytes => self.check_growth(bytes)?,
+        }
         let mut request = self.shared_request(request);
         if !ops.iter().any(KvOp::is_write) {
             cluster::ready_to_read(&self.shared, deadline).await?;
@@ -601,6 +606,10 @@ impl Api for Broker {
 
     async fn seek(&self, seek: Seek, deadline: Duration) -> Result<Option<u64>, CallError> {
         self.seek_group(seek, deadline).await
+    }
+
+    fn memory_pressure(&self) -> crate::api::MemoryPressure {
+        self.shared.memory.pressure()
     }
 
     fn health(&self) -> Health {

@@ -23,6 +23,8 @@ pub struct StorageOptions {
     pub dlq_max_bytes: u64,
     /// Seconds for which a dead letter is kept; 0 is unlimited.
     pub dlq_max_age_s: u64,
+    /// The memory limit of the process. Caches are sized to fit it.
+    pub memory_limit_bytes: Option<u64>,
 }
 
 impl Default for StorageOptions {
@@ -35,6 +37,7 @@ impl Default for StorageOptions {
             dlq_max_rows: 0,
             dlq_max_bytes: 0,
             dlq_max_age_s: 0,
+            memory_limit_bytes: None,
         }
     }
 }

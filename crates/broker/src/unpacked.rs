@@ -39,6 +39,10 @@ impl Unpacked {
         Self::with(BYTES_MAX)
     }
 
+    pub(crate) fn resize(&self, bytes_max: u64) {
+        self.0.set_capacity(bytes_max);
+    }
+
     fn with(bytes_max: u64) -> Self {
         let mut options = OptionsBuilder::new();
         options.estimated_items_capacity(RECORDS).weight_capacity(bytes_max).shards(SHARDS);

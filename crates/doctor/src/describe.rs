@@ -186,6 +186,7 @@ pub fn describe_effect(effect: &Effect) -> Described {
             vec![("query", text(query)), ("partition", number(partition.0)), ("key", text(key))]
         }
         Effect::Delivery(effect) => queen_state::describe_delivery(effect),
+        Effect::LocksExtend { by_us } => vec![("byUs", number(*by_us))],
         Effect::CatalogueSet { version } => vec![("version", number(*version))],
         Effect::EphemeralSet(set) => queen_state::describe_ephemeral(set),
         Effect::FlagSet { flag, is_on } => {

@@ -55,7 +55,7 @@ pub fn examine_with(
 ) -> io::Result<Report> {
     let mut figures = Figures::default();
     let mut findings = Findings::default();
-    let files = all_files(&**disk, &target.dir)?;
+    let files = all_files(&**disk, &target.dir, &mut findings)?;
     figures.files = files.len() as u64;
     for file in &files {
         // What cannot be opened is reported by whoever needs it.
@@ -201,13 +201,18 @@ fn store(disk: &ScratchDisk, target: &Target, findings: &mut Findings, figures: 
     }
 }
 
-/// Every file below a directory, by path.
-fn all_files(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
+/// Every file below a directory. An unreadable subdirectory is only noted: if a node needs it, the start fails on it.
+fn all_files(disk: &dyn Disk, dir: &Path, findings: &mut Findings) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in disk.list(dir)? {
         let path = dir.join(&entry.name);
         if entry.is_dir {
-            files.extend(all_files(disk, &path)?);
+            match all_files(disk, &path, findings) {
+                Ok(below) => files.extend(below),
+                Err(error) => {
+                    findings.add(Severity::Note, &path, None, format!("cannot be listed: {error}"));
+                }
+            }
         } else {
             files.push(path);
         }
@@ -223,7 +228,9 @@ fn no_data(disk: &dyn Disk, target: &Target, findings: &mut Findings) -> io::Res
     }
     let mut what = "no node's data is in this directory: a start would begin anew".to_owned();
     for entry in disk.list(dir)? {
-        if entry.is_dir && disk.exists(&dir.join(&entry.name).join("qlog"))? {
+        if entry.is_dir
+            && disk.exists(&dir.join(&entry.name).join("qlog")).is_ok_and(|is_there| is_there)
+        {
             what = format!("{what}; the data directory is {}", dir.join(&entry.name).display());
             break;
         }

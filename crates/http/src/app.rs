@@ -27,10 +27,12 @@ use crate::budget::{AnswerBudget, FREE_BYTES, MIRROR_BYTES_MAX, Room, Taker};
 use crate::error::{Answer, ApiError};
 use crate::forward::{Forwarder, NotForwarded};
 use crate::gate::Gate;
+use crate::guard::{self, Guard, LoadLimits};
 use crate::options::AppOptions;
 use crate::origin;
 use crate::query::Query;
 use crate::routes::{self, Op, Route, ephemeral, kv, members, pop, switches, timers};
+use crate::server::overflow::Overflowed;
 use crate::stats::{self, HttpStats};
 use crate::{parameters, tenancy, warning};
 
@@ -77,6 +79,7 @@ pub struct App<A> {
     answers: AnswerBudget,
     forwarder: Forwarder,
     warnings: warning::Publisher,
+    pub(crate) guard: Guard,
 }
 
 /// A call whose body is there.
@@ -101,6 +104,9 @@ struct Admitted {
 pub(crate) struct Call<'a, A> {
     pub(crate) gate: &'a Gate<A>,
     pub(crate) options: &'a AppOptions,
+    pub(crate) guard: &'a Guard,
+    /// False on a connection beyond the limit.
+    pub(crate) may_wait: bool,
     pub(crate) query: Query<'a>,
     pub(crate) tenant: Tenant,
     pub(crate) bodies: &'a BodyBudget,
@@ -178,7 +184,25 @@ impl<A: Api> App<A> {
     pub fn new(gate: Arc<Gate<A>>, options: AppOptions) -> Self {
         let bodies = BodyBudget::new(options.body_bytes_max);
         let (answers, forwarder) = (AnswerBudget::default(), Forwarder::default());
-        Self { gate, options, bodies, answers, forwarder, warnings: warning::Publisher::default() }
+        Self {
+            gate,
+            options,
+            bodies,
+            answers,
+            forwarder,
+            warnings: warning::Publisher::default(),
+            guard: Guard::default(),
+        }
+    }
+
+    /// Applies load limits, and registers their metrics.
+    #[must_use]
+    pub fn with_limits(mut self, limits: LoadLimits, recorder: &dyn metrics::Recorder) -> Self {
+        if let Some(bytes) = limits.memory_bytes {
+            self.bodies = self.bodies.at_most(bytes / 8);
+            self.answers = AnswerBudget::at_most(bytes / 8);
+        }
+        Self { guard: Guard::new(limits, recorder), ..self }
     }
 
     /// Answers one request; every failure is an answer too. Once `stopping` completes, no body is waited for.
@@ -192,10 +216,11 @@ impl<A: Api> App<A> {
         B: Body<Data = Bytes> + Send,
         B::Error: Display,
     {
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
         let found = Route::find(&parts.method, parts.uri.path());
         let spec = found.as_ref().ok().map(|route| route.spec);
         let op = spec.map(|spec| spec.op);
+        let _parked = op.is_some_and(pop::is_about).then(|| self.guard.park(&mut parts));
         // A future that panicked is never polled again, so no half-done state of it is used. The broker behind it guards its own:
         // it aborts the process when one of its threads panics.
         let answer = pin!(
@@ -213,6 +238,7 @@ impl<A: Api> App<A> {
                 if let Some(op) = op {
                     self.options.metrics.refused(op, error.status());
                 }
+                self.guard.memory_refused.increment(error.is_memory_pressure().into());
                 let error = match op {
                     Some(op) if members::is_about(op) => error.into_not_ok(),
                     Some(op) if kv::is_about(op) => error.into_kv(),
@@ -256,6 +282,11 @@ impl<A: Api> App<A> {
             return Err(ApiError::cross_site());
         }
         members::check_tenant(route.spec.op, tenant)?;
+        let pressure = self.gate.api().map(A::memory_pressure).unwrap_or_default();
+        if let Err(refused) = guard::check_memory(route.spec, pressure) {
+            let bytes = self.expected(&body)?;
+            return Err(Box::pin(Self::refuse(refused, body, bytes)).await);
+        }
         // Before the body is read: where it goes decides what is done with it.
         let wait = members::leader_wait(route.spec.op, parts.uri.query(), LEADER_WAIT);
         let leader = match route.spec.op {
@@ -361,7 +392,12 @@ impl<A: Api> App<A> {
             if is_admitted && admission.is_none() {
                 admission = Some(self.room(body.len(), stopping.as_mut()).await?);
             }
+            // A fetch takes its slot itself, and only if it does not wait.
+            let is_heavy = route.spec.op != Op::Fetch && guard::is_heavy_read(route.spec);
+            let _slot = if is_heavy { Box::pin(self.guard.heavy_read()).await? } else { None };
             let call = Call {
+                guard: &self.guard,
+                may_wait: parts.extensions.get::<Overflowed>().is_none(),
                 gate: &self.gate,
                 options: &self.options,
                 query: Query::new(parts.uri.query()),

@@ -39,6 +39,8 @@ pub(crate) struct BodyLimit {
 #[derive(Debug)]
 pub(crate) struct BodyBudget {
     units: Semaphore,
+    /// The most that one reservation counts.
+    units_max: usize,
     wait: Duration,
 }
 
@@ -61,7 +63,19 @@ impl BodyBudget {
 
     fn of(bytes: usize, wait: Duration) -> Self {
         let units = bytes.div_ceil(UNIT_BYTES).min(Semaphore::MAX_PERMITS);
-        Self { units: Semaphore::new(units), wait }
+        Self { units: Semaphore::new(units), units_max: usize::MAX, wait }
+    }
+
+    /// Shrinks the budget to `bytes`. One reservation counts at most half of it, so that a body of any size can still be
+    /// read and decompressed.
+    pub(crate) fn at_most(self, bytes: u64) -> Self {
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let units = (bytes / UNIT_BYTES).min(self.units.available_permits());
+        Self { units: Semaphore::new(units), units_max: units / 2, ..self }
+    }
+
+    fn units_for(&self, bytes: usize) -> usize {
+        bytes.div_ceil(UNIT_BYTES).min(self.units_max)
     }
 
     /// Makes a part as large as this, at once or not at all: who holds a part already must not wait for others that do.
@@ -70,7 +84,7 @@ impl BodyBudget {
     /// 429 when there is no room.
     pub(crate) fn grow<'a>(&'a self, room: &mut Room<'a>, bytes: usize) -> Result<(), ApiError> {
         let held = room.as_ref().map_or(0, SemaphorePermit::num_permits);
-        let missing = u32::try_from(bytes.div_ceil(UNIT_BYTES).saturating_sub(held));
+        let missing = u32::try_from(self.units_for(bytes).saturating_sub(held));
         let missing = missing.unwrap_or(u32::MAX);
         if missing == 0 {
             return Ok(());
@@ -86,7 +100,7 @@ impl BodyBudget {
 
     /// The first part of a body, waited for.
     async fn reserve(&self, bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
-        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
+        let units = u32::try_from(self.units_for(bytes)).unwrap_or(u32::MAX);
         match tokio::time::timeout(self.wait, self.units.acquire_many(units)).await {
             Ok(Ok(room)) => Ok(room),
             // The semaphore is never closed.

@@ -123,6 +123,11 @@ impl Default for AnswerBudget {
 }
 
 impl AnswerBudget {
+    /// The default budget, or `bytes` if that is less.
+    pub(crate) fn at_most(bytes: u64) -> Self {
+        Self::of(Limits { bytes_max: bytes.min(LIMITS.bytes_max), ..LIMITS })
+    }
+
     fn of(limits: Limits) -> Self {
         Self(Arc::new(Shared { ledger: Mutex::default(), freed: Notify::new(), limits }))
     }

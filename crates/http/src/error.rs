@@ -381,6 +381,10 @@ impl ApiError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, Shape::Coded(code), text).retry_after(1)
     }
 
+    pub(crate) fn is_memory_pressure(&self) -> bool {
+        self.shape == Shape::Coded("memory_pressure")
+    }
+
     fn body(&self) -> Bytes {
         let mut json = Json::with_capacity(self.text.len() + 64);
         json.raw("{");
@@ -490,6 +494,11 @@ impl From<CallError> for ApiError {
             // Of the same call, which has not ended yet.
             CallError::UnderWay => Self::unavailable("retry", text).unplaced(),
             // The code for "this node could not bring the call to a leader": ask another, or again.
+            CallError::NotServing(_) if error.is_memory_pressure() => {
+                // Random, so that refused clients do not all return at once.
+                let seconds = 1 + u32::from(crate::attempt::new_id().0[15]) % 5;
+                Self::unavailable("memory_pressure", text).retry_after(seconds)
+            }
             CallError::NotServing(_) => Self::unavailable("retry", text),
             CallError::Overloaded { retry_after_s } => {
                 let status = StatusCode::TOO_MANY_REQUESTS;

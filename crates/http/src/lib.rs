@@ -34,6 +34,7 @@ mod conn;
 mod error;
 mod forward;
 mod gate;
+mod guard;
 mod json;
 mod metrics;
 mod openapi;
@@ -56,10 +57,12 @@ pub use auth::{
     Keeper, Role, RoleNames, Roles, UnknownAlgorithm,
 };
 pub use gate::Gate;
+pub use guard::LoadLimits;
 pub use metrics::HttpMetrics;
 pub use openapi::{document_text as api_document, markdown as api_markdown};
 pub use options::{AppOptions, KvLimits, ServeOptions, Source, SubscribeDefault, TimerLimits};
 pub use rates::{KvRates, Rate};
 pub use routes::history::NodeHistory;
+pub use server::overflow::OVERFLOW_CONNECTIONS_MAX;
 pub use server::serve;
 pub use stats::HttpStats;

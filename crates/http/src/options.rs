@@ -145,7 +145,7 @@ impl fmt::Debug for AppOptions {
 /// The settings of the listener.
 #[derive(Clone, Copy, Debug)]
 pub struct ServeOptions {
-    /// Open connections at most; further ones wait in the kernel's backlog.
+    /// Connections that may stay open. A few more are accepted for one request each.
     pub connections_max: u32,
     /// How long a request head may take from its first byte; also from connecting to the first byte.
     pub head_timeout: Duration,

@@ -4,6 +4,8 @@
 //! `stop_timeout` drop what is left. Parked pops end at once because the broker answers them. A request that
 //! has not arrived as a whole is not waited for: nothing of it was accepted.
 
+pub(crate) mod overflow;
+
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
@@ -20,12 +22,13 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use queen_broker::api::Api;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tracing::{debug, warn};
 
 use crate::app::App;
 use crate::conn::{Activity, Deadlines, TimedStream};
 use crate::options::ServeOptions;
+use overflow::{Overflowed, SILENCE_MAX, Slot, Slots};
 
 /// Bytes of a request head at most; more is answered 431.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -58,9 +61,11 @@ pub async fn serve<A: Api>(
     options: ServeOptions,
     shutdown: impl Future<Output = ()>,
 ) {
-    let permits = Arc::new(Semaphore::new(options.connections_max as usize));
+    let mut slots = Slots::new(options.connections_max);
+    let permits = Arc::clone(&slots.all);
+    app.guard.connections_max.set(options.connections_max);
     let (phase, watched) = watch::channel(Phase::Serving);
-    let builder = Arc::new(builder());
+    let (keep_alive, one_request) = (Arc::new(builder(true)), Arc::new(builder(false)));
     let mut shutdown = pin!(shutdown);
     loop {
         let next = async {
@@ -74,12 +79,20 @@ pub async fn serve<A: Api>(
         };
         match accepted {
             Ok((stream, _)) => {
+                let slot = slots.assign();
+                let (builder, options) = if matches!(slot, Slot::Regular { .. }) {
+                    (&keep_alive, options)
+                } else {
+                    app.guard.overflowed.increment(1);
+                    (&one_request, ServeOptions { head_timeout: SILENCE_MAX, ..options })
+                };
                 let connection = Connection {
                     app: Arc::clone(&app),
-                    builder: Arc::clone(&builder),
+                    builder: Arc::clone(builder),
                     phase: watched.clone(),
                     options,
                     permit,
+                    slot,
                 };
                 tokio::spawn(connection.run(stream));
             }
@@ -92,20 +105,21 @@ pub async fn serve<A: Api>(
     }
     drop(listener);
     phase.send_replace(Phase::Finishing);
-    let all_closed = permits.acquire_many(options.connections_max);
+    let all_closed = permits.acquire_many(slots.total);
     if tokio::time::timeout(options.stop_timeout, all_closed).await.is_err() {
-        let left = options.connections_max as usize - permits.available_permits();
+        let left = slots.total as usize - permits.available_permits();
         warn!(connections = left, "connections are dropped: their requests did not finish in time");
         phase.send_replace(Phase::Dropping);
     }
 }
 
-fn builder() -> auto::Builder<TokioExecutor> {
+fn builder(keep_alive: bool) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     // The timer is for HTTP/1 too: hyper panics when a default of its own needs one and there is none.
     builder
         .http1()
         .timer(TokioTimer::new())
+        .keep_alive(keep_alive)
         .header_read_timeout(None)
         // Without pipeline_flush: it keeps an answer back while bytes of another request are there, also
         // the answer to a head that was refused, which then never leaves.
@@ -138,11 +152,16 @@ struct Connection<A> {
     phase: watch::Receiver<Phase>,
     options: ServeOptions,
     permit: Option<OwnedSemaphorePermit>,
+    slot: Slot,
 }
 
 impl<A: Api> Connection<A> {
     async fn run(self, stream: TcpStream) {
-        let Self { app, builder, mut phase, options, permit } = self;
+        let Self { app, builder, mut phase, options, permit, slot } = self;
+        let open = app.guard.connections.clone();
+        open.increment(1);
+        let first_request = Notify::new();
+        let (kind, started) = (&slot, &first_request);
         if let Err(error) = stream.set_nodelay(true) {
             // The client is gone already; the first read says so too.
             debug!(%error, "TCP_NODELAY not set");
@@ -155,7 +174,15 @@ impl<A: Api> Connection<A> {
         };
         let stream = TimedStream::new(stream, Arc::clone(&activity), deadlines);
         let (told, of_service) = (phase.clone(), Arc::clone(&activity));
-        let service = service_fn(move |request: Request<Incoming>| {
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            let mut turns = None;
+            if let Slot::Overflow(shared) = kind {
+                request.extensions_mut().insert(Overflowed);
+                turns = (!overflow::is_probe(request.uri().path())).then(|| Arc::clone(shared));
+                if request.version() == Version::HTTP_2 {
+                    started.notify_one();
+                }
+            }
             let waits = request.uri().path().starts_with(POPS);
             let running = of_service.start(request.version() == Version::HTTP_2, waits);
             let (app, mut told) = (Arc::clone(&app), told.clone());
@@ -165,7 +192,11 @@ impl<A: Api> Connection<A> {
                     // A lost sender is a server that is gone: a stop too.
                     drop(told.wait_for(|phase| *phase != Phase::Serving).await);
                 };
-                let answer = app.handle(request, &activity.taker, stopping).await;
+                let handled = pin!(app.handle(request, &activity.taker, stopping));
+                let answer = match &turns {
+                    Some(turns) => Box::pin(overflow::in_turn(turns, handled)).await,
+                    None => handled.await,
+                };
                 if answer.headers().contains_key(CONNECTION) {
                     activity.leaves_unread.store(true, Ordering::Relaxed);
                 }
@@ -182,6 +213,7 @@ impl<A: Api> Connection<A> {
                     }
                     break;
                 }
+                () = first_request.notified() => connection.as_mut().graceful_shutdown(),
                 () = activity.taker.ended() => {
                     debug!("connection ended: its client takes no answer, and others wait for room");
                     break;
@@ -195,6 +227,7 @@ impl<A: Api> Connection<A> {
                 }
             }
         }
+        open.decrement(1);
         drop(permit);
     }
 }

@@ -43,17 +43,23 @@ impl Clock for SystemClock {
 /// A clock that stands still until a test moves it; both readings move together.
 pub struct ManualClock {
     now_us: AtomicI64,
+    wall_offset_us: AtomicI64,
 }
 
 impl ManualClock {
     /// A clock standing at `now_us`.
     pub fn new(now_us: i64) -> Self {
-        Self { now_us: AtomicI64::new(now_us) }
+        Self { now_us: AtomicI64::new(now_us), wall_offset_us: AtomicI64::new(0) }
     }
 
     /// Moves the clock forward by `delta_us`.
     pub fn advance_us(&self, delta_us: i64) {
         self.now_us.fetch_add(delta_us, Ordering::SeqCst);
+    }
+
+    /// Steps the wall clock alone, as an operator or NTP does.
+    pub fn step_wall_us(&self, delta_us: i64) {
+        self.wall_offset_us.fetch_add(delta_us, Ordering::SeqCst);
     }
 
     /// Puts the clock at `now_us`.
@@ -64,7 +70,7 @@ impl ManualClock {
 
 impl Clock for ManualClock {
     fn wall_us(&self) -> i64 {
-        self.now_us.load(Ordering::SeqCst)
+        self.now_us.load(Ordering::SeqCst) + self.wall_offset_us.load(Ordering::SeqCst)
     }
 
     fn monotonic_us(&self) -> i64 {

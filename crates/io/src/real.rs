@@ -115,6 +115,14 @@ impl Disk for RealDisk {
     }
 }
 
+/// Whether an entry could not be opened or listed because of its type, its name or its permissions.
+pub fn is_inaccessible(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::PermissionDenied | ErrorKind::NotFound | ErrorKind::InvalidInput
+    ) || Errno::from_io_error(error) == Some(Errno::LOOP)
+}
+
 fn not_regular() -> io::Error {
     io::Error::new(ErrorKind::InvalidInput, "is not a regular file")
 }

@@ -113,6 +113,13 @@ impl Dir {
     ) -> io::Result<&mut BTreeMap<String, Node>> {
         let names = self.load(disk)?;
         let Some((first, rest)) = path.split_first() else { return Ok(names) };
+        // A path may lead through a symbolic link to a directory, which is listed as a file.
+        if let Some(Node::File(file)) = names.get(first)
+            && let Some(link) = file.below().filter(|link| disk.list(link).is_ok())
+        {
+            let dir = Self { below: Some(link.to_path_buf()), names: None };
+            names.insert(first.clone(), Node::Dir(dir));
+        }
         match names.get_mut(first) {
             Some(Node::Dir(dir)) => dir.names(disk, rest),
             Some(Node::File(_)) => Err(Errno::NOTDIR.into()),

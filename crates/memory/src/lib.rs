@@ -49,6 +49,16 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+/// Returns freed memory of both allocators to the system now. An idle process would otherwise keep it. Takes milliseconds.
+pub fn release() {
+    unsafe extern "C" {
+        fn mi_collect(force: bool);
+    }
+    // SAFETY: this is mimalloc's declaration. It may be called on any thread, and moves nothing that is in use.
+    unsafe { mi_collect(true) };
+    trim();
+}
+
 /// What both allocators have handed out and not got back, in bytes, in a process whose allocator is [`Allocator`].
 pub fn in_use_bytes() -> u64 {
     counts::in_use() + c::in_use()

@@ -315,6 +315,11 @@ pub enum Effect {
     CursorSet(CursorSet),
     /// Retry options, retry state or the recipient of a message change.
     Delivery(DeliveryEffect),
+    /// Every key in [`crate::LOCK_NAMESPACE`] expires later and keeps its version. Needs cluster version 7.
+    LocksExtend {
+        /// The size of the forward clock step that this compensates.
+        by_us: i64,
+    },
     /// A cursor row is removed.
     CursorDelete {
         /// The partition.
@@ -414,6 +419,7 @@ impl Effect {
             Self::CursorSet(_) => "cursor set",
             Self::Delivery(effect) => effect.name(),
             Self::CursorDelete { .. } => "cursor delete",
+            Self::LocksExtend { .. } => "locks extend",
             Self::DlqInsert(_) => "dead letter",
             Self::DlqDelete { .. } => "dead letter delete",
             Self::KvPut(_) => "key put",

@@ -58,6 +58,7 @@ fn kind_and_version(effect: &Effect) -> (u16, u16) {
         Effect::CursorSet(_) => (8, 1),
         Effect::Delivery(effect) => (effect.kind(), OWN),
         Effect::CursorDelete { .. } => (9, 1),
+        Effect::LocksExtend { .. } => (0x8030, OWN),
         Effect::Watermark(_) => (12, OWN),
         Effect::DlqInsert(letter) if letter.encrypted => (10, OWN),
         Effect::DlqInsert(_) => (10, 1),
@@ -82,6 +83,7 @@ fn kind_and_version(effect: &Effect) -> (u16, u16) {
 fn encode_body(effect: &Effect, out: &mut Vec<u8>) {
     match effect {
         Effect::Noop => {}
+        Effect::LocksExtend { by_us } => out.put_i64(*by_us),
         Effect::Delivery(effect) => effect.encode(out),
         Effect::QueueUpsert { tenant, queue, id, options, created } => {
             out.put_tenant(*tenant);
@@ -188,6 +190,7 @@ fn decode_body(kind: u16, version: u16, body: &mut Take<'_>) -> Result<Effect, D
             created: Micros(body.i64("created")?),
         }),
         (6, 1) => Effect::PartitionDelete { id: PartitionId(body.u64("partition id")?) },
+        (0x8030, OWN) => Effect::LocksExtend { by_us: body.i64("extension")? },
         (7, 1) => Effect::Append(decode_append(body)?),
         (8, 1..=3) => Effect::CursorSet(decode_cursor(version, body)?),
         (delivery::QUEUE_RETRY..=delivery::ADDRESS, OWN) => {

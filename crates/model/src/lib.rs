@@ -39,3 +39,6 @@ pub use refusal::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX};
 pub use retry::{
     DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPatch, RetryPolicy, RetryState,
 };
+
+/// The key namespace that holds the permits of locks and semaphores.
+pub const LOCK_NAMESPACE: &str = "queen-locks";

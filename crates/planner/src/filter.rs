@@ -134,17 +134,29 @@ fn fingerprint(key: u64) -> u32 {
 }
 
 /// Which hashes may have been stored lately, over all partitions.
-#[derive(Default)]
 pub struct DuplicateFilter {
     generations: Vec<Generation>,
+    slots_max: usize,
+}
+
+impl Default for DuplicateFilter {
+    fn default() -> Self {
+        Self::with_table_limit(usize::MAX)
+    }
 }
 
 impl DuplicateFilter {
+    /// An empty filter that grows by at most `bytes` at a time.
+    pub fn with_table_limit(bytes: usize) -> Self {
+        let slots = (bytes / size_of::<u32>()).clamp(SLOTS_MIN, SLOTS_MAX);
+        Self { generations: Vec::new(), slots_max: 1 << slots.ilog2() }
+    }
+
     /// Notes a stored hash; `band` is the entry that stored it, or the run of entries it stands in.
     pub fn insert(&mut self, partition: PartitionId, hash: TxHash, band: Band, created: Micros) {
         if self.generations.last().is_none_or(Generation::is_full) {
             let last = self.generations.last().map_or(0, |last| last.slots.len());
-            let slots = (last * 2).clamp(SLOTS_MIN, SLOTS_MAX);
+            let slots = (last * 2).clamp(SLOTS_MIN, self.slots_max);
             self.generations.push(Generation::new(slots, created));
         }
         if let Some(generation) = self.generations.last_mut() {
@@ -179,7 +191,7 @@ impl DuplicateFilter {
             && last.opened < close_before
         {
             // As large as what came in meanwhile: a quiet time makes the next one small again.
-            let slots = (last.held * 2).next_power_of_two().clamp(SLOTS_MIN, SLOTS_MAX);
+            let slots = (last.held * 2).next_power_of_two().clamp(SLOTS_MIN, self.slots_max);
             self.generations.push(Generation::new(slots, last.newest));
         }
     }

@@ -1,10 +1,12 @@
 //! What the new directory is made of: records, rows, and files of neither kind.
 
 use std::collections::VecDeque;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use queen_broker::backup::STAGING;
+use queen_doctor::{Finding, Severity};
 use queen_io::{Disk, OpenMode};
 use queen_qlog::{Anew, AnewLogs, DurablePoint};
 use queen_record::layout::Layout;
@@ -20,7 +22,8 @@ const ROWS: usize = 256;
 /// Bytes of other files copied at once.
 const PIECE: usize = 1 << 20;
 /// What is made anew, by this or by a start, and what means nothing at rest.
-const NOT_COPIED: [&str; 6] = ["qlog", "store", "queen.lock", "ballast", "ENCRYPTION.tmp", STAGING];
+const NOT_COPIED: [&str; 7] =
+    ["lost+found", "qlog", "store", "queen.lock", "ballast", "ENCRYPTION.tmp", STAGING];
 
 /// What was copied.
 pub(crate) struct Copied {
@@ -98,21 +101,49 @@ impl Iterator for AllRows<'_> {
     }
 }
 
-/// Copies every other file of the old directory, durably but for the names in `to` itself.
-pub(crate) fn others(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), RelayoutError> {
+/// Copies every other file of the old directory, durably but for the names in `to` itself. Returns a note for each entry that
+/// cannot be opened, such as a symbolic link or a socket. The start has already opened every file that a node needs.
+pub(crate) fn others(
+    disk: &dyn Disk,
+    from: &Path,
+    to: &Path,
+) -> Result<Vec<Finding>, RelayoutError> {
+    let mut skipped = Vec::new();
     for entry in disk.list(from).map_err(RelayoutError::io(from, "list"))? {
         if !NOT_COPIED.contains(&&*entry.name) {
-            one(disk, &from.join(&entry.name), &to.join(&entry.name), entry.is_dir)?;
+            one(disk, &from.join(&entry.name), &to.join(&entry.name), entry.is_dir, &mut skipped)?;
         }
     }
-    Ok(())
+    Ok(skipped)
 }
 
-fn one(disk: &dyn Disk, from: &Path, to: &Path, is_dir: bool) -> Result<(), RelayoutError> {
+/// Why an entry cannot be copied, if its type, name or permissions prevent it. Other errors are left to fail the copy.
+fn obstacle(disk: &dyn Disk, path: &Path, is_dir: bool) -> Option<io::Error> {
+    let error = if is_dir { disk.list(path).err() } else { disk.open(path, OpenMode::Read).err() };
+    error.filter(queen_io::is_inaccessible)
+}
+
+fn one(
+    disk: &dyn Disk,
+    from: &Path,
+    to: &Path,
+    is_dir: bool,
+    skipped: &mut Vec<Finding>,
+) -> Result<(), RelayoutError> {
+    if let Some(error) = obstacle(disk, from, is_dir) {
+        skipped.push(Finding {
+            severity: Severity::Note,
+            file: from.to_path_buf(),
+            offset: None,
+            what: format!("not copied, because it is not a readable file or directory: {error}"),
+            advice: "move it yourself before you remove the old directory",
+        });
+        return Ok(());
+    }
     if is_dir {
         disk.create_dir(to).map_err(RelayoutError::io(to, "create"))?;
         for entry in disk.list(from).map_err(RelayoutError::io(from, "list"))? {
-            one(disk, &from.join(&entry.name), &to.join(&entry.name), entry.is_dir)?;
+            one(disk, &from.join(&entry.name), &to.join(&entry.name), entry.is_dir, skipped)?;
         }
         return disk.sync_dir(to).map_err(RelayoutError::io(to, "sync"));
     }
@@ -144,6 +175,9 @@ pub(crate) fn other_bytes(disk: &dyn Disk, from: &Path) -> Result<u64, RelayoutE
 }
 
 fn bytes_of(disk: &dyn Disk, path: &Path, is_dir: bool) -> Result<u64, RelayoutError> {
+    if obstacle(disk, path, is_dir).is_some() {
+        return Ok(0);
+    }
     if !is_dir {
         let len = disk.open(path, OpenMode::Read).and_then(|file| file.len());
         return len.map_err(RelayoutError::io(path, "open"));

@@ -143,7 +143,7 @@ fn make(
     let mut store = open_store(&partial.join("store"))?;
     copy::rows(&mut old.opened.state, &anew.point, &mut *store, progress)?;
     drop(store);
-    copy::others(&**disk, &job.from.dir, partial)?;
+    let skipped = copy::others(&**disk, &job.from.dir, partial)?;
     disk.sync_dir(partial).map_err(RelayoutError::io(partial, "sync"))?;
 
     let differs = |what| RelayoutError::Differs { dir: partial.to_path_buf(), what };
@@ -162,7 +162,8 @@ fn make(
     let logs = (old.opened.qlog.stats().logs, new.opened.qlog.stats().logs);
     // The doctor has one of its own.
     drop(new);
-    let doctor = verdict(disk, &target, progress)?;
+    let mut doctor = verdict(disk, &target, progress)?;
+    doctor.findings.extend(skipped);
     Ok((tallies, dead_bytes, logs, doctor))
 }
 

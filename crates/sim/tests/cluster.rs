@@ -36,6 +36,13 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
+fn leases_survive_clock_steps_and_leaders_with_other_clocks() {
+    let report = run(&Plan { seconds: 20, faults: Faults::Only("clock".to_owned()), ..plan(2) });
+    check(&report);
+    assert!(report.count("fault clock") >= 3, "{report:?}");
+}
+
+#[test]
 fn five_nodes_lose_power_and_nothing_else() {
     let faults = Faults::Only("power".to_owned());
     let report = run(&Plan { nodes: 5, seconds: 20, faults, ..plan(3) });

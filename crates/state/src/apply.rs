@@ -110,6 +110,7 @@ impl State {
                 self.put_kv(put)
             }
             Effect::KvDelete { tenant, namespace, key } => self.delete_kv(*tenant, namespace, key),
+            Effect::LocksExtend { by_us } => self.extend_locks(*by_us),
             Effect::TimerSet(timer) => self.set_timer(timer),
             Effect::TimerDelete { tenant, queue, key } => self.delete_timer(*tenant, queue, key),
             Effect::QuerySet(query) => self.set_query(query),

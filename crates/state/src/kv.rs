@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use queen_model::KvPut;
+use queen_model::{KvPut, LOCK_NAMESPACE};
 use queen_record::ids::{Micros, Tenant};
 use triomphe::ThinArc;
 
@@ -481,6 +481,27 @@ impl State {
     /// How much the keys of a tenant are.
     pub fn kv_totals(&self, tenant: Tenant) -> KvTotals {
         self.kv.totals(tenant)
+    }
+
+    /// The lock permits of all tenants, including expired ones.
+    pub fn locks(&self) -> impl Iterator<Item = (Tenant, KvView<'_>)> + '_ {
+        self.kv.names.keys().flat_map(|tenant| {
+            self.kv_from(*tenant, LOCK_NAMESPACE, Bound::Unbounded).map(|row| (*tenant, row))
+        })
+    }
+
+    pub(crate) fn extend_locks(&mut self, by_us: i64) -> Result<(), String> {
+        let extended = self.locks().map(|(tenant, row)| KvPut {
+            tenant,
+            namespace: LOCK_NAMESPACE.to_owned(),
+            key: row.key().to_owned(),
+            value: row.value().to_vec().into(),
+            version: row.version(),
+            expires: row.expires().map(|at| Micros(at.0.saturating_add(by_us))),
+            created: row.created(),
+            updated: row.updated(),
+        });
+        extended.collect::<Vec<_>>().iter().try_for_each(|put| self.put_kv(put))
     }
 
     /// Writes a key; the caller has checked the version.

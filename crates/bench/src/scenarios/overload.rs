@@ -55,19 +55,7 @@ pub(super) async fn overload(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let before = peak(bed, &node, "before").await?;
     let [before_msg_s, before_req_s] = ["push_msg_s", "push_req_s"].map(|name| before.value(name));
     line.adopt("peak_", before);
-    let offered = before_req_s * FACTOR;
-    // A refused request holds its connection for the hold, and half of them for the second after it.
-    let hold_s = f64::from(ADMIT_HOLD_MS) / 1e3;
-    let each_s = 0.5 / hold_s + 0.5 / (hold_s + 1.0);
-    let connections = SLACK * offered / each_s;
-    let flood = Flood {
-        queue: "flood".to_owned(),
-        connections: (connections.ceil() as u32).clamp(*CONNECTIONS.start(), *CONNECTIONS.end()),
-        batch: BATCH,
-        rate: offered,
-        time: if bed.options.is_full { FLOOD_TIME_FULL } else { FLOOD_TIME },
-        pad: bed.pad.clone(),
-    };
+    let flood = flood_of(bed, before_req_s);
     let flooded = flooded(&node, flood).await?;
     let after = peak(bed, &node, "after").await?;
     let after_msg_s = after.value("push_msg_s");
@@ -79,6 +67,61 @@ pub(super) async fn overload(bed: &Bed<'_>) -> anyhow::Result<Line> {
     line.adopt("after_", after);
     node.stop()?;
     Ok(line)
+}
+
+/// The same flood against a node that is limited to 256 MiB. The node is then killed and restarted, and every confirmed message
+/// must be delivered. Only anonymous memory counts against the limit, because the kernel can reclaim mapped files.
+pub(super) async fn memory_limit(bed: &Bed<'_>) -> anyhow::Result<Line> {
+    const LIMIT_BYTES: u64 = 256 << 20;
+    usage::raise_open_files(u64::from(*CONNECTIONS.end()) + OTHER_FILES)?;
+    let settings = bed.settings(&[
+        ("QUEEN_MEMORY_LIMIT_BYTES", &LIMIT_BYTES.to_string()),
+        ("QUEEN_RAFT_ADMIT_HOLD_MS", &ADMIT_HOLD_MS.to_string()),
+    ]);
+    let program = Program::Broker { binary: &bed.options.binary, settings: &settings };
+    let scratch = bed.scratch()?;
+    let mut node = Node::start(&program, scratch.path()).await?;
+    let before = peak(bed, &node, "before").await?;
+    let peak_req_s = before.value("push_req_s");
+    let mut flood = flood_of(bed, peak_req_s);
+    // Admitted requests occupy their connections too, and the default admits more of them than `overload` does.
+    flood.connections = (2 * flood.connections + 512).min(*CONNECTIONS.end());
+    node.configure(&flood.queue).await?;
+    let (done, consumed, memory) =
+        beside(&node, &flood.queue, flood.connections, flood.run(node.port)).await?;
+
+    let mut line = Line::default();
+    line.add("connections", flood.connections);
+    line.add("confirmed", done.confirmed.iter().sum::<u64>());
+    line.add("responses_429", done.refused);
+    line.add("responses_503", done.unknown);
+    line.number("offered_share", done.requests as f64 / flood.time.as_secs_f64() / peak_req_s);
+    line.number("rss_high_water_mib", mib(usage::peak_rss_bytes(node.pid())));
+    report_beside(&mut line, &consumed, memory);
+    line.adopt("peak_", before);
+    node.check_running()?;
+    node.kill();
+    let node = Node::start(&program, scratch.path()).await?;
+    verify(&node, &flood.queue, &done.confirmed, consumed, &mut line).await?;
+    line.require("anonymous memory below 256 MiB", memory.anon_bytes < LIMIT_BYTES);
+    node.stop()?;
+    Ok(line)
+}
+
+fn flood_of(bed: &Bed<'_>, peak_req_s: f64) -> Flood {
+    let offered = peak_req_s * FACTOR;
+    // A refused request holds its connection for the hold, and half of them for the second after it.
+    let hold_s = f64::from(ADMIT_HOLD_MS) / 1e3;
+    let each_s = 0.5 / hold_s + 0.5 / (hold_s + 1.0);
+    let connections = SLACK * offered / each_s;
+    Flood {
+        queue: "flood".to_owned(),
+        connections: (connections.ceil() as u32).clamp(*CONNECTIONS.start(), *CONNECTIONS.end()),
+        batch: BATCH,
+        rate: offered,
+        time: if bed.options.is_full { FLOOD_TIME_FULL } else { FLOOD_TIME },
+        pad: bed.pad.clone(),
+    }
 }
 
 async fn peak(bed: &Bed<'_>, node: &Node, queue: &str) -> anyhow::Result<Line> {

@@ -106,6 +106,6 @@ mod tests {
             assert!(markdown().contains(&format!("`{name}`")), "{name}");
             assert!(lines.contains(&format!("{name}=")), "{name}");
         }
-        assert_eq!(areas(&settings).len(), 13);
+        assert_eq!(areas(&settings).len(), 14);
     }
 }

@@ -319,11 +319,10 @@ fn a_name_that_cannot_be_given_is_refused_before_any_work() {
     let link = dir.path().join("link");
     std::os::unix::fs::symlink(dir.path(), &link).unwrap();
     for (name, said) in [
-        (link, "is a symbolic link"),
+        (link, "is not empty"),
         (dir.path().join("missing/place"), "does not exist: make it first"),
         (file.join("below"), "is a file"),
-        (PathBuf::from("/proc"), "is a mount point"),
-        (dir.path().join(".."), "is no name that something can be given"),
+        (dir.path().join("missing/.."), "is no name that something can be given"),
     ] {
         let output = queen(&["restore", "--from", to(&file), "--to", to(&name)], &[]);
         assert_eq!(output.status.code(), Some(1), "{output:?}");

@@ -14,6 +14,7 @@ mod dirs;
 mod encrypted;
 mod ephemeral;
 mod examine;
+mod host;
 mod locks;
 mod logs;
 mod program;

@@ -148,7 +148,7 @@ fn a_waiting_fetch_is_answered_by_the_push_and_a_caller_may_leave() {
     thread::scope(|scope| {
         let waiting = scope.spawn(|| Client::new(address).post("/api/v1/fetch", &body));
         drop(Client::new(address));
-        push(&mut client, "q", "other", "2", &json!(2));
+        push(&mut client, "other", "p", "2", &json!(2));
         push(&mut client, "q", "p", "3", &json!(3));
         let answer = waiting.join().unwrap();
         assert_eq!(answer["entries"][0]["records"][0]["payload"], 3);

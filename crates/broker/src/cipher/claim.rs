@@ -10,6 +10,17 @@ use queen_record::ids::{Offset, PartitionId};
 use super::{CipherError, Vault};
 use crate::lookup::{ClaimRead, LookupError, frames_of};
 
+/// Removes the records of a claim unless all their messages are plain, including those outside the claim: records are sent whole.
+/// A record that does not decode is reported by [`open`], which follows.
+pub(crate) fn withhold_encrypted(mut read: ClaimRead) -> ClaimRead {
+    let is_plain =
+        |frames: Bytes| Frames::new(&frames).all(|frame| frame.is_ok_and(|frame| !frame.encrypted));
+    if !read.records.iter().all(|record| frames_of(record).is_some_and(is_plain)) {
+        read.records.clear();
+    }
+    read
+}
+
 /// The claim with every message that it delivers in plain text, and its records decompressed.
 ///
 /// A message that does not open ends the claim before it: what stands in front is delivered, and the next claim begins

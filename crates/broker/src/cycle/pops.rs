@@ -301,6 +301,17 @@ impl Cycle {
         known.is_some_and(|registration| registration.conflation)
     }
 
+    /// Moves the deadlines of the pops that arrived up to `arrived`.
+    pub(super) fn move_pop_deadlines(&mut self, arrived: Micros, by_us: i64) {
+        for (token, pop) in self.pops.iter_mut().filter(|(_, pop)| pop.since <= arrived) {
+            let is_queued = self.deadlines.remove(&(pop.deadline, *token));
+            pop.deadline = Micros(pop.deadline.0.saturating_add(by_us));
+            if is_queued {
+                self.deadlines.insert((pop.deadline, *token));
+            }
+        }
+    }
+
     /// Answers the parked pops whose time is up.
     pub(super) fn time_out_pops(&mut self, state: &State, now: Micros) {
         while let Some((at, token)) = self.deadlines.first().copied()

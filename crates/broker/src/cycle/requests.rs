@@ -64,6 +64,8 @@ pub(super) struct Requests {
     /// `None` while it is being carried out.
     outcomes: Table<Uuid, Option<Outcome>>,
     kept: VecDeque<Kept>,
+    /// Replaces [`BYTES_MAX`].
+    pub(super) bytes_max: Option<usize>,
     bytes: usize,
 }
 
@@ -73,7 +75,8 @@ impl Requests {
         self.now = self.now.max(now);
         self.since.get_or_insert(self.now);
         while let Some(first) = self.kept.front()
-            && (first.at.0 + KEPT_US < self.now.0 || self.bytes > BYTES_MAX)
+            && (first.at.0 + KEPT_US < self.now.0
+                || self.bytes > self.bytes_max.unwrap_or(BYTES_MAX))
             && let Some(first) = self.kept.pop_front()
         {
             self.bytes -= first.bytes;

@@ -136,6 +136,11 @@ impl ClaimRoom {
 }
 
 impl ClaimRead {
+    /// Whether the records were withheld from a read with [`Weight::Stored`] because one holds an encrypted message.
+    pub(crate) fn needs_decryption(&self) -> bool {
+        self.records.is_empty() && !self.delivered.hashes.is_empty()
+    }
+
     /// A claim whose messages are at hand.
     ///
     /// # Errors
@@ -162,7 +167,10 @@ impl Reader {
         let claim = &asked.claim;
         let read = self.read_claim(claim, room.share()?, asked.weight);
         room.take(read.as_ref().map_or(0, |read| read.bytes));
-        let open = |read| cipher::claim::open(&self.vault, claim.partition, read);
+        let open = |read| match asked.weight {
+            Weight::Stored => Ok(cipher::claim::withhold_encrypted(read)),
+            Weight::Json { .. } => cipher::claim::open(&self.vault, claim.partition, read),
+        };
         Some(if asked.sealed { read.and_then(open) } else { read })
     }
 

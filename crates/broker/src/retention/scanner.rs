@@ -39,6 +39,8 @@ pub struct Scanner {
     round_us: Option<i64>,
     /// When the walk may go on.
     paced: Micros,
+    /// The time at the last [`Scanner::follow_clock`].
+    last_seen: Micros,
     again: BTreeSet<(Micros, PartitionId)>,
     /// The partitions of `again`: each is in it once.
     is_again: HashSet<PartitionId, FixedState>,
@@ -56,9 +58,19 @@ impl Scanner {
             round_began: longest_ago,
             round_us: None,
             paced: longest_ago,
+            last_seen: longest_ago,
             again: BTreeSet::new(),
             is_again: HashSet::with_hasher(FixedState::default()),
             known: HashMap::with_hasher(FixedState::default()),
+        }
+    }
+
+    /// Resets the schedule if the clock has stepped back. The walk would otherwise pause for the length of the step.
+    pub(crate) fn follow_clock(&mut self, now: Micros) {
+        if now < std::mem::replace(&mut self.last_seen, now) {
+            (self.round_began, self.paced) = (now, now);
+            self.again.clear();
+            self.is_again.clear();
         }
     }
 

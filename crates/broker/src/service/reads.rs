@@ -288,13 +288,18 @@ impl Reads for Broker {
     async fn fetch(&self, request: FetchRequest) -> Result<Vec<Fetched>, CallError> {
         let until = Instant::now() + request.wait.min(FETCH_WAIT_MAX);
         let waits = !request.wait.is_zero();
+        let earliest = self.shared.arrivals.topic_wake().map(|after| Instant::now() + after);
         let mut fetch = self.pass(Fetch::new(request)).await?;
         let mut waiter: Option<Waiter> = None;
+        let mut is_queue_written = false;
         while waits && !fetch.is_enough() && !self.shared.arrivals.is_stopped() {
-            let watched = fetch.watched();
+            let watched = fetch.watched(earliest.is_some() && fetch.is_empty());
             match &waiter {
                 Some(waiter) if waiter.watched() == watched => {
-                    if timeout_at(until, waiter.woken()).await.is_err() {
+                    let early = earliest.filter(|_| is_queue_written);
+                    let until = early.map_or(until, |early| early.min(until));
+                    // On a busy queue a wake is always pending, and the timeout alone would never fire.
+                    if Instant::now() >= until || timeout_at(until, waiter.woken()).await.is_err() {
                         break;
                     }
                 }
@@ -304,6 +309,8 @@ impl Reads for Broker {
                     None => break,
                 },
             }
+            // Read before the pass, which therefore sees the write if it was to a requested partition.
+            is_queue_written = waiter.as_ref().is_some_and(Waiter::is_queue_written);
             fetch = self.pass(fetch).await?;
         }
         Ok(fetch.into_answer())

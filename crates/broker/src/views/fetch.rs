@@ -114,8 +114,13 @@ impl Fetch {
             || self.readings.iter().all(|reading| reading.full)
     }
 
-    /// What more messages would arrive in.
-    pub(crate) fn watched(&self) -> Vec<Watched> {
+    /// Whether no message has been read.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.room.taken == 0
+    }
+
+    /// What more messages would arrive in; with `whole_queues`, also the queues of those partitions.
+    pub(crate) fn watched(&self, whole_queues: bool) -> Vec<Watched> {
         let open = self.readings.iter().filter(|reading| !reading.full);
         let mut watched: Vec<Watched> = open
             .map(|reading| {
@@ -124,6 +129,10 @@ impl Fetch {
                 reading.id.map_or_else(by_name, Watched::Partition)
             })
             .collect();
+        if whole_queues {
+            let queues = self.readings.iter().map(|reading| &reading.entry.queue);
+            watched.extend(queues.map(|queue| Watched::Queue(queue_id(self.tenant, queue))));
+        }
         watched.sort_unstable();
         watched.dedup();
         watched

@@ -445,23 +445,19 @@ async fn every_way_in_is_encrypted() {
     assert!(!places_of(&rig.disk, MARKER).is_empty());
 }
 
-/// Records are handed on whole only where none of their messages can be encrypted.
 #[tokio::test]
-async fn a_pop_for_records_is_answered_with_messages() {
-    let framed = |queue| PopRequest { frames: true, ..pop(queue, queue_mode(), 10) };
-    for key in [Some(key('a')), None] {
-        let mut rig = Rig::new();
-        rig.start_with(key.clone());
-        rig.configure("q", encrypted(true)).await;
-        rig.push("q", "p", &["1"]).await;
-        let answer = rig.api().pop(framed("q")).await.unwrap();
-        assert_eq!(
-            (payloads(&answer), answer.records.len()),
-            (vec!["{\"id\":\"1\"}".to_owned()], 0)
-        );
-        rig.push("open", "p", &["1"]).await;
-        let answer = rig.api().pop(framed("open")).await.unwrap();
-        assert_eq!(answer.records.is_empty(), key.is_some());
+async fn a_framed_pop_falls_back_to_json_only_for_encrypted_records() {
+    let rig = Rig::with_key(key('a'));
+    for (id, is_encrypted) in [("1", false), ("2", false), ("3", true), ("4", false)] {
+        rig.configure("q", encrypted(is_encrypted)).await;
+        rig.push("q", "p", &[id]).await;
+    }
+    let mixed = [r#"{"id":"2"}"#, r#"{"id":"3"}"#];
+    for (batch, json, framed) in [(1, &[][..], 1), (2, &mixed, 0), (1, &[], 1)] {
+        let request = PopRequest { frames: true, commit_on_delivery: true, ..pop("q", "g", batch) };
+        let answer = rig.api().pop(request).await.unwrap();
+        assert_eq!(payloads(&answer), json);
+        assert_eq!(answer.records.len(), framed);
     }
 }
 

@@ -22,7 +22,11 @@ const ENTRY_BYTES_DEFAULT: i64 = 1024 * 1024;
 
 /// Reads messages by offset.
 pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let request = request(call.tenant, body)?;
+    let mut request = request(call.tenant, body)?;
+    if !call.may_wait {
+        request.wait = Duration::ZERO;
+    }
+    let _slot = if request.wait.is_zero() { call.guard.heavy_read().await? } else { None };
     let names = request.entries.iter();
     let names: Vec<(String, String)> =
         names.map(|entry| (entry.queue.clone(), entry.partition.clone())).collect();

@@ -23,7 +23,7 @@ use crate::json::Json;
 use crate::routes::shared::wide;
 
 /// Where permits are.
-const NAMESPACE: &str = "queen-locks";
+const NAMESPACE: &str = queen_model::LOCK_NAMESPACE;
 /// How often a free slot is tried that somebody else takes first.
 const TRIES: usize = 4;
 

@@ -136,7 +136,7 @@ async fn a_stop_does_not_wait_for_ever() {
 }
 
 #[tokio::test]
-async fn connections_over_the_limit_wait() {
+async fn a_connection_beyond_the_limit_serves_one_request() {
     let serving = ServeOptions { connections_max: 1, ..Default::default() };
     let node = Node::start_with(app_options(), serving).await;
     let mut first = node.connect().await;
@@ -144,13 +144,7 @@ async fn connections_over_the_limit_wait() {
     let mut byte = [0];
     first.read_exact(&mut byte).await.unwrap();
     let mut second = node.connect().await;
-    second
-        .write_all(b"GET /status HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
-        .await
-        .unwrap();
-    let waiting = tokio::time::timeout(Duration::from_millis(30), second.read_exact(&mut byte));
-    assert!(waiting.await.is_err());
-    drop(first);
+    second.write_all(b"GET /status HTTP/1.1\r\nHost: q\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
     second.read_to_end(&mut answer).await.unwrap();
     assert_eq!(Reply::parse(&answer).status, 200);

@@ -36,6 +36,12 @@ impl Polls {
         }
     }
 
+    /// The clock stepped forward. The skipped time was not observed.
+    pub(super) fn skip(&mut self, by_us: i64) {
+        self.since = self.since.map(|since| Micros(since.0 + by_us));
+        self.day.0 += by_us;
+    }
+
     /// A partition was asked for.
     pub(super) fn note(&mut self, partition: PartitionId) {
         self.today.insert(partition);

@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use queen_record::ids::Tenant;
+use queen_model::{Effect, LOCK_NAMESPACE};
+use queen_record::ids::{Micros, Tenant};
+use queen_state::State;
 
-use super::Standing;
+use super::{Standing, page};
+use crate::draft::{Draft, Route};
 
 /// The changed keys of a namespace: the plan that changes each last, and what it leaves.
 type Changed = BTreeMap<String, (u64, Option<Standing>)>;
@@ -52,6 +55,25 @@ impl KvOverlay {
     ) {
         let space = self.rows.entry((tenant, namespace.to_owned())).or_default();
         space.insert(key.to_owned(), (plan, row));
+    }
+
+    /// Extends every lock, applied or in flight, by the size of a forward clock step. Tokens stay valid.
+    pub fn extend_locks(&mut self, state: &State, draft: &mut Draft<'_>, plan: u64, by_us: i64) {
+        for (tenant, row) in state.locks() {
+            if self.get(tenant, LOCK_NAMESPACE, row.key()).is_none() {
+                self.put(plan, tenant, LOCK_NAMESPACE, row.key(), Some(page::of_view(row)));
+            }
+        }
+        let mut has_locks = false;
+        let spaces = self.rows.iter_mut().filter(|((_, name), _)| name == LOCK_NAMESPACE);
+        for (changed_by, row) in spaces.flat_map(|(_, space)| space.values_mut()) {
+            let Some(row) = row else { continue };
+            row.expires = row.expires.map(|at| Micros(at.0.saturating_add(by_us)));
+            (*changed_by, has_locks) = (plan, true);
+        }
+        if has_locks {
+            draft.add(Effect::LocksExtend { by_us }, Route::Anywhere, 16);
+        }
     }
 
     /// Forgets what plans up to `plan` noted: they are applied.

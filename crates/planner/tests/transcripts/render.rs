@@ -105,7 +105,10 @@ impl World {
                     "{partition} starts at {log_start} with {oldest}, hashes at {txns_start}; {freed} bytes go"
                 )
             }
-            Effect::Noop | Effect::Delivery(_) | Effect::FlagSet { .. } => {
+            Effect::Noop
+            | Effect::Delivery(_)
+            | Effect::FlagSet { .. }
+            | Effect::LocksExtend { .. } => {
                 panic!("nobody plans {effect:?}")
             }
         }

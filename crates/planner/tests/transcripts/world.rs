@@ -320,7 +320,10 @@ impl World {
                 | Effect::EphemeralSet(_)
                 | Effect::EphemeralDelete { .. } => Route::Anywhere,
                 Effect::Watermark(marks) => self.route_of(marks.id),
-                Effect::Noop | Effect::Delivery(_) | Effect::FlagSet { .. } => {
+                Effect::Noop
+                | Effect::Delivery(_)
+                | Effect::FlagSet { .. }
+                | Effect::LocksExtend { .. } => {
                     panic!("nobody plans {effect:?}")
                 }
             };

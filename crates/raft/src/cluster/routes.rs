@@ -61,6 +61,7 @@ impl Routes {
                     | Effect::CatalogueSet { .. }
                     | Effect::EphemeralSet(_)
                     | Effect::EphemeralDelete { .. }
+                    | Effect::LocksExtend { .. }
                     | Effect::FlagSet { .. }
             );
             logs.push(if is_anywhere { None } else { Some(self.log(index, effect)?) });
@@ -85,6 +86,7 @@ impl Routes {
             | Effect::CatalogueSet { .. }
             | Effect::EphemeralSet(_)
             | Effect::EphemeralDelete { .. }
+            | Effect::LocksExtend { .. }
             | Effect::FlagSet { .. } => return Ok(SYSTEM_LOG),
             Effect::QueueUpsert { tenant, queue, .. }
             | Effect::Delivery(DeliveryEffect::QueueRetry { tenant, queue, .. })

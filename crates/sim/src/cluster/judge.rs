@@ -6,7 +6,8 @@
 //! - J4 of two pushes to a partition the one that was answered before the other began has the lower offset;
 //! - J5 what a pop delivers is what the log holds there;
 //! - J6 nothing is delivered again whose acknowledgment was answered before the pop began, and no node forgets it;
-//! - J7 of two claims of one partition by one leader, the later does not begin before the earlier one ended;
+//! - J7 of two claims of one partition by one leader, the later does not begin before the earlier one ended, in real time and
+//!   whatever the clocks do (`judge/clock.rs` has further rules on clocks);
 //! - J8 an output of the pipeline is stored once for each input, and no input is acknowledged without it;
 //! - J9 nodes that applied the same entries have the same rows; the applied entry never goes back;
 //! - J10 no node stops, refuses to start or panics but for a fault that it met;
@@ -21,6 +22,7 @@
 //! - J18 a connected majority commits and keeps its leader, whatever happens to the links of one follower.
 
 mod batches;
+mod clock;
 mod permits;
 mod rising;
 
@@ -263,7 +265,11 @@ impl Judge {
         let mut inner = self.inner.lock();
         let before = inner.claims.insert((group.to_owned(), partition), Claim { by, until_us });
         drop(inner);
-        if let Some(before) = before.filter(|claim| claim.by == by && claim.until_us > now_us) {
+        let overlaps = |claim: &Claim| {
+            claim.until_us > now_us
+                && (claim.by == by || self.outlives_leader(claim.until_us - now_us))
+        };
+        if let Some(before) = before.filter(overlaps) {
             self.violated(format!(
                 "J7 {group} was granted {partition} while another has it until {} us",
                 before.until_us

@@ -283,6 +283,11 @@ impl Nemesis {
                 let most = if self.rng.below(4) == 0 { 300_000_000 } else { 3_000_000 };
                 let drawn = i64::try_from(self.rng.below(2 * most)).unwrap_or(0);
                 self.world.set_clock(node, drawn - i64::try_from(most).unwrap_or(0));
+                if drawn % 2 == 0 {
+                    // The next leader has another clock.
+                    sleep(Duration::from_millis(self.rng.below(500))).await;
+                    self.transfer().await;
+                }
             }
             Fault::DiskError => self.fail_call(SimFault::Eio),
             Fault::DiskFull => {

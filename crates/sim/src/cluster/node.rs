@@ -326,6 +326,7 @@ pub(crate) async fn start(
         machine: Machine::new(state.clone(), reader, cycle, Box::new(replicator)),
         inbox: inbox.clone(),
         clock: clock.clone(),
+        system_clock: birth.clock.clone(),
         rng: Rng::new(birth.seed),
         leads: leads.clone(),
         watchers: watchers.clone(),
@@ -447,6 +448,7 @@ struct Core {
     machine: Machine,
     inbox: Arc<Inbox>,
     clock: Arc<LeaderClock>,
+    system_clock: Arc<NodeClock>,
     rng: Rng,
     leads: Arc<AtomicBool>,
     watchers: Watchers,
@@ -461,7 +463,9 @@ impl Core {
         let mut inputs = Vec::new();
         loop {
             inputs.append(&mut *self.inbox.inputs.lock());
-            let (due, now) = (self.machine.next_due(), self.clock.now());
+            let reading = self.clock.follow_wall();
+            self.machine.observe_clock(reading);
+            let (due, now) = (self.machine.next_due(), reading.now);
             let is_due = due.is_some_and(|due| due <= now);
             if inputs.is_empty() && !is_due && !self.machine.has_work() {
                 let left = due.map(|due| u64::try_from(due.0 - now.0).unwrap_or(0));
@@ -494,6 +498,10 @@ impl Core {
         let before = std::mem::replace(&mut self.in_flight, in_flight);
         if in_flight > WINDOW_ENTRIES_MAX {
             judge.violated(format!("J17 node {} has {in_flight} entries in flight", self.node));
+        }
+        if in_flight > before {
+            let entry_time = self.machine.cycle().last_time(&self.machine.state().read());
+            judge.entry_stamped(self.node, self.system_clock.wall_us() - entry_time.0);
         }
         if in_flight > before.max(1) {
             judge.count("planned on entries in flight");

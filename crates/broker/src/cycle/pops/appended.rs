@@ -15,7 +15,7 @@ use queen_record::ids::{EntryIndex, Offset, PartitionId};
 use queen_state::{QueueNumber, State};
 use smallvec::SmallVec;
 
-use super::claims::{Attempt, POP_BYTES_MAX, PendingClaim};
+use super::claims::{Attempt, PendingClaim};
 use crate::cipher::Vault;
 use crate::cycle::Cycle;
 use crate::cycle::waiters::Place;
@@ -150,7 +150,7 @@ impl Cycle {
         let takes_frames = pop.request.frames;
         self.pops.insert(token, pop);
         let partitions_max = sizes.partitions as usize;
-        let mut room = ClaimRoom::new(POP_BYTES_MAX, appended.len().min(partitions_max));
+        let mut room = ClaimRoom::new(self.budgets.pop, appended.len().min(partitions_max));
         let (mut held, mut seen, mut messages) = (Vec::new(), 0, sizes.messages);
         for next in appended {
             if messages == 0 || held.len() >= partitions_max {

@@ -18,8 +18,6 @@ use crate::api::{
 use crate::cycle::{Cycle, Ready};
 use crate::lookup::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Lookup, Reader, Weight};
 
-/// Bytes of a pop's answer at most, and one message beyond them. Reading them takes the core a few milliseconds.
-pub(super) const POP_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Partitions of one pop at most, where each gives one message.
 const CONFLATED_MAX: u32 = 1000;
 /// Partitions of one pop at most, as the autopilot chooses.
@@ -123,10 +121,8 @@ impl Cycle {
         let sealed: Vec<bool> = claims.iter().map(|(group, _)| is_sealed(group)).collect();
         // As `PopGranted::can_be_framed` will have it.
         let is_newest = |claim: &Claim| matches!(claim.from, ClaimFrom::Newest { .. });
-        let is_framed = takes_frames
-            && !sealed.contains(&true)
-            && !claims.iter().any(|(_, claim)| is_newest(claim));
-        let mut room = ClaimRoom::new(POP_BYTES_MAX, claims.len());
+        let is_framed = takes_frames && !claims.iter().any(|(_, claim)| is_newest(claim));
+        let mut room = ClaimRoom::new(self.budgets.pop, claims.len());
         let mut held = Vec::with_capacity(claims.len());
         let mut later = Vec::new();
         for (at, ((group, claim), sealed)) in claims.into_iter().zip(sealed).enumerate() {
@@ -139,7 +135,7 @@ impl Cycle {
                 later.push(ClaimLookup { at, claim, sealed, weight });
                 Read::Awaited
             };
-            held.push(PendingClaim { group, claim, sealed, read });
+            held.push(PendingClaim { group, claim, sealed: sealed && !is_framed, read });
         }
         let complete = later.is_empty();
         if !complete {
@@ -292,6 +288,9 @@ impl Cycle {
         reads: Vec<(usize, ClaimAnswer)>,
     ) {
         let Some(pop) = self.pops.get_mut(&token) else { return };
+        if reads.iter().any(|(_, read)| matches!(read, Some(Ok(read)) if read.needs_decryption())) {
+            return self.read_again_for_json(state, token);
+        }
         for (at, read) in reads {
             if let Some(held) = pop.claims.get_mut(at) {
                 held.read = Read::Done(read);
@@ -302,6 +301,20 @@ impl Cycle {
         {
             self.park_or_answer(state, draft.now(), token);
         }
+    }
+
+    /// A pop that asked for frames met an encrypted message. Messages are larger as JSON, so all its claims are selected again.
+    fn read_again_for_json(&mut self, state: &State, token: u64) {
+        let Some(mut pop) = self.pops.remove(&token) else { return };
+        let room = ClaimRoom::new(self.budgets.pop, pop.claims.len());
+        let claims = pop.claims.iter_mut().enumerate().map(|(at, held)| {
+            (held.sealed, held.read) = (true, Read::Awaited);
+            let weight = self.json_weight(state, held.group, &held.claim);
+            ClaimLookup { at, claim: held.claim, sealed: true, weight }
+        });
+        let claims = claims.collect();
+        self.lookups.push(Lookup::Claims { pop: token, claims, room });
+        self.pops.insert(token, pop);
     }
 
     /// Turns the read claims of a pop into its answer.

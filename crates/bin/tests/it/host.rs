@@ -1,0 +1,230 @@
+//! The program on an unfriendly host: a broken log destination, few descriptors, little memory, foreign files.
+
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Child, ChildStderr, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
+use serde_json::json;
+
+use crate::client::Client;
+use crate::logs::assert_logged;
+use crate::program::{Program, call_at};
+use crate::queen;
+
+const PUSH: &str = r#"{"items":[{"queue":"q","payload":1}]}"#;
+const LONG_POLL: &str = "/api/v1/pop/queue/idle?wait=true&timeout=60000";
+
+/// A node whose log the test reads, or does not.
+struct Node {
+    child: Child,
+    address: String,
+}
+
+impl Node {
+    /// Starts a node with an open-file limit of 1024.
+    fn start(dir: &Path, level: &str) -> (Self, BufReader<ChildStderr>) {
+        let mut child = Command::new("/bin/sh")
+            .args(["-c", r#"ulimit -n 1024 && exec "$0""#, env!("CARGO_BIN_EXE_queen")])
+            .env_clear()
+            .envs([("PORT", "0"), ("QUEEN_BIND_ADDR", "127.0.0.1"), ("LOG_LEVEL", level)])
+            .env("QUEEN_RAFT_DISK_HIGH_PCT", "100")
+            .env("QUEEN_RAFT_DIR", dir)
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut log = BufReader::new(child.stderr.take().unwrap());
+        let address = log.by_ref().lines().find_map(|line| {
+            Some(line.ok()?.split_once("serving address=")?.1.split(' ').next()?.to_owned())
+        });
+        (Self { child, address: address.unwrap() }, log)
+    }
+
+    /// Logs 2 MB at level debug, which is more than the pipe and the queue hold.
+    fn overflow_log(&self) {
+        let (mut client, path) = (Client::new(&self.address), format!("/{}", "x".repeat(20_000)));
+        for _ in 0..50 {
+            assert_eq!(client.send("GET", &path, "").0, 404);
+        }
+        wait_for_metric(&self.address, "queen_log_dropped_lines_total", 1.0);
+    }
+
+    /// Stops the node and returns the rest of its log.
+    fn stop(mut self, log: impl Read) -> String {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        let log = std::io::read_to_string(log).unwrap();
+        assert!(self.child.wait().unwrap().success());
+        log
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        drop(self.child.kill().and_then(|()| self.child.wait()));
+    }
+}
+
+fn wait_for_metric(address: &str, series: &str, least: f64) {
+    let start = Instant::now();
+    loop {
+        let (_, text) = call_at(address, "", ("GET", "/metrics/prometheus", ""));
+        let value = text.lines().find_map(|line| line.strip_prefix(series)).unwrap();
+        if value.trim().parse::<f64>().unwrap() >= least {
+            return;
+        }
+        assert!(start.elapsed() < Duration::from_secs(20), "{series} is{value}");
+    }
+}
+
+fn long_poll(address: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.write_all(format!("GET {LONG_POLL} HTTP/1.1\r\nHost: q\r\n\r\n").as_bytes()).unwrap();
+    stream
+}
+
+#[test]
+fn a_closed_or_unread_log_neither_stops_nor_stalls_a_node() {
+    for is_open in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (node, log) = Node::start(dir.path(), "debug");
+        let _unread = is_open.then_some(log);
+        node.overflow_log();
+        assert_eq!(Client::new(&node.address).send("POST", "/api/v1/push", PUSH).0, 201);
+        node.stop(std::io::empty());
+    }
+}
+
+#[test]
+fn a_log_reader_that_returns_gets_the_last_lines_and_the_count() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, log) = Node::start(dir.path(), "debug");
+    node.overflow_log();
+    let log = node.stop(log);
+    assert_logged(&log, "WARN", &["log lines were dropped", "lines="]);
+    assert_logged(&log, "INFO", &["stopped"]);
+}
+
+#[test]
+fn a_refused_start_exits_with_1_when_the_log_is_full_or_closed() {
+    for script in [r#""$0" 2>/dev/full"#, r#""$0" 2>&-"#] {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", script, env!("CARGO_BIN_EXE_queen")]).env("PORT", "x");
+        assert_eq!(command.status().unwrap().code(), Some(1), "{script}");
+    }
+}
+
+#[test]
+fn probes_and_pushes_get_past_900_long_polls() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let (node, log) = Node::start(dir.path(), "info");
+    let _polls: Vec<_> = (0..900).map(|_| long_poll(&node.address)).collect();
+    Client::new(&node.address).get("/health");
+    assert_eq!(Client::new(&node.address).send("POST", "/api/v1/push", PUSH).0, 201);
+    wait_for_metric(&node.address, "queen_parked_long_polls", 640.0);
+    assert_logged(&node.stop(log), "WARN", &["connection limit reached", "limit=640"]);
+}
+
+#[test]
+fn parked_pops_and_idle_connections_can_be_limited() {
+    let dir = tempfile::tempdir().unwrap();
+    let limits = [("QUEEN_MAX_PARKED_POPS", "1"), ("QUEEN_HTTP_HEADER_READ_TIMEOUT_MS", "1000")];
+    let node = Program::start(dir.path(), &limits).unwrap();
+    let _parked = long_poll(node.address());
+    wait_for_metric(node.address(), "queen_parked_long_polls", 1.0);
+    let second = long_poll(node.address());
+    second.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    assert!(std::io::read_to_string(second).unwrap().starts_with("HTTP/1.1 204"));
+}
+
+#[test]
+fn consumers_and_deletes_continue_under_memory_pressure() {
+    let dir = tempfile::tempdir().unwrap();
+    Program::start(dir.path(), &[]).unwrap().ask("POST", "/api/v1/push", PUSH);
+    let node = Program::start(dir.path(), &[("QUEEN_MEMORY_LIMIT_BYTES", "100000")]).unwrap();
+    let put = r#"[{"op":"put","ns":"n","key":"k","value":1,"ttlSeconds":9}]"#;
+    let transaction = r#"{"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}"#;
+    for (method, path, body) in [
+        ("POST", "/api/v1/push", PUSH),
+        ("POST", "/api/v1/kv", put),
+        ("POST", "/api/v1/transaction", transaction),
+        ("GET", "/api/v1/messages", ""),
+    ] {
+        let (status, text) = node.call(method, path, body);
+        assert!(status == 503 && text.contains("memory_pressure"), "{path}: {status} {text}");
+    }
+    let mut client = Client::new(node.address());
+    let message = &client.get("/api/v1/pop/queue/q")["messages"][0];
+    assert_eq!(client.post("/api/v1/ack", message)[0]["success"], true);
+    client.post("/api/v1/locks", &json!([{"op": "acquire", "name": "l", "ttlSeconds": 9}]));
+    client.post("/api/v1/kv", &json!([{"op": "delete", "ns": "n", "key": "k"}]));
+    node.ask("DELETE", "/api/v1/resources/queues/q", "");
+    client.get("/health");
+    wait_for_metric(node.address(), "queen_memory_pressure", 2.0);
+}
+
+#[test]
+fn a_write_to_another_partition_ends_an_empty_fetch() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Program::start(dir.path(), &[]).unwrap();
+    node.ask("POST", "/api/v1/push", PUSH);
+    let body = json!({"entries":[{"queue":"q","partition":"quiet","offset":0}],"maxWaitMs":30_000});
+    let (mut client, start) = (Client::new(node.address()), Instant::now());
+    let fetch = std::thread::spawn(move || client.post("/api/v1/fetch", &body));
+    while !fetch.is_finished() {
+        assert!(start.elapsed() < Duration::from_secs(20));
+        node.ask("POST", "/api/v1/push", PUSH);
+    }
+    assert_eq!(fetch.join().unwrap()["entries"][0]["records"], json!([]));
+}
+
+fn run_tool(arguments: &[&str]) -> String {
+    let output = queen(arguments, &[]);
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    crate::text(&output.stdout)
+}
+
+#[test]
+fn offline_tools_accept_the_foreign_files_that_a_node_accepts() {
+    let root = tempfile::tempdir().unwrap();
+    let (dir, new) = (root.path().join("old"), root.path().join("new"));
+    // Unlike `lost+found`, this cannot be listed by its decoded name even when the test runs as root.
+    std::fs::create_dir_all(dir.join(OsStr::from_bytes(b"\xff"))).unwrap();
+    symlink("nowhere", dir.join("dangling")).unwrap();
+    symlink(root.path(), dir.join("raft")).unwrap();
+    std::os::unix::net::UnixListener::bind(dir.join("socket")).unwrap();
+    let node = Program::start(&dir, &[]).unwrap();
+    node.ask("POST", "/api/v1/push", PUSH);
+    assert!(node.stop().0.success());
+    let (from, to) = (dir.to_str().unwrap(), new.to_str().unwrap());
+    run_tool(&["doctor", from]);
+    run_tool(&["store", "dump", from]);
+    let report = run_tool(&["relayout", "--from", from, "--to", to, "--shards", "2"]);
+    assert!(report.contains("dangling") && report.contains("not copied"), "{report}");
+}
+
+#[test]
+fn a_restore_fills_a_new_volume_and_resumes_after_an_interruption() {
+    let root = tempfile::tempdir().unwrap();
+    let [source, volume, archive] =
+        ["source", "volume", "b.tar"].map(|name| root.path().join(name));
+    let node = Program::start(&source, &[]).unwrap();
+    node.ask("POST", "/api/v1/push", PUSH);
+    let (url, archive) = (format!("http://{}", node.address()), archive.to_str().unwrap());
+    run_tool(&["backup", "--url", &url, "--to", archive]);
+    std::fs::create_dir_all(volume.join("lost+found")).unwrap();
+    let restore = ["restore", "--from", archive, "--to", volume.to_str().unwrap()];
+    run_tool(&restore);
+
+    std::fs::create_dir(volume.join("restore.moving")).unwrap();
+    std::fs::rename(volume.join("qlog"), volume.join("restore.moving/qlog")).unwrap();
+    assert!(Program::start(&volume, &[]).unwrap_err().contains("unfinished `queen restore`"));
+    run_tool(&restore);
+    assert_eq!(Program::start(&volume, &[]).unwrap().call("GET", "/api/v1/pop/queue/q", "").0, 200);
+}

@@ -1,0 +1,46 @@
+//! Moves lease expiries when entry time departs from real time, so that leases keep their real duration.
+//!
+//! Delays and retry waits are absolute times and are not moved.
+
+use queen_record::ids::Micros;
+
+use super::{Engine, PartKey, over};
+
+/// Bounds the size of one entry. Further leases move in memory only, until their row is next written.
+const ROWS_MAX: usize = 1 << 18;
+
+/// The leases that were live at one moment, with their expiries.
+#[derive(Debug, Default)]
+pub struct LeaseSet(Vec<(PartKey, Micros)>);
+
+impl Engine {
+    /// The leases that are live at `now`.
+    pub fn live_leases(&self, now: Micros) -> LeaseSet {
+        let live = self.due.iter().filter_map(|(at, key)| {
+            let expires = self.parts.get(key)?.live_lease(now)?.expires;
+            (over(expires) == *at).then_some((*key, expires))
+        });
+        LeaseSet(live.collect())
+    }
+
+    /// Time jumped by `by_us` to `now`. Call before [`Engine::fire_due`].
+    pub fn clock_stepped(&mut self, now: Micros, by_us: i64) {
+        self.polls.skip(by_us);
+        self.move_leases(&self.live_leases(Micros(now.0 - by_us)), by_us);
+    }
+
+    /// Moves these leases, except those that have since been extended or ended.
+    pub fn move_leases(&mut self, leases: &LeaseSet, by_us: i64) {
+        for &(key, expires) in &leases.0 {
+            let lease = self.parts.get_mut(&key).and_then(|part| part.lease.as_mut());
+            let Some(lease) = lease.filter(|lease| lease.expires == expires) else { continue };
+            lease.expires.0 += by_us;
+            lease.acquired.0 += by_us;
+            self.due.remove(&(over(expires), key));
+            self.due.insert((over(lease.expires), key));
+            if self.dirty.len() < ROWS_MAX {
+                self.mark_dirty(key);
+            }
+        }
+    }
+}
