@@ -74,6 +74,7 @@ const SHOWN: &[Shown] = &[
         &["offered_share", "goodput_share", "recovered_share", "flood_rss_max_mib"],
         &[],
     ),
+    shown("memory-limit", &["offered_share", "peak_anon_max_mib"], &[]),
     shown(
         "autopilot",
         &["autopilot_over_defaults", "autopilot_over_fixed", "work_autopilot_over_fixed"],
@@ -103,6 +104,7 @@ const SHOWN: &[Shown] = &[
     shown("locks", CALLS, &[""]),
     shown("timers-1m", &["set_s", "all_pushed_after_s", "spread_late_max_s"], &[]),
     shown("ephemeral", &["msg_s", "push_p50_ms", "pop_p50_ms"], &[]),
+    shown("backoff-100k", &["over_without"], &[]),
     shown("ladder", &["offered_msg_s", "push_p50_ms", "push_p99_ms", "p99_over_quiet"], &[]),
     shown("memory", &["push_msg_s", "anon_mib"], &[]),
     shown("starts", &["first_push_s"], &[]),

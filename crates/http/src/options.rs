@@ -40,7 +40,7 @@ impl SubscribeDefault {
         if is_one_of(&["new", "new-only", "new_only", "newonly", "latest", "now"]) {
             return Some(Self::New);
         }
-        is_one_of(&["all", "earliest"]).then_some(Self::All)
+        is_one_of(&["all", "earliest", "from_beginning"]).then_some(Self::All)
     }
 }
 

@@ -30,6 +30,7 @@ pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line>
         format!("{:.0} against {:.0} per second, {ratio:.2} x", median(&with), median(&without));
     line.case(&format!("{waiting} partitions in backoff"), &measured);
     line.require(&format!("at least {RATIO_MIN} x"), ratio >= RATIO_MIN);
+    line.number("over_without", ratio);
     line.add("rates_without", without);
     line.add("rates", with);
     line.is_wrong = runs.iter().flatten().any(|run| run.is_wrong);

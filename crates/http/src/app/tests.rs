@@ -69,13 +69,17 @@ fn documented(method: &str, path: &str) -> Level {
             || is(&["/auth/me", "/auth/login", "/auth/logout"])
             || below(&["/assets/", "/favicon"]);
     let is_deleted = below(&["/api/v1/resources/queues/", "/api/v1/consumer-groups/"]);
-    let is_read = is(&["/status"])
+    let is_read = is(&["/status", "/streams/v1/queries"])
         || below(&["/api/v1/status", "/api/v1/analytics", "/api/v1/resources/"])
         || below(&["/api/v1/messages", "/api/v1/consumer-groups", "/api/v1/dlq"])
         || below(&["/api/v1/raft/"])
         || below(&["/api/v1/traces", "/api/v1/kv", "/api/v1/timers", "/api/v1/ephemeral/queues"]);
     let is_read_by_post = is(&["/api/v1/fetch", "/api/v1/fetch/offsets"])
-        || is(&["/api/v1/partitions/changed", "/streams/v1/state/get"])
+        || is(&[
+            "/api/v1/partitions/changed",
+            "/streams/v1/state/get",
+            "/streams/v1/state/partitions",
+        ])
         || is(&["/api/v1/consumer-groups/positions", "/api/v1/resources/kv/list"]);
     match method {
         _ if is_public => Level::Public,

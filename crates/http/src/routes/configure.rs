@@ -118,7 +118,7 @@ pub(crate) fn request(body: &[u8]) -> Result<Request, ApiError> {
     let options = nested.as_ref().unwrap_or(&body);
     let retry = {
         let mut retry = RetryPatch::default();
-        retry.backoff = options.thousandths("retryBackoff", "a multiplier between 1 and 100")?;
+        retry.backoff = options.thousandths("retryBackoff", "a number between 1 and 100")?;
         retry.jitter = options.thousandths("retryJitter", "a number between 0 and 1")?;
         retry.delay_max_ms = options.natural("retryDelayMax")?;
         retry.max_deliveries = options.natural("maxDeliveries")?;
