@@ -30,6 +30,8 @@ fn fit(settings: &mut Settings, environment: &Environment, cgroup_bytes: Option<
         ("QUEEN_RAFT_ADMIT_MAX_MB", &mut settings.admit_max_mb, mib / 32),
         ("QUEEN_RAFT_LOG_CACHE_MB", &mut settings.log_cache_mb, mib / 8),
         ("QUEEN_QLOG_DROP_BEHIND_MB", &mut settings.drop_behind_mb, mib / 4),
+        // A connection that pushes keeps about 100 kB of buffers.
+        ("QUEEN_MAX_CONNECTIONS", &mut settings.connections_max, (mib * 4).max(256)),
         ("QUEEN_HEAVY_READS_MAX", &mut settings.heavy_reads_max, (mib / 32).max(4)),
     ] {
         if !environment.is_filled(name) {
@@ -126,5 +128,6 @@ mod tests {
         assert_eq!(settings.log_cache_mb, 512);
         fit(&mut settings, &environment, Some(256 << 20));
         assert_eq!((settings.log_cache_mb, settings.admit_max_mb), (32, 99));
+        assert_eq!(settings.connections_max, 1024);
     }
 }

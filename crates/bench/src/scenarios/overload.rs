@@ -76,16 +76,17 @@ pub(super) async fn memory_limit(bed: &Bed<'_>) -> anyhow::Result<Line> {
     usage::raise_open_files(u64::from(*CONNECTIONS.end()) + OTHER_FILES)?;
     let settings = bed.settings(&[
         ("QUEEN_MEMORY_LIMIT_BYTES", &LIMIT_BYTES.to_string()),
-        ("QUEEN_RAFT_ADMIT_HOLD_MS", &ADMIT_HOLD_MS.to_string()),
+        // A longer hold would slow the producers down.
+        ("QUEEN_RAFT_ADMIT_HOLD_MS", "20"),
     ]);
     let program = Program::Broker { binary: &bed.options.binary, settings: &settings };
     let scratch = bed.scratch()?;
     let mut node = Node::start(&program, scratch.path()).await?;
     let before = peak(bed, &node, "before").await?;
     let peak_req_s = before.value("push_req_s");
-    let mut flood = flood_of(bed, peak_req_s);
-    // Admitted requests occupy their connections too, and the default admits more of them than `overload` does.
-    flood.connections = (2 * flood.connections + 512).min(*CONNECTIONS.end());
+    // Half of the producers obey `Retry-After`, so the other half must offer the whole load.
+    // The node keeps 1,024 connections open at this limit.
+    let flood = Flood { connections: 1000, ..flood_of(bed, 2.0 * peak_req_s) };
     node.configure(&flood.queue).await?;
     let (done, consumed, memory) =
         beside(&node, &flood.queue, flood.connections, flood.run(node.port)).await?;
@@ -103,7 +104,8 @@ pub(super) async fn memory_limit(bed: &Bed<'_>) -> anyhow::Result<Line> {
     node.kill();
     let node = Node::start(&program, scratch.path()).await?;
     verify(&node, &flood.queue, &done.confirmed, consumed, &mut line).await?;
-    line.require("anonymous memory below 256 MiB", memory.anon_bytes < LIMIT_BYTES);
+    let is_met = memory.anon_bytes < LIMIT_BYTES && line.value("offered_share") >= FACTOR;
+    line.require("anonymous memory below 256 MiB at three times the peak rate", is_met);
     node.stop()?;
     Ok(line)
 }
