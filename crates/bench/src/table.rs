@@ -74,7 +74,7 @@ const SHOWN: &[Shown] = &[
         &["offered_share", "goodput_share", "recovered_share", "flood_rss_max_mib"],
         &[],
     ),
-    shown("memory-limit", &["offered_share", "peak_anon_max_mib"], &[]),
+    shown("memory-limit", &["offered_share", "anon_max_mib"], &[]),
     shown(
         "autopilot",
         &["autopilot_over_defaults", "autopilot_over_fixed", "work_autopilot_over_fixed"],

@@ -68,10 +68,10 @@ struct List {
     /// Only of this consumer group.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
-    /// Rows at most.
-    #[arg(long, value_name = "N", default_value_t = 100,
+    /// Rows at most, 100 by default.
+    #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u32).range(1..=1000))]
-    limit: u32,
+    limit: Option<u32>,
     /// Print the API's rows as a JSON array.
     #[arg(long)]
     json: bool,
@@ -108,12 +108,14 @@ struct Purge {
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
-    let List { queue, group, json, .. } = &args.list;
+    let List { queue, group, limit, json } = &args.list;
     match &args.action {
         None => list(&args.list, &node),
-        Some(_) if queue.is_some() || group.is_some() || *json => Err(Failure::said(
-            "what belongs to replay or purge stands behind it: see `queen dlq --help`",
-        )),
+        Some(_) if queue.is_some() || group.is_some() || limit.is_some() || *json => {
+            Err(Failure::said(
+                "what belongs to replay or purge stands behind it: see `queen dlq --help`",
+            ))
+        }
         Some(Action::Replay(args)) => replay(args, &node),
         Some(Action::Redrive(args)) => redrive::run(args, &node),
         Some(Action::Purge(args)) => purge(args, &node),
@@ -155,7 +157,7 @@ fn page_of(queue: Option<&str>, group: Option<&str>, limit: u32) -> Call {
 }
 
 fn list(args: &List, node: &Node) -> Result<(), Failure> {
-    let call = page_of(args.queue.as_deref(), args.group.as_deref(), args.limit);
+    let call = page_of(args.queue.as_deref(), args.group.as_deref(), args.limit.unwrap_or(100));
     let reply = node.call(&call)?;
     let page: Page<'_> = reply.read()?;
     let rows: Vec<Letter<'_>> = reply.part(page.messages)?;

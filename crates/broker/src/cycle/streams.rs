@@ -104,7 +104,15 @@ impl Cycle {
         if let Some(settle) = &cycle.settle {
             check_names(queue, &settle.group)
                 .map_err(|refusal| TransactionOutcome::RolledBack(of_refusal(&refusal)))?;
-            let group = self.engine.group(tenant, queue, &settle.group);
+            let mut group = self.engine.group(tenant, queue, &settle.group);
+            // A claim defaults to the query's group, so its cycle may omit the group too. The lease id identifies it.
+            if settle.group == queen_state::QUEUE_MODE
+                && settle.lease.is_some()
+                && let Some(holder) =
+                    self.engine.other_holder((partition, group), settle.lease).map(str::to_owned)
+            {
+                group = self.engine.group(tenant, queue, &holder);
+            }
             let step = (settle.lease, settle.step);
             let decision = self.engine.judge_batch(state, now, (partition, group), step);
             let decision = decision.ok_or_else(|| {

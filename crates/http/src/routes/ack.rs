@@ -237,6 +237,10 @@ impl<'de> Fields<'de> for Item<'de> {
 impl Item<'_> {
     pub(super) fn into_item(self) -> AckItem {
         let owned = |text: Text<'_>| text.0.into_owned();
+        let error = self.error.and_then(|raw| reason(raw.0));
+        if error.is_some() && self.status.is_none() {
+            warn("an ack with error but without status completes the message: add status failed");
+        }
         let status = self.status.map_or(AckStatus::Completed, |text| status(&text.0));
         if self.delay.is_some() && !matches!(status, AckStatus::Failed | AckStatus::Retry) {
             warn("delayMs has no effect unless status is failed or retry");
@@ -246,7 +250,7 @@ impl Item<'_> {
             partition_id: self.partition_id.and_then(|raw| partition_id(raw.0)),
             lease: self.lease.map(owned).filter(|lease| !lease.is_empty()),
             status,
-            error: self.error.and_then(|raw| reason(raw.0)),
+            error,
         }
     }
 }
@@ -262,7 +266,7 @@ fn status(text: &str) -> AckStatus {
     let is_one_of =
         |words: &[&str]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
     let known: [(&[&str], _); 4] = [
-        (&["completed", "success", "acked", "ok", ""], AckStatus::Completed),
+        (&["completed", "success", "acked", "ok"], AckStatus::Completed),
         (&["failed", "nack", "error"], AckStatus::Failed),
         (&["retry"], AckStatus::Retry),
         (&["dlq"], AckStatus::DeadLetter),
@@ -270,21 +274,28 @@ fn status(text: &str) -> AckStatus {
     if let Some((_, status)) = known.iter().find(|(words, _)| is_one_of(words)) {
         return *status;
     }
-    let is_failure = is_one_of(&[
-        "fail",
-        "failure",
-        "false",
-        "errored",
-        "nak",
-        "nacked",
-        "reject",
-        "rejected",
-        "requeue",
-        "dead",
-        "deadletter",
-        "dead_letter",
-        "dead-letter",
-    ]);
+    let is_typo = |word| {
+        text.len() <= STATUS_CHARS_MAX
+            && strsim::osa_distance(&text.to_ascii_lowercase(), word) <= 1
+    };
+    let is_failure = ["failed", "retry", "error", "dlq"].into_iter().any(is_typo)
+        || is_one_of(&[
+            "fail",
+            "failure",
+            "false",
+            "errored",
+            "nak",
+            "nacked",
+            "reject",
+            "rejected",
+            "requeue",
+            "timeout",
+            "term",
+            "dead",
+            "deadletter",
+            "dead_letter",
+            "dead-letter",
+        ]);
     let (status, name) = if is_failure {
         (AckStatus::Failed, "failed")
     } else {
@@ -328,7 +339,7 @@ mod tests {
 
     #[test]
     fn a_status_that_means_failure_never_completes() {
-        for text in ["nack", "ERROR", " failed ", "rejected", "false"] {
+        for text in ["nack", "ERROR", " failed ", "rejected", "false", "faild", "retyr"] {
             assert_eq!(status(text), AckStatus::Failed, "{text}");
         }
         assert_eq!(status("FAILED"), AckStatus::Failed);

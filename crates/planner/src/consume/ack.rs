@@ -189,6 +189,7 @@ impl Engine {
             return AckOutcome::Done(vec![ItemResult::Unresolved; call.items.len()]);
         };
         let leased = part.live_lease(now).is_some();
+        let is_applied = !part.dirty && part.rows_in_flight == 0;
         match judge(part, (call, facts), queue, (now, row, max)) {
             Judged::NeedLog(question) => {
                 self.unload_if_idle(key);
@@ -198,7 +199,10 @@ impl Engine {
                 self.unload_if_idle(key);
                 AckOutcome::Refused(refusal)
             }
-            Judged::Unchanged(result) => {
+            Judged::Unchanged(mut result) => {
+                if is_applied && queue.files_dead_letters {
+                    self.refuse_late_failures(state, key, (call, facts), &mut result);
+                }
                 self.unload_if_idle(key);
                 AckOutcome::Done(result)
             }
@@ -208,6 +212,32 @@ impl Engine {
                     self.retry_time(state, draft, (key, queue), (call, delays), &decision);
                 self.settle_and_wait(state, key, &decision, now, retry_at);
                 AckOutcome::Done(results(&decision, leased))
+            }
+        }
+    }
+
+    /// A negative ack under a settled lease is a repeat only if its message was dead-lettered. Otherwise a later ack completed the
+    /// message, and the consumer must learn that the failure was not recorded.
+    fn refuse_late_failures(
+        &self,
+        state: &State,
+        key: PartKey,
+        (call, facts): (&AckCall, &AckFacts),
+        results: &mut AckResult,
+    ) {
+        let Some(queue) = super::backoff::queue_of(state, key.0) else { return };
+        let group = queue.group(&self.state_of(key.1).name).map(|group| group.number);
+        let is_dead = |offset: &Offset| {
+            queue
+                .dead_letters_at(key.0, signed(*offset)..=signed(*offset))
+                .any(|row| Some(row.group) == group)
+        };
+        for (item, result) in call.items.iter().zip(results) {
+            if item.verdict != Verdict::Completed
+                && matches!(result, ItemResult::Done { .. })
+                && !facts.offsets.get(&item.hash).is_some_and(|offsets| offsets.iter().any(is_dead))
+            {
+                *result = ItemResult::Unresolved;
             }
         }
     }

@@ -68,6 +68,19 @@ fn a_bulk_replay_keeps_the_order_and_reaches_only_the_failed_group() {
     rig.push("q", "p", 9..10);
     let mut redrive = Command::new(env!("CARGO_BIN_EXE_queen"));
     redrive.env_clear().env("QUEEN_URL", format!("http://{}", rig.node.address()));
+    let mut purge = Command::new(env!("CARGO_BIN_EXE_queen"));
+    purge.env_clear().env("QUEEN_URL", format!("http://{}", rig.node.address()));
+    assert!(
+        !purge
+            .args(["dlq", "--limit", "1", "purge", "q", "--yes"])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    assert_eq!(rig.client.send("POST", "/api/v1/dlq/replay?queue=q&max=0", "").0, 400);
+    rig.client.send("POST", "/api/v1/dlq/replay?queue=typo", "");
+    assert_eq!(rig.client.warnings, [r#"queue "typo" does not exist"#]);
     redrive.args(["dlq", "redrive", "--queue", "q", "--cg", "g", "--failed-group-only"]);
     assert!(!redrive.output().unwrap().status.success());
     assert_eq!(redrive.arg("--yes").output().unwrap().stdout, b"replayed 3, remaining 0\n");

@@ -129,3 +129,14 @@ fn an_offset_lookup_takes_earliest_and_latest() {
     let found = rig.client.post("/api/v1/fetch/offsets", &json!({"entries": entries}));
     assert_eq!([0, 1].map(|at| &found["entries"][at]["offset"]), [0, 3]);
 }
+
+#[test]
+fn a_failure_that_a_later_ack_has_overtaken_is_not_confirmed() {
+    let mut rig = Rig::new();
+    rig.push("q", "p", 0..2);
+    let messages = rig.pop("q", "");
+    for _repeat in 0..2 {
+        assert!(all_succeed(&rig.ack(None, &messages[1..], "dlq")));
+    }
+    assert!(!all_succeed(&rig.ack(None, &messages[..1], "failed")));
+}

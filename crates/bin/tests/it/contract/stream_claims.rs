@@ -14,7 +14,7 @@ fn a_window_that_is_open_at_a_restart_is_found_and_closed_once() {
         &json!({"name": "visits", "source_queue": "q", "config_hash": "h"}),
     )["query_id"]
         .take();
-    let cycle = |partition: &Value, op: Value, ack: Value| json!({"query_id": query, "partition_id": partition, "consumer_group": "streams.visits", "state_ops": [op], "ack": ack});
+    let cycle = |partition: &Value, op: Value, ack: Value| json!({"query_id": query, "partition_id": partition, "state_ops": [op], "ack": ack});
     for partition in ["quiet", "busy", "behind"] {
         rig.push("q", partition, 0..1);
         let message = rig.pop("q", POP).remove(0);
