@@ -237,7 +237,7 @@ impl Engine {
                 && matches!(result, ItemResult::Done { .. })
                 && !facts.offsets.get(&item.hash).is_some_and(|offsets| offsets.iter().any(is_dead))
             {
-                *result = ItemResult::Unresolved;
+                *result = ItemResult::LeaseLost;
             }
         }
     }
