@@ -31,7 +31,7 @@ use super::timing::Timing;
 use super::types::Types;
 pub(crate) use client::Peers;
 use dial::Pool;
-pub(crate) use frame::{FrameDecoder, frame, kind, read_frame};
+pub(crate) use frame::{FrameDecoder, FrameEncoder, frame, kind, read_frame};
 pub(crate) use peer::Peer;
 pub(crate) use stats::{Channel, Meter, NetworkStats};
 pub use stats::{PeerStats, Traffic};

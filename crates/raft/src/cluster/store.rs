@@ -33,7 +33,7 @@ use super::failover::Suspicion;
 use super::files::{Files, FilesError, Hint, State, VoteJson, own_payload};
 use super::identity::{Boot, DiskId, names_a_majority};
 use super::monitor::Status;
-use super::network::NetworkStats;
+use super::network::{FrameEncoder, NetworkStats};
 use super::purge::LogRetention;
 use super::reads::ReadIndex;
 use super::routes::{Owners, Routes};
@@ -78,6 +78,7 @@ pub(crate) struct Shared {
     pub(crate) suspicion: Suspicion,
     pub(crate) status: Mutex<Status>,
     pub(crate) network: NetworkStats,
+    pub(crate) frames: FrameEncoder,
     /// Set once nothing is waited for any more.
     pub(crate) stopped: watch::Sender<bool>,
     /// Whether a snapshot waits for the next start: this process writes no log any more.
@@ -251,6 +252,7 @@ impl Store {
             suspicion: Suspicion::default(),
             status: Mutex::default(),
             network: NetworkStats::default(),
+            frames: FrameEncoder::default(),
             begin: AtomicU64::new(0),
             flushed: watch::Sender::new(EntryIndex(flushed)),
             applied: watch::Sender::new(owners.applied()),

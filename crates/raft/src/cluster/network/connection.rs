@@ -68,7 +68,7 @@ impl Connection {
     }
 
     /// Queues a request. [`Connection::receive`] writes it.
-    pub(super) fn send(&mut self, channel: Channel, request: Vec<u8>) {
+    pub(super) fn send(&mut self, channel: Channel, request: Bytes) {
         if self.channel.replace(channel) != Some(channel) {
             self.meter.set_channel(channel);
             if self.is_pipelined() {
@@ -81,7 +81,7 @@ impl Connection {
         }
         self.in_flight.push_back(request.len());
         self.in_flight_bytes += request.len();
-        self.unwritten.push_back(request.into());
+        self.unwritten.push_back(request);
     }
 
     /// Writes queued requests and returns the next response. Cancel safe. After an error the connection is unusable.
@@ -193,7 +193,7 @@ mod tests {
         let remote = Remote { disk: DiskId(1), expected: None, version };
         let mut connection =
             Connection::new(NetworkStats::default().meter(1, Box::new(near)), remote);
-        connection.send(Channel::Replication, vec![0; 1_000_000]);
+        connection.send(Channel::Replication, vec![0; 1_000_000].into());
         (connection, far)
     }
 

@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
-use queen_record::compress::{PayloadCompressor, content_size, decompress};
+use parking_lot::Mutex;
+use queen_record::compress::{COMPRESS_MIN, PayloadCompressor, content_size, decompress};
 use tokio::io::AsyncReadExt;
 use tokio_util::codec::Decoder;
 use xxhash_rust::xxh3::xxh3_64;
@@ -74,15 +75,30 @@ thread_local! {
     static PACKER: RefCell<Option<PayloadCompressor>> = RefCell::new(PayloadCompressor::new(1).ok());
 }
 
-/// A frame of this kind with this message, compressed if that is worth it.
-pub(super) fn small_frame(kind: u8, message: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-    let plain = frame(kind, message);
-    let body = plain.get(HEAD_LEN..).filter(|body| body.len() <= PACK_MAX);
-    let packed =
-        body.and_then(|body| PACKER.with_borrow_mut(|packer| packer.as_mut()?.compress(body)));
-    match packed {
-        Some(packed) => frame(kind::PACKED, |out| out.extend_from_slice(&packed)),
-        None => plain,
+/// Builds request frames. It keeps the last compressed one, because a leader sends the same append to every follower.
+#[derive(Default)]
+pub(crate) struct FrameEncoder {
+    /// The frame before and after compression.
+    last: Mutex<(Bytes, Bytes)>,
+}
+
+impl FrameEncoder {
+    /// A frame of this kind with this message, compressed if that is worth it.
+    pub(super) fn encode(&self, kind: u8, message: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+        let plain = Bytes::from(frame(kind, message));
+        let body = plain.slice(HEAD_LEN..);
+        if !(COMPRESS_MIN..=PACK_MAX).contains(&body.len()) {
+            return plain;
+        }
+        let mut last = self.last.lock();
+        if last.0 != plain {
+            let sent = match PACKER.with_borrow_mut(|packer| packer.as_mut()?.compress(&body)) {
+                Some(packed) => frame(kind::PACKED, |out| out.extend_from_slice(&packed)).into(),
+                None => plain.clone(),
+            };
+            *last = (plain, sent);
+        }
+        last.1.clone()
     }
 }
 
@@ -168,11 +184,21 @@ mod tests {
         for (len, is_packed) in [(10, false), (2000, true), (PACK_MAX - 1, true), (PACK_MAX, false)]
         {
             let message: Vec<u8> = (0..50).cycle().take(len).collect();
-            let sent = small_frame(kind::APPEND, |out| out.extend_from_slice(&message));
+            let sent =
+                FrameEncoder::default().encode(kind::APPEND, |out| out.extend_from_slice(&message));
             assert_eq!(sent.len() < len / 2, is_packed, "{len} bytes become {}", sent.len());
             let read = read_frame(&mut &*sent, BODY_BYTES_MAX).await.unwrap();
             assert_eq!(read, (kind::APPEND, Bytes::from(message)));
         }
+    }
+
+    #[test]
+    fn an_append_is_compressed_once_for_all_followers() {
+        let encoder = FrameEncoder::default();
+        let [first, same, other] =
+            [1, 1, 2].map(|byte| encoder.encode(kind::APPEND, |out| out.extend([byte; 2000])));
+        assert_eq!(first.as_ptr(), same.as_ptr());
+        assert_ne!(first, other);
     }
 
     #[tokio::test]

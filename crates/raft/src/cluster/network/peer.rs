@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 use super::connection::Connection;
 use super::dial::Dialing;
-use super::frame::small_frame;
 use super::{CallFailed, Caller, Channel, kind};
 use crate::cluster::types::Vote;
 use crate::cluster::wire::Wire;
@@ -75,7 +74,7 @@ impl Peer {
     /// Queues a request behind those in flight. Without a connection, the next [`Peer::receive`] fails.
     pub(crate) fn send(&mut self, channel: Channel, kind: u8, message: impl FnOnce(&mut Vec<u8>)) {
         if let Some(connection) = &mut self.connection {
-            connection.send(channel, small_frame(kind, message));
+            connection.send(channel, self.caller.store.frames.encode(kind, message));
         }
     }
 
