@@ -14,6 +14,8 @@ use crate::metrics::{anonymous_bytes, approximate};
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// A level ends this many percentage points below its threshold.
 const HYSTERESIS_PCT: u64 = 2;
+/// Memory above the default hard threshold, for work that was accepted before the guard reacted.
+const HEADROOM_MIB: u64 = 48;
 
 /// Reads the settings, with the effective memory limit and with defaults lowered to fit it.
 pub(crate) fn fitted_settings(environment: &Environment) -> anyhow::Result<Settings> {
@@ -26,7 +28,10 @@ fn fit(settings: &mut Settings, environment: &Environment, cgroup_bytes: Option<
     let Some(limit) = limit_bytes(settings).into_iter().chain(cgroup_bytes).min() else { return };
     settings.memory_limit_bytes = limit;
     let mib = limit >> 20;
+    let hard_pct = 100 - (100 * HEADROOM_MIB).div_ceil(mib.max(1)).min(25);
     for (name, value, max) in [
+        ("QUEEN_MEMGUARD_HARD_PCT", &mut settings.memory_hard_pct, hard_pct),
+        ("QUEEN_MEMGUARD_SOFT_PCT", &mut settings.memory_soft_pct, hard_pct - 10),
         ("QUEEN_RAFT_ADMIT_MAX_MB", &mut settings.admit_max_mb, mib / 32),
         ("QUEEN_RAFT_LOG_CACHE_MB", &mut settings.log_cache_mb, mib / 8),
         ("QUEEN_QLOG_DROP_BEHIND_MB", &mut settings.drop_behind_mb, mib / 4),
@@ -134,8 +139,10 @@ mod tests {
         let mut settings = Settings::read(&environment).unwrap();
         fit(&mut settings, &environment, None);
         assert_eq!(settings.log_cache_mb, 512);
+        assert_eq!((settings.memory_soft_pct, settings.memory_hard_pct), (80, 90));
         fit(&mut settings, &environment, Some(256 << 20));
         assert_eq!((settings.log_cache_mb, settings.admit_max_mb), (32, 99));
         assert_eq!(settings.connections_max, 1024);
+        assert_eq!((settings.memory_soft_pct, settings.memory_hard_pct), (71, 81));
     }
 }
