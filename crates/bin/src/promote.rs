@@ -69,6 +69,13 @@ fn promote(args: &Args) -> Result<ExitCode, Failure> {
         let dir = dir.display();
         return Err(Failure::said(format!("{dir} is a cluster's already: start it as it is")));
     }
+    let raft = dir.join(queen_raft::DIR);
+    if raft.symlink_metadata().is_ok_and(|entry| !entry.is_dir()) {
+        return Err(Failure::said(format!(
+            "{} is a link or a file, but a cluster member needs a directory there: move it away and retry",
+            raft.display()
+        )));
+    }
     checkpoint(dir).map_err(said)?;
     let _lock = lock::take(dir)?;
     let applied = applied(&disk, dir)?;

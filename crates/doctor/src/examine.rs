@@ -17,7 +17,7 @@ use crate::changes;
 use crate::logs::Reading;
 use crate::progress::{Progress, Stage};
 use crate::report::{Figures, Findings, Report, Severity, Verdict};
-use crate::start::{self, StoreKind, Target};
+use crate::start::{self, RecoveryOptions, StoreKind, Target};
 
 /// Files directly in the data directory that belong there; the last is that of a backup, which may be examined as it is.
 const TOP: [&str; 6] =
@@ -39,18 +39,17 @@ const MEMBER: [&str; 8] = [
 /// # Errors
 /// When the directory cannot be listed or read; what is wrong inside of it is in the report.
 pub fn examine(disk: &Arc<dyn Disk>, target: &Target, progress: &Progress) -> io::Result<Report> {
-    examine_with(disk, target, verify::BUDGET_BYTES, &[], progress)
+    examine_with(disk, target, RecoveryOptions::default(), progress)
 }
 
-/// Like [`examine`], for a start that verifies `verify_bytes` of sealed files and accepts damage in the named ones.
+/// Like [`examine`], for a start with the given settings.
 ///
 /// # Errors
 /// As [`examine`].
 pub fn examine_with(
     disk: &Arc<dyn Disk>,
     target: &Target,
-    verify_bytes: u64,
-    damage_accepted: &[String],
+    RecoveryOptions { verify_bytes, damage_accepted, skips }: RecoveryOptions<'_>,
     progress: &Progress,
 ) -> io::Result<Report> {
     let mut figures = Figures::default();
@@ -77,7 +76,7 @@ pub fn examine_with(
     };
     let scratch = ScratchDisk::new(disk.clone(), &target.dir).counting(progress.counter());
     let over: Arc<dyn Disk> = Arc::new(scratch.clone());
-    let started = start::start(&over, target);
+    let started = start::start_skipping(&over, target, skips);
     let (verdict, opened) = match started {
         Ok(opened) => {
             changes::findings(&**disk, &scratch, &opened, &mut findings)?;

@@ -8,7 +8,8 @@ use queen_broker::cipher::{EncryptionKey, fingerprint};
 use queen_broker::cycle::hash_window_s;
 use queen_broker::recover::{self, Kind, Opened};
 use queen_io::Disk;
-use queen_raft::ReplayError;
+use queen_model::KINDS_VERSION;
+use queen_raft::{ReplayError, Skip, Skips};
 use queen_record::ids::Micros;
 use queen_store::{Checkpoint, DiskStore, ImageStore};
 
@@ -36,6 +37,23 @@ pub struct Target {
     pub hash_window_min_s: i64,
 }
 
+/// The settings that decide whether a node starts on a damaged directory.
+#[derive(Clone, Copy, Debug)]
+pub struct RecoveryOptions<'a> {
+    /// Bytes of sealed files to verify.
+    pub verify_bytes: u64,
+    /// Log files whose damage is accepted.
+    pub damage_accepted: &'a [String],
+    /// Entries to skip.
+    pub skips: &'a [Skip],
+}
+
+impl Default for RecoveryOptions<'_> {
+    fn default() -> Self {
+        Self { verify_bytes: queen_broker::verify::BUDGET_BYTES, damage_accepted: &[], skips: &[] }
+    }
+}
+
 impl Target {
     /// The store's directory.
     pub fn store_dir(&self) -> PathBuf {
@@ -54,6 +72,14 @@ impl Target {
 /// # Errors
 /// Why a node would refuse.
 pub fn start(disk: &Arc<dyn Disk>, target: &Target) -> Result<Opened, StartError> {
+    start_skipping(disk, target, &[])
+}
+
+pub(crate) fn start_skipping(
+    disk: &Arc<dyn Disk>,
+    target: &Target,
+    skips: &[Skip],
+) -> Result<Opened, StartError> {
     let mut store: Box<dyn Checkpoint> = match target.store {
         StoreKind::Lmdb => Box::new(ImageStore::open(disk.clone(), &target.store_dir())?),
         StoreKind::Plain => Box::new(DiskStore::open(disk.clone(), &target.store_dir())?),
@@ -66,7 +92,9 @@ pub fn start(disk: &Arc<dyn Disk>, target: &Target) -> Result<Opened, StartError
     let qlog =
         queen_qlog::Options { fsync_threads: 0, ..queen_qlog::Options::new(target.qlog_dir()) };
     let kind = Kind::of(&**disk, &target.dir)?;
-    let opened = recover::open(disk, &target.dir, &qlog, &mut *store, kind)?;
+    let skips = Skips { named: skips.to_vec(), now_ms: target.now.0 / 1000 };
+    let opened =
+        recover::open_as(disk, &target.dir, &qlog, &mut *store, (kind, KINDS_VERSION, &skips))?;
     let window_s = hash_window_s(&opened.state, target.hash_window_min_s);
     let since = target.now.plus_seconds(-window_s);
     opened.qlog.hashes_since(since, &mut |_, _, _, _, _| {})?;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_doctor::{
-    Figures, Finding, Progress, Report, Severity, Stage, StoreKind, Target, Verdict, examine_with,
+    Figures, Finding, Progress, RecoveryOptions, Report, Severity, Stage, StoreKind, Target,
+    Verdict, examine_with,
 };
 use queen_io::{Clock, RealDisk, SystemClock};
 use queen_record::ids::Micros;
@@ -26,8 +27,8 @@ const EXIT_FINDINGS: u8 = 3;
 /// Exit code 0: a node would start, and nothing was found. 1: a node would refuse to start, or the directory cannot be
 /// examined. 3: a node would start, but something is damaged, cut or made again, or no node's data is there.
 ///
-/// `QUEEN_ENCRYPTION_KEY` is compared with the directory's when it is set. `QUEEN_QLOG_VERIFY_BYTES` and
-/// `QUEEN_DAMAGE_ACCEPTED` apply as they do to a start.
+/// `QUEEN_ENCRYPTION_KEY` is compared with the directory's when it is set. `QUEEN_QLOG_VERIFY_BYTES`,
+/// `QUEEN_DAMAGE_ACCEPTED` and `QUEEN_RAFT_APPLY_SKIP` apply as they do to a start.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The data directory, as in `QUEEN_RAFT_DIR`. Nothing in it is changed.
@@ -96,13 +97,12 @@ pub(crate) fn examine_watched(target: &Target) -> std::io::Result<Report> {
         |elapsed| state_of(&shown, elapsed),
         move || {
             let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
-            examine_with(
-                &disk,
-                target,
-                settings.verify_bytes.0,
-                &settings.damage_accepted.0,
-                &progress,
-            )
+            let options = RecoveryOptions {
+                verify_bytes: settings.verify_bytes.0,
+                damage_accepted: &settings.damage_accepted.0,
+                skips: &settings.apply_skip.0,
+            };
+            examine_with(&disk, target, options, &progress)
         },
     )
 }

@@ -207,6 +207,11 @@ fn offline_tools_accept_the_foreign_files_that_a_node_accepts() {
     run_tool(&["store", "dump", from]);
     let report = run_tool(&["relayout", "--from", from, "--to", to, "--shards", "2"]);
     assert!(report.contains("dangling") && report.contains("not copied"), "{report}");
+
+    let promote = ["promote-dir", from, "--node=1", "--raft=127.0.0.1:1", "--http=127.0.0.1:2"];
+    assert!(crate::text(&queen(&promote, &[]).stderr).contains("move it away"));
+    std::fs::remove_file(dir.join("raft")).unwrap();
+    run_tool(&promote);
 }
 
 #[test]

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use queen_broker::cipher::fingerprint;
 use queen_broker::recover::{self, Kind, Opened};
 use queen_broker::verify;
-use queen_doctor::{Progress, Report, Severity, StoreKind, Target, Verdict as Start, examine_with};
+use queen_doctor::{
+    Progress, RecoveryOptions, Report, Severity, StoreKind, Target, Verdict as Start, examine_with,
+};
 use queen_io::{Change, Disk, ScratchDisk};
 use queen_planner::filter::DuplicateFilter;
 use queen_qlog::{ReadError, ReadLimit, SeqRange};
@@ -172,7 +174,12 @@ impl<'a> Judge<'a> {
             now: Micros(self.directory.now),
             hash_window_min_s: 900,
         };
-        examine_with(image, &target, verify_bytes, &[], &Progress::new())
+        examine_with(
+            image,
+            &target,
+            RecoveryOptions { verify_bytes, ..RecoveryOptions::default() },
+            &Progress::new(),
+        )
     }
 
     fn compare(

@@ -80,6 +80,11 @@ fn a_node_alone_leaves_out_what_it_cannot_apply() {
         assert!(refused.contains("FATAL: ") && refused.contains(reason), "{refused}");
     }
 
+    let doctor = ["doctor", dir.path().to_str().unwrap()];
+    let examined = queen(&doctor, &[(SKIP, &skip)]);
+    assert!(matches!(examined.status.code(), Some(0 | 3)), "{examined:?}");
+    assert_eq!(queen(&doctor, &[]).status.code(), Some(1), "the doctor changed the directory");
+
     // Left set it does no harm, and neither does its end.
     for settings in [&[(SKIP, &*skip)][..], &[(SKIP, &*skip)], &[]] {
         let node = Program::start(dir.path(), settings).unwrap();
