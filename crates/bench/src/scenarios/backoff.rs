@@ -16,12 +16,25 @@ const CONNECTIONS: u32 = 32;
 const RATIO_MIN: f64 = 0.9;
 
 /// Push, pop and ack of single messages, alternately with `waiting` partitions in backoff and without those partitions.
+///
+/// Both nodes stay up for all runs. On fresh nodes, only the one that the set-up has filled would seal a file while it is measured.
 pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line> {
+    let dirs = [bed.scratch()?, bed.scratch()?];
+    let mut nodes = Vec::new();
+    for (dir, waiting) in dirs.iter().zip([0, waiting]) {
+        let node = Node::start(&bed.broker(), dir.path()).await?;
+        fail_partitions(&node, waiting).await?;
+        warm_up(&bed.load(QUEUE, CONNECTIONS, Shape::OneLane(1)), &node).await?;
+        nodes.push(node);
+    }
     let mut runs = [Vec::new(), Vec::new()];
     for pair in 0..bed.options.pairs {
         for side in [pair % 2, 1 - pair % 2] {
-            runs[side].push(run(bed, [0, waiting][side]).await?);
+            runs[side].push(run(bed, &nodes[side]).await?);
         }
+    }
+    for node in nodes {
+        node.stop()?;
     }
     let [without, with] = runs.each_ref().map(|runs| sorted(&Vec::from_iter(runs), "msg_s"));
     let ratio = median(&with) / median(&without);
@@ -37,14 +50,8 @@ pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line>
     Ok(line)
 }
 
-async fn run(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    fail_partitions(&node, waiting).await?;
+async fn run(bed: &Bed<'_>, node: &Node) -> anyhow::Result<Line> {
     let load = bed.load(QUEUE, CONNECTIONS, Shape::OneLane(1));
-    // The checkpoint of the set-up is not part of the measurement.
-    tokio::time::sleep(super::REST).await;
-    warm_up(&load, &node).await?;
     let drain = Drain {
         queue: QUEUE.to_owned(),
         connections: CONNECTIONS,
@@ -55,7 +62,7 @@ async fn run(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line> {
     };
     let goal = Goal::open();
     let pushing = async {
-        let pushed = load.run(&node).await;
+        let pushed = load.run(node).await;
         goal.set(pushed.as_ref().map_or(0, |pushed| pushed.messages));
         pushed
     };
@@ -64,7 +71,6 @@ async fn run(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line> {
     let mut line = Line::default();
     line.number("msg_s", (drained.messages as f64 / drained.seconds).round());
     line.verdict(drained.check.verdict(&pushed.confirmed));
-    node.stop()?;
     Ok(line)
 }
 

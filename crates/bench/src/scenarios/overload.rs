@@ -84,9 +84,9 @@ pub(super) async fn memory_limit(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let mut node = Node::start(&program, scratch.path()).await?;
     let before = peak(bed, &node, "before").await?;
     let peak_req_s = before.value("push_req_s");
-    // Half of the producers obey `Retry-After`, so the other half must offer the whole load.
-    // The node keeps 1,024 connections open at this limit.
-    let flood = Flood { connections: 1000, ..flood_of(bed, 2.0 * peak_req_s) };
+    // The node keeps 1,024 connections open at this limit. So few reach the rate only if none of them backs off.
+    let flood =
+        Flood { connections: 1000, ignores_retry_after: true, ..flood_of(bed, 2.0 * peak_req_s) };
     node.configure(&flood.queue).await?;
     let (done, consumed, memory) =
         beside(&node, &flood.queue, flood.connections, flood.run(node.port)).await?;
@@ -121,6 +121,7 @@ fn flood_of(bed: &Bed<'_>, peak_req_s: f64) -> Flood {
         connections: (connections.ceil() as u32).clamp(*CONNECTIONS.start(), *CONNECTIONS.end()),
         batch: BATCH,
         rate: offered,
+        ignores_retry_after: false,
         time: if bed.options.is_full { FLOOD_TIME_FULL } else { FLOOD_TIME },
         pad: bed.pad.clone(),
     }

@@ -1,7 +1,7 @@
 //! Waits between a negative acknowledgment and the redelivery.
 //!
 //! The end of a wait is stored with the cursor, so it survives restart and failover. A waiting partition is outside its group's
-//! ready list and has no part: it costs pops of other partitions nothing.
+//! ready list and has no part: pops of other partitions do not visit it.
 
 use queen_model::RetryPolicy;
 use queen_record::ids::{Micros, PartitionId};
