@@ -22,7 +22,10 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use futures_util::future::BoxFuture;
+use queen_api::{Backup, CallError};
 use queen_archive::{Inspect, Pack, PackError, Source, Stopped};
+use queen_cipher::fingerprint::NAME as MARK;
+use queen_clock::LeaderClock;
 use queen_io::{Disk, OpenMode};
 use queen_qlog::{Damage, DurablePoint, Linked, Qlog};
 use queen_raft::{Snapshot, SnapshotSource};
@@ -31,9 +34,8 @@ use queen_record::passing::Passing;
 use queen_store::{Checkpoint, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::api::{Backup, CallError};
-use crate::cipher::fingerprint::NAME as MARK;
-use crate::core::Shared;
+use crate::damage::DamageReporter;
+use crate::lifecycle::Lifecycle;
 use crate::space::NoRoom;
 
 /// Where a backup's files have their second names, in the data directory.
@@ -127,12 +129,15 @@ pub fn clear(disk: &dyn Disk, dir: &Path) -> Result<(), StageError> {
 
 /// The way of a request to the checkpoint thread, one at a time.
 pub(crate) struct Backups {
+    lifecycle: Arc<Lifecycle>,
+    damage: Arc<DamageReporter>,
     requests: Sender<Request>,
     is_taken: Arc<AtomicBool>,
 }
 
 /// What the checkpoint thread needs for a backup.
 pub(crate) struct Stager {
+    pub(crate) clock: Arc<LeaderClock>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) requests: Receiver<Request>,
@@ -187,9 +192,12 @@ impl Drop for Staging {
 }
 
 impl Backups {
-    pub(crate) fn new() -> (Self, Receiver<Request>) {
+    pub(crate) fn new(
+        lifecycle: Arc<Lifecycle>,
+        damage: Arc<DamageReporter>,
+    ) -> (Self, Receiver<Request>) {
         let (requests, receiver) = unbounded();
-        (Self { requests, is_taken: Arc::default() }, receiver)
+        (Self { lifecycle, damage, requests, is_taken: Arc::default() }, receiver)
     }
 
     /// A place for a backup; `None` while there is another.
@@ -203,7 +211,7 @@ impl Stager {
     /// Stages the point that was written just now.
     pub(crate) fn serve(
         &self,
-        shared: &Shared,
+        qlog: &Qlog,
         (point, term): (&DurablePoint, u64),
         store: &mut dyn Checkpoint,
         request: Request,
@@ -211,8 +219,7 @@ impl Stager {
         let Request { reply, turn } = request;
         let started = std::time::Instant::now();
         let staging = Staging { disk: Arc::clone(&self.disk), dir: self.dir.clone(), _turn: turn };
-        let qlog = shared.reader.qlog();
-        let now = shared.clock.now().0;
+        let now = self.clock.now().0;
         let staged = stage(&*self.disk, &self.dir, (qlog, point), store, now);
         let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let staged = staged.map(|pack| {
@@ -226,19 +233,19 @@ impl Stager {
 }
 
 /// Takes a backup.
-pub(crate) async fn take(shared: &Arc<Shared>) -> Result<Backup, CallError> {
-    take_with_term(shared, false).await.map(|(backup, _)| backup)
+pub(crate) async fn take(backups: &Arc<Backups>) -> Result<Backup, CallError> {
+    take_with_term(backups, false).await.map(|(backup, _)| backup)
 }
 
 /// Backups for members of the cluster that lack what the others have purged.
-pub(crate) struct Snapshots(pub(crate) Weak<Shared>);
+pub(crate) struct Snapshots(pub(crate) Weak<Backups>);
 
 impl SnapshotSource for Snapshots {
     fn open(&self) -> BoxFuture<'_, Result<Snapshot, String>> {
         Box::pin(async move {
-            let shared = self.0.upgrade().ok_or("the node is stopping")?;
+            let backups = self.0.upgrade().ok_or("the node is stopping")?;
             let (backup, term) =
-                take_with_term(&shared, true).await.map_err(|error| error.to_string())?;
+                take_with_term(&backups, true).await.map_err(|error| error.to_string())?;
             let Backup { index, bytes, pieces } = backup;
             Ok(Snapshot { index: EntryIndex(index), term, bytes, pieces })
         })
@@ -247,16 +254,16 @@ impl SnapshotSource for Snapshots {
 
 /// Takes a backup, which for a member must be sound; also the term of the last entry in it.
 async fn take_with_term(
-    shared: &Arc<Shared>,
+    backups: &Arc<Backups>,
     must_be_sound: bool,
 ) -> Result<(Backup, u64), CallError> {
-    let turn = shared.backups.turn().ok_or(CallError::BackupRunning)?;
+    let turn = backups.turn().ok_or(CallError::BackupRunning)?;
     let (reply, answer) = oneshot::channel();
     let stopping = || {
-        let reason = shared.failed.lock().clone();
+        let reason = backups.lifecycle.failed.lock().clone();
         CallError::NotServing(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
     };
-    shared.backups.requests.send(Request { reply, turn }).map_err(|_| stopping())?;
+    backups.requests.send(Request { reply, turn }).map_err(|_| stopping())?;
     let staged = answer.await.map_err(|_| stopping())?;
     let staged = staged.map_err(|error| {
         if let StageError::NoRoom(no_room) = error {
@@ -267,8 +274,8 @@ async fn take_with_term(
     })?;
     let (index, bytes, term) = (staged.pack.manifest().index, staged.pack.bytes(), staged.term);
     let (sender, pieces) = mpsc::channel(PIECES_WAITING);
-    let shared = Arc::clone(shared);
-    let send = move || send(&shared, staged, must_be_sound, &sender);
+    let backups = Arc::clone(backups);
+    let send = move || send(&backups, staged, must_be_sound, &sender);
     let spawned = std::thread::Builder::new().name("queen-backup".to_owned()).spawn(send);
     spawned.map_err(|error| {
         CallError::Internal(format!("the backup was not taken: no thread for it: {error}"))
@@ -279,7 +286,7 @@ async fn take_with_term(
 /// Verifies the records that are sent: a backup tells of damage, and a member is not given any. The other voters may still have
 /// what is damaged here.
 struct Records<'a> {
-    shared: &'a Shared,
+    backups: &'a Backups,
     /// The data directory.
     data: &'a Path,
     must_be_sound: bool,
@@ -307,8 +314,8 @@ impl Inspect for Records<'_> {
             "damaged record at byte {at} of {}: the checksum does not match",
             file.display()
         );
-        let is_accepted = self.shared.damage.is_accepted(&file);
-        drop(self.shared.damaged_read(Damage { text: text.clone(), file: Some(file) }));
+        let is_accepted = self.backups.damage.met.is_accepted(&file);
+        drop(self.backups.damage.report(Damage { text: text.clone(), file: Some(file) }));
         if self.must_be_sound && !is_accepted {
             return Err(format!(
                 "{text}; a member is not given damage, unless QUEEN_DAMAGE_ACCEPTED names the file"
@@ -320,19 +327,19 @@ impl Inspect for Records<'_> {
 
 /// Sends all of a staged backup, until nobody takes it or the node stops.
 fn send(
-    shared: &Shared,
+    backups: &Backups,
     staged: Staged,
     must_be_sound: bool,
     sender: &mpsc::Sender<Result<Bytes, String>>,
 ) {
     let Staged { pack, staging, .. } = staged;
     let data = staging.dir.parent().map(Path::to_path_buf).unwrap_or_default();
-    let mut records = Records { shared, data: &data, must_be_sound, passing: None };
+    let mut records = Records { backups, data: &data, must_be_sound, passing: None };
     let mut stops = false;
     // The last piece waits until the staging is gone: whoever has all of a backup may ask for the next at once.
     let mut last = None;
     let mut take = |piece: Vec<u8>| {
-        stops = shared.arrivals.is_stopped();
+        stops = backups.lifecycle.is_stopping();
         let before = last.replace(Bytes::from(piece)).filter(|_| !stops);
         let sent = before.map_or(Ok(()), |piece| sender.blocking_send(Ok(piece)));
         if stops || sent.is_err() { Err(Stopped) } else { Ok(()) }
@@ -358,7 +365,7 @@ fn send(
             let text = error.to_string();
             if let PackError::Io { path, .. } = error {
                 let damage = Damage { text: text.clone(), file: Some(data.join(path)) };
-                drop(shared.damaged_read(damage));
+                drop(backups.damage.report(damage));
             }
             text
         }

@@ -5,16 +5,22 @@
 //! Every applied entry is synced already, so the store is never ahead of the logs.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
+use parking_lot::RwLock;
 use queen_qlog::DurablePoint;
+use queen_qlog::Qlog;
+use queen_state::State;
 use queen_state::StoredRow;
 use queen_store::{Change, Checkpoint, Merged, StoreError};
 
 use crate::backup::Stager;
-use crate::core::Shared;
+use crate::lifecycle::Lifecycle;
+use crate::metrics::BrokerMetrics;
+use crate::space::DiskGate;
 use crate::space::{MERGE_BYTES, NoRoom, room_for_copy, room_for_point};
 
 mod pace;
@@ -29,10 +35,21 @@ pub(crate) use scrub::whole as scrub_whole;
 /// Rows encoded under one hold of the state's lock: about a tenth of a millisecond.
 const ROWS_PER_HOLD: usize = 256;
 
+/// What this job uses of the node.
+pub(crate) struct Handles {
+    pub(crate) state: Arc<RwLock<State>>,
+    pub(crate) qlog: Qlog,
+    pub(crate) metrics: Arc<BrokerMetrics>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) durable: Arc<AtomicU64>,
+    pub(crate) apply_us: Arc<AtomicU64>,
+    pub(crate) disk_gate: Arc<DiskGate>,
+}
+
 /// Writes durable points when they are due until the sender of `asked` is gone, then a last one. Between them the store
 /// goes on with what it put off.
 pub(crate) fn run(
-    shared: &Arc<Shared>,
+    handles: &Handles,
     store: &parking_lot::Mutex<Box<dyn Checkpoint>>,
     asked: &Receiver<()>,
     goals: Goals,
@@ -55,33 +72,33 @@ pub(crate) fn run(
             recv(stager.requests) -> request => (false, request.ok()),
             default(pace.wait(now).min(scrub.wait(now))) => (false, None),
         };
-        if shared.failed.lock().is_some() {
+        if handles.lifecycle.failed.lock().is_some() {
             return;
         }
-        if is_last && let Err(fault) = shared.reader.qlog().seal_damaged() {
-            shared.fail(&fault.to_string());
+        if is_last && let Err(fault) = handles.qlog.seal_damaged() {
+            handles.lifecycle.fail(&fault.to_string());
             return;
         }
         // Reads of dead letters use the store between the steps.
         let store = &mut **store.lock();
-        let load = replay_load(shared);
+        let load = replay_load(handles);
         let copy = store.map_bytes().map_or(0, |map| map.used);
         let done = if let Some(request) = backup {
-            if let Err(no_room) = room_for_copy(shared, place, copy) {
+            if let Err(no_room) = room_for_copy(&handles.disk_gate, place, copy) {
                 request.refuse(no_room);
                 continue;
             }
             // A point of its own: the request is older than it, and no other comes before it is staged.
             let begun = started.elapsed();
-            let written = write_point(shared, &mut *store);
+            let written = write_point(handles, &mut *store);
             pace.point_written(begun, started.elapsed(), &load);
             written.map(|(point, term)| {
-                stager.serve(shared, (&point, term), &mut *store, request);
+                stager.serve(&handles.qlog, (&point, term), &mut *store, request);
             })
         } else if is_last || pace.is_due(started.elapsed(), &load) {
             let begun = started.elapsed();
-            let written = match room_for_point(shared, place, 0) {
-                Ok(()) => durable_point(shared, &mut *store),
+            let written = match room_for_point(&handles.state, place, 0) {
+                Ok(()) => durable_point(handles, &mut *store),
                 Err(no_room) => {
                     tell_of_room(&mut told_of_room, no_room);
                     Ok(())
@@ -91,14 +108,14 @@ pub(crate) fn run(
             written
         } else if pace.may_merge(started.elapsed()) {
             let begun = started.elapsed();
-            let merged = match room_for_point(shared, place, MERGE_BYTES) {
+            let merged = match room_for_point(&handles.state, place, MERGE_BYTES) {
                 Ok(()) => store.merge(),
                 Err(_) => Ok(Merged::default()),
             };
             let ended = started.elapsed();
             merged.map(|merged| {
                 if merged.rows > 0 {
-                    shared
+                    handles
                         .metrics
                         .store_merge_seconds
                         .record(ended.saturating_sub(begun).as_secs_f64());
@@ -106,21 +123,21 @@ pub(crate) fn run(
                 pace.merged(begun, ended, merged.more);
             })
         } else {
-            scrub.tick(started.elapsed(), shared, &mut *store)
+            scrub.tick(started.elapsed(), handles, &mut *store)
         };
         if let Err(error) = done {
             tracing::error!("the checkpoint failed: {error}");
             let mut reason = format!("the checkpoint failed: {error}");
             // LMDB calls a write that came too short an I/O error.
-            if room_for_point(shared, place, 0).is_err() {
+            if room_for_point(&handles.state, place, 0).is_err() {
                 reason.push_str("; the disk is full: make room on it, and start the node again");
             }
             // What was loaded from a damaged file, or damaged since, must not be served any longer.
             let is_damage = matches!(error, StoreError::Damage { .. });
             if is_damage {
-                shared.fail_of_damage(&reason);
+                handles.lifecycle.fail_of_damage(&reason);
             } else {
-                shared.fail(&reason);
+                handles.lifecycle.fail(&reason);
             }
             return;
         }
@@ -143,11 +160,11 @@ fn tell_of_room(told: &mut Option<Instant>, no_room: NoRoom) {
 }
 
 /// What a start after a crash would have to do again, counted from the start of the node.
-fn replay_load(shared: &Shared) -> ReplayLoad {
+fn replay_load(handles: &Handles) -> ReplayLoad {
     ReplayLoad {
-        log_bytes: shared.reader.qlog().stats().appended_bytes,
-        apply: Duration::from_micros(shared.apply_us.load(Ordering::Relaxed)),
-        dirty_rows: shared.state.read().dirty_rows(),
+        log_bytes: handles.qlog.stats().appended_bytes,
+        apply: Duration::from_micros(handles.apply_us.load(Ordering::Relaxed)),
+        dirty_rows: handles.state.read().dirty_rows(),
     }
 }
 
@@ -155,45 +172,48 @@ fn replay_load(shared: &Shared) -> ReplayLoad {
 ///
 /// # Errors
 /// The store's; the node must stop.
-pub(crate) fn durable_point(shared: &Shared, store: &mut dyn Checkpoint) -> Result<(), StoreError> {
-    let is_written = shared.state.read().applied().0 == shared.durable.load(Ordering::Acquire);
-    if is_written && !shared.reader.qlog().wants_point() {
+pub(crate) fn durable_point(
+    handles: &Handles,
+    store: &mut dyn Checkpoint,
+) -> Result<(), StoreError> {
+    let is_written = handles.state.read().applied().0 == handles.durable.load(Ordering::Acquire);
+    if is_written && !handles.qlog.wants_point() {
         return Ok(());
     }
-    write_point(shared, store).map(drop)
+    write_point(handles, store).map(drop)
 }
 
 /// Writes a durable point of everything applied; also the term of its entry.
 fn write_point(
-    shared: &Shared,
+    handles: &Handles,
     store: &mut dyn Checkpoint,
 ) -> Result<(DurablePoint, u64), StoreError> {
     let started = Instant::now();
-    let qlog = shared.reader.qlog();
+    let qlog = &handles.qlog;
     let (index, term, point, meta) = {
-        let mut state = shared.state.write();
+        let mut state = handles.state.write();
         let (index, term) = (state.applied(), state.term());
         let point = qlog.durable_point(index);
         let mut bytes = Vec::new();
         point.encode(&mut bytes);
         (index, term, point, state.begin_cut(&bytes))
     };
-    let mut rows = Rows { shared, batch: meta.into_iter(), done: false };
+    let mut rows = Rows { handles, batch: meta.into_iter(), done: false };
     let written = store.write(&mut rows)?;
-    shared.state.write().finish_cut();
+    handles.state.write().finish_cut();
     qlog.point_written(&point);
-    shared.durable.store(index.0, Ordering::Release);
-    if let Some(cluster) = shared.cluster.get() {
+    handles.durable.store(index.0, Ordering::Release);
+    if let Some(cluster) = handles.lifecycle.cluster.get() {
         cluster.checkpointed(index, term);
     }
-    let metrics = &shared.metrics;
+    let metrics = &handles.metrics;
     #[expect(clippy::cast_precision_loss, reason = "histogram samples")]
     {
         metrics.checkpoint_rows.record(written.rows as f64);
         metrics.store_commit_seconds.record(written.commit_us as f64 / 1e6);
     }
     {
-        let state = shared.state.read();
+        let state = handles.state.read();
         let [partitions, dirty] = &metrics.ram_rows;
         #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
         {
@@ -217,7 +237,7 @@ fn write_point(
 
 /// The rows of a cut, encoded a few at a time.
 struct Rows<'a> {
-    shared: &'a Shared,
+    handles: &'a Handles,
     batch: std::vec::IntoIter<StoredRow>,
     done: bool,
 }
@@ -233,7 +253,7 @@ impl Iterator for Rows<'_> {
             if self.done {
                 return None;
             }
-            let batch = self.shared.state.write().next_of_cut(ROWS_PER_HOLD);
+            let batch = self.handles.state.write().next_of_cut(ROWS_PER_HOLD);
             self.done = batch.is_empty();
             self.batch = batch.into_iter();
         }

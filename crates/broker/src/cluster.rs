@@ -5,14 +5,15 @@ mod members;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
+use queen_api::{CallError, Place};
 use queen_raft::{Cluster, Owners, View};
 use queen_record::hash::queue_id;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, QueueId};
 use queen_state::State;
 
-use crate::api::{CallError, Place};
-use crate::core::Shared;
+use crate::readiness::Readiness;
+use crate::shared::Shared;
 pub(crate) use members::{change_members, compare_members, members, stats};
 
 /// A leader that a majority has not answered for this long serves nobody: another one may have been elected.
@@ -39,12 +40,12 @@ impl Owners for StateOwners {
 
 /// Where calls are served now.
 pub(crate) fn place(shared: &Shared) -> Place {
-    let Some(cluster) = shared.cluster.get() else { return Place::Here };
+    let Some(cluster) = shared.lifecycle.cluster.get() else { return Place::Here };
     // Also when it leads: what it takes would be on top of a history that lacks something.
     if cluster.refused().is_some() {
         return Place::Nowhere;
     }
-    if shared.is_leading() && quorum_answers(cluster) {
+    if shared.lifecycle.is_leading() && quorum_answers(cluster) {
         return Place::Here;
     }
     cluster.leader().map_or(Place::Nowhere, |leader| Place::At(leader.http))
@@ -55,8 +56,9 @@ pub(crate) async fn place_within(shared: &Shared, limit: Duration) -> Place {
     let until = tokio::time::Instant::now() + limit;
     loop {
         let place = place(shared);
-        let is_refused = shared.cluster.get().is_some_and(|cluster| cluster.refused().is_some());
-        let has_failed = shared.failed.lock().is_some();
+        let is_refused =
+            shared.lifecycle.cluster.get().is_some_and(|cluster| cluster.refused().is_some());
+        let has_failed = shared.lifecycle.failed.lock().is_some();
         let is_over = tokio::time::Instant::now() >= until || has_failed || is_refused;
         if place != Place::Nowhere || is_over {
             return place;
@@ -70,8 +72,8 @@ pub(crate) async fn place_within(shared: &Shared, limit: Duration) -> Place {
 /// # Errors
 /// When there is no leader, or this node does not come as far in time; nothing was done.
 pub(crate) async fn ready_to_read(shared: &Shared, limit: Duration) -> Result<(), CallError> {
-    let Some(cluster) = shared.cluster.get() else { return Ok(()) };
-    if cluster.refused().is_some() || shared.failed.lock().is_some() {
+    let Some(cluster) = shared.lifecycle.cluster.get() else { return Ok(()) };
+    if cluster.refused().is_some() || shared.lifecycle.failed.lock().is_some() {
         return Err(CallError::NoLeader);
     }
     match tokio::time::timeout(limit, cluster.ready_to_read()).await {
@@ -82,22 +84,6 @@ pub(crate) async fn ready_to_read(shared: &Shared, limit: Duration) -> Result<()
 
 fn quorum_answers(cluster: &Cluster) -> bool {
     cluster.quorum_age().is_none_or(|age| age < QUORUM_AGE_MAX)
-}
-
-/// The entry at which a node stands although there is more, and since when it is seen there.
-#[derive(Default)]
-pub(crate) struct Moved(Mutex<Option<(u64, Micros)>>);
-
-impl Moved {
-    fn age(&self, behind: u64, applied: u64, now: Micros) -> Duration {
-        let mut seen = self.0.lock();
-        *seen = seen.filter(|(at, _)| behind > 0 && *at == applied);
-        if behind == 0 {
-            return Duration::ZERO;
-        }
-        let (_, since) = *seen.get_or_insert((applied, now));
-        Duration::from_micros(u64::try_from(now.0 - since.0).unwrap_or(0))
-    }
 }
 
 /// A node's standing in its cluster.
@@ -113,27 +99,6 @@ pub(crate) struct Standing {
     pub(crate) quorum_ack: Option<Duration>,
     /// Why it cannot serve, for a person.
     pub(crate) reason: Option<String>,
-}
-
-/// When a follower is healthy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Readiness {
-    /// One that no leader has called for this long is cut off.
-    pub heard_max: Duration,
-    /// Entries that it may be behind before their age counts.
-    pub behind_max: u64,
-    /// How old what it shows may then be.
-    pub lag_max: Duration,
-}
-
-impl Default for Readiness {
-    fn default() -> Self {
-        Self {
-            heard_max: Duration::from_secs(5),
-            behind_max: 1000,
-            lag_max: Duration::from_secs(2),
-        }
-    }
 }
 
 impl Readiness {
@@ -163,7 +128,7 @@ impl Readiness {
 
 /// How the node stands; one alone leads in term 1.
 pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
-    let Some(cluster) = shared.cluster.get() else {
+    let Some(cluster) = shared.lifecycle.cluster.get() else {
         return Standing {
             role: "leader",
             term: 1,
@@ -177,7 +142,7 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
     let view = cluster.view();
     let committed = view.committed.0.max(applied);
     let behind = committed - applied;
-    let lag = if shared.is_leading() {
+    let lag = if shared.lifecycle.is_leading() {
         Duration::ZERO
     } else {
         let age_us = shared.clock.now().0 - shared.state.read().last_now().0;
@@ -192,7 +157,7 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
         committed,
         has_leader: leader(shared, &view, view.is_leader && place(shared) == Place::Here).is_some(),
         lag,
-        quorum_ack: if shared.is_leading() { view.quorum_age } else { view.heard },
+        quorum_ack: if shared.lifecycle.is_leading() { view.quorum_age } else { view.heard },
         reason,
     }
 }
@@ -215,7 +180,7 @@ fn role(
     if let Some(reason) = cluster.refused() {
         return ("learner", Some(reason));
     }
-    if shared.is_leading() {
+    if shared.lifecycle.is_leading() {
         return ("leader", leader_problem(view.quorum_age, cluster.commit_stall()));
     }
     let Some(own) = own else {

@@ -3,215 +3,18 @@
 //! The stages run inline on one thread. Handing each to a thread of its own was refused: on a small machine a thread
 //! that wakes costs more than the stage, and requests gather just as well while this thread waits for the disk.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use parking_lot::{Mutex, RwLock};
-use queen_model::Flag;
-use queen_qlog::Damage;
-use queen_raft::{Cluster, Refused, Skipped};
+use queen_clock::ClockMonitor;
+use queen_cycle::{Command, Input};
+use queen_lookup::Lookup;
 use queen_record::ids::Micros;
-use queen_state::State;
-use tokio::sync::{oneshot, watch};
 
-use crate::api::CallError;
-use crate::arrivals::Arrivals;
-use crate::backup::Backups;
-use crate::clock::{ClockMonitor, LeaderClock};
-use crate::cluster::{Moved, Readiness};
-use crate::cycle::{Command, Input};
-use crate::damage::DamageMet;
-use crate::ephemeral::Ephemeral;
-use crate::inbox::{Inbox, NotTaken};
-use crate::lookup::{Lookup, Reader};
-use crate::machine::Machine;
-use crate::memory::Memory;
-use crate::metrics::BrokerMetrics;
-use crate::slow::SlowCommands;
-use crate::space::DiskGate;
-use crate::tallies::Tallies;
-use crate::views::{Recent, Sampled};
-
-/// Why the process must end at once.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
-    /// Damage was met in the store or in memory: nothing that the node holds is to be believed.
-    Damage(String),
-    /// A snapshot of the leader is staged: the next start loads it.
-    Restart(String),
-}
-
-/// What every part of a node shares.
-pub(crate) struct Shared {
-    pub(crate) state: Arc<RwLock<State>>,
-    pub(crate) inbox: Inbox,
-    pub(crate) reader: Reader,
-    pub(crate) clock: Arc<LeaderClock>,
-    pub(crate) metrics: BrokerMetrics,
-    pub(crate) applied: AtomicU64,
-    pub(crate) durable: AtomicU64,
-    /// The cluster that the node is a member of; none for a node alone.
-    pub(crate) cluster: OnceLock<Cluster>,
-    /// Whether the core plans.
-    pub(crate) leads: AtomicBool,
-    /// The retry delay of queues that have none of their own.
-    pub(crate) default_retry_delay_ms: AtomicU32,
-    /// Time that applying entries took, since the start.
-    pub(crate) apply_us: AtomicU64,
-    /// Proposals of retention that wait to be judged.
-    pub(crate) proposals_waiting: AtomicUsize,
-    /// Why the node stopped, once it has.
-    pub(crate) failed: Mutex<Option<String>>,
-    /// The entry that it could not apply, if that is why.
-    pub(crate) refused: OnceLock<Refused>,
-    /// Entries that were left out of its logs.
-    pub(crate) skipped: Vec<Skipped>,
-    /// Why the process must end, once it must.
-    pub(crate) end: watch::Sender<Option<End>>,
-    /// Damage that a read met: the node serves the rest, and says so in its health.
-    pub(crate) damage: DamageMet,
-    /// When it is healthy as a follower.
-    pub(crate) readiness: Readiness,
-    pub(crate) moved: Moved,
-    /// Reads by offset that wait.
-    pub(crate) arrivals: Arc<Arrivals>,
-    /// Queues whose messages are in memory only.
-    pub(crate) ephemeral: Arc<Ephemeral>,
-    /// Whether writes that grow storage are taken.
-    pub(crate) disk_gate: DiskGate,
-    /// The store, while the checkpoint thread owns it. Lock it before the state, never after.
-    pub(crate) store: std::sync::Weak<Mutex<Box<dyn queen_store::Checkpoint>>>,
-    pub(crate) memory: Memory,
-    /// Who wants a backup.
-    pub(crate) backups: Backups,
-    /// Figures of queues that are too large to be walked by a read.
-    pub(crate) sampled: Sampled,
-    /// The partitions that were written last.
-    pub(crate) recent: Arc<Recent>,
-    /// What the core did for each queue.
-    pub(crate) tallies: Arc<Tallies>,
-    /// Commands that took long.
-    pub(crate) slow: SlowCommands,
-}
-
-impl Shared {
-    /// Whether this node plans: it is alone, or leads its cluster.
-    pub(crate) fn is_leading(&self) -> bool {
-        self.leads.load(Ordering::Acquire)
-    }
-
-    /// Hands the core a command and waits for its answer.
-    pub(crate) async fn call<T, C: Into<Command>>(
-        &self,
-        deadline: Duration,
-        command: impl FnOnce(oneshot::Sender<Result<T, CallError>>) -> C,
-    ) -> Result<T, CallError> {
-        let (reply, answer) = oneshot::channel();
-        let command: Command = command(reply).into();
-        let (kind, began) = (command.kind(), Instant::now());
-        self.inbox.send(command).map_err(|refused| match refused {
-            NotTaken::Closed(reason) => CallError::NotServing(reason),
-            NotTaken::Full => CallError::Overloaded { retry_after_s: 1 },
-        })?;
-        let answered = tokio::time::timeout(deadline, answer).await;
-        // A pop waits for a message.
-        if kind != "pop" {
-            self.slow.answered(kind, began.elapsed());
-        }
-        match answered {
-            // Other members may have sound what is damaged here: the caller asks whoever leads then.
-            // Boxed: this future is a part of every call's, which are moved, and this is rare.
-            Ok(Ok(Err(CallError::Internal(_)))) if Box::pin(self.passes_on()).await => {
-                Err(CallError::LeadLost)
-            }
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(self.gone()),
-            Err(_) => Err(CallError::Timeout(deadline)),
-        }
-    }
-
-    async fn passes_on(&self) -> bool {
-        match self.cluster.get() {
-            Some(cluster) => cluster.pass_on().await,
-            None => false,
-        }
-    }
-
-    /// Refuses a write that adds data while memory or the disk is full.
-    pub(crate) fn check_growth(&self, bytes: usize) -> Result<(), CallError> {
-        self.memory.check_growth()?;
-        self.check_disk(bytes)
-    }
-
-    /// Refuses what makes storage grow by so many bytes while the disk has no room for it.
-    pub(crate) fn check_disk(&self, bytes: usize) -> Result<(), CallError> {
-        if self.disk_gate.takes(bytes as u64) {
-            return Ok(());
-        }
-        // Of a node that failed, room alone makes no other.
-        let has_failed = self.failed.lock().is_some();
-        Err(if has_failed { self.gone() } else { CallError::StorageFull })
-    }
-
-    /// Refuses what is switched off in this node's state.
-    pub(crate) fn check_flag(&self, flag: Flag) -> Result<(), CallError> {
-        if self.state.read().flags().is_on(flag) { Ok(()) } else { Err(CallError::Disabled(flag)) }
-    }
-
-    /// Why an answer will never come.
-    pub(crate) fn gone(&self) -> CallError {
-        let reason = self.failed.lock().clone();
-        if reason.is_none() && self.cluster.get().is_some() {
-            return CallError::LeadLost;
-        }
-        CallError::NotServing(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
-    }
-
-    /// Notes damage that a read met, and turns it into the caller's error: never a silently empty answer.
-    pub(crate) fn damaged_read(&self, damage: impl Into<Damage>) -> CallError {
-        let damage = damage.into();
-        self.metrics.checksum_failures.increment(1);
-        let text = damage.text.clone();
-        // Whoever asks for it again meets it again; one line is enough for that.
-        if self.damage.add(damage) {
-            tracing::error!("damaged data met while serving: {text}");
-        }
-        CallError::Internal(text)
-    }
-
-    /// Stops the node for good: nothing more is written or answered. Its cluster goes on without it, under another leader.
-    pub(crate) fn fail(&self, reason: &str) {
-        self.close(reason);
-        if let Some(cluster) = self.cluster.get() {
-            cluster.abandon();
-        }
-    }
-
-    fn close(&self, reason: &str) {
-        self.failed.lock().get_or_insert_with(|| reason.to_owned());
-        self.inbox.close(reason);
-        self.arrivals.stop();
-        self.ephemeral.end();
-    }
-
-    /// Stops the node for good, and asks for the end of the process: what it holds in memory is not to be believed.
-    pub(crate) fn fail_of_damage(&self, reason: &str) {
-        self.fail(reason);
-        self.end.send_replace(Some(End::Damage(reason.to_owned())));
-    }
-
-    /// Stops the node for good, and asks for another start of the process: it loads what was staged.
-    pub(crate) fn restart(&self, reason: &str) {
-        self.close(reason);
-        self.end.send_if_modified(|end| {
-            let is_first = end.is_none();
-            end.get_or_insert_with(|| End::Restart(reason.to_owned()));
-            is_first
-        });
-    }
-}
+use crate::machine::{Machine, MachineError};
+use crate::shared::Shared;
 
 /// What is under way when the node stops has this long to end; then its callers get no answer.
 const FINISH_MAX: Duration = Duration::from_secs(20);
@@ -220,6 +23,14 @@ const FINISH_MAX: Duration = Duration::from_secs(20);
 const CHECKPOINT_LETTER_BYTES: u64 = 8 << 20;
 /// An idle core wakes this often to notice a step of the clock.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Debug, thiserror::Error)]
+enum RoundError {
+    #[error(transparent)]
+    Machine(#[from] MachineError),
+    #[error("the lookup workers are gone")]
+    LookupsGone,
+}
 
 /// The core.
 pub(crate) struct Core {
@@ -255,7 +66,7 @@ impl Core {
             let now = self.read_clock();
             let idle =
                 inputs.is_empty() && due.is_none_or(|due| due > now) && !self.machine.has_work();
-            if self.shared.failed.lock().is_some() {
+            if self.shared.lifecycle.failed.lock().is_some() {
                 return;
             }
             if self.shared.inbox.is_refusing() {
@@ -276,14 +87,15 @@ impl Core {
                         self.shared.inbox.gather(started.elapsed());
                     }
                 }
-                Err(reason) => {
-                    if let Some(refused) = self.machine.take_refused() {
+                Err(error) => {
+                    let reason = error.to_string();
+                    if let RoundError::Machine(MachineError::Refused(refused)) = error {
                         tracing::error!("{reason}");
-                        let _is_first = self.shared.refused.set(refused);
+                        let _is_first = self.shared.refused.set(*refused);
                     } else {
                         tracing::error!("raft log writer poisoned: {reason}");
                     }
-                    self.shared.fail(&reason);
+                    self.shared.lifecycle.fail(&reason);
                     return;
                 }
             }
@@ -300,8 +112,8 @@ impl Core {
             if inputs.is_empty() && is_waiting {
                 self.shared.inbox.sleep(Some(Duration::from_millis(10)));
             }
-            if let Err(reason) = self.turn(inputs) {
-                self.shared.fail(&reason);
+            if let Err(error) = self.turn(inputs) {
+                self.shared.lifecycle.fail(&error.to_string());
                 return;
             }
         }
@@ -309,7 +121,7 @@ impl Core {
     }
 
     /// One round; returns how many answers left.
-    fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<usize, String> {
+    fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<usize, RoundError> {
         self.machine
             .set_default_retry_delay(self.shared.default_retry_delay_ms.load(Ordering::Acquire));
         let now = self.read_clock();
@@ -337,7 +149,7 @@ impl Core {
         }
         for lookup in round.lookups {
             // The workers live as long as this thread: they end when it drops the sender.
-            self.lookups.send(lookup).map_err(|_| "the lookup workers are gone".to_owned())?;
+            self.lookups.send(lookup).map_err(|_| RoundError::LookupsGone)?;
         }
         if round.retention.judged > 0 {
             let waiting = &self.shared.proposals_waiting;
@@ -366,7 +178,7 @@ impl Core {
             // Before calls come here.
             self.shared.ephemeral.begin(&self.shared.state.read());
         }
-        self.shared.leads.store(leads, Ordering::Release);
+        self.shared.lifecycle.leads.store(leads, Ordering::Release);
         if !leads {
             self.shared.ephemeral.end();
         }

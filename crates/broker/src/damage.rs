@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
+use metrics::Counter;
 use parking_lot::Mutex;
+use queen_api::CallError;
 use queen_qlog::{Damage, Qlog};
 
 /// What was met since the start, the last of each file.
@@ -24,6 +26,26 @@ pub(crate) struct Shown {
     pub(crate) is_accepted: bool,
     /// Whether messages are lost: the next start makes a side file anew.
     pub(crate) is_lost: bool,
+}
+
+/// The handle with which reads and background jobs report damage.
+pub(crate) struct DamageReporter {
+    pub(crate) met: DamageMet,
+    pub(crate) failures: Counter,
+}
+
+impl DamageReporter {
+    /// Notes damage that a read met, and turns it into the caller's error: never a silently empty answer.
+    pub(crate) fn report(&self, damage: impl Into<Damage>) -> CallError {
+        let damage = damage.into();
+        self.failures.increment(1);
+        let text = damage.text.clone();
+        // Whoever asks for it again meets it again; one line is enough for that.
+        if self.met.add(damage) {
+            tracing::error!("damaged data met while serving: {text}");
+        }
+        CallError::Internal(text)
+    }
 }
 
 impl DamageMet {

@@ -11,9 +11,8 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-
-use crate::cycle::{Command, Input};
-use crate::offload;
+use queen_api::offload;
+use queen_cycle::{Command, Input};
 
 /// Requests that are handed over although the sender's thread is still busy.
 const GATHER_COUNT: usize = 512;

@@ -1,21 +1,34 @@
 //! Deletes the oldest dead letters of queues that exceed the configured count, size or age. Runs on the leader.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use metrics::{Counter, Recorder};
+use parking_lot::RwLock;
+use queen_clock::LeaderClock;
+use queen_cycle::{DeleteLettersCommand, Input};
 use queen_record::ids::{Micros, Uuid};
+use queen_state::State;
 use queen_state::{LetterEntry, Queue};
 use tokio::sync::oneshot;
 
-use crate::core::Shared;
-use crate::cycle::{DeleteLettersCommand, Input};
+use crate::inbox::Inbox;
+use crate::lifecycle::Lifecycle;
 use crate::storage::StorageOptions;
 
 /// Dead letters that one pass deletes from a queue.
 const PASS_ROWS: usize = 1024;
 const PASS_EVERY: Duration = Duration::from_millis(250);
 const LOG_EVERY: Duration = Duration::from_mins(1);
+
+/// What this job uses of the node.
+pub(crate) struct Handles {
+    pub(crate) state: Arc<RwLock<State>>,
+    pub(crate) clock: Arc<LeaderClock>,
+    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+}
 
 pub(crate) struct LetterLimits {
     rows: u64,
@@ -40,22 +53,22 @@ impl LetterLimits {
     }
 
     /// Runs until the sender of `stopped` is dropped.
-    pub(crate) fn run(&self, shared: &Shared, stopped: &Receiver<()>) {
+    pub(crate) fn run(&self, handles: &Handles, stopped: &Receiver<()>) {
         let mut logged: Option<Instant> = None;
         while stopped.recv_timeout(PASS_EVERY) == Err(RecvTimeoutError::Timeout) {
-            if !shared.is_leading() {
+            if !handles.lifecycle.is_leading() {
                 continue;
             }
-            let now = shared.clock.own();
+            let now = handles.clock.own();
             let excess = |queue: &Queue| {
                 let ids = self.excess(queue, now);
                 (!ids.is_empty()).then(|| (queue.tenant, queue.name.clone(), ids))
             };
-            let due: Vec<_> = shared.state.read().all_queues().filter_map(excess).collect();
+            let due: Vec<_> = handles.state.read().all_queues().filter_map(excess).collect();
             for (tenant, queue, ids) in due {
                 let (reply, response) = oneshot::channel();
                 let command = DeleteLettersCommand { tenant, queue: queue.to_string(), ids, reply };
-                if shared.inbox.send_now(Input::DeleteLetters(command)).is_err() {
+                if handles.inbox.send_now(Input::DeleteLetters(command)).is_err() {
                     return;
                 }
                 // Without a response this node is no longer the leader. The next leader continues.

@@ -7,20 +7,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{RwLock, RwLockWriteGuard};
+use queen_clock::ClockReading;
+use queen_cycle::Budgets;
+use queen_cycle::{Command, Cycle, Input, RetentionDone, wants_digest};
+use queen_lookup::{Lookup, Reader};
+use queen_model::Entry;
 use queen_planner::draft::{Route, Stamp};
-use queen_qlog::Damage;
+use queen_qlog::{Damage, Fault};
 use queen_raft::{Committed, Proposal, Refused, Replicator, Step};
 use queen_record::ids::{EntryIndex, LogId, Micros};
 use queen_record::layout::SYSTEM_LOG;
-use queen_state::State;
-
-use crate::arrivals::Arrivals;
-use crate::clock::ClockReading;
-use crate::cycle::{Command, Cycle, Input, RetentionDone, wants_digest};
-use crate::ephemeral::Ephemeral;
-use crate::lookup::{Lookup, Reader};
-use crate::memory::Budgets;
-use crate::views::Recent;
+use queen_state::{ApplyError, State};
 
 /// A node's moving parts.
 pub struct Machine {
@@ -28,11 +25,7 @@ pub struct Machine {
     reader: Reader,
     cycle: Cycle,
     replicator: Box<dyn Replicator>,
-    arrivals: Option<Arc<Arrivals>>,
-    recent: Option<Arc<Recent>>,
-    ephemeral: Option<Arc<Ephemeral>>,
-    /// Whom to tell of damage that a read met.
-    on_damage: Option<Tell>,
+    observer: Option<Arc<dyn Observer>>,
     /// Whether this node plans.
     is_leading: bool,
     steps: Vec<Step>,
@@ -42,8 +35,37 @@ pub struct Machine {
     refused: Option<Refused>,
 }
 
-/// Takes word of damage.
-type Tell = Box<dyn Fn(&Damage) + Send>;
+/// Follows what a machine does. Every call is made before the responses that depend on it are sent.
+pub trait Observer: Send + Sync {
+    /// An entry was applied. The state's read lock is held.
+    fn applied(&self, state: &State, entry: &Entry);
+    /// Follows [`Observer::applied`], for work that must not run under the state's lock.
+    fn state_unlocked(&self, entry: &Entry);
+    /// A read found damage.
+    fn damaged(&self, damage: &Damage);
+}
+
+/// Why a machine must not be used again.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MachineError {
+    /// A write or sync of the logs failed.
+    #[error(transparent)]
+    Log(#[from] Fault),
+    /// The state rejects an entry, as it will on every node.
+    #[error("{0}")]
+    Refused(Box<Refused>),
+    /// An entry did not follow the last applied one. The entry itself is valid, so skipping it would not help.
+    #[error("APPLY FAILED NODE-LOCAL: {0}. Restart this node, and replace it if the error recurs")]
+    OutOfOrder(ApplyError),
+}
+
+/// [`Machine::round`], [`Machine::try_begin`] and [`Machine::try_end`] return the message, as released.
+impl From<MachineError> for String {
+    fn from(error: MachineError) -> Self {
+        error.to_string()
+    }
+}
 
 /// What one round did.
 #[derive(Debug, Default)]
@@ -102,10 +124,7 @@ impl Machine {
             reader,
             cycle,
             replicator,
-            arrivals: None,
-            recent: None,
-            ephemeral: None,
-            on_damage: None,
+            observer: None,
             is_leading,
             steps,
             proposed_at: VecDeque::new(),
@@ -113,24 +132,10 @@ impl Machine {
         }
     }
 
-    /// Shows every applied entry to those who wait for messages by offset.
-    pub(crate) fn with_arrivals(self, arrivals: Arc<Arrivals>) -> Self {
-        Self { arrivals: Some(arrivals), ..self }
-    }
-
-    /// Shows every applied entry to those who want to know what was written last.
-    pub(crate) fn with_recent(self, recent: Arc<Recent>) -> Self {
-        Self { recent: Some(recent), ..self }
-    }
-
-    /// Shows every applied entry to the ephemeral queues, which have declarations in it.
-    pub(crate) fn with_ephemeral(self, ephemeral: Arc<Ephemeral>) -> Self {
-        Self { ephemeral: Some(ephemeral), ..self }
-    }
-
-    /// Tells of damage before anybody is answered that something is damaged: whoever then looks at the node's health sees it.
-    pub(crate) fn with_damage_told(self, tell: impl Fn(&Damage) + Send + 'static) -> Self {
-        Self { on_damage: Some(Box::new(tell)), ..self }
+    /// Reports applied entries and damage to `observer`.
+    #[must_use]
+    pub fn with_observer(self, observer: Arc<dyn Observer>) -> Self {
+        Self { observer: Some(observer), ..self }
     }
 
     /// The entry that could not be applied, when a round has failed for that.
@@ -200,7 +205,7 @@ impl Machine {
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<Input>,
     ) -> Result<Round, String> {
-        self.round_of(now, entropy, inputs)
+        Ok(self.round_of(now, entropy, inputs)?)
     }
 
     /// Like [`Machine::round`], for every kind of command.
@@ -212,14 +217,14 @@ impl Machine {
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<impl Into<Command>>,
-    ) -> Result<Round, String> {
+    ) -> Result<Round, MachineError> {
         let mut begun = self.try_begin_of(now, entropy, inputs)?;
         // The caller learns of applied entries and a new role before this thread blocks.
         let has_news = begun.round.applied > 0 || begun.round.role_changed;
         let limit = if has_news { Duration::ZERO } else { self.plan_delay() };
         if begun.has_proposed || !limit.is_zero() {
             let mut steps = std::mem::take(&mut self.steps);
-            self.replicator.wait(&mut steps, limit).map_err(|fault| fault.to_string())?;
+            self.replicator.wait(&mut steps, limit)?;
             self.take_steps(&mut steps, &mut begun.round)?;
             self.steps = steps;
         }
@@ -236,7 +241,7 @@ impl Machine {
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<Input>,
-    ) -> Result<Round, String> {
+    ) -> Result<Round, MachineError> {
         self.try_round_of(now, entropy, inputs)
     }
 
@@ -249,7 +254,7 @@ impl Machine {
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<impl Into<Command>>,
-    ) -> Result<Round, String> {
+    ) -> Result<Round, MachineError> {
         let begun = self.try_begin_of(now, entropy, inputs)?;
         Ok(self.end(begun))
     }
@@ -275,7 +280,7 @@ impl Machine {
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<Input>,
     ) -> Result<Begun, String> {
-        self.try_begin_of(now, entropy, inputs)
+        Ok(self.try_begin_of(now, entropy, inputs)?)
     }
 
     fn try_begin_of(
@@ -283,11 +288,10 @@ impl Machine {
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<impl Into<Command>>,
-    ) -> Result<Begun, String> {
+    ) -> Result<Begun, MachineError> {
         let (mut steps, mut begun) = (std::mem::take(&mut self.steps), Begun::default());
         self.cycle.clock(now);
-        let may_plan =
-            self.replicator.try_begin_round(&mut steps).map_err(|fault| fault.to_string())?;
+        let may_plan = self.replicator.try_begin_round(&mut steps)?;
         self.take_steps(&mut steps, &mut begun.round)?;
         self.steps = steps;
         begun.round.answered += self.cycle.release();
@@ -306,8 +310,7 @@ impl Machine {
     pub fn try_end(&mut self, mut begun: Begun) -> Result<Result<Round, Begun>, String> {
         if begun.has_proposed {
             let mut steps = std::mem::take(&mut self.steps);
-            let is_over =
-                self.replicator.try_commit(&mut steps).map_err(|fault| fault.to_string())?;
+            let is_over = self.replicator.try_commit(&mut steps).map_err(MachineError::Log)?;
             self.take_steps(&mut steps, &mut begun.round)?;
             self.steps = steps;
             if !is_over {
@@ -324,7 +327,7 @@ impl Machine {
         entropy: &mut dyn FnMut() -> u64,
         inputs: &mut Vec<impl Into<Command>>,
         begun: &mut Begun,
-    ) -> Result<(), String> {
+    ) -> Result<(), MachineError> {
         if !self.is_leading {
             inputs.clear();
             return Ok(());
@@ -345,14 +348,14 @@ impl Machine {
         round.lookups = planned.lookups;
         round.retention = planned.retention;
         round.damage = self.cycle.take_damage();
-        if let (Some(damage), Some(tell)) = (&round.damage, &self.on_damage) {
-            tell(damage);
+        if let (Some(damage), Some(observer)) = (&round.damage, &self.observer) {
+            observer.damaged(damage);
         }
         if let Some((entry, routes)) = planned.entry {
             let logs = self.logs_of(&routes);
             let started = Instant::now();
             let proposal = Proposal { entry, logs };
-            self.replicator.propose(proposal).map_err(|fault| fault.to_string())?;
+            self.replicator.propose(proposal)?;
             let written = Instant::now();
             round.took.write = written - started;
             self.proposed_at.push_back(written);
@@ -368,7 +371,7 @@ impl Machine {
         begun.round
     }
 
-    fn take_steps(&mut self, steps: &mut Vec<Step>, round: &mut Round) -> Result<(), String> {
+    fn take_steps(&mut self, steps: &mut Vec<Step>, round: &mut Round) -> Result<(), MachineError> {
         for step in steps.drain(..) {
             match step {
                 Step::Committed { committed, is_own } => {
@@ -381,7 +384,7 @@ impl Machine {
                 }
                 Step::Passed { index, term } => {
                     let passed = self.state.write().pass(index, term);
-                    passed.map_err(|error| out_of_order(&error))?;
+                    passed.map_err(MachineError::OutOfOrder)?;
                     self.cycle.passed(index);
                     self.handed_on(index, round);
                 }
@@ -406,15 +409,16 @@ impl Machine {
         committed: &Committed,
         is_own: bool,
         round: &mut Round,
-    ) -> Result<(), String> {
+    ) -> Result<(), MachineError> {
         let Committed { index, term, entry } = committed;
         let mut state = self.state.write();
         if let Err(error) = state.apply(*index, *term, entry) {
             if *index > state.applied().next() {
-                return Err(out_of_order(&error));
+                return Err(MachineError::OutOfOrder(error));
             }
             let refused = Refused::new((*index, *term), entry, error.effect, error.detail);
-            return Err(self.refused.insert(refused).to_string());
+            self.refused = Some(refused.clone());
+            return Err(MachineError::Refused(Box::new(refused)));
         }
         if wants_digest(entry) {
             state.begin_digest();
@@ -425,15 +429,12 @@ impl Machine {
         } else {
             self.cycle.followed(&state, *index, entry);
         }
-        if let Some(recent) = &self.recent {
-            recent.applied(&state, entry);
-        }
-        if let Some(arrivals) = &self.arrivals {
-            arrivals.applied(&state, entry);
+        if let Some(observer) = &self.observer {
+            observer.applied(&state, entry);
         }
         drop(state);
-        if let Some(ephemeral) = &self.ephemeral {
-            ephemeral.applied(entry);
+        if let Some(observer) = &self.observer {
+            observer.state_unlocked(entry);
         }
         self.handed_on(*index, round);
         Ok(())
@@ -460,11 +461,4 @@ impl Machine {
             Route::Anywhere => return None,
         })
     }
-}
-
-/// An entry did not follow the last applied one. The entry itself is valid, so skipping it would not help.
-fn out_of_order(error: &queen_state::ApplyError) -> String {
-    format!(
-        "APPLY FAILED NODE-LOCAL: {error}. Restart this node, and replace it if the error recurs"
-    )
 }

@@ -5,8 +5,8 @@ mod ephemeral;
 use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, Level, Metadata, Recorder, SharedString, Unit,
 };
+use queen_cycle::RetentionDone;
 
-use crate::cycle::RetentionDone;
 pub(crate) use ephemeral::EphemeralMetrics;
 
 /// Handles of the broker's series; described in `docs/metrics.md`.

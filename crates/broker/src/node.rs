@@ -1,135 +1,49 @@
 //! A node: opened over a data directory, served by its threads, stopped in order.
 
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use crossbeam_channel::{Sender, bounded, unbounded};
 use metrics::Recorder;
 use parking_lot::{Mutex, RwLock};
+use queen_cipher::{Vault, VaultCounters, fingerprint};
+use queen_clock::{ClockMonitor, LeaderClock};
+use queen_cycle::{Cycle, Input, hash_window_s};
 use queen_io::{Clock, Disk};
+use queen_lookup::Reader;
 use queen_model::KINDS_VERSION;
-use queen_qlog::{OpenError, Qlog};
-use queen_raft::{
-    ClusterError, ClusterOptions, ClusterParts, LocalReplicator, ReplayError, Replicator, Skip,
-    SkipError, Skips,
-};
-use queen_reclaim::{Reclaimer, StateView};
+use queen_raft::{ClusterError, ClusterOptions, ClusterParts, LocalReplicator, Replicator, Skips};
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 use queen_record::layout::Shards;
 use queen_state::Queue;
-use queen_store::{Checkpoint, StoreError};
+use queen_store::Checkpoint;
+use queen_views::Views;
 use rand::Rng;
-use tokio::sync::watch;
 
 use crate::backup::{Backups, Snapshots, Stager};
-use crate::checkpoint::StoreScrubPace;
-use crate::cipher::{EncryptionKey, FingerprintError, Vault, VaultCounters, fingerprint};
-use crate::clock::{ClockMonitor, LeaderClock};
-use crate::cluster::{Moved, Readiness, StateOwners};
-use crate::core::{Core, End, Seen, Shared};
-use crate::cycle::{Cycle, CycleLimits, Input, hash_window_s};
-use crate::damage::DamageMet;
+use crate::cluster::StateOwners;
+use crate::core::{Core, Seen};
+use crate::damage::{DamageMet, DamageReporter};
 use crate::ephemeral::Ephemeral;
 use crate::inbox::Inbox;
-use crate::lookup::{Lookup, Reader};
+use crate::jobs::{Jobs, checkpoint_handles, spawn};
+use crate::lifecycle::{End, Lifecycle};
 use crate::machine::Machine;
 use crate::memory::Memory;
 use crate::metrics::{BrokerMetrics, EphemeralMetrics};
+use crate::options::{NodeOptions, NodeParts};
 use crate::prepare::{ClockIds, MintIds};
+use crate::readiness::Moved;
 use crate::recover::Kind;
-use crate::retention::{self, Scanner, ScannerOptions};
-use crate::scrub::{self, ScrubPace};
-use crate::service::{Broker, BrokerOptions};
+use crate::service::Broker;
+use crate::shared::Shared;
 use crate::slow::SlowCommands;
-use crate::space::{self, Ballast, DiskGate, SpaceLimits};
+use crate::space::{Ballast, DiskGate};
+use crate::start_error::StartError;
 use crate::storage::StorageOptions;
-use crate::views::{PageLimits, Recent, Sampled};
-use crate::{checkpoint, digest, reclaim, recover, relay, verify};
-
-/// Where a node's bytes and time come from.
-pub struct NodeParts {
-    /// The disk of the queue logs.
-    pub disk: Arc<dyn Disk>,
-    /// The clock.
-    pub clock: Arc<dyn Clock>,
-    /// The opened store.
-    pub store: Box<dyn Checkpoint>,
-    /// Message ids; `None` takes them from the clock.
-    pub ids: Option<Arc<dyn MintIds>>,
-}
-
-/// A node's settings.
-#[derive(Clone, Debug)]
-pub struct NodeOptions {
-    /// The data directory.
-    pub dir: PathBuf,
-    /// Seals payloads of queues that ask for it; the one that the directory was used with, if any was.
-    pub encryption_key: Option<EncryptionKey>,
-    /// The queue logs.
-    pub qlog: queen_qlog::Options,
-    /// The cycle.
-    pub cycle: CycleLimits,
-    /// How retention looks for what is too old; `None` removes nothing.
-    pub retention: Option<RetentionOptions>,
-    /// The front door.
-    pub broker: BrokerOptions,
-    /// Pages of messages over many partitions.
-    pub pages: PageLimits,
-    /// Queues whose messages are in memory only.
-    pub ephemeral: queen_ephemeral::Limits,
-    /// Commands that may wait for the next cycle; one more is refused.
-    pub commands_max: usize,
-    /// Longest time between two checkpoints while something changes.
-    pub durable_every: Duration,
-    /// Bytes written to the logs after which a checkpoint is due.
-    pub durable_every_bytes: u64,
-    /// Threads that answer questions to the logs.
-    pub lookup_threads: usize,
-    /// How fast and how often sealed logs are read again.
-    pub scrub: ScrubPace,
-    /// When it is healthy as a follower.
-    pub readiness: Readiness,
-    /// Log files whose damage is known, as in `q7/r00000003.qlog`: it does not make the node unhealthy.
-    pub damage_accepted: Vec<String>,
-    /// How fast and how often the store is verified again, and memory against it.
-    pub store_scrub: StoreScrubPace,
-    /// When a filling disk stops writes that grow storage.
-    pub space: SpaceLimits,
-    /// When log files give their space back.
-    pub reclaim: queen_reclaim::Options,
-    /// The cluster that it is a member of; `None` for a node alone.
-    pub cluster: Option<ClusterOptions>,
-    /// How often a leader has the rows of all members compared; zero is never.
-    pub digest_every: Duration,
-    /// Entries that cannot be applied, to be left out.
-    pub skips: Vec<Skip>,
-}
-
-/// How retention looks for what is too old. The cycle's limits say when a partition is disused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RetentionOptions {
-    /// Least time between the starts of two walks.
-    pub interval: Duration,
-    /// Partitions walked a second at most.
-    pub partitions_per_s: u64,
-    /// Appends that one step moves a partition by at most.
-    pub appends_max: usize,
-}
-
-impl RetentionOptions {
-    /// The walk, over queues that the cycle judges by `limits`.
-    pub fn scanner(&self, limits: &CycleLimits) -> Scanner {
-        Scanner::new(ScannerOptions {
-            interval_us: i64::try_from(self.interval.as_micros()).unwrap_or(i64::MAX),
-            partitions_per_s: self.partitions_per_s,
-            appends_max: self.appends_max,
-            terms: limits.retention_terms(),
-        })
-    }
-}
+use crate::view_storage::ViewStorage;
+use crate::{checkpoint, recover, relay, verify};
 
 /// Shared logs are chosen when a directory is made: says so to whoever asks an existing one for others.
 fn tell_layout(wanted: Shards, found: Shards) {
@@ -140,41 +54,6 @@ fn tell_layout(wanted: Shards, found: Shards) {
              makes another one of it"
         );
     }
-}
-
-/// Why a node does not start. The text is the operator's line.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The store refuses.
-    #[error("{0}")]
-    Store(#[from] StoreError),
-    /// The queue logs refuse.
-    #[error("{0}")]
-    Logs(#[from] OpenError),
-    /// The replay refuses.
-    #[error("{0}")]
-    Replay(#[from] ReplayError),
-    /// The directory belongs to somebody else, or cannot be used.
-    #[error("{0}")]
-    Directory(String),
-    /// The encryption key is not the directory's.
-    #[error("{0}")]
-    Key(#[from] FingerprintError),
-    /// A member's own files refuse.
-    #[error("{0}")]
-    Files(#[from] queen_raft::FilesError),
-    /// An entry is not left out.
-    #[error("{0}")]
-    Skip(#[from] SkipError),
-    /// The cluster refuses.
-    #[error("{0}")]
-    Cluster(#[from] ClusterError),
-    /// A read of the logs failed while the node warmed up.
-    #[error("{0}")]
-    Read(#[from] queen_qlog::ReadError),
-    /// A thread could not be started.
-    #[error("a thread could not be started: {0}")]
-    Thread(#[from] std::io::Error),
 }
 
 /// A running node.
@@ -230,15 +109,14 @@ impl Node {
             fingerprint::keep(&*disk, &options.dir, key, found)?;
         }
         let metrics = BrokerMetrics::new(recorder);
-        let vault = Arc::new(Vault::new(key, VaultCounters::of(&metrics)));
+        let [sealed, decrypted, failed] = metrics.encryption.clone();
+        let vault = Arc::new(Vault::new(key, VaultCounters { sealed, opened: decrypted, failed }));
         let wants_key = |queue: &&Queue| queue.options.encryption_enabled;
         if let Some(queue) = opened.state.all_queues().find(wants_key) {
             vault.warn_of_plain_text(&queue.name);
         }
         let (last, term) = (opened.state.applied(), opened.state.term());
         let window_s = hash_window_s(&opened.state, options.cycle.hash_window_min_s);
-        let (backups, requests) = Backups::new();
-        let stager = Stager { disk: disk.clone(), dir: options.dir.clone(), requests };
         let series = EphemeralMetrics::new(recorder);
         let ephemeral = Arc::new(Ephemeral::new(clock.clone(), options.ephemeral, series));
         if options.cluster.is_none() {
@@ -247,39 +125,62 @@ impl Node {
         let shown = (metrics.storage_full.clone(), metrics.disk_used.clone());
         let disk_gate = DiskGate::new(options.space, shown);
         let slow = SlowCommands::new(options.broker.slow_after, metrics.slow_commands.clone());
+        let state = Arc::new(RwLock::new(opened.state));
+        let reader = Reader::new(opened.qlog.clone(), vault);
+        let entry_clock = Arc::new(LeaderClock::new(clock.clone()));
+        let (inbox, arrivals) = (Arc::new(Inbox::new(options.commands_max)), Arc::default());
+        let lifecycle = Arc::new(Lifecycle::new(
+            options.cluster.is_none(),
+            inbox.clone(),
+            Arc::clone(&arrivals),
+            ephemeral.clone(),
+        ));
+        let damage = Arc::new(DamageReporter {
+            met: DamageMet::new(options.damage_accepted.clone()),
+            failures: metrics.checksum_failures.clone(),
+        });
+        let (backups, requests) = Backups::new(lifecycle.clone(), damage.clone());
+        let stager = Stager {
+            clock: entry_clock.clone(),
+            disk: disk.clone(),
+            dir: options.dir.clone(),
+            requests,
+        };
+        let stored = Box::new(ViewStorage {
+            store: Arc::downgrade(&store),
+            lifecycle: lifecycle.clone(),
+            damage: damage.clone(),
+        });
+        let views =
+            Views::new(state.clone(), reader.clone(), entry_clock.clone(), stored, options.pages);
         let shared = Arc::new(Shared {
-            state: Arc::new(RwLock::new(opened.state)),
-            inbox: Inbox::new(options.commands_max),
-            reader: Reader::new(opened.qlog.clone(), vault),
-            clock: Arc::new(LeaderClock::new(clock.clone())),
-            metrics,
+            state,
+            inbox,
+            reader,
+            clock: entry_clock,
+            metrics: Arc::new(metrics),
             applied: AtomicU64::new(last.0),
-            cluster: OnceLock::new(),
-            leads: AtomicBool::new(options.cluster.is_none()),
-            durable: AtomicU64::new(opened.durable.0),
+            durable: Arc::new(opened.durable.0.into()),
             default_retry_delay_ms: 0.into(),
-            apply_us: AtomicU64::new(0),
-            proposals_waiting: AtomicUsize::new(0),
-            failed: Mutex::new(None),
+            apply_us: Arc::default(),
+            proposals_waiting: Arc::default(),
             refused: OnceLock::new(),
             skipped: queen_raft::skipped(&*disk, &options.dir)?,
-            end: watch::Sender::new(None),
-            damage: DamageMet::new(options.damage_accepted.clone()),
+            damage,
+            lifecycle,
+            views: Arc::new(views),
             readiness: options.readiness,
             moved: Moved::default(),
-            arrivals: Arc::default(),
+            arrivals,
             ephemeral,
-            sampled: Sampled::default(),
-            recent: Arc::new(Recent::new(options.pages)),
             tallies: Arc::default(),
-            store: Arc::downgrade(&store),
-            backups,
-            disk_gate,
+            backups: Arc::new(backups),
+            disk_gate: Arc::new(disk_gate),
             memory: Memory::new(storage.memory_limit_bytes),
             slow,
         });
         if options.store_scrub.at_start {
-            checkpoint::scrub_whole(&shared, &mut **store.lock())?;
+            checkpoint::scrub_whole(&checkpoint_handles(&shared), &mut **store.lock())?;
         }
         let last_time = shared.state.read().last_time();
         shared.clock.begin_after(last_time);
@@ -307,19 +208,13 @@ impl Node {
                 Box::new(join(&shared, cluster, (disk.clone(), now_ms), ends)?)
             }
         };
-        if let Some(cluster) = shared.cluster.get() {
+        if let Some(cluster) = shared.lifecycle.cluster.get() {
             cluster.set_log_retention(storage.log_retention(options.space));
         }
         let core = Core {
             shared: shared.clone(),
             machine: Machine::new(shared.state.clone(), shared.reader.clone(), cycle, replicator)
-                .with_arrivals(shared.arrivals.clone())
-                .with_recent(shared.recent.clone())
-                .with_ephemeral(shared.ephemeral.clone())
-                .with_damage_told({
-                    let shared = shared.clone();
-                    move |damage| drop(shared.damaged_read(damage.clone()))
-                }),
+                .with_observer(shared.clone()),
             lookups,
             entropy: Box::new(|| rand::rng().next_u64()),
             checkpoint_due,
@@ -327,58 +222,19 @@ impl Node {
             seen: Seen::default(),
             clock_monitor: ClockMonitor::new(recorder),
         };
-        let mut others = Vec::new();
-        let goals = checkpoint::Goals { every: options.durable_every };
-        let store_scrub = options.store_scrub;
-        others.push(spawn("checkpoint", {
-            let shared = shared.clone();
-            move || checkpoint::run(&shared, &store, &due, goals, store_scrub, &stager)
-        })?);
-        others.push(spawn("qlog-background", {
-            let (shared, stopped) = (shared.clone(), background_stopped.clone());
-            move || background(&shared, &stopped)
-        })?);
-        if options.cluster.is_some() {
-            let (shared, every) = (shared.clone(), options.digest_every);
-            let stopped = background_stopped.clone();
-            others.push(spawn("digest", move || digest::run(&shared, every, &stopped))?);
-        }
-        if options.scrub.bytes_per_second > 0 {
-            let (shared, pace) = (shared.clone(), options.scrub);
-            let stopped = background_stopped.clone();
-            let rate = storage.verify_bytes_per_second.max(pace.bytes_per_second);
-            others.push(spawn("scrub", move || {
-                scrub::verify_remaining(&shared, unverified, rate, &stopped);
-                scrub::run(&shared, pace, &stopped);
-            })?);
-        }
-        if let Some(limits) = crate::letter_limits::LetterLimits::new(storage, recorder) {
-            let (shared, stopped) = (shared.clone(), background_stopped.clone());
-            others.push(spawn("dlq-limits", move || limits.run(&shared, &stopped))?);
-        }
-        others.push(spawn("ephemeral", {
-            let ephemeral = shared.ephemeral.clone();
-            move || ephemeral.tend()
-        })?);
-        others.push(spawn("disk-space", {
-            let (shared, dir) = (shared.clone(), options.dir.clone());
-            let stopped = background_stopped.clone();
-            move || space::run(&shared, &*disk, &dir, &stopped)
-        })?);
-        let reclaimer = reclaimer(&shared, &opened.qlog, clock.clone(), options.reclaim);
-        others.push(spawn("reclaim", {
-            let (shared, stopped) = (shared.clone(), background_stopped.clone());
-            move || reclaim::run(&shared, reclaimer, &stopped)
-        })?);
-        if let Some(retention) = options.retention {
-            let (shared, scanner) = (shared.clone(), retention.scanner(&options.cycle));
-            let run = move || retention::run(&shared, scanner, &background_stopped);
-            others.push(spawn("retention", run)?);
-        }
-        for _ in 0..options.lookup_threads.max(1) {
-            let (shared, questions) = (shared.clone(), questions.clone());
-            others.push(spawn("lookup", move || answer_lookups(&shared, &questions))?);
-        }
+        let mut jobs = Jobs {
+            shared: &shared,
+            options,
+            storage,
+            stopped: background_stopped,
+            threads: Vec::new(),
+        };
+        jobs.start_checkpoints(store, due, stager)?;
+        jobs.start_disk_upkeep(disk, clock)?;
+        jobs.start_verification(unverified)?;
+        jobs.start_expiry(recorder)?;
+        jobs.start_lookups(&questions)?;
+        let others = jobs.threads;
         let core = Some(spawn("core", move || core.run())?);
         let api = Arc::new(Broker::new(shared.clone(), ids, options.broker));
         Ok(Self { shared, api, core, others, stop_background: Some(stop_background) })
@@ -390,7 +246,7 @@ impl Node {
     }
 
     /// Returns a function that sets the memory pressure. The broker does not measure it itself.
-    pub fn memory_pressure_hook(&self) -> impl Fn(crate::api::MemoryPressure) + Send + use<> {
+    pub fn memory_pressure_hook(&self) -> impl Fn(queen_api::MemoryPressure) + Send + use<> {
         let shared = self.shared.clone();
         move |pressure| shared.memory.set_pressure(pressure)
     }
@@ -409,12 +265,12 @@ impl Node {
 
     /// Why the node stopped serving, once it has.
     pub fn failed(&self) -> Option<String> {
-        self.shared.failed.lock().clone()
+        self.shared.lifecycle.failed.lock().clone()
     }
 
     /// Completes with the reason when the process must end at once. Never before, and not when the node stops.
     pub fn must_end(&self) -> impl Future<Output = End> + Send + use<> {
-        let mut end = self.shared.end.subscribe();
+        let mut end = self.shared.lifecycle.end.subscribe();
         async move {
             let reason = match end.wait_for(Option::is_some).await {
                 Ok(reason) => reason.clone(),
@@ -430,7 +286,7 @@ impl Node {
     /// Hands leadership over, then answers parked pops and waiting reads with what there is, now and from now on; everything
     /// else goes on.
     pub fn begin_stop(&self) {
-        if let Some(cluster) = self.shared.cluster.get() {
+        if let Some(cluster) = self.shared.lifecycle.cluster.get() {
             cluster.hand_over();
         }
         self.shared.arrivals.stop();
@@ -451,7 +307,7 @@ impl Node {
     /// Takes nothing new.
     fn refuse(&self) {
         self.shared.inbox.refuse("the node is stopping");
-        if let Some(cluster) = self.shared.cluster.get() {
+        if let Some(cluster) = self.shared.lifecycle.cluster.get() {
             cluster.begin_stop();
         }
         self.shared.arrivals.stop();
@@ -464,14 +320,14 @@ impl Node {
             // The core drops the senders that the checkpoint and the lookups wait on.
             panicked |= core.join().is_err();
         }
-        if let Some(cluster) = self.shared.cluster.get() {
+        if let Some(cluster) = self.shared.lifecycle.cluster.get() {
             cluster.stop();
         }
         drop(self.stop_background.take());
         for thread in self.others.drain(..) {
             panicked |= thread.join().is_err();
         }
-        ended(self.failed(), self.shared.end.borrow().as_ref(), panicked)
+        ended(self.failed(), self.shared.lifecycle.end.borrow().as_ref(), panicked)
     }
 }
 
@@ -519,73 +375,23 @@ fn join(
         failed: Arc::new(move |reason| {
             if let Some(shared) = failing.upgrade() {
                 tracing::error!("raft log writer poisoned: {reason}");
-                shared.fail(&reason);
+                shared.lifecycle.fail(&reason);
             }
         }),
         restart: Arc::new(move |reason| {
             if let Some(shared) = restarting.upgrade() {
                 tracing::info!("{reason}");
-                shared.restart(&reason);
+                shared.lifecycle.restart(&reason);
             }
         }),
         draw: Arc::new(rand::random),
         now_ms,
-        snapshots: Arc::new(Snapshots(Arc::downgrade(shared))),
+        snapshots: Arc::new(Snapshots(Arc::downgrade(&shared.backups))),
         errands: Arc::new(relay::Planner(Arc::downgrade(shared))),
     };
     let (cluster, replicator) = queen_raft::start(options, parts)?;
-    let _is_first = shared.cluster.set(cluster);
+    let _is_first = shared.lifecycle.cluster.set(cluster);
     Ok(replicator)
-}
-
-fn reclaimer(
-    shared: &Shared,
-    qlog: &Qlog,
-    clock: Arc<dyn Clock>,
-    options: queen_reclaim::Options,
-) -> Reclaimer {
-    let view = StateView::new(shared.state.clone(), qlog.layout());
-    Reclaimer::new(qlog.clone(), Box::new(view), clock, options)
-}
-
-fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name(format!("queen-{name}")).spawn(run)
-}
-
-fn answer_lookups(shared: &Shared, questions: &Receiver<Lookup>) {
-    while let Ok(question) = questions.recv() {
-        let found = shared.reader.answer(question);
-        if shared.inbox.send_now(Input::Found(found)).is_err() {
-            return;
-        }
-    }
-}
-
-/// Makes next files ahead and writes side files; a node that appends nothing makes nothing.
-fn background(shared: &Shared, stopped: &Receiver<()>) {
-    const EVERY: Duration = Duration::from_millis(20);
-    loop {
-        let did = shared.reader.qlog().background();
-        for damage in shared.reader.qlog().damage_met() {
-            drop(shared.damaged_read(damage));
-        }
-        match did {
-            Ok(true) => match stopped.try_recv() {
-                Err(crossbeam_channel::TryRecvError::Empty) => continue,
-                _ => return,
-            },
-            Ok(false) => {}
-            Err(fault) => {
-                tracing::error!("raft log writer poisoned: {fault}");
-                shared.fail(&fault.to_string());
-                return;
-            }
-        }
-        match stopped.recv_timeout(EVERY) {
-            Err(crossbeam_channel::RecvTimeoutError::Timeout) => {}
-            _ => return,
-        }
-    }
 }
 
 /// How a node has ended that was asked to.

@@ -1,13 +1,13 @@
 //! What a pop is answered with: the messages of its claims, or their records as they are stored.
 
-use bytes::Bytes;
+use queen_api::{CallError, Claim, FramedClaim, FramedRecord, PopAnswer};
+use queen_cycle::{ClaimData, PopGranted};
+use queen_lookup::message_of;
 use queen_qlog::StoredRecord;
-use queen_record::frame::{FrameRef, Frames};
-use queen_record::ids::{Micros, Offset};
+use queen_record::frame::Frames;
+use queen_record::ids::Offset;
 
-use crate::api::{CallError, Claim, FramedClaim, FramedRecord, Message, PopAnswer};
-use crate::core::Shared;
-use crate::cycle::{ClaimData, PopGranted};
+use crate::shared::Shared;
 
 pub(crate) fn answer_of(shared: &Shared, granted: PopGranted) -> Result<PopAnswer, CallError> {
     let PopGranted { lease, claims, conflates, chosen, .. } = granted;
@@ -86,22 +86,4 @@ fn claim_of(shared: &Shared, data: ClaimData) -> Result<Claim, CallError> {
         attempt: data.attempt,
         messages,
     })
-}
-
-/// A message as slices of its frames.
-pub(crate) fn message_of(
-    offset: Offset,
-    frames: &Bytes,
-    frame: &FrameRef<'_>,
-    created: Micros,
-) -> Message {
-    Message {
-        offset,
-        id: frame.id,
-        transaction_id: frames.slice_ref(frame.transaction_id.as_bytes()),
-        trace_id: frame.trace,
-        producer_sub: frame.producer_sub.map(|sub| frames.slice_ref(sub.as_bytes())),
-        data: frames.slice_ref(frame.data),
-        created,
-    }
 }

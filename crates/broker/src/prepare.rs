@@ -11,18 +11,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use queen_api::{CallError, PushBatch, PushItem};
+use queen_cipher::{QueueSealing, Sealing};
+use queen_clock::LeaderClock;
+use queen_cycle::note_leaders;
 use queen_model::Refusal;
 use queen_planner::limits::{check_names, check_transaction_id};
 use queen_planner::push::{IdsOf, PushPart, PushPartItem, tick_max};
 use queen_record::compress::PayloadCompressor;
 use queen_record::frame::FrameRef;
 use queen_record::hash::tx_hash;
-use queen_record::ids::{Micros, Tenant, TxHash, UUID_TEXT_LEN, Uuid};
+use queen_record::ids::{Micros, Tenant, UUID_TEXT_LEN, Uuid};
 use rand::Rng;
-
-use crate::api::{CallError, PushBatch, PushItem};
-use crate::cipher::{QueueSealing, Sealing};
-use crate::clock::LeaderClock;
 
 /// Source of message ids.
 pub trait MintIds: Send + Sync + 'static {
@@ -249,17 +249,6 @@ fn finish(tenant: Tenant, mut building: Building<'_>, zstd_level: i32) -> PushPa
         frames: building.frames.into(),
         packed,
         ids: IdsOf::Node,
-    }
-}
-
-/// Marks items that repeat a transactionId of the same part.
-pub(crate) fn note_leaders(items: &mut [PushPartItem]) {
-    let mut first: HashMap<TxHash, u32, FixedState> = HashMap::default();
-    first.reserve(items.len());
-    for (at, item) in items.iter_mut().enumerate() {
-        let at = index(at);
-        let leader = *first.entry(item.hash).or_insert(at);
-        item.leader = (leader != at).then_some(leader);
     }
 }
 

@@ -4,33 +4,44 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
+use queen_clock::LeaderClock;
 use queen_reclaim::{Pass, Reclaimer};
 
-use crate::core::Shared;
+use crate::damage::DamageReporter;
+use crate::lifecycle::Lifecycle;
+use crate::metrics::BrokerMetrics;
 
 /// Time between two passes: what one plans, the checkpoint in between records.
 const EVERY: Duration = Duration::from_secs(1);
 
+/// What this job uses of the node.
+pub(crate) struct Handles {
+    pub(crate) clock: Arc<LeaderClock>,
+    pub(crate) metrics: Arc<BrokerMetrics>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) damage: Arc<DamageReporter>,
+}
+
 /// Runs passes until the sender of `stopped` is gone or the node fails.
-pub(crate) fn run(shared: &Arc<Shared>, mut reclaimer: Reclaimer, stopped: &Receiver<()>) {
+pub(crate) fn run(handles: &Handles, mut reclaimer: Reclaimer, stopped: &Receiver<()>) {
     while matches!(stopped.recv_timeout(EVERY), Err(RecvTimeoutError::Timeout)) {
-        if shared.failed.lock().is_some() {
+        if handles.lifecycle.failed.lock().is_some() {
             return;
         }
         let started = Instant::now();
-        match reclaimer.pass(shared.clock.now()) {
-            Ok(pass) => report(shared, &pass, started.elapsed()),
+        match reclaimer.pass(handles.clock.now()) {
+            Ok(pass) => report(handles, &pass, started.elapsed()),
             Err(fault) => {
                 tracing::error!("reclaim failed: {fault}");
-                shared.fail(&format!("reclaim failed: {fault}"));
+                handles.lifecycle.fail(&format!("reclaim failed: {fault}"));
                 return;
             }
         }
     }
 }
 
-fn report(shared: &Shared, pass: &Pass, took: Duration) {
-    let metrics = &shared.metrics;
+fn report(handles: &Handles, pass: &Pass, took: Duration) {
+    let metrics = &handles.metrics;
     let done = &pass.reclaimed;
     metrics.reclaim_pass_seconds.record(took.as_secs_f64());
     metrics.reclaimed_bytes.increment(done.bytes);
@@ -53,6 +64,6 @@ fn report(shared: &Shared, pass: &Pass, took: Duration) {
     }
     if let Some(damage) = &pass.damage {
         // Health says so; the file stays.
-        drop(shared.damaged_read(damage.clone()));
+        drop(handles.damage.report(damage.clone()));
     }
 }

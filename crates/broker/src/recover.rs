@@ -13,7 +13,7 @@ use queen_state::State;
 use queen_store::Checkpoint;
 
 use crate::backup;
-use crate::node::StartError;
+use crate::start_error::StartError;
 
 /// A directory that was recovered.
 pub struct Opened {

@@ -17,6 +17,13 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::future::BoxFuture;
+use queen_api::offload::offload;
+use queen_api::{CallError, Place};
+use queen_cycle::codec::{
+    Read, Unread, blob, flag, list, option, put_blob, put_list, put_option, put_verdict, text,
+    uuid, verdict,
+};
+use queen_cycle::{Input, PartAnswer, PushCommand};
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
@@ -25,15 +32,8 @@ use queen_record::compress::{CONTENT_MAX, content_size, decompress};
 use queen_record::frame::Frames;
 use queen_record::ids::{Tenant, TxHash};
 
-use crate::api::{CallError, Place};
 use crate::cluster::place;
-use crate::codec::{
-    Read, Unread, blob, flag, list, option, put_blob, put_list, put_option, put_verdict, text,
-    uuid, verdict,
-};
-use crate::core::Shared;
-use crate::cycle::{Input, PartAnswer, PushCommand};
-use crate::offload::offload;
+use crate::shared::Shared;
 
 const CALLERS_IDS: u8 = 1;
 const PACKED: u8 = 2;
@@ -55,7 +55,7 @@ pub(crate) enum Relayed {
 
 /// Has the leader plan what was prepared here.
 pub(crate) async fn push(shared: &Shared, parts: &[PushPart], limit: Duration) -> Relayed {
-    let Some(cluster) = shared.cluster.get() else { return Relayed::NotPlanned };
+    let Some(cluster) = shared.lifecycle.cluster.get() else { return Relayed::NotPlanned };
     let mut errand = Vec::new();
     put_list(&mut errand, parts, put_part);
     shared.metrics.forward_prepared.increment(1);
@@ -303,10 +303,10 @@ mod tests {
     use queen_record::ids::{Micros, Offset, Uuid};
 
     use super::*;
-    use crate::api::{PushBatch, PushItem};
-    use crate::cipher::Sealing;
-    use crate::clock::LeaderClock;
     use crate::prepare::{ClockIds, prepare};
+    use queen_api::{PushBatch, PushItem};
+    use queen_cipher::Sealing;
+    use queen_clock::LeaderClock;
 
     fn prepared() -> Vec<PushPart> {
         prepared_of(&format!("\"{}\"", "much the same ".repeat(30)))

@@ -10,20 +10,24 @@
 //! N2. A visit that finds nothing due by the state alone reads nothing.
 //! N3. The walk is paced, and proposals wait in bounded number: a node that is behind is not pressed.
 
-mod scanner;
-mod visit;
-
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
+use parking_lot::RwLock;
+use queen_clock::LeaderClock;
+use queen_cycle::Input;
+use queen_qlog::Qlog;
 use queen_record::ids::Micros;
+use queen_state::State;
 
-use crate::core::Shared;
-use crate::cycle::Input;
-
-pub use scanner::{Scanner, ScannerOptions};
-pub use visit::Visit;
+use crate::damage::DamageReporter;
+use crate::inbox::Inbox;
+use crate::lifecycle::Lifecycle;
+use crate::metrics::BrokerMetrics;
+pub use queen_reclaim::retention::{Scanner, ScannerOptions, Visit};
 
 /// Proposals that may wait to be judged.
 const PROPOSALS_MAX: usize = 8192;
@@ -36,19 +40,31 @@ const FULL_REST: Duration = Duration::from_millis(100);
 /// The longest sleep: the clock may be moved from outside.
 const REST_MAX: Duration = Duration::from_millis(100);
 
+/// What this job uses of the node.
+pub(crate) struct Handles {
+    pub(crate) state: Arc<RwLock<State>>,
+    pub(crate) qlog: Qlog,
+    pub(crate) clock: Arc<LeaderClock>,
+    pub(crate) metrics: Arc<BrokerMetrics>,
+    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) damage: Arc<DamageReporter>,
+    pub(crate) proposals_waiting: Arc<AtomicUsize>,
+}
+
 /// Scans until the sender of `stopped` is gone or the node takes nothing more.
-pub(crate) fn run(shared: &Shared, mut scanner: Scanner, stopped: &Receiver<()>) {
+pub(crate) fn run(handles: &Handles, mut scanner: Scanner, stopped: &Receiver<()>) {
     loop {
         // Followers hear of it from the leader.
-        let leads = shared.is_leading();
-        let full = shared.proposals_waiting.load(Ordering::Acquire) + SLICE > PROPOSALS_MAX;
+        let leads = handles.lifecycle.is_leading();
+        let full = handles.proposals_waiting.load(Ordering::Acquire) + SLICE > PROPOSALS_MAX;
         let rests = full || !leads;
-        let rest = if rests { FULL_REST } else { until(scanner.next_due(), shared.clock.own()) };
+        let rest = if rests { FULL_REST } else { until(scanner.next_due(), handles.clock.own()) };
         match stopped.recv_timeout(rest) {
             Err(RecvTimeoutError::Timeout) => {}
             Ok(()) | Err(RecvTimeoutError::Disconnected) => return,
         }
-        if !rests && scan_slice(shared, &mut scanner).is_err() {
+        if !rests && scan_slice(handles, &mut scanner).is_err() {
             return;
         }
     }
@@ -62,31 +78,31 @@ fn until(due: Micros, now: Micros) -> Duration {
 /// The node takes nothing more.
 struct Closed;
 
-fn scan_slice(shared: &Shared, scanner: &mut Scanner) -> Result<(), Closed> {
-    let now = shared.clock.own();
+fn scan_slice(handles: &Handles, scanner: &mut Scanner) -> Result<(), Closed> {
+    let now = handles.clock.own();
     scanner.follow_clock(now);
     let mut walked = 0;
     while walked < SLICE && scanner.next_due() <= now {
-        let visits = scanner.walk(&shared.state.read(), now, ROWS_PER_HOLD);
+        let visits = scanner.walk(&handles.state.read(), now, ROWS_PER_HOLD);
         walked += ROWS_PER_HOLD;
         if let Some(took_us) = scanner.take_round_us() {
             let took = Duration::from_micros(u64::try_from(took_us).unwrap_or(0));
-            shared.metrics.retention_round.record(took.as_secs_f64());
+            handles.metrics.retention_round.record(took.as_secs_f64());
         }
         let mut proposals = Vec::new();
         for visit in visits {
-            match scanner.look(shared.reader.qlog(), &visit, now) {
+            match scanner.look(&handles.qlog, &visit, now) {
                 Ok(proposal) => proposals.extend(proposal),
                 // Said in the node's health; the partition is looked at again in the next round.
-                Err(error) => drop(shared.damaged_read(error)),
+                Err(error) => drop(handles.damage.report(error)),
             }
         }
         if proposals.is_empty() {
             continue;
         }
         let count = proposals.len();
-        shared.proposals_waiting.fetch_add(count, Ordering::AcqRel);
-        shared.inbox.send_now(Input::Retention(proposals)).map_err(|_| Closed)?;
+        handles.proposals_waiting.fetch_add(count, Ordering::AcqRel);
+        handles.inbox.send_now(Input::Retention(proposals)).map_err(|_| Closed)?;
     }
     Ok(())
 }

@@ -1,11 +1,14 @@
 //! The scrub of the sealed logs, at a bounded rate, again and again.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
+use queen_qlog::Qlog;
 use queen_qlog::{ReadError, Scrub, Scrubbed, SealedLogFile};
 
-use crate::core::Shared;
+use crate::damage::DamageReporter;
+use crate::metrics::BrokerMetrics;
 
 /// How fast and how often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,9 +30,16 @@ const STEP: Duration = Duration::from_millis(100);
 /// How often the age of the last round is shown.
 const SHOW: Duration = Duration::from_secs(1);
 
+/// What this job uses of the node.
+pub(crate) struct Handles {
+    pub(crate) qlog: Qlog,
+    pub(crate) metrics: Arc<BrokerMetrics>,
+    pub(crate) damage: Arc<DamageReporter>,
+}
+
 /// Verifies the sealed files that the start left out. Returns early when the sender of `stopped` is gone.
 pub(crate) fn verify_remaining(
-    shared: &Shared,
+    handles: &Handles,
     files: Vec<SealedLogFile>,
     bytes_per_second: u64,
     stopped: &Receiver<()>,
@@ -39,20 +49,20 @@ pub(crate) fn verify_remaining(
     if count == 0 {
         return;
     }
-    let mut scrub = Scrub::of_files(shared.reader.qlog().clone(), files);
+    let mut scrub = Scrub::of_files(handles.qlog.clone(), files);
     let (mut due, mut damaged) = (Instant::now(), 0);
     while stopped.recv_deadline(due) == Err(RecvTimeoutError::Timeout) {
         due = Instant::now();
         match scrub.step((bytes_per_second / 10).clamp(1, STEP_BYTES_MAX)) {
             Scrubbed::Sound(bytes) => {
-                shared.metrics.scrub_bytes.increment(bytes);
+                handles.metrics.scrub_bytes.increment(bytes);
                 due += Duration::from_micros(
                     bytes.saturating_mul(1_000_000) / bytes_per_second.max(1),
                 );
             }
             Scrubbed::Damaged { file, offset, reason } => {
                 damaged += 1;
-                drop(shared.damaged_read(ReadError::Damage { file, offset, reason }));
+                drop(handles.damage.report(ReadError::Damage { file, offset, reason }));
             }
             Scrubbed::Round => {
                 tracing::info!(files = count, damaged, "remaining sealed files verified");
@@ -63,8 +73,8 @@ pub(crate) fn verify_remaining(
 }
 
 /// Scrubs until the sender of `stopped` is gone.
-pub(crate) fn run(shared: &Shared, pace: ScrubPace, stopped: &Receiver<()>) {
-    let mut scrub = Scrub::new(shared.reader.qlog().clone());
+pub(crate) fn run(handles: &Handles, pace: ScrubPace, stopped: &Receiver<()>) {
+    let mut scrub = Scrub::new(handles.qlog.clone());
     let step_bytes = (pace.bytes_per_second / 10).max(1);
     // Until a round has ended, its age is that of the node.
     let mut ended = Instant::now();
@@ -77,15 +87,15 @@ pub(crate) fn run(shared: &Shared, pace: ScrubPace, stopped: &Receiver<()>) {
             _ => return,
         }
         let now = Instant::now();
-        shared.metrics.scrub_age.set(now.duration_since(ended).as_secs_f64());
+        handles.metrics.scrub_age.set(now.duration_since(ended).as_secs_f64());
         if now < due {
             continue;
         }
         due = now + STEP;
         match scrub.step(step_bytes) {
-            Scrubbed::Sound(bytes) => shared.metrics.scrub_bytes.increment(bytes),
+            Scrubbed::Sound(bytes) => handles.metrics.scrub_bytes.increment(bytes),
             Scrubbed::Damaged { file, offset, reason } => {
-                drop(shared.damaged_read(ReadError::Damage { file, offset, reason }));
+                drop(handles.damage.report(ReadError::Damage { file, offset, reason }));
             }
             Scrubbed::Round => {
                 ended = now;

@@ -14,33 +14,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use queen_model::{OptionsPatch, Refusal, RetryPatch, RetryPolicy};
-use queen_planner::limits::check_names;
-use queen_record::ids::{Micros, Tenant, Uuid};
-use tokio::sync::Semaphore;
-use tokio::time::Instant;
-
-use crate::admission::{AdmissionSeries, Admissions};
-
-use crate::api::{
+use queen_api::admission::{AdmissionSeries, Admissions};
+use queen_api::offload::offload;
+use queen_api::{
     AckAnswer, AckItem, Admission, Api, Backup, CallError, ClusterStats, Compared, Configured,
     CycleAnswer, Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome, LetterRef,
     LetterSelect, Members, MembersChange, MembersError, Place, PopAnswer, PopRequest, PushAnswer,
     PushBatch, QueryCycle, Registered, Registration, Replay, ReplayTo, RequestId, Seek,
     TimerAction, TimerOp, TimerResult, Trace, Transaction, TransactionAnswer,
 };
-use crate::backup;
-use crate::cluster;
-use crate::core::Shared;
-use crate::cycle::{
+use queen_cycle::{
     AckCommand, Command, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand,
     Input, KvCommand, PartAnswer, PopCommand, PushCommand, ResubscribeCommand, TimersCommand,
     TransactionCommand, TransactionOutcome,
 };
-use crate::offload::offload;
+use queen_model::{OptionsPatch, Refusal, RetryPatch, RetryPolicy};
+use queen_planner::limits::check_names;
+use queen_record::ids::{Micros, Tenant, Uuid};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::backup;
+use crate::cluster;
 use crate::popped::{answer_of, framed_answer_of};
 use crate::prepare::{MintIds, Prepared, prepare};
 use crate::relay::{self, Relayed};
+use crate::shared::Shared;
 use handed::{Handed, hand_over, push_answer};
 
 /// Settings of the front door.
@@ -151,7 +150,7 @@ impl Broker {
 
     /// The call, where another node may be asked the same.
     fn shared_request(&self, request: RequestId) -> Option<RequestId> {
-        self.shared.cluster.get().is_some().then_some(request)
+        self.shared.lifecycle.cluster.get().is_some().then_some(request)
     }
 
     /// Whether a push that may have been stored some time ago is stored once if it is stored again: all of it has ids, and their
@@ -217,7 +216,7 @@ impl Api for Broker {
     }
 
     async fn backup(&self) -> Result<Backup, CallError> {
-        backup::take(&self.shared).await
+        backup::take(&self.shared.backups).await
     }
 
     async fn push(
@@ -342,7 +341,7 @@ impl Api for Broker {
                     |error| {
                         // What cannot be shown was not delivered: its lease goes back.
                         guard.answered = false;
-                        self.shared.damaged_read(error.to_string());
+                        self.shared.damage.report(error.to_string());
                     },
                 )
             }
@@ -478,11 +477,7 @@ impl Api for Broker {
         self.policy_of(tenant, queue)
     }
 
-    fn stuck_partitions(
-        &self,
-        tenant: Option<Tenant>,
-        limit: usize,
-    ) -> crate::api::StuckPartitions {
+    fn stuck_partitions(&self, tenant: Option<Tenant>, limit: usize) -> queen_api::StuckPartitions {
         self.list_stuck(tenant, limit)
     }
 
@@ -559,15 +554,15 @@ impl Api for Broker {
 
     async fn replay_matching(
         &self,
-        request: crate::api::BulkReplay,
+        request: queen_api::BulkReplay,
         deadline: Duration,
-    ) -> Result<crate::api::BulkReplayed, CallError> {
+    ) -> Result<queen_api::BulkReplayed, CallError> {
         self.replay_in_bulk(request, deadline).await
     }
 
     async fn delete_listed_letters(
         &self,
-        filter: crate::api::DeadLetterQuery,
+        filter: queen_api::DeadLetterQuery,
         deadline: Duration,
     ) -> Result<u64, CallError> {
         self.remove_listed(filter, deadline).await
@@ -575,9 +570,9 @@ impl Api for Broker {
 
     async fn claim_quiet(
         &self,
-        request: crate::api::QuietClaim,
+        request: queen_api::QuietClaim,
         deadline: Duration,
-    ) -> Result<Option<crate::api::QuietClaimed>, CallError> {
+    ) -> Result<Option<queen_api::QuietClaimed>, CallError> {
         self.shared.call(deadline, |reply| Command::Claim(request, reply)).await
     }
 
@@ -608,13 +603,13 @@ impl Api for Broker {
         self.seek_group(seek, deadline).await
     }
 
-    fn memory_pressure(&self) -> crate::api::MemoryPressure {
+    fn memory_pressure(&self) -> queen_api::MemoryPressure {
         self.shared.memory.pressure()
     }
 
     fn health(&self) -> Health {
-        let failed = self.shared.failed.lock().clone();
-        let damage = self.shared.damage.shown(self.shared.reader.qlog());
+        let failed = self.shared.lifecycle.failed.lock().clone();
+        let damage = self.shared.damage.met.shown(self.shared.reader.qlog());
         let unknown = damage.as_ref().filter(|damage| !damage.is_accepted);
         let unknown = unknown.map(|damage| damage.text.clone());
         let applied = self.shared.applied.load(Ordering::Relaxed);
@@ -625,7 +620,7 @@ impl Api for Broker {
             serving: failed.is_none() && unknown.is_none() && standing.reason.is_none(),
             applied,
             committed: standing.committed,
-            is_clustered: self.shared.cluster.get().is_some(),
+            is_clustered: self.shared.lifecycle.cluster.get().is_some(),
             has_leader: standing.has_leader,
             lag: standing.lag,
             quorum_ack: standing.quorum_ack,

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use metrics::Gauge;
+use parking_lot::RwLock;
 use queen_io::{Disk, OpenMode, Space};
-
-use crate::core::Shared;
+use queen_state::State;
 
 /// The ballast's file below the data directory.
 const BALLAST: &str = "ballast";
@@ -171,29 +171,29 @@ fn wanted(space: Space) -> u64 {
 }
 
 /// Bytes that the next checkpoint writes. Where there is plenty of room nobody has to know.
-fn owed(shared: &Shared, space: Space) -> u64 {
-    if space.available > PLENTY_BYTES { 0 } else { shared.state.read().dirty_bytes() }
+fn owed(state: &RwLock<State>, space: Space) -> u64 {
+    if space.available > PLENTY_BYTES { 0 } else { state.read().dirty_bytes() }
 }
 
 /// Whether the volume has room for a checkpoint and so many bytes more.
 pub(crate) fn room_for_point(
-    shared: &Shared,
+    state: &RwLock<State>,
     (disk, dir): (&dyn Disk, &Path),
     more: u64,
 ) -> Result<(), NoRoom> {
     let Ok(Some(space)) = disk.space(dir) else { return Ok(()) };
-    let wanted = owed(shared, space).saturating_mul(2).saturating_add(POINT_BYTES_MIN + more);
+    let wanted = owed(state, space).saturating_mul(2).saturating_add(POINT_BYTES_MIN + more);
     if space.available >= wanted { Ok(()) } else { Err(NoRoom { wanted, left: space.available }) }
 }
 
 /// Whether the volume has room for a copy of so many bytes that does not close the gate.
 pub(crate) fn room_for_copy(
-    shared: &Shared,
+    gate: &DiskGate,
     (disk, dir): (&dyn Disk, &Path),
     bytes: u64,
 ) -> Result<(), NoRoom> {
     let Ok(Some(space)) = disk.space(dir) else { return Ok(()) };
-    let kept_percent = 100 - u64::from(shared.disk_gate.limits.high_percent.min(100));
+    let kept_percent = 100 - u64::from(gate.limits.high_percent.min(100));
     let kept = space.used.saturating_add(space.available) / 100 * kept_percent;
     let wanted = bytes.saturating_add(kept);
     if space.available >= wanted { Ok(()) } else { Err(NoRoom { wanted, left: space.available }) }
@@ -210,8 +210,13 @@ pub struct NoRoom {
 }
 
 /// Looks at the volume until the sender of `stopped` says so or is gone.
-pub(crate) fn run(shared: &Shared, disk: &dyn Disk, dir: &Path, stopped: &Receiver<()>) {
-    let gate = &shared.disk_gate;
+pub(crate) fn run(
+    state: &RwLock<State>,
+    gate: &DiskGate,
+    disk: &dyn Disk,
+    dir: &Path,
+    stopped: &Receiver<()>,
+) {
     let ballast = Ballast::of(dir);
     let mut complained = false;
     let mut is_taken = false;
@@ -219,7 +224,7 @@ pub(crate) fn run(shared: &Shared, disk: &dyn Disk, dir: &Path, stopped: &Receiv
         match disk.space(dir) {
             Ok(None) => return,
             Ok(Some(space)) => {
-                gate.look(space, owed(shared, space));
+                gate.look(space, owed(state, space));
                 if !is_taken && !gate.is_closed() {
                     // Once: a volume that cannot keep room does without, and the gate works all the same.
                     is_taken = true;

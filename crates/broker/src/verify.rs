@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use queen_qlog::{OpenError, Qlog, Scrub, Scrubbed, SealedLogFile};
 
-use crate::node::StartError;
+use crate::start_error::StartError;
 
 /// The default budget of [`sealed_files`].
 pub const BUDGET_BYTES: u64 = 1 << 30;

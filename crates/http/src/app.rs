@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 use hyper::body::Body;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode};
-use queen_broker::api::{Admission, Api, CallError, Health, Place, RequestId};
+use queen_api::{Admission, Api, CallError, Health, Place, RequestId};
 use queen_record::ids::Tenant;
 use tracing::debug;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
-use queen_broker::api::RequestId;
+use queen_api::RequestId;
 use queen_record::ids::Uuid;
 use tokio::time::Instant;
 

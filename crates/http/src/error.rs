@@ -7,7 +7,7 @@ use hyper::header::{
     ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use hyper::{Response, StatusCode};
-use queen_broker::api::CallError;
+use queen_api::CallError;
 use queen_model::{Flag, Refusal};
 
 use crate::answer::AnswerBody;

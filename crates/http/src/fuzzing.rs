@@ -3,9 +3,7 @@
 //! Each is what its route calls; nothing is read in another way here.
 
 use bytes::Bytes;
-use queen_broker::api::{
-    AckItem, FetchRequest, FramedGroup, PositionSet, PushItem, TransactionAck,
-};
+use queen_api::{AckItem, FetchRequest, FramedGroup, PositionSet, PushItem, TransactionAck};
 use queen_model::OptionsPatch;
 use queen_record::ids::Tenant;
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use queen_broker::api::{Api, CallError, Health};
+use queen_api::{Api, CallError, Health};
 
 /// Holds the broker once there is one; until then every call is refused as "not serving".
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::http::request::Parts;
 use metrics::{Counter, Gauge, NoopRecorder, Recorder};
-use queen_broker::api::{CallError, MemoryPressure};
+use queen_api::{CallError, MemoryPressure};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::error::ApiError;

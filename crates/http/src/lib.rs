@@ -7,7 +7,7 @@
 //!
 //! The routes stand on hyper itself: the paths are few and fixed, and a router above it costs a third of
 //! the rate of small requests. Nothing here reads the environment, the disk or the log: the broker is
-//! [`queen_broker::api::Api`], the settings are [`AppOptions`] and [`ServeOptions`].
+//! [`queen_api::Api`], the settings are [`AppOptions`] and [`ServeOptions`].
 //!
 //! Invariants:
 //! - H1: a write is answered with a success status only after the broker's answer.

@@ -6,7 +6,7 @@ use metrics::{
     Counter, Histogram, Key, KeyName, Label, Level, Metadata, NoopRecorder, Recorder, SharedString,
     Unit,
 };
-use queen_broker::api::KvResult;
+use queen_api::KvResult;
 
 use crate::routes::Op;
 

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use queen_broker::api::ephemeral::Rates;
+use queen_api::ephemeral::Rates;
 use queen_record::ids::{Micros, Tenant};
 
 use crate::error::ApiError;

@@ -46,7 +46,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use queen_broker::api::{Api, Label, LetterRef, PopTarget};
+use queen_api::{Api, Label, LetterRef, PopTarget};
 use queen_record::ids::Uuid;
 
 use crate::app::Call;

@@ -4,6 +4,7 @@
 //! M2. Decoding any bytes ends in an entry or an error and allocates at most what the bytes can fill.
 #![forbid(unsafe_code)]
 
+mod clock_reading;
 mod codec;
 mod delivery;
 mod effect;
@@ -15,6 +16,7 @@ mod options;
 mod refusal;
 mod retry;
 
+pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
 pub use delivery::{DELIVERY_VERSION, DeliveryEffect};
 pub use effect::{

@@ -26,8 +26,9 @@ pub use cluster::{
     View, WINDOW_ENTRIES_MAX, check_files, load_staged, promote, start, start_here,
 };
 pub use local::LocalReplicator;
+pub use queen_cluster_types::{Refused, Skip, Skipped};
 pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, replay};
-pub use skip::{Refused, Skip, SkipError, Skipped, Skips, skipped};
+pub use skip::{SkipError, Skips, skipped};
 
 /// An entry to replicate.
 #[derive(Debug)]

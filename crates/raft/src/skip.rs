@@ -11,15 +11,14 @@
 //! - K3: whatever interrupts it, the next start finishes it, also without the setting.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use queen_cluster_types::{Skip, Skipped, entry_digest as digest};
 use queen_io::Disk;
 use queen_model::Entry;
 use queen_qlog::{EntryReader, EntryWrite, Fault, Qlog, ReadError, StoredEntry};
-use queen_record::hash::checksum;
 use queen_record::ids::{EntryIndex, Micros};
 use queen_record::layout::SYSTEM_LOG;
 use serde::{Deserialize, Serialize};
@@ -32,116 +31,6 @@ const SKIPPED: &str = "apply_skipped.json";
 const PIECE: usize = 4 << 20;
 /// Bytes of entries that are written again behind one that is left out: they are a cluster's own, and small.
 const BEHIND_MAX: usize = 128 << 10;
-
-/// An entry that the state refuses: a bug, which every node and every start meets again.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
-    /// Its place.
-    pub index: EntryIndex,
-    /// The term it was proposed in.
-    pub term: u64,
-    /// Of its bytes; nodes that hold the same entry name the same one.
-    pub digest: String,
-    /// The call that it comes from.
-    pub command: String,
-    /// The effect that does not fit.
-    pub effect: String,
-    /// Why not.
-    pub error: String,
-}
-
-impl Refused {
-    /// The entry at this place, of which the effect at `effect` does not fit.
-    pub fn new(
-        (index, term): (EntryIndex, u64),
-        entry: &Entry,
-        effect: usize,
-        error: String,
-    ) -> Self {
-        let mut bytes = Vec::new();
-        entry.encode(&mut bytes);
-        let of_effect = |first: u32, count: u32| {
-            let first = first as usize;
-            (first..first.saturating_add(count as usize)).contains(&effect)
-        };
-        let mut commands = entry.commands.iter();
-        let command = commands.find(|span| of_effect(span.first_effect, span.effect_count));
-        let kind = entry.effects.get(effect).map_or("none", |effect| effect.name());
-        Self {
-            index,
-            term,
-            digest: digest(&bytes),
-            command: command.map_or_else(String::new, |span| format!("request {}", span.request)),
-            effect: format!("#{effect} {kind}"),
-            error,
-        }
-    }
-}
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { index, term, digest, command, effect, error } = self;
-        write!(
-            f,
-            "APPLY FAILED DETERMINISTIC: entry {index} of term {term}, {command}, effect {effect}: {error}. Every start \
-             meets it again. When all nodes name this digest, QUEEN_RAFT_APPLY_SKIP={index}:{digest} on each of them \
-             leaves the entry out; see docs/cluster.md"
-        )
-    }
-}
-
-fn digest(bytes: &[u8]) -> String {
-    format!("{:016x}", checksum(bytes))
-}
-
-/// An entry to be left out, as `<index>` or `<index>:<digest>`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Skip {
-    index: EntryIndex,
-    digest: Option<String>,
-}
-
-impl FromStr for Skip {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (index, digest) = match text.split_once(':') {
-            Some((index, digest)) => (index, Some(digest.to_ascii_lowercase())),
-            None => (text, None),
-        };
-        let is_digest =
-            |text: &String| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        match index.parse() {
-            Ok(index) if index > 0 && digest.as_ref().is_none_or(is_digest) => {
-                Ok(Self { index: EntryIndex(index), digest })
-            }
-            _ => Err(format!(
-                "has {text:?}, which is not <index>:<digest> as apply.failure in /health shows them"
-            )),
-        }
-    }
-}
-
-impl fmt::Display for Skip {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.index)?;
-        self.digest.as_ref().map_or(Ok(()), |digest| write!(f, ":{digest}"))
-    }
-}
-
-/// An entry that was left out.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Skipped {
-    /// Its place.
-    pub index: u64,
-    /// The term it was proposed in.
-    pub term: u64,
-    /// Of its bytes.
-    pub digest: String,
-    /// When this node left it out, milliseconds.
-    pub at_ms: i64,
-}
 
 /// What was left out of a directory's logs.
 ///
@@ -233,9 +122,9 @@ impl Skips {
                 tracing::info!(
                     "QUEEN_RAFT_APPLY_SKIP={skip}: the logs do not reach it: nothing to do"
                 );
-            } else if let Some(entry) = skip.planned(qlog)? {
+            } else if let Some(entry) = planned(skip, qlog)? {
                 if skip.index <= applied {
-                    return Err(skip.stays("this node has carried it out".to_owned()));
+                    return Err(stays(skip, "this node has carried it out".to_owned()));
                 }
                 due.push((skip, entry));
             }
@@ -274,14 +163,17 @@ impl Skips {
                     journal.skipped.push(Skipped { index, term, digest, at_ms });
                     journal.held.insert(index, summary(&entry.bytes));
                 } else if !is_own(&entry.bytes) {
-                    return Err(first.stays(format!(
-                        "entry {index} behind it was planned by a node that had carried it out: replace this node instead"
-                    )));
+                    return Err(stays(
+                        first,
+                        format!(
+                            "entry {index} behind it was planned by a node that had carried it out: replace this node instead"
+                        ),
+                    ));
                 }
                 let kept = if is_due { SKIPPED_BYTES.to_vec() } else { entry.bytes };
                 bytes += kept.len();
                 if bytes > BEHIND_MAX {
-                    return Err(first.stays("too much stands behind it".to_owned()));
+                    return Err(stays(first, "too much stands behind it".to_owned()));
                 }
                 journal.entries.push(Kept { index, term, bytes: kept });
             }
@@ -302,32 +194,30 @@ fn summary(bytes: &[u8]) -> String {
     counts.iter().map(|(name, count)| format!("{count} {name}")).collect::<Vec<_>>().join(", ")
 }
 
-impl Skip {
-    fn stays(&self, reason: String) -> SkipError {
-        SkipError::Stays { skip: self.clone(), reason }
-    }
+fn stays(skip: &Skip, reason: String) -> SkipError {
+    SkipError::Stays { skip: skip.clone(), reason }
+}
 
-    /// The entry, unless it was left out already or its place was reclaimed.
-    fn planned(&self, qlog: &Qlog) -> Result<Option<StoredEntry>, SkipError> {
-        let mut reader = EntryReader::default();
-        let found = match qlog.entries(&mut reader, self.index, self.index.next(), 1) {
-            Ok(found) => found.into_iter().next(),
-            Err(ReadError::NotThere { .. }) => None,
-            Err(error) => return Err(error.into()),
-        };
-        let Some(entry) = found else { return Ok(None) };
-        if is_membership(&entry.bytes) {
-            return Err(self.stays("it is a change of the members".to_owned()));
-        }
-        if is_own(&entry.bytes) {
-            return Ok(None);
-        }
-        let found = digest(&entry.bytes);
-        if self.digest.as_ref().is_some_and(|digest| *digest != found) {
-            return Err(self.stays(format!("the entry there has the digest {found}")));
-        }
-        Ok(Some(entry))
+/// The entry, unless it was left out already or its place was reclaimed.
+fn planned(skip: &Skip, qlog: &Qlog) -> Result<Option<StoredEntry>, SkipError> {
+    let mut reader = EntryReader::default();
+    let found = match qlog.entries(&mut reader, skip.index, skip.index.next(), 1) {
+        Ok(found) => found.into_iter().next(),
+        Err(ReadError::NotThere { .. }) => None,
+        Err(error) => return Err(error.into()),
+    };
+    let Some(entry) = found else { return Ok(None) };
+    if is_membership(&entry.bytes) {
+        return Err(stays(skip, "it is a change of the members".to_owned()));
     }
+    if is_own(&entry.bytes) {
+        return Ok(None);
+    }
+    let found = digest(&entry.bytes);
+    if skip.digest.as_ref().is_some_and(|digest| *digest != found) {
+        return Err(stays(skip, format!("the entry there has the digest {found}")));
+    }
+    Ok(Some(entry))
 }
 
 /// Puts the journal's entries in the place of all from its first one on, and forgets the journal.

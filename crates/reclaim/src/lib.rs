@@ -4,6 +4,7 @@
 //! policy     what is dead, and when a file goes, is rewritten or is sealed early: no I/O
 //! view       what the state says of a partition
 //! reclaimer  one pass: carry out what is recorded, look at some files, plan
+//! retention  finds expired messages and unused partitions
 //! ```
 //!
 //! Node-local and not replicated: nodes that hold the same entries may hold different files. `qlog` keeps the order of
@@ -16,6 +17,7 @@
 
 pub mod policy;
 mod reclaimer;
+pub mod retention;
 mod seal;
 mod view;
 

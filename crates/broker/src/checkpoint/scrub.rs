@@ -9,7 +9,7 @@ use std::time::Duration;
 use queen_state::{RowPlace, StoredRow, stored_again};
 use queen_store::{Checkpoint, ScrubPlace, StoreError};
 
-use crate::core::Shared;
+use super::Handles;
 
 /// Time between two steps of a round.
 const STEP: Duration = Duration::from_millis(500);
@@ -71,15 +71,15 @@ impl StoreScrub {
     pub(super) fn tick(
         &mut self,
         now: Duration,
-        shared: &Shared,
+        handles: &Handles,
         store: &mut dyn Checkpoint,
     ) -> Result<(), StoreError> {
-        shared.metrics.store_scrub_age.set(now.saturating_sub(self.ended).as_secs_f64());
+        handles.metrics.store_scrub_age.set(now.saturating_sub(self.ended).as_secs_f64());
         if !self.left(now).is_zero() {
             return Ok(());
         }
         let rows = (self.pace.rows_per_second / 2).max(1);
-        let is_over = step(&mut self.part, rows, shared, store)?;
+        let is_over = step(&mut self.part, rows, handles, store)?;
         self.next = now + if is_over { self.pace.every } else { STEP };
         if is_over {
             self.ended = now;
@@ -92,9 +92,9 @@ impl StoreScrub {
 ///
 /// # Errors
 /// Damage.
-pub(crate) fn whole(shared: &Shared, store: &mut dyn Checkpoint) -> Result<(), StoreError> {
+pub(crate) fn whole(handles: &Handles, store: &mut dyn Checkpoint) -> Result<(), StoreError> {
     let mut part = Part::File(ScrubPlace::default());
-    while !step(&mut part, 100_000, shared, store)? {}
+    while !step(&mut part, 100_000, handles, store)? {}
     Ok(())
 }
 
@@ -112,10 +112,10 @@ fn is_same(row: &StoredRow, stored: Option<&[u8]>) -> bool {
 fn step(
     part: &mut Part,
     rows: u64,
-    shared: &Shared,
+    handles: &Handles,
     store: &mut dyn Checkpoint,
 ) -> Result<bool, StoreError> {
-    let verified = &shared.metrics.store_scrub_rows;
+    let verified = &handles.metrics.store_scrub_rows;
     match part {
         Part::File(place) => {
             let read = store.scrub(place, rows)?;
@@ -128,7 +128,7 @@ fn step(
         Part::Memory(place) => {
             let mut looked = 0;
             while looked < rows {
-                let found = shared.state.read().unchanged_rows(place, ROWS_PER_HOLD);
+                let found = handles.state.read().unchanged_rows(place, ROWS_PER_HOLD);
                 let Some(found) = found else {
                     *part = Part::File(ScrubPlace::default());
                     return Ok(true);

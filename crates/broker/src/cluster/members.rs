@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use queen_api::{ClusterStats, Compared, Member, Members, MembersChange, MembersError, Place};
+use queen_cycle::Input;
 use queen_raft::{Change, MemberView, NotChanged, View};
 use queen_record::hash::checksum;
 
 use super::{leader, place, standing};
-use crate::api::{ClusterStats, Compared, Member, Members, MembersChange, MembersError, Place};
-use crate::core::Shared;
-use crate::cycle::Input;
+use crate::shared::Shared;
 
 /// What the node knows of its cluster; `None` for a node alone.
 pub(crate) fn members(shared: &Shared) -> Option<Members> {
-    let cluster = shared.cluster.get()?;
+    let cluster = shared.lifecycle.cluster.get()?;
     let serves = place(shared) == Place::Here;
     let view = cluster.view();
     let leads = serves && view.is_leader;
     let applied = shared.applied.load(Ordering::Relaxed);
-    let has_failed = shared.failed.lock().is_some();
+    let has_failed = shared.lifecycle.failed.lock().is_some();
     let stats = shared.reader.qlog().stats();
     Some(Members {
         node: view.node,
@@ -47,7 +47,7 @@ pub(crate) fn members(shared: &Shared) -> Option<Members> {
 
 /// Replication and network statistics; `None` for a single node.
 pub(crate) fn stats(shared: &Shared) -> Option<ClusterStats> {
-    shared.cluster.get().map(|cluster| ClusterStats {
+    shared.lifecycle.cluster.get().map(|cluster| ClusterStats {
         commit_stall: cluster.commit_stall(),
         leader_changes: cluster.leader_changes(),
         traffic: cluster.traffic(),
@@ -87,7 +87,7 @@ pub(crate) async fn compare_members(
     shared: &Shared,
     limit: Duration,
 ) -> Result<Compared, MembersError> {
-    let cluster = shared.cluster.get().ok_or_else(unsupported)?;
+    let cluster = shared.lifecycle.cluster.get().ok_or_else(unsupported)?;
     let mut compared = cluster.compared();
     let before = shared.applied.load(Ordering::Acquire);
     let error = |code, text: &str| MembersError { code, text: text.to_owned() };
@@ -112,12 +112,12 @@ pub(crate) async fn change_members(
     change: MembersChange,
     limit: Duration,
 ) -> Result<(), MembersError> {
-    if shared.cluster.get().is_none() {
+    if shared.lifecycle.cluster.get().is_none() {
         return Err(unsupported());
     }
     let shared = shared.clone();
     let changing = tokio::spawn(async move {
-        match shared.cluster.get() {
+        match shared.lifecycle.cluster.get() {
             Some(cluster) => cluster.change(change_of(change), limit).await,
             None => Ok(()),
         }

@@ -2,6 +2,7 @@
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use queen_api::{CallError, FramedGroup, PushItem};
 use queen_model::Refusal;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
 use queen_record::frame::{FrameRef, Frames};
@@ -9,7 +10,6 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::Tenant;
 
 use super::{Building, Prepared, Split, add, finish, index, note_leaders};
-use crate::api::{CallError, FramedGroup, PushItem};
 
 /// Prepares framed groups; `sub` is stamped on every message.
 pub(super) fn prepare<'a>(

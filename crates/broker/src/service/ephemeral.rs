@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use queen_api::CallError;
+use queen_api::ephemeral::{
+    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, EphemeralQueues, GivenOptions,
+    Outcome, Pop, Removed, Settle,
+};
+use queen_api::offload::offload;
+use queen_cycle::{DeclareCommand, Input};
 use queen_ephemeral::{Engine, Push};
 use queen_model::{EphemeralOptions, Flag};
 use queen_record::ids::{Micros, Tenant};
 
 use super::Broker;
-use crate::api::CallError;
-use crate::api::ephemeral::{
-    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, EphemeralQueues, GivenOptions,
-    Outcome, Pop, Removed, Settle,
-};
-use crate::core::Shared;
-use crate::cycle::{DeclareCommand, Input};
-use crate::offload::offload;
+use crate::shared::Shared;
 
 /// Queues that are listed, and messages that are settled, under one hold of the lock.
 const HELD_QUEUES: usize = 1000;
@@ -24,7 +24,7 @@ const HELD_VERDICTS: usize = 1000;
 
 /// Does something with the queues, if this node has them.
 fn act<T>(shared: &Shared, act: impl FnOnce(&mut Engine, Micros) -> T) -> Result<T, CallError> {
-    shared.ephemeral.act(act).map_err(|_| shared.gone())
+    shared.ephemeral.act(act).map_err(|_| shared.lifecycle.gone())
 }
 
 impl Broker {
@@ -60,7 +60,7 @@ impl EphemeralQueues for Broker {
     ) -> Result<Vec<Delivered>, EphemeralError> {
         self.shared.check_flag(Flag::Ephemeral)?;
         let popped = self.shared.ephemeral.pop(&pop, wait).await;
-        Ok(popped.map_err(|_| self.shared.gone())??)
+        Ok(popped.map_err(|_| self.shared.lifecycle.gone())??)
     }
 
     fn ephemeral_settle(&self, settle: Settle<'_>) -> Result<Vec<Outcome>, EphemeralError> {

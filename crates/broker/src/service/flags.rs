@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use queen_api::{CallError, Switches};
+use queen_cycle::{FlagsCommand, Input};
 use queen_model::{Flag, Flags};
 
 use super::Broker;
-use crate::api::{CallError, Switches};
-use crate::cycle::{FlagsCommand, Input};
 
 impl Switches for Broker {
     async fn set_flags(

@@ -1,10 +1,10 @@
 //! From a prepared push to the result of each of its items.
 
+use queen_api::{PushAnswer, PushStatus};
+use queen_cycle::PartAnswer;
 use queen_planner::push::{PushPart, PushVerdict};
 use queen_record::ids::Uuid;
 
-use crate::api::{PushAnswer, PushStatus};
-use crate::cycle::PartAnswer;
 use crate::prepare::Prepared;
 
 /// A prepared push that is handed over, and what its answers are made of.

@@ -3,25 +3,25 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use queen_model::{DlqInsert, NIL, Refusal};
-use queen_record::hash::tx_hash;
-use queen_record::ids::{Micros, Tenant, Uuid};
-use queen_state::LetterEntry;
-use tokio::time::Instant;
-
-use super::{Broker, Handed, hand_over, push_answer};
-use crate::api::{
+use queen_api::{
     AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterRef, LetterSelect,
     PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd, ReplayTo,
     Rollback, RollbackReason,
 };
-use crate::cluster::ready_to_read;
-use crate::core::Shared;
-use crate::cycle::{
+use queen_cycle::{
     Command, DeleteLettersCommand, Input, PartAnswer, ReplayedLetter, TransactionCommand,
     TransactionOutcome,
 };
-use crate::views::{self, LoadedLetter};
+use queen_model::{DlqInsert, NIL, Refusal};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_state::LetterEntry;
+use queen_views::{self as views, LoadedLetter};
+use tokio::time::Instant;
+
+use super::{Broker, Handed, hand_over, push_answer};
+use crate::cluster::ready_to_read;
+use crate::shared::Shared;
 
 /// Dead letters of one command, so that a plan does not hold up other requests.
 const ROWS_PER_COMMAND: usize = 1024;
@@ -58,7 +58,7 @@ impl Broker {
     ) -> Result<Option<Replay>, CallError> {
         ready_to_read(&self.shared, deadline).await?;
         let found = self.read(move |shared| {
-            views::load_letters(shared, find_letter(shared, tenant, of).as_slice())
+            views::load_letters(&shared.views, find_letter(shared, tenant, of).as_slice())
         });
         let Some(mut found) = found.await?.pop() else { return Ok(None) };
         let queue = to.queue.unwrap_or_else(|| found.letter.queue.clone());
@@ -96,14 +96,14 @@ impl Broker {
         let next = Micros(self.shared.state.read().last_time().0 + 1);
         let before = *filter.to.insert(filter.to.map_or(next, |to| to.min(next)));
         let (entries, matched) =
-            self.read(move |shared| Ok(views::oldest_letters(shared, &filter))).await?;
+            self.read(move |shared| Ok(views::oldest_letters(&shared.views, &filter))).await?;
         let mut done =
             BulkReplayed { matched, replayed: 0, remaining: matched, before, refusal: None };
         let mut entries = entries.into_iter();
         while !is_dry_run && entries.len() > 0 && (done.replayed == 0 || Instant::now() < stop_at) {
             let chunk = next_chunk(&mut entries);
             let letters = self.read(move |shared| {
-                views::load_letters(shared, &chunk).map(|letters| (letters, chunk.len()))
+                views::load_letters(&shared.views, &chunk).map(|letters| (letters, chunk.len()))
             });
             let (letters, selected) = letters.await?;
             done.remaining -= selected - letters.len();
@@ -230,7 +230,8 @@ impl Broker {
     ) -> Result<u64, CallError> {
         let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
         ready_to_read(&self.shared, deadline).await?;
-        let ids = self.read(move |shared| Ok(views::listed_letters(shared, &filter))).await?;
+        let ids =
+            self.read(move |shared| Ok(views::listed_letters(&shared.views, &filter))).await?;
         self.remove_ids((tenant, &queue), &ids, deadline).await
     }
 
@@ -278,7 +279,7 @@ fn letters_of_message(
     partition: PartitionRef,
     transaction_id: &str,
 ) -> Option<(String, Vec<LetterEntry>)> {
-    let PartitionRef::Number(id) = views::numbered(shared, partition) else { return None };
+    let PartitionRef::Number(id) = views::numbered(&shared.views, partition) else { return None };
     let (state, hash) = (shared.state.read(), tx_hash(transaction_id));
     let queue =
         state.queue_by_number(state.partition(id)?.queue).filter(|queue| queue.tenant == tenant)?;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use queen_api::{CallError, Seek, SeekTo};
+use queen_cycle::{Input, SeekCommand};
 use queen_planner::consume::Place;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
 use super::Broker;
-use crate::api::{CallError, Seek, SeekTo};
-use crate::core::Shared;
-use crate::cycle::{Input, SeekCommand};
+use crate::shared::Shared;
 
 /// Rows that one command changes at most: a plan must not hold up the others.
 const ROWS_PER_COMMAND: usize = 1024;
@@ -83,7 +83,7 @@ fn places(
                 let qlog = shared.reader.qlog();
                 let log = qlog.log_of(route, Some(id));
                 let found = qlog.first_at_or_after(log, id, time);
-                let found = found.map_err(|error| shared.damaged_read(error))?;
+                let found = found.map_err(|error| shared.damage.report(error))?;
                 Place::Next(found.map_or(end, |(offset, _)| offset))
             }
         };

@@ -2,12 +2,7 @@
 
 use std::sync::Arc;
 
-use queen_model::Flag;
-use queen_record::ids::{PartitionId, Tenant};
-use tokio::time::{Instant, timeout_at};
-
-use super::Broker;
-use crate::api::{
+use queen_api::{
     BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery,
     FETCH_WAIT_MAX, FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage,
     KvQuery, Label, LabelSummary, LaggingCursor, MessageDetail, MessagePage, MessageQuery,
@@ -15,15 +10,20 @@ use crate::api::{
     QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally, Reads, Stored, TimerPage,
     TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
 };
-use crate::api::{LAGGING_DEFAULT, LagReport, Limited, QueueTotals};
-use crate::arrivals::Waiter;
-use crate::core::Shared;
-use crate::views::{self, Fetch};
+use queen_api::{LAGGING_DEFAULT, LagReport, Limited, QueueTotals};
+use queen_model::Flag;
+use queen_record::ids::{PartitionId, Tenant};
+use queen_views::arrivals::Waiter;
+use queen_views::{self as views, Fetch};
+use tokio::time::{Instant, timeout_at};
+
+use super::Broker;
+use crate::shared::Shared;
 
 impl Broker {
     /// Sets the number of cursors above which [`LagReport::exceeds_cursor_limit`] is set.
     pub fn set_lag_cursors_max(&self, cursors: u64) {
-        *self.shared.sampled.lag_cursors_max.lock() = Some(cursors);
+        self.shared.views.set_lag_cursors_max(cursors);
     }
 
     /// Runs a read of the state off the serving threads.
@@ -45,28 +45,28 @@ impl Broker {
 
     /// Reads on as far as there are messages.
     async fn pass(&self, mut fetch: Fetch) -> Result<Fetch, CallError> {
-        self.read(move |shared| fetch.pass(shared).map(|()| fetch)).await
+        self.read(move |shared| fetch.pass(&shared.views).map(|()| fetch)).await
     }
 }
 
 impl Reads for Broker {
     async fn queues(&self, tenant: Tenant, counts: bool) -> Result<Vec<QueueSummary>, CallError> {
-        self.read(move |shared| views::queues(shared, tenant, counts)).await
+        self.read(move |shared| views::queues(&shared.views, tenant, counts)).await
     }
 
     async fn state_partitions(
         &self,
-        query: crate::api::StatePartitionsQuery,
-    ) -> Result<Option<crate::api::StatePartitions>, CallError> {
-        self.read(move |shared| Ok(views::state_partitions(shared, query))).await
+        query: queen_api::StatePartitionsQuery,
+    ) -> Result<Option<queen_api::StatePartitions>, CallError> {
+        self.read(move |shared| Ok(views::state_partitions(&shared.views, query))).await
     }
 
     async fn stream_queries(
         &self,
         tenant: Tenant,
-        window_end: crate::api::WindowEnd,
-    ) -> Result<Vec<crate::api::QuerySummary>, CallError> {
-        self.read(move |shared| Ok(views::query_summaries(shared, tenant, window_end))).await
+        window_end: queen_api::WindowEnd,
+    ) -> Result<Vec<queen_api::QuerySummary>, CallError> {
+        self.read(move |shared| Ok(views::query_summaries(&shared.views, tenant, window_end))).await
     }
 
     fn stored(&self, tenant: Tenant) -> Stored {
@@ -93,7 +93,7 @@ impl Reads for Broker {
     }
 
     async fn liveness(&self, tenant: Tenant) -> Result<Vec<QueueLiveness>, CallError> {
-        self.read(move |shared| views::liveness(shared, tenant)).await
+        self.read(move |shared| views::liveness(&shared.views, tenant)).await
     }
 
     async fn queue(
@@ -111,11 +111,11 @@ impl Reads for Broker {
         queue: String,
         partitions_max: usize,
     ) -> Result<Option<(QueueDetail, QueueTotals)>, CallError> {
-        self.read(move |shared| views::queue(shared, tenant, &queue, partitions_max)).await
+        self.read(move |shared| views::queue(&shared.views, tenant, &queue, partitions_max)).await
     }
 
     async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage, CallError> {
-        self.read(move |shared| views::dead_letters(shared, &query)).await
+        self.read(move |shared| views::dead_letters(&shared.views, &query)).await
     }
 
     async fn message(
@@ -124,7 +124,8 @@ impl Reads for Broker {
         partition: PartitionRef,
         transaction_id: String,
     ) -> Result<Option<MessageDetail>, CallError> {
-        self.read(move |shared| views::message(shared, tenant, partition, &transaction_id)).await
+        self.read(move |shared| views::message(&shared.views, tenant, partition, &transaction_id))
+            .await
     }
 
     async fn messages(&self, query: MessageQuery) -> Result<MessagePage, CallError> {
@@ -135,17 +136,17 @@ impl Reads for Broker {
         &self,
         query: MessageQuery,
     ) -> Result<Limited<MessagePage>, CallError> {
-        self.read(move |shared| views::messages(shared, &query)).await
+        self.read(move |shared| views::messages(&shared.views, &query)).await
     }
 
     async fn kv_namespaces(&self, tenant: Tenant) -> Result<Vec<KvNamespace>, CallError> {
         self.shared.check_flag(Flag::Kv)?;
-        self.read(move |shared| Ok(views::kv_namespaces(shared, tenant))).await
+        self.read(move |shared| Ok(views::kv_namespaces(&shared.views, tenant))).await
     }
 
     async fn kv_page(&self, query: KvQuery) -> Result<KvPage, CallError> {
         self.shared.check_flag(Flag::Kv)?;
-        self.read(move |shared| Ok(views::kv_page(shared, &query))).await
+        self.read(move |shared| Ok(views::kv_page(&shared.views, &query))).await
     }
 
     async fn timer(
@@ -154,11 +155,11 @@ impl Reads for Broker {
         queue: String,
         key: String,
     ) -> Result<Option<TimerRow>, CallError> {
-        self.read(move |shared| views::timer(shared, tenant, &queue, &key)).await
+        self.read(move |shared| views::timer(&shared.views, tenant, &queue, &key)).await
     }
 
     async fn timer_page(&self, query: TimerQuery) -> Result<TimerPage, CallError> {
-        self.read(move |shared| Ok(views::timers(shared, &query))).await
+        self.read(move |shared| Ok(views::timers(&shared.views, &query))).await
     }
 
     async fn timer_count(
@@ -167,14 +168,15 @@ impl Reads for Broker {
         queue: String,
         prefix: String,
     ) -> Result<u64, CallError> {
-        self.read(move |shared| Ok(views::timer_count(shared, tenant, &queue, &prefix))).await
+        self.read(move |shared| Ok(views::timer_count(&shared.views, tenant, &queue, &prefix)))
+            .await
     }
 
     async fn query_state(
         &self,
         query: QueryStateQuery,
     ) -> Result<Option<Vec<QueryStateRow>>, CallError> {
-        self.read(move |shared| views::query_state(shared, &query)).await
+        self.read(move |shared| views::query_state(&shared.views, &query)).await
     }
 
     async fn traced(
@@ -182,11 +184,11 @@ impl Reads for Broker {
         tenant: Tenant,
         partition: PartitionRef,
     ) -> Result<Option<(PartitionId, String, String)>, CallError> {
-        self.read(move |shared| Ok(views::traced(shared, tenant, partition))).await
+        self.read(move |shared| Ok(views::traced(&shared.views, tenant, partition))).await
     }
 
     async fn traces(&self, query: TraceQuery) -> Result<TracePage, CallError> {
-        self.read(move |shared| views::traces(shared, &query)).await
+        self.read(move |shared| views::traces(&shared.views, &query)).await
     }
 
     async fn trace_names(
@@ -195,7 +197,7 @@ impl Reads for Broker {
         offset: usize,
         limit: usize,
     ) -> Result<TraceNames, CallError> {
-        self.read(move |shared| views::trace_names(shared, tenant, (offset, limit))).await
+        self.read(move |shared| views::trace_names(&shared.views, tenant, (offset, limit))).await
     }
 
     async fn depth(
@@ -206,7 +208,7 @@ impl Reads for Broker {
         partitions_max: usize,
     ) -> Result<Option<QueueDepth>, CallError> {
         self.read(move |shared| {
-            views::depth(shared, tenant, &queue, group.as_deref(), partitions_max)
+            views::depth(&shared.views, tenant, &queue, group.as_deref(), partitions_max)
         })
         .await
     }
@@ -217,19 +219,19 @@ impl Reads for Broker {
         queue: Option<String>,
         limit: usize,
     ) -> Result<BusyPartitions, CallError> {
-        self.read(move |shared| views::busy(shared, tenant, queue.as_deref(), limit)).await
+        self.read(move |shared| views::busy(&shared.views, tenant, queue.as_deref(), limit)).await
     }
 
     async fn labels(&self, tenant: Tenant, label: Label) -> Result<Vec<LabelSummary>, CallError> {
-        self.read(move |shared| views::labels(shared, tenant, label)).await
+        self.read(move |shared| views::labels(&shared.views, tenant, label)).await
     }
 
     async fn overview(&self, tenant: Tenant) -> Result<Overview, CallError> {
-        self.read(move |shared| views::overview(shared, tenant)).await
+        self.read(move |shared| views::overview(&shared.views, tenant)).await
     }
 
     async fn groups(&self, tenant: Tenant) -> Result<Vec<GroupSummary>, CallError> {
-        self.read(move |shared| views::groups(shared, tenant)).await
+        self.read(move |shared| views::groups(&shared.views, tenant)).await
     }
 
     async fn group(
@@ -248,7 +250,7 @@ impl Reads for Broker {
         group: String,
         cursors_max: usize,
     ) -> Result<Vec<Limited<GroupOnQueue>>, CallError> {
-        self.read(move |shared| views::group(shared, tenant, &group, cursors_max)).await
+        self.read(move |shared| views::group(&shared.views, tenant, &group, cursors_max)).await
     }
 
     async fn lagging(
@@ -265,11 +267,11 @@ impl Reads for Broker {
         seconds_min: i64,
         limit: usize,
     ) -> Result<Limited<Vec<LaggingCursor>>, CallError> {
-        self.read(move |shared| views::lagging(shared, tenant, seconds_min, limit)).await
+        self.read(move |shared| views::lagging(&shared.views, tenant, seconds_min, limit)).await
     }
 
     async fn lag_report(&self) -> Result<LagReport, CallError> {
-        self.read(views::lag_report).await
+        self.read(|shared| views::lag_report(&shared.views)).await
     }
 
     async fn positions(
@@ -279,8 +281,8 @@ impl Reads for Broker {
         partitions: Option<Vec<(String, String)>>,
     ) -> Result<Vec<Position>, CallError> {
         self.read(move |shared| match partitions {
-            Some(partitions) => views::positions_in(shared, tenant, &group, partitions),
-            None => views::positions(shared, tenant, &group),
+            Some(partitions) => views::positions_in(&shared.views, tenant, &group, partitions),
+            None => views::positions(&shared.views, tenant, &group),
         })
         .await
     }
@@ -321,7 +323,7 @@ impl Reads for Broker {
         tenant: Tenant,
         queries: Vec<OffsetQuery>,
     ) -> Result<Vec<OffsetFound>, CallError> {
-        self.read(move |shared| views::offsets(shared, tenant, &queries)).await
+        self.read(move |shared| views::offsets(&shared.views, tenant, &queries)).await
     }
 
     async fn changed(
@@ -329,6 +331,6 @@ impl Reads for Broker {
         tenant: Tenant,
         queries: Vec<ChangedQuery>,
     ) -> Result<Changed, CallError> {
-        self.read(move |shared| Ok(views::changed(shared, tenant, &queries))).await
+        self.read(move |shared| Ok(views::changed(&shared.views, tenant, &queries))).await
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use queen_api::{StuckPartition, StuckPartitions};
 use queen_model::RetryPolicy;
 use queen_record::ids::Tenant;
 
 use super::Broker;
-use crate::api::{StuckPartition, StuckPartitions};
 
 impl Broker {
     /// Sets the retry delay of queues that have none of their own. It applies while this node is the leader.

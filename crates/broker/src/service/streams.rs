@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
+use queen_api::{
+    CallError, CycleAnswer, PushBatch, QueryCycle, Registered, Registration, RequestId, StateOp,
+};
+use queen_cycle::{
+    Input, Missing, PartAnswer, RegisterCommand, TransactionCommand, TransactionOutcome,
+};
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
 use queen_record::ids::Tenant;
 use queen_state::QUERY_KEY_BYTES_MAX;
 
 use super::{Broker, Handed, hand_over, push_answer};
-use crate::api::{
-    CallError, CycleAnswer, PushBatch, QueryCycle, Registered, Registration, RequestId, StateOp,
-};
-use crate::cycle::{
-    Input, Missing, PartAnswer, RegisterCommand, TransactionCommand, TransactionOutcome,
-};
 
 impl Broker {
     pub(super) async fn register_query(

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use queen_api::{Api, CallError, PushBatch, PushItem, RequestId, Trace, TracesOf};
+use queen_cycle::{Input, TransactionCommand, TransactionOutcome};
 use queen_model::Refusal;
 use queen_planner::kv::{Expiry, KvAction, KvOp};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Tenant, Uuid};
+use queen_views::trace_queue::{QUEUE, keeper, options, place};
 
 use super::{Broker, Handed, hand_over};
-use crate::api::{Api, CallError, PushBatch, PushItem, RequestId, Trace, TracesOf};
-use crate::cycle::{Input, TransactionCommand, TransactionOutcome};
-use crate::traces::{QUEUE, keeper, options, place};
 
 /// Bytes of a name at most: a store's key of 511 less tenant, namespace and their length.
 const NAME_BYTES_MAX: usize = 511 - 17 - QUEUE.len();

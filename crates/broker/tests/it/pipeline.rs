@@ -384,6 +384,7 @@ fn an_entry_out_of_order_is_a_node_local_failure_without_advice_to_skip_it() {
     leader.push("p", "second");
     *leader.machine.state().write() = queen_state::State::default();
     leader.allowed.store(1, Ordering::Relaxed);
-    let failure = leader.machine.try_round(leader.now, &mut || 1, &mut Vec::new()).err().unwrap();
+    let failure =
+        leader.machine.try_round(leader.now, &mut || 1, &mut Vec::new()).err().unwrap().to_string();
     assert!(failure.contains("APPLY FAILED NODE-LOCAL") && !failure.contains("SKIP"), "{failure}");
 }

@@ -6,7 +6,7 @@
 //! ```
 
 use bytes::Bytes;
-use queen_broker::api::FramedGroup;
+use queen_api::FramedGroup;
 use queen_record::compress::{content_size, decompress_exact};
 use queen_record::frame::Frames;
 use queen_record::le::Reader;

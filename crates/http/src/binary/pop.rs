@@ -10,7 +10,7 @@
 
 use bytes::{Bytes, BytesMut};
 use hyper::StatusCode;
-use queen_broker::api::{FramedClaim, PopAnswer};
+use queen_api::{FramedClaim, PopAnswer};
 
 use crate::error::{self, Answer};
 use crate::json::Json;

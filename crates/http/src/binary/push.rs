@@ -7,7 +7,7 @@
 //! ```
 
 use bytes::Bytes;
-use queen_broker::api::{FramedGroup, PushItem};
+use queen_api::{FramedGroup, PushItem};
 use queen_record::le::Reader;
 
 use super::{GroupReader, bad, check_json, take_blob, take_place, take_text, take_u32};

@@ -6,7 +6,7 @@
 //! ```
 
 use bytes::Bytes;
-use queen_broker::api::FramedGroup;
+use queen_api::FramedGroup;
 use queen_record::le::Reader;
 
 use super::{GroupReader, bad, take_blob};

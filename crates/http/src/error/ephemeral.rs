@@ -1,7 +1,7 @@
 //! Failures of the routes of ephemeral queues: the usual shape, with codes of their own.
 
 use hyper::StatusCode;
-use queen_broker::api::ephemeral::{EphemeralError, Refused};
+use queen_api::ephemeral::{EphemeralError, Refused};
 
 use super::{ApiError, Shape};
 
@@ -55,7 +55,7 @@ impl From<EphemeralError> for ApiError {
 
 #[cfg(test)]
 mod tests {
-    use queen_broker::api::CallError;
+    use queen_api::CallError;
 
     use super::*;
 

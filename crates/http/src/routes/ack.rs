@@ -1,7 +1,7 @@
 //! `POST /api/v1/ack` and `POST /api/v1/ack/batch`: both read both shapes, and respond with an array or with counts.
 
-use queen_broker::api::{AckAnswer, AckDone, AckItem, AckStatus, Api, escaped_len};
-use queen_broker::offload::offload;
+use queen_api::offload::offload;
+use queen_api::{AckAnswer, AckDone, AckItem, AckStatus, Api, escaped_len};
 use queen_record::ids::PartitionId;
 use serde::de::{Error, MapAccess};
 

@@ -7,7 +7,7 @@ pub(crate) mod workload;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use queen_broker::api::Api;
+use queen_api::Api;
 use queen_dash::history::queues::{QueueCount, QueueRow};
 use queen_dash::history::{Count, Gauge, Level, Row};
 

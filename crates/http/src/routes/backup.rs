@@ -1,7 +1,7 @@
 //! A backup of the whole node, streamed as it is made.
 
 use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
-use queen_broker::api::{Api, Backup};
+use queen_api::{Api, Backup};
 
 use crate::answer::AnswerBody;
 use crate::app::Call;

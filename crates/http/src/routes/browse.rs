@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use queen_broker::api::{
+use queen_api::{
     Api, DamagedMessages, Limited, MessageQuery, MessageRow, MessageStatus, escaped_len,
 };
 

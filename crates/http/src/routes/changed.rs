@@ -1,8 +1,6 @@
 //! `POST /api/v1/partitions/changed`.
 
-use queen_broker::api::{
-    Api, CHANGED_LIMIT_MAX, ChangedError, ChangedPage, ChangedQuery, escaped_len,
-};
+use queen_api::{Api, CHANGED_LIMIT_MAX, ChangedError, ChangedPage, ChangedQuery, escaped_len};
 use serde::de::MapAccess;
 
 use crate::app::Call;

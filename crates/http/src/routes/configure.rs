@@ -2,9 +2,8 @@
 
 pub(super) mod advice;
 
-use queen_broker::api::Api;
+use queen_api::Api;
 use queen_model::{DelaySource, OptionsPatch, Patch, RetryPatch};
-
 use serde::de::MapAccess;
 
 use crate::app::Call;

@@ -3,7 +3,7 @@
 pub(super) mod bulk;
 
 use hyper::StatusCode;
-use queen_broker::api::{
+use queen_api::{
     Api, DeadLetter, DeadLetterQuery, LetterRef, LetterSelect, PushStatus, Replay, ReplayEnd,
     ReplayTo, escaped_len,
 };

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use queen_broker::api::{Api, Backlog};
+use queen_api::{Api, Backlog};
 
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};

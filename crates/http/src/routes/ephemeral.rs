@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_broker::api::ephemeral::{
-    Delivered, Depth, EphemeralPush, Outcome, Pop, QueueFigures, Settle,
-};
-use queen_broker::api::{Api, QUEUE_MODE, escaped_len};
-use queen_broker::offload::offload;
+use queen_api::ephemeral::{Delivered, Depth, EphemeralPush, Outcome, Pop, QueueFigures, Settle};
+use queen_api::offload::offload;
+use queen_api::{Api, QUEUE_MODE, escaped_len};
 use queen_model::{EphemeralOptions, FullPolicy};
 
 use self::read::{Acks, Named, Push, check_name};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{
+use queen_api::offload::offload;
+use queen_api::{
     Api, Bounds, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
     Fetched, OffsetFound, OffsetQuery, escaped_len,
 };
-use queen_broker::offload::offload;
 use queen_record::ids::{Micros, Tenant};
 use serde::de::MapAccess;
 

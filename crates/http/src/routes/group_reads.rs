@@ -1,6 +1,6 @@
 //! `GET /api/v1/consumer-groups`, `/:group` and `/lagging`.
 
-use queen_broker::api::{Api, GroupSummary, LAGGING_DEFAULT, Limited};
+use queen_api::{Api, GroupSummary, LAGGING_DEFAULT, Limited};
 use queen_model::SubscriptionMode;
 use queen_record::ids::Uuid;
 

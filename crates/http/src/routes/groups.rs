@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use queen_broker::api::{Api, Seek, SeekTo};
+use queen_api::{Api, Seek, SeekTo};
 use queen_record::ids::Micros;
 use serde::de::MapAccess;
 

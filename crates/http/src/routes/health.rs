@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use queen_broker::api::{Api, Health};
+use queen_api::{Api, Health};
 use queen_model::KINDS_VERSION;
 
 use crate::app::Call;

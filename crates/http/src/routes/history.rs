@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use queen_broker::api::{Api, Member};
+use queen_api::{Api, Member};
 use queen_dash::history::queues::{QueueHistory, QueueRow};
 use queen_dash::history::{DiskUsage, History, Row};
 use queen_record::ids::Micros;

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderValue};
-use queen_broker::api::{Api, KvAction, KvOp, KvOutcome, KvResult};
+use queen_api::{Api, KvAction, KvOp, KvOutcome, KvResult};
 
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};

@@ -1,6 +1,6 @@
 //! `POST /api/v1/lease/:leaseId/extend`.
 
-use queen_broker::api::Api;
+use queen_api::Api;
 use serde::de::MapAccess;
 
 use crate::app::Call;

@@ -9,9 +9,7 @@ mod read;
 use std::time::Instant;
 
 use bytes::Bytes;
-use queen_broker::api::{
-    Api, Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvResult, RequestId,
-};
+use queen_api::{Api, Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvResult, RequestId};
 use queen_record::hash::checksum;
 use serde_json::Value;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use queen_broker::api::{Api, Member, Members, MembersChange, MembersError};
+use queen_api::{Api, Member, Members, MembersChange, MembersError};
 use queen_record::ids::Tenant;
 use serde::de::MapAccess;
 

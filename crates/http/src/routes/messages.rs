@@ -1,6 +1,6 @@
 //! `GET /api/v1/messages/:partitionId/:transactionId`.
 
-use queen_broker::api::{Api, ConsumeMode, MessageDetail, PartitionRef, QUEUE_MODE};
+use queen_api::{Api, ConsumeMode, MessageDetail, PartitionRef, QUEUE_MODE};
 use queen_record::ids::{PartitionId, Uuid};
 
 use crate::app::Call;

@@ -7,7 +7,7 @@ mod stuck;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_broker::api::Api;
+use queen_api::Api;
 use queen_dash::history::queues::QueueCount;
 
 use crate::app::Call;

@@ -1,6 +1,6 @@
 //! `GET /api/v1/resources/namespaces`, `/tasks` and `/overview`.
 
-use queen_broker::api::{Api, Label, Spread};
+use queen_api::{Api, Label, Spread};
 
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{
+use queen_api::offload::offload;
+use queen_api::{
     Api, BATCH_MAX, Chosen, Claim, FramedClaim, MESSAGE_JSON_MAX, PopAnswer, PopRequest, PopTarget,
     QUEUE_MODE, Subscribe, escaped_len,
 };
-use queen_broker::offload::offload;
 use queen_record::ids::Uuid;
 
 use crate::app::Call;

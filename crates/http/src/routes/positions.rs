@@ -1,7 +1,7 @@
 //! `POST /api/v1/consumer-groups/positions`: where a group reads next.
 
-use queen_broker::api::{Api, Position, escaped_len};
-use queen_broker::offload::offload;
+use queen_api::offload::offload;
+use queen_api::{Api, Position, escaped_len};
 use serde::de::MapAccess;
 
 use crate::app::Call;

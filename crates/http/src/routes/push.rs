@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_broker::api::{Api, PushAnswer, PushBatch, PushItem, PushStatus, escaped_len};
-use queen_broker::offload::offload;
+use queen_api::offload::offload;
+use queen_api::{Api, PushAnswer, PushBatch, PushItem, PushStatus, escaped_len};
 use queen_dash::history::queues::QueueCount;
 use queen_model::TRANSACTION_ID_BYTES_MAX;
 use queen_record::frame::Frames;

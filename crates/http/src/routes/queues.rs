@@ -1,6 +1,6 @@
 //! `/api/v1/resources/queues`: list, detail, delete.
 
-use queen_broker::api::{Api, PartitionSummary, QueueSummary};
+use queen_api::{Api, PartitionSummary, QueueSummary};
 
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};

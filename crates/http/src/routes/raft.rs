@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::thread::available_parallelism;
 
-use queen_broker::api::{Api, Member, Members};
+use queen_api::{Api, Member, Members};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 

@@ -1,6 +1,6 @@
 //! A queue's options with its effective retry policy, and `GET /api/v1/resources/stuck-partitions`.
 
-use queen_broker::api::Api;
+use queen_api::Api;
 use queen_model::{DelaySource, QueueOptions, RetryPolicy};
 
 use super::configure::advice;

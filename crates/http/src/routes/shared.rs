@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use queen_broker::api::{
+use queen_api::{
     ConsumeMode, Counts, FETCH_ENTRIES_MAX, Message, MessageStatus, QUEUE_MODE, escaped_len,
 };
 use queen_model::{QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_broker::api::{Api, Counts, DeadLetterQuery, QueueSummary};
+use queen_api::{Api, Counts, DeadLetterQuery, QueueSummary};
 use queen_dash::history::{Count, Gauge, Row};
 use queen_record::ids::Micros;
 

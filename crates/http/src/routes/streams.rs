@@ -5,11 +5,11 @@ mod read;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_broker::api::{
+use queen_api::offload::offload;
+use queen_api::{
     Api, CycleAnswer, CycleDone, PushAnswer, PushBatch, PushItem, PushStatus, QueryStateQuery,
     QueryStateRow, Registered, RollbackReason, escaped_len,
 };
-use queen_broker::offload::offload;
 
 use self::read::{Asked, Given};
 use crate::app::Call;

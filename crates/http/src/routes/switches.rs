@@ -1,6 +1,6 @@
 //! `/api/v1/system/kv-timers` and `/api/v1/system/ephemeral`: what an operator switches off and on, for every node at once.
 
-use queen_broker::api::{Api, CallError};
+use queen_api::{Api, CallError};
 use queen_model::{Flag, Flags};
 use serde::de::MapAccess;
 

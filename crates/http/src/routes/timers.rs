@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use queen_broker::api::{Api, CallError, TimerAction, TimerOp, TimerQuery, TimerResult, TimerRow};
+use queen_api::{Api, CallError, TimerAction, TimerOp, TimerQuery, TimerResult, TimerRow};
 
 use self::read::TimerOps;
 use crate::app::Call;

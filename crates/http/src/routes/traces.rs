@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_broker::api::{Api, PartitionRef, Trace, TracePage, TraceQuery, TracesOf};
+use queen_api::{Api, PartitionRef, Trace, TracePage, TraceQuery, TracesOf};
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use serde::de::MapAccess;
 

@@ -5,12 +5,12 @@ pub(crate) mod framed;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_broker::api::{
+use queen_api::offload::offload;
+use queen_api::{
     AckDone, Api, KvOp, KvRefused, KvResult, PushAnswer, PushBatch, PushItem, PushStatus, Rollback,
     RollbackReason, TimerAction, TimerOp, TimerResult, Transaction, TransactionAck,
     TransactionAnswer, escaped_len,
 };
-use queen_broker::offload::offload;
 use queen_dash::history::queues::QueueCount;
 use queen_record::ids::Uuid;
 

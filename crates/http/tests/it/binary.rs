@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     AckStatus, Chosen, FramedClaim, FramedGroup, FramedRecord, PopAnswer, PushAnswer, PushStatus,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};

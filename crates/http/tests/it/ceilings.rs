@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
-use queen_broker::api::{Fetched, Message};
+use queen_api::{Fetched, Message};
 use queen_http::ServeOptions;
 use queen_record::ids::{Micros, Offset, Uuid};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

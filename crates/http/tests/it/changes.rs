@@ -1,6 +1,6 @@
 //! Transactions, dead letters and groups: what is read from a request and what is answered.
 
-use queen_broker::api::{
+use queen_api::{
     AckStatus, LetterRef, LetterSelect, PartitionRef, PushAnswer, PushStatus, Replay, ReplayEnd,
     Rollback, RollbackReason, Seek, SeekTo, Subscribe, TransactionAnswer,
 };

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_broker::api::CallError;
-use queen_broker::api::ephemeral::{
+use queen_api::CallError;
+use queen_api::ephemeral::{
     Delivered, Depth, Drops, EphemeralError, EphemeralList, GivenOptions, GroupDepth,
     PartitionDepth, QueueFigures, Refused, Verdict,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_broker::api::CallError;
+use queen_api::CallError;
 use queen_model::Refusal;
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     AckAnswer, AckDone, AckItem, Admission, Api, Backup, BatchSettled, CallError, Compared,
     Configured, CycleAnswer, CycleDone, Extended, FramedGroup, GroupDeleted, Health, KvOp,
     KvOutcome, KvResult, LetterRef, LetterSelect, Members, MembersChange, MembersError, Place,

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use queen_broker::api::ephemeral::{
+use queen_api::ephemeral::{
     Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, EphemeralQueues, GivenOptions,
     Outcome, Pop, Removed, Settle, Verdict,
 };

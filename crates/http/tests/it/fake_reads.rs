@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use queen_broker::api::{
+use queen_api::{
     BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery,
     FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label,
     LabelSummary, LaggingCursor, MessageDetail, MessagePage, MessageQuery, OffsetFound,

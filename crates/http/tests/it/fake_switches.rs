@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use queen_broker::api::{CallError, Switches};
+use queen_api::{CallError, Switches};
 use queen_model::{Flag, Flags};
 
 use crate::fake::Fake;

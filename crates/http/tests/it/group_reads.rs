@@ -1,6 +1,6 @@
 //! Consumer groups and their positions.
 
-use queen_broker::api::{
+use queen_api::{
     GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor, Position, SubscriptionView,
 };
 use queen_model::SubscriptionMode;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use queen_api::CallError;
 use queen_http::ServeOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use queen_broker::api::CallError;
 
 use crate::node::{BODY_BYTES_MAX, Node, Reply, app_options};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     CallError, Expiry, KvAction, KvLost, KvNamespace, KvOutcome, KvPage, KvRead, KvRefused,
     KvResult, KvRow,
 };

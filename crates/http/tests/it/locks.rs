@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use queen_broker::api::{KvAction, KvLost, KvOutcome, KvRead, KvResult};
+use queen_api::{KvAction, KvLost, KvOutcome, KvRead, KvResult};
 use queen_record::ids::Micros;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use queen_broker::api::{
+use queen_api::{
     CallError, Compared, Digested, Member, Members, MembersChange, MembersError, Place,
 };
 use queen_http::{AppOptions, ServeOptions};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_broker::api::Api;
+use queen_api::Api;
 use queen_http::{
     App, AppOptions, Gate, HttpStats, KvLimits, ServeOptions, SubscribeDefault, TimerLimits, serve,
 };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     Bounds, Changed, ChangedError, ChangedPage, ChangedPartition, FetchEntry, FetchError, Fetched,
     Message, OffsetFound,
 };

@@ -1,7 +1,7 @@
 //! Queue reads, dead letters, messages, health and metrics.
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     Counts, DeadLetter, DeadLetterPage, Message, MessageDetail, MessageGroup, MessageStatus,
     PartitionRef, PartitionSummary, QUEUE_MODE, QueueDetail, QueueSummary,
 };

@@ -1,7 +1,7 @@
 //! Stream processors: what is read from a request and what is answered.
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     BatchSettle, BatchStep, CycleAnswer, QueryStateRow, Registered, Rollback, RollbackReason,
     StateOp,
 };

@@ -1,7 +1,7 @@
 //! What is left to do, sums over queues, and the message list.
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     Backlog, BusyPartition, BusyPartitions, ConsumeMode, Counts, DamagedMessages, LabelSummary,
     Message, MessagePage, MessageRow, MessageStatus, Overview, QueueDepth, Spread,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use queen_broker::api::CallError;
+use queen_api::CallError;
 use queen_http::{AppOptions, Authenticator, KvRates, Rate, ServeOptions};
 use queen_model::{Flag, Flags};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! Traces: what is stored of a request and what is shown of that.
 
-use queen_broker::api::{TraceName, TraceNames, TracePage, TracesOf};
+use queen_api::{TraceName, TraceNames, TracePage, TracesOf};
 use queen_record::ids::{Micros, PartitionId};
 use serde_json::json;
 

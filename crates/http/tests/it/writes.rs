@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     AckAnswer, AckDone, AckStatus, Chosen, Claim, Extended, Message, PopAnswer, PopRequest,
     PopTarget, PushAnswer, PushStatus, QUEUE_MODE, Subscribe,
 };

@@ -481,7 +481,7 @@ impl Core {
             }
             let round = match self.machine.try_round_of(now, &mut || self.rng.draw(), &mut inputs) {
                 Ok(round) => round,
-                Err(reason) => return reason,
+                Err(reason) => return reason.to_string(),
             };
             let is_held = round.is_held;
             self.take(round);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use queen_broker::api::{Api, DeadLetter, DeadLetterQuery};
+use queen_api::{Api, DeadLetter, DeadLetterQuery};
 use queen_record::ids::Uuid;
 
 use crate::app::Call;

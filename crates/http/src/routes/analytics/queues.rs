@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_broker::api::Api;
+use queen_api::Api;
 use queen_dash::history::queues::{QueueCount, QueueRow};
 
 use crate::app::Call;

@@ -1,7 +1,7 @@
 //! `POST /api/v1/dlq/replay`: replays the dead letters that match the filters of the list.
 
 use hyper::StatusCode;
-use queen_broker::api::{Api, BulkReplay, DeadLetterQuery};
+use queen_api::{Api, BulkReplay, DeadLetterQuery};
 
 use super::{empty_filter, page_query};
 use crate::app::Call;

@@ -1,6 +1,6 @@
 //! Bodies of the routes of ephemeral queues, read and checked.
 
-use queen_broker::api::ephemeral::{GivenOptions, Verdict};
+use queen_api::ephemeral::{GivenOptions, Verdict};
 use queen_model::FullPolicy;
 use serde::de::{Error, MapAccess};
 

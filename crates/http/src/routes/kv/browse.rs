@@ -1,6 +1,6 @@
 //! Keys for a person who looks through them: namespaces, and pages that show what has expired too.
 
-use queen_broker::api::{Api, KvQuery};
+use queen_api::{Api, KvQuery};
 use serde::de::MapAccess;
 
 use super::read::check_namespace;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use queen_broker::api::{Expiry, KvAction, KvOp, Number};
+use queen_api::{Expiry, KvAction, KvOp, Number};
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
 

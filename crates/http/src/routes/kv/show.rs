@@ -1,8 +1,6 @@
 //! Results about keys as JSON.
 
-use queen_broker::api::{
-    KV_READ_BYTES_MAX as READ_BYTES_MAX, KvAction, KvOp, KvRead, KvRefused, KvResult,
-};
+use queen_api::{KV_READ_BYTES_MAX as READ_BYTES_MAX, KvAction, KvOp, KvRead, KvRefused, KvResult};
 
 use crate::json::Json;
 use crate::routes::shared::wide;

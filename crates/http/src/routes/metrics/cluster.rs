@@ -5,7 +5,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use queen_broker::api::{Api, ClusterStats, Health, Members, PeerStats, Traffic};
+use queen_api::{Api, ClusterStats, Health, Members, PeerStats, Traffic};
 use queen_record::ids::Tenant;
 
 use super::queues::{One, Series};

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use queen_broker::api::{Api, GroupSummary, LagReport, QueueLag};
+use queen_api::{Api, GroupSummary, LagReport, QueueLag};
 
 use super::queues::{One, SERIES_MAX, Series};
 

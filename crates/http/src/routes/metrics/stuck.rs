@@ -1,6 +1,6 @@
 //! Series that name stuck partitions.
 
-use queen_broker::api::Api;
+use queen_api::Api;
 
 use super::queues::Series;
 

@@ -1,6 +1,6 @@
 //! The stream routes that find and lease partitions with open windows, and the list of queries.
 
-use queen_broker::api::{Api, OVERDUE_AFTER_MS, QuietClaim, QuietStatus, StatePartitionsQuery};
+use queen_api::{Api, OVERDUE_AFTER_MS, QuietClaim, QuietStatus, StatePartitionsQuery};
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use serde::de::MapAccess;
 

@@ -1,9 +1,7 @@
 //! The bodies of stream processors, read and checked.
 
 use bytes::Bytes;
-use queen_broker::api::{
-    BatchSettle, BatchStep, CallError, PushItem, QueryCycle, Registration, StateOp,
-};
+use queen_api::{BatchSettle, BatchStep, CallError, PushItem, QueryCycle, Registration, StateOp};
 use queen_model::Refusal;
 use queen_record::ids::{PartitionId, Uuid};
 use serde::de::{Error, MapAccess};

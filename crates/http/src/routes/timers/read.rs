@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use queen_broker::api::{TimerAction, TimerOp};
+use queen_api::{TimerAction, TimerOp};
 use queen_record::compress::{content_size, decompress};
 use serde::de::MapAccess;
 use serde_json::value::RawValue;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use queen_broker::api::{PositionSet, PushItem, Subscribe, TransactionAck};
+use queen_api::{PositionSet, PushItem, Subscribe, TransactionAck};
 use queen_record::ids::Offset;
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};

@@ -1,7 +1,7 @@
 //! A transaction in its binary form: the results stand in the order head, framed messages, positions.
 
 use bytes::Bytes;
-use queen_broker::api::{
+use queen_api::{
     Api, FramedGroup, PushBatch, Rollback, RollbackReason, Transaction, TransactionAnswer,
 };
 use queen_dash::history::queues::QueueCount;

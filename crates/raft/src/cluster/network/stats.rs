@@ -1,5 +1,6 @@
 //! Round-trip times and traffic counters per peer.
 
+pub use queen_cluster_types::{PeerStats, Traffic};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::pin::Pin;
@@ -18,30 +19,6 @@ use crate::cluster::link::Link;
 const SAMPLES_MAX: usize = 16;
 /// Older samples are ignored, so a peer that is down has no round-trip time.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(5);
-
-/// This node's measurements of its connections to another member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct PeerStats {
-    /// The member's id.
-    pub node: u64,
-    /// The lowest recent round-trip time; `None` if none was measured in the last five seconds.
-    pub round_trip: Option<Duration>,
-    /// Bytes exchanged over the raft port since this node started, one item per channel.
-    pub traffic: Vec<Traffic>,
-}
-
-/// Bytes exchanged with a member on one channel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Traffic {
-    /// `control`, `replication`, `forward` or `snapshot`.
-    pub channel: &'static str,
-    /// Bytes sent to the member.
-    pub sent_bytes: u64,
-    /// Bytes received from the member.
-    pub received_bytes: u64,
-}
 
 /// The purpose of a connection. The numbers are sent to peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

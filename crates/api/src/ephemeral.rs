@@ -1,0 +1,128 @@
+//! Queues whose messages are in memory only, on the node that leads: what a stop, a crash or another leader makes of them is
+//! always the same, empty queues.
+
+use std::future::Future;
+use std::time::Duration;
+
+use queen_model::EphemeralOptions;
+use queen_record::ids::Tenant;
+
+use super::CallError;
+pub use queen_ephemeral::{
+    Delivered, Depth, Drops, GivenOptions, GroupDepth, Outcome, PartitionDepth, Pop, QueueFigures,
+    Rates, Refused, Verdict,
+};
+
+/// Why a call has no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EphemeralError {
+    /// As with every other call.
+    #[error("{0}")]
+    Call(#[from] CallError),
+    /// A bound is reached; nothing was done.
+    #[error("{0}")]
+    Refused(#[from] Refused),
+}
+
+/// Messages to be added to one partition, all or none.
+#[derive(Clone, Copy, Debug)]
+pub struct EphemeralPush<'a> {
+    /// Whose.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: &'a str,
+    /// Partition name.
+    pub partition: &'a str,
+    /// JSON values, kept as they are.
+    pub payloads: &'a [&'a [u8]],
+}
+
+/// What a consumer says about messages that it popped.
+#[derive(Clone, Copy, Debug)]
+pub struct Settle<'a> {
+    /// Whose.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: &'a str,
+    /// Group name.
+    pub group: &'a str,
+    /// Message ids.
+    pub verdicts: &'a [(&'a str, Verdict)],
+}
+
+/// What a deletion found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Removed {
+    /// Whether there was such a queue.
+    pub existed: bool,
+    /// Whether it had been declared.
+    pub was_declared: bool,
+}
+
+/// The queues of a tenant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EphemeralList {
+    /// In the order of their names.
+    pub queues: Vec<QueueFigures>,
+    /// Memory of all queues of the node, with everything kept for them.
+    pub node_bytes: u64,
+}
+
+/// What the edges call. Names are checked by them.
+pub trait EphemeralQueues: Send + Sync + 'static {
+    /// Adds messages.
+    ///
+    /// # Errors
+    /// Nothing was added.
+    fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError>;
+
+    /// Takes messages, and waits for some no longer than `wait`; dropped, it has taken none.
+    fn ephemeral_pop(
+        &self,
+        pop: Pop,
+        wait: Option<Duration>,
+    ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send;
+
+    /// Settles messages; one outcome for each, in order.
+    ///
+    /// # Errors
+    /// What the queue held is gone, if anything was settled at all.
+    fn ephemeral_settle(&self, settle: Settle<'_>) -> Result<Vec<Outcome>, EphemeralError>;
+
+    /// Declares a queue with these options, in the place of all that it had; answers all of them.
+    fn ephemeral_configure(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        given: GivenOptions,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<EphemeralOptions, EphemeralError>> + Send;
+
+    /// Drops all that a queue holds, with leases and cursors; how many messages.
+    ///
+    /// # Errors
+    /// Nothing was dropped.
+    fn ephemeral_reset(&self, tenant: Tenant, queue: &str) -> Result<u64, EphemeralError>;
+
+    /// Removes a queue, its messages and its declaration.
+    fn ephemeral_delete(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Removed, EphemeralError>> + Send;
+
+    /// The queues of a tenant.
+    fn ephemeral_queues(
+        &self,
+        tenant: Tenant,
+    ) -> impl Future<Output = Result<EphemeralList, EphemeralError>> + Send;
+
+    /// What is left in a queue, for one group or for all; none without such a queue.
+    fn ephemeral_depth(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        group: Option<String>,
+    ) -> impl Future<Output = Result<Option<Depth>, EphemeralError>> + Send;
+}

@@ -1,0 +1,75 @@
+//! The error of every call.
+
+use std::time::Duration;
+
+use queen_model::{Flag, Refusal};
+
+/// The reason of a refusal. It travels between members as the text of [`CallError::NotServing`], which older builds decode.
+const REFUSAL: &str = "memory use is close to the limit: retry later";
+
+/// Why a call has no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    /// Not done, and repeating it as it is will not help.
+    #[error("{0}")]
+    Refused(#[from] Refusal),
+    /// The deadline passed first; a write may have committed.
+    #[error("timeout: no answer within {0:?}; a write may have been committed")]
+    Timeout(Duration),
+    /// The write budget stayed full for the whole hold.
+    #[error("overloaded: too many bytes of writes are waiting; retry after {retry_after_s} s")]
+    Overloaded {
+        /// Whole seconds, 1..=5.
+        retry_after_s: u32,
+    },
+    /// The disk gate is closed: writes that grow storage are refused.
+    #[error(
+        "storage is full: the data directory's file system is above the high-water mark; free space or grow the volume"
+    )]
+    StorageFull,
+    /// Something large does not fit on the disk; nothing was done.
+    #[error("no room: {0}")]
+    NoRoom(String),
+    /// An operator has turned this off; nothing was done.
+    #[error("switched off by an operator: {}", .0.name())]
+    Disabled(Flag),
+    /// Another backup is being taken.
+    #[error("a backup is being taken already: wait for its end, or end the command that takes it")]
+    BackupRunning,
+    /// The cluster has no leader that this node knows of; nothing was done.
+    #[error(
+        "timeout: no leader: fewer than half of the voters can be reached, or an election is under way; ask again"
+    )]
+    NoLeader,
+    /// The lead passed to another node while the call was under way: it may have been carried out.
+    #[error(
+        "timeout: the lead passed to another node before the answer; what was asked may have been committed: ask again"
+    )]
+    LeadLost,
+    /// A call that may have been carried out some time ago is asked again, and nobody knows any more; nothing was done now.
+    #[error(
+        "timeout: nobody knows any more whether this was committed the first time, and it was not done again: look before you ask again"
+    )]
+    Forgotten,
+    /// The same call arrived before and has not ended yet.
+    #[error("timeout: this call is being carried out: ask again for its answer")]
+    UnderWay,
+    /// The node is stopping, or it stopped after a fault; nothing was done.
+    #[error("timeout: this node is not serving: {0}")]
+    NotServing(String),
+    /// A fault or damaged data; logged where it was found.
+    #[error("{0}")]
+    Internal(String),
+}
+
+impl CallError {
+    /// The refusal of a request under memory pressure.
+    pub fn memory_pressure() -> Self {
+        Self::NotServing(REFUSAL.to_owned())
+    }
+
+    /// Whether this is [`CallError::memory_pressure`].
+    pub fn is_memory_pressure(&self) -> bool {
+        matches!(self, Self::NotServing(reason) if reason == REFUSAL)
+    }
+}

@@ -1,0 +1,98 @@
+//! What the edges call: one trait, plain types, no wire format.
+//!
+//! Every call is asynchronous and may be dropped at any time: a pop whose future is dropped gives its claim
+//! back. A write's answer means that its entry is durable and applied on this node.
+#![forbid(unsafe_code)]
+
+pub mod admission;
+mod backup;
+mod consume;
+mod dead_letters;
+mod depth;
+pub mod ephemeral;
+mod error;
+mod fetch;
+mod flags;
+mod groups;
+mod health;
+mod kv;
+mod letters;
+mod members;
+mod messages;
+mod monitoring;
+pub mod offload;
+mod overview;
+mod push;
+mod queues;
+mod reads;
+mod rendered;
+mod request_id;
+mod retries;
+mod stream_state;
+mod streams;
+mod timers;
+mod traces;
+mod transaction;
+mod writes;
+
+pub use admission::Admission;
+pub use backup::Backup;
+pub use consume::{
+    AckAnswer, AckDone, AckItem, AckStatus, BATCH_DEFAULT, BATCH_MAX, Chosen, Claim, Extended,
+    FramedClaim, FramedRecord, Message, PARTITIONS_DEFAULT, PopAnswer, PopRequest, PopTarget,
+    Subscribe,
+};
+pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetter, DeadLetterPage, DeadLetterQuery};
+pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
+pub use error::CallError;
+pub use fetch::{
+    Bounds, CHANGED_LIMIT_MAX, Changed, ChangedError, ChangedPage, ChangedPartition, ChangedQuery,
+    FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
+    Fetched, OffsetFound, OffsetQuery,
+};
+pub use flags::Switches;
+pub use groups::{
+    GroupDeleted, GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor, Position,
+    SubscriptionView,
+};
+pub use health::{Health, MemoryPressure, Place};
+pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};
+pub use letters::{LetterRef, LetterSelect, Replay, ReplayEnd, ReplayTo, Seek, SeekTo};
+pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
+pub use messages::{
+    ConsumeMode, DamagedMessages, MESSAGES_DEPTH_MAX, MessageDetail, MessageGroup, MessagePage,
+    MessageQuery, MessageRow, MessageStatus, PartitionRef,
+};
+pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals};
+pub use overview::{Label, LabelSummary, Overview, Spread};
+pub use push::{FramedGroup, PushAnswer, PushBatch, PushItem, PushStatus};
+pub use queen_cluster_types::{Compared, Digested, PeerStats, Refused, Skipped, Traffic};
+pub use queen_planner::consume::{BatchSettled, BatchStep};
+pub use queen_planner::kv::{
+    Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvRefused, KvResult, Number,
+    READ_BYTES_MAX as KV_READ_BYTES_MAX,
+};
+pub use queen_planner::stream::{Registered, Registration, StateOp};
+pub use queen_planner::timer::{TimerAction, TimerOp, TimerResult};
+pub use queen_state::QUEUE_MODE;
+pub use queues::{
+    Configured, Counts, PartitionSummary, QueueDetail, QueueLiveness, QueueSummary, QueueTally,
+    Stored,
+};
+pub use reads::Reads;
+pub use rendered::{MESSAGE_JSON_MAX, escaped_len};
+pub use request_id::RequestId;
+pub use retries::{StuckPartition, StuckPartitions};
+pub use stream_state::{
+    OVERDUE_AFTER_MS, QuerySummary, QuietClaim, QuietClaimed, QuietStatus, StatePartition,
+    StatePartitions, StatePartitionsQuery, WindowEnd,
+};
+pub use streams::{
+    BatchSettle, CycleAnswer, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
+};
+pub use timers::{TimerPage, TimerQuery, TimerRow};
+pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
+pub use transaction::{
+    PositionSet, Rollback, RollbackReason, Transaction, TransactionAck, TransactionAnswer,
+};
+pub use writes::Api;

@@ -1,0 +1,84 @@
+//! Pushes and their results.
+
+use bytes::Bytes;
+use queen_model::Refusal;
+use queen_record::ids::{Offset, Uuid};
+
+/// One message of a push, borrowed from the request.
+#[derive(Clone, Copy, Debug)]
+pub struct PushItem<'a> {
+    /// Queue name, not empty.
+    pub queue: &'a str,
+    /// Partition name, already defaulted to `Default`.
+    pub partition: &'a str,
+    /// The caller's key; `None` takes the message id's text.
+    pub transaction_id: Option<&'a str>,
+    /// The JSON value's bytes, stored as they are.
+    pub payload: &'a [u8],
+    /// The validated token's subject.
+    pub producer_sub: Option<&'a str>,
+    /// Stored with the message; only transactions carry one.
+    pub trace_id: Option<Uuid>,
+}
+
+/// Messages that the caller framed, for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FramedGroup {
+    /// Queue name, not empty.
+    pub queue: String,
+    /// Partition name.
+    pub partition: String,
+    /// Frames without flags, one after the other, each checked: ids, texts, payloads that are JSON.
+    pub frames: Bytes,
+    /// The same as the caller compressed it: one zstd frame with its content size.
+    pub packed: Bytes,
+}
+
+/// What a push brings.
+#[derive(Clone, Copy, Debug)]
+pub enum PushBatch<'a> {
+    /// Messages that the broker frames.
+    Items(&'a [PushItem<'a>]),
+    /// Messages that the caller framed; the subject is stamped on each.
+    Framed(&'a [FramedGroup], Option<&'a str>),
+}
+
+impl PushBatch<'_> {
+    /// Bytes of its messages, with something for each.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Items(items) => items.iter().map(|item| item.payload.len() + 128).sum(),
+            Self::Framed(groups, _) => groups.iter().map(|group| group.frames.len()).sum(),
+        }
+    }
+
+    /// Whether there is nothing to store.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        match self {
+            Self::Items(items) => items.is_empty(),
+            Self::Framed(groups, _) => groups.is_empty(),
+        }
+    }
+}
+
+/// The verdict on one item, in input order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PushAnswer {
+    /// The new message's id, or the original's for a duplicate.
+    pub message_id: Uuid,
+    /// What happened.
+    pub status: PushStatus,
+}
+
+/// What happened to one pushed item.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PushStatus {
+    /// Stored at this offset.
+    Queued(Offset),
+    /// Not stored: the original stands at this offset.
+    Duplicate(Offset),
+    /// Refused, nothing stored.
+    Refused(Refusal),
+}

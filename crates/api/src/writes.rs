@@ -1,0 +1,307 @@
+//! The calls that change something.
+
+use std::future::Future;
+use std::time::Duration;
+
+use queen_model::{OptionsPatch, RetryPatch, RetryPolicy};
+use queen_record::ids::{Micros, Tenant};
+
+use crate::{
+    AckAnswer, AckItem, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
+    Compared, Configured, CycleAnswer, DeadLetterQuery, Extended, GroupDeleted, Health, KvOp,
+    KvOutcome, LetterRef, LetterSelect, Members, MembersChange, MembersError, MemoryPressure,
+    Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle, QuietClaim, QuietClaimed,
+    Reads, Registered, Registration, Replay, ReplayTo, RequestId, Seek, StuckPartitions, Switches,
+    TimerOp, TimerResult, Trace, Transaction, TransactionAnswer, ephemeral, retries,
+};
+
+/// The broker, as the HTTP edge sees it: what changes something, beside the reads.
+pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
+    /// Where calls are served, waiting for a leader no longer than `limit`.
+    fn place(&self, limit: Duration) -> impl Future<Output = Place> + Send;
+
+    /// Waits until what is read from this node's state is no older than this call, whoever leads; whether that came to be
+    /// within `limit`.
+    fn may_read(&self, limit: Duration) -> impl Future<Output = bool> + Send;
+
+    /// Takes room for a write of about this many bytes, before its body is read; kept until it is answered.
+    ///
+    /// # Errors
+    /// [`CallError::Overloaded`] when there was none for the whole hold.
+    fn admit(&self, bytes: usize) -> impl Future<Output = Result<Admission, CallError>> + Send;
+
+    /// A backup of everything that was answered before; dropped, its pieces end it. One at a time.
+    ///
+    /// # Errors
+    /// [`CallError::BackupRunning`]; [`CallError::Internal`] when it cannot be staged, which harms nothing.
+    fn backup(&self) -> impl Future<Output = Result<Backup, CallError>> + Send;
+
+    /// Stores messages; one answer per item in input order.
+    fn push(
+        &self,
+        tenant: Tenant,
+        batch: PushBatch<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send;
+
+    /// Does all of a transaction or nothing.
+    fn transaction(
+        &self,
+        transaction: Transaction<'_>,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<TransactionAnswer, CallError>> + Send;
+
+    /// Takes messages.
+    fn pop(&self, request: PopRequest)
+    -> impl Future<Output = Result<PopAnswer, CallError>> + Send;
+
+    /// Settles messages; one answer per item in input order.
+    fn ack(
+        &self,
+        tenant: Tenant,
+        group: String,
+        items: Vec<AckItem>,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<AckAnswer>, CallError>> + Send;
+
+    /// Like [`Api::ack`], with the redelivery delay in milliseconds that each item asks for.
+    fn ack_with_delays(
+        &self,
+        tenant: Tenant,
+        group: String,
+        (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<AckAnswer>, CallError>> + Send {
+        async move {
+            retries::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
+            self.ack(tenant, group, items, deadline).await
+        }
+    }
+
+    /// Like [`Api::transaction`], with the redelivery delay that each acknowledgment asks for.
+    fn transaction_with_delays(
+        &self,
+        transaction: Transaction<'_>,
+        delays: Vec<Option<u32>>,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<TransactionAnswer, CallError>> + Send {
+        async move {
+            retries::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
+            self.transaction(transaction, deadline).await
+        }
+    }
+
+    /// Like [`Api::configure`], with the retry options.
+    fn configure_with_retry(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        (patch, retry): (OptionsPatch, RetryPatch),
+        replace: bool,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Configured, CallError>> + Send {
+        async move {
+            retries::refuse_if(retry != RetryPatch::default(), "backoff and maxDeliveries")?;
+            self.configure(tenant, queue, patch, replace, deadline).await
+        }
+    }
+
+    /// The retry policy in effect for a queue, from memory only.
+    fn retry_policy(&self, _tenant: Tenant, _queue: &str) -> Option<RetryPolicy> {
+        None
+    }
+
+    /// Up to `limit` stuck partitions of one tenant, or of all.
+    fn stuck_partitions(&self, _tenant: Option<Tenant>, _limit: usize) -> StuckPartitions {
+        StuckPartitions::default()
+    }
+
+    /// Carries out operations on keys, all in one step; a required condition that is lost refuses all of them.
+    fn kv(
+        &self,
+        tenant: Tenant,
+        ops: Vec<KvOp>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<KvOutcome, CallError>> + Send;
+
+    /// Moves the expiry of every live partition lease of this id.
+    fn extend(
+        &self,
+        tenant: Tenant,
+        lease: String,
+        seconds: i64,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Extended, CallError>> + Send;
+
+    /// Makes a queue or changes its options.
+    fn configure(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        patch: OptionsPatch,
+        replace: bool,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Configured, CallError>> + Send;
+
+    /// Removes a queue with everything in it; whether it existed.
+    fn delete_queue(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<bool, CallError>> + Send;
+
+    /// Removes a group's cursors, on one queue or all, and its subscription with `metadata`.
+    fn delete_group(
+        &self,
+        tenant: Tenant,
+        group: String,
+        queue: Option<String>,
+        metadata: bool,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<GroupDeleted, CallError>> + Send;
+
+    /// Pushes a copy of a dead letter and removes it, in one step; `None` when it is not there.
+    fn replay(
+        &self,
+        tenant: Tenant,
+        letter: LetterRef,
+        to: ReplayTo,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Option<Replay>, CallError>> + Send;
+
+    /// Like [`Api::replay`], but only the group that failed the message receives the copy.
+    fn replay_to_group(
+        &self,
+        _tenant: Tenant,
+        _letter: LetterRef,
+        _to: ReplayTo,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<Replay>, CallError>> + Send {
+        async { Err(retries::unsupported("failedGroupOnly")) }
+    }
+
+    /// Replays the dead letters that match a filter, oldest first in each partition.
+    fn replay_matching(
+        &self,
+        _request: BulkReplay,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<BulkReplayed, CallError>> + Send {
+        async { Err(retries::unsupported("bulk replay")) }
+    }
+
+    /// Deletes the dead letters that [`Reads::dead_letters`] lists for one queue; those of all pages if the limit is `usize::MAX`.
+    fn delete_listed_letters(
+        &self,
+        _filter: DeadLetterQuery,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<u64, CallError>> + Send {
+        async { Err(retries::unsupported("deleting by filter")) }
+    }
+
+    /// Leases partitions that a query has read to the end; `None` if the query does not exist.
+    fn claim_quiet(
+        &self,
+        _request: QuietClaim,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<QuietClaimed>, CallError>> + Send {
+        async { Err(retries::unsupported("stream claims")) }
+    }
+
+    /// Removes dead letters; returns how many.
+    fn delete_letters(
+        &self,
+        tenant: Tenant,
+        select: LetterSelect,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<u64, CallError>> + Send;
+
+    /// Sets where a group starts to a time, on every queue where it is registered; returns on how many.
+    fn resubscribe(
+        &self,
+        tenant: Tenant,
+        group: String,
+        time: Micros,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<u64, CallError>> + Send;
+
+    /// Moves a group's cursors on a queue; returns how many, or `None` without such a queue or partition.
+    fn seek(
+        &self,
+        seek: Seek,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Option<u64>, CallError>> + Send;
+
+    /// Sets timers and takes them back; one result per operation, in order.
+    fn timers(
+        &self,
+        tenant: Tenant,
+        ops: Vec<TimerOp>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<TimerResult>, CallError>> + Send;
+
+    /// Registers a query of a stream processor.
+    fn register(
+        &self,
+        tenant: Tenant,
+        registration: Registration,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Registered, CallError>> + Send;
+
+    /// Does all of a query's cycle or nothing.
+    fn cycle(
+        &self,
+        tenant: Tenant,
+        cycle: QueryCycle,
+        pushes: PushBatch<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send;
+
+    /// Stores a trace.
+    fn trace(
+        &self,
+        trace: Trace,
+        request: RequestId,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<(), CallError>> + Send;
+
+    /// The node's state, from memory only.
+    fn health(&self) -> Health;
+
+    /// How close the node is to its memory limit.
+    fn memory_pressure(&self) -> MemoryPressure {
+        MemoryPressure::None
+    }
+
+    /// What the node knows of its cluster, from memory only; `None` for a node alone.
+    fn members(&self) -> Option<Members>;
+
+    /// Replication and network statistics, from memory only; `None` for a single node.
+    fn cluster_stats(&self) -> Option<ClusterStats> {
+        None
+    }
+
+    /// Compares the rows of all members after the next entry, on the node that leads. Members that have not answered within
+    /// `limit` are left open.
+    ///
+    /// # Errors
+    /// [`MembersError`], with the code `timeout` when this node itself has not counted its rows in time.
+    fn compare_members(
+        &self,
+        limit: Duration,
+    ) -> impl Future<Output = Result<Compared, MembersError>> + Send;
+
+    /// Changes the membership, on the node that leads; goes on when the call is dropped.
+    ///
+    /// # Errors
+    /// [`MembersError`]; with the code `timeout` the change may still be made.
+    fn change_members(
+        &self,
+        change: MembersChange,
+        limit: Duration,
+    ) -> impl Future<Output = Result<(), MembersError>> + Send;
+}

@@ -1,0 +1,217 @@
+//! Starts the background threads, and gives each the handles that it needs.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam_channel::Receiver;
+use metrics::Recorder;
+use parking_lot::Mutex;
+use queen_cycle::Input;
+use queen_io::{Clock, Disk};
+use queen_lookup::{Lookup, Reader};
+use queen_qlog::Qlog;
+use queen_qlog::SealedLogFile;
+use queen_reclaim::{Reclaimer, StateView};
+use queen_store::Checkpoint;
+
+use crate::backup::Stager;
+use crate::damage::DamageReporter;
+use crate::inbox::Inbox;
+use crate::letter_limits::{self, LetterLimits};
+use crate::lifecycle::Lifecycle;
+use crate::options::NodeOptions;
+use crate::retention::{self};
+use crate::scrub::{self};
+use crate::shared::Shared;
+use crate::space::{self};
+use crate::storage::StorageOptions;
+use crate::{checkpoint, digest, reclaim};
+
+/// The background threads of a starting node.
+pub(crate) struct Jobs<'a> {
+    pub(crate) shared: &'a Shared,
+    pub(crate) options: &'a NodeOptions,
+    pub(crate) storage: &'a StorageOptions,
+    /// Disconnects when the node stops.
+    pub(crate) stopped: Receiver<()>,
+    pub(crate) threads: Vec<JoinHandle<()>>,
+}
+
+impl Jobs<'_> {
+    fn start(
+        &mut self,
+        name: &str,
+        run: impl FnOnce(&Receiver<()>) + Send + 'static,
+    ) -> io::Result<()> {
+        let stopped = self.stopped.clone();
+        self.threads.push(spawn(name, move || run(&stopped))?);
+        Ok(())
+    }
+
+    /// Ends, after a last checkpoint, when the core drops the sender of `due`.
+    pub(crate) fn start_checkpoints(
+        &mut self,
+        store: Arc<Mutex<Box<dyn Checkpoint>>>,
+        due: Receiver<()>,
+        stager: Stager,
+    ) -> io::Result<()> {
+        let handles = checkpoint_handles(self.shared);
+        let goals = checkpoint::Goals { every: self.options.durable_every };
+        let pace = self.options.store_scrub;
+        self.start("checkpoint", move |_| {
+            checkpoint::run(&handles, &store, &due, goals, pace, &stager);
+        })
+    }
+
+    /// These end when the core drops the sender.
+    pub(crate) fn start_lookups(&mut self, lookups: &Receiver<Lookup>) -> io::Result<()> {
+        (0..self.options.lookup_threads.max(1)).try_for_each(|_| {
+            let (reader, inbox) = (self.shared.reader.clone(), self.shared.inbox.clone());
+            let lookups = lookups.clone();
+            self.start("lookup", move |_| answer_lookups(&reader, &inbox, &lookups))
+        })
+    }
+
+    /// Compares the state with other members, and reads the logs to find damage.
+    pub(crate) fn start_verification(&mut self, unverified: Vec<SealedLogFile>) -> io::Result<()> {
+        let Self { shared, options, storage, .. } = *self;
+        if options.cluster.is_some() {
+            let handles = digest::Handles {
+                state: shared.state.clone(),
+                inbox: shared.inbox.clone(),
+                lifecycle: shared.lifecycle.clone(),
+            };
+            let every = options.digest_every;
+            self.start("digest", move |stopped| digest::run(&handles, every, stopped))?;
+        }
+        let pace = options.scrub;
+        if pace.bytes_per_second > 0 {
+            let handles = scrub::Handles {
+                qlog: shared.reader.qlog().clone(),
+                metrics: shared.metrics.clone(),
+                damage: shared.damage.clone(),
+            };
+            let rate = storage.verify_bytes_per_second.max(pace.bytes_per_second);
+            self.start("scrub", move |stopped| {
+                scrub::verify_remaining(&handles, unverified, rate, stopped);
+                scrub::run(&handles, pace, stopped);
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Expires dead letters, messages and ephemeral leases.
+    pub(crate) fn start_expiry(&mut self, recorder: &dyn Recorder) -> io::Result<()> {
+        let Self { shared, options, storage, .. } = *self;
+        if let Some(limits) = LetterLimits::new(storage, recorder) {
+            let handles = letter_limits::Handles {
+                state: shared.state.clone(),
+                clock: shared.clock.clone(),
+                inbox: shared.inbox.clone(),
+                lifecycle: shared.lifecycle.clone(),
+            };
+            self.start("dlq-limits", move |stopped| limits.run(&handles, stopped))?;
+        }
+        if let Some(retention) = options.retention {
+            let handles = retention::Handles {
+                state: shared.state.clone(),
+                qlog: shared.reader.qlog().clone(),
+                clock: shared.clock.clone(),
+                metrics: shared.metrics.clone(),
+                inbox: shared.inbox.clone(),
+                lifecycle: shared.lifecycle.clone(),
+                damage: shared.damage.clone(),
+                proposals_waiting: shared.proposals_waiting.clone(),
+            };
+            let scanner = retention.scanner(&options.cycle);
+            self.start("retention", move |stopped| retention::run(&handles, scanner, stopped))?;
+        }
+        let ephemeral = shared.ephemeral.clone();
+        self.start("ephemeral", move |_| ephemeral.tend())
+    }
+
+    /// Prepares log files, watches free space and reclaims it.
+    pub(crate) fn start_disk_upkeep(
+        &mut self,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+    ) -> io::Result<()> {
+        let Self { shared, options, .. } = *self;
+        let qlog = shared.reader.qlog().clone();
+        let view = StateView::new(shared.state.clone(), qlog.layout());
+        let reclaimer = Reclaimer::new(qlog.clone(), Box::new(view), clock, options.reclaim);
+        let (damage, lifecycle) = (shared.damage.clone(), shared.lifecycle.clone());
+        self.start("qlog-background", move |stopped| {
+            background(&qlog, &damage, &lifecycle, stopped);
+        })?;
+        let (state, gate, dir) =
+            (shared.state.clone(), shared.disk_gate.clone(), options.dir.clone());
+        self.start("disk-space", move |stopped| space::run(&state, &gate, &*disk, &dir, stopped))?;
+        let handles = reclaim::Handles {
+            clock: shared.clock.clone(),
+            metrics: shared.metrics.clone(),
+            lifecycle: shared.lifecycle.clone(),
+            damage: shared.damage.clone(),
+        };
+        self.start("reclaim", move |stopped| reclaim::run(&handles, reclaimer, stopped))
+    }
+}
+
+pub(crate) fn checkpoint_handles(shared: &Shared) -> checkpoint::Handles {
+    checkpoint::Handles {
+        state: shared.state.clone(),
+        qlog: shared.reader.qlog().clone(),
+        metrics: shared.metrics.clone(),
+        lifecycle: shared.lifecycle.clone(),
+        durable: shared.durable.clone(),
+        apply_us: shared.apply_us.clone(),
+        disk_gate: shared.disk_gate.clone(),
+    }
+}
+
+pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name(format!("queen-{name}")).spawn(run)
+}
+
+fn answer_lookups(reader: &Reader, inbox: &Inbox, questions: &Receiver<Lookup>) {
+    while let Ok(question) = questions.recv() {
+        let found = reader.answer(question);
+        if inbox.send_now(Input::Found(found)).is_err() {
+            return;
+        }
+    }
+}
+
+/// Makes next files ahead and writes side files; a node that appends nothing makes nothing.
+fn background(
+    qlog: &Qlog,
+    reporter: &DamageReporter,
+    lifecycle: &Lifecycle,
+    stopped: &Receiver<()>,
+) {
+    const EVERY: Duration = Duration::from_millis(20);
+    loop {
+        let did = qlog.background();
+        for damage in qlog.damage_met() {
+            drop(reporter.report(damage));
+        }
+        match did {
+            Ok(true) => match stopped.try_recv() {
+                Err(crossbeam_channel::TryRecvError::Empty) => continue,
+                _ => return,
+            },
+            Ok(false) => {}
+            Err(fault) => {
+                tracing::error!("raft log writer poisoned: {fault}");
+                lifecycle.fail(&fault.to_string());
+                return;
+            }
+        }
+        match stopped.recv_timeout(EVERY) {
+            Err(crossbeam_channel::RecvTimeoutError::Timeout) => {}
+            _ => return,
+        }
+    }
+}

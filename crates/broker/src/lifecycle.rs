@@ -1,0 +1,106 @@
+//! Whether a node leads, has failed or must exit.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use queen_api::CallError;
+use queen_raft::Cluster;
+use queen_views::arrivals::Arrivals;
+use tokio::sync::watch;
+
+use crate::ephemeral::Ephemeral;
+use crate::inbox::Inbox;
+
+/// Why the process must end at once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum End {
+    /// Damage was met in the store or in memory: nothing that the node holds is to be believed.
+    Damage(String),
+    /// A snapshot of the leader is staged: the next start loads it.
+    Restart(String),
+}
+
+/// The handle with which any thread learns the node's role or stops the node.
+pub(crate) struct Lifecycle {
+    /// Empty on a single node.
+    pub(crate) cluster: OnceLock<Cluster>,
+    /// Whether the core plans.
+    pub(crate) leads: AtomicBool,
+    /// Why the node stopped, once it has.
+    pub(crate) failed: Mutex<Option<String>>,
+    /// Why the process must end, once it must.
+    pub(crate) end: watch::Sender<Option<End>>,
+    inbox: Arc<Inbox>,
+    arrivals: Arc<Arrivals>,
+    ephemeral: Arc<Ephemeral>,
+}
+
+impl Lifecycle {
+    /// A failure closes the inbox and releases the requests that wait in `arrivals` and `ephemeral`.
+    pub(crate) fn new(
+        leads: bool,
+        inbox: Arc<Inbox>,
+        arrivals: Arc<Arrivals>,
+        ephemeral: Arc<Ephemeral>,
+    ) -> Self {
+        Self {
+            cluster: OnceLock::new(),
+            leads: leads.into(),
+            failed: Mutex::new(None),
+            end: watch::Sender::new(None),
+            inbox,
+            arrivals,
+            ephemeral,
+        }
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.arrivals.is_stopped()
+    }
+
+    /// Whether this node plans: it is alone, or leads its cluster.
+    pub(crate) fn is_leading(&self) -> bool {
+        self.leads.load(Ordering::Acquire)
+    }
+
+    /// Why an answer will never come.
+    pub(crate) fn gone(&self) -> CallError {
+        let reason = self.failed.lock().clone();
+        if reason.is_none() && self.cluster.get().is_some() {
+            return CallError::LeadLost;
+        }
+        CallError::NotServing(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
+    }
+
+    /// Stops the node for good: nothing more is written or answered. Its cluster goes on without it, under another leader.
+    pub(crate) fn fail(&self, reason: &str) {
+        self.close(reason);
+        if let Some(cluster) = self.cluster.get() {
+            cluster.abandon();
+        }
+    }
+
+    fn close(&self, reason: &str) {
+        self.failed.lock().get_or_insert_with(|| reason.to_owned());
+        self.inbox.close(reason);
+        self.arrivals.stop();
+        self.ephemeral.end();
+    }
+
+    /// Stops the node for good, and asks for the end of the process: what it holds in memory is not to be believed.
+    pub(crate) fn fail_of_damage(&self, reason: &str) {
+        self.fail(reason);
+        self.end.send_replace(Some(End::Damage(reason.to_owned())));
+    }
+
+    /// Stops the node for good, and asks for another start of the process: it loads what was staged.
+    pub(crate) fn restart(&self, reason: &str) {
+        self.close(reason);
+        self.end.send_if_modified(|end| {
+            let is_first = end.is_none();
+            end.get_or_insert_with(|| End::Restart(reason.to_owned()));
+            is_first
+        });
+    }
+}

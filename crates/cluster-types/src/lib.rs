@@ -1,0 +1,10 @@
+//! Plain types that describe replication to operators. Front ends and settings use them without depending on `raft`.
+#![forbid(unsafe_code)]
+
+mod digest;
+mod skip;
+mod traffic;
+
+pub use digest::{Compared, Digested};
+pub use skip::{Refused, Skip, Skipped, entry_digest};
+pub use traffic::{PeerStats, Traffic};

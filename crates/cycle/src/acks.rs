@@ -1,0 +1,391 @@
+//! Acknowledgments in the cycle: one call is split by partition and lease, and each part is decided as a whole.
+
+use std::collections::VecDeque;
+
+use queen_api::{self as api, AckDone, AckStatus, CallError};
+use queen_lookup::{Known, Lookup, LookupError};
+use queen_planner::ack::Verdict;
+use queen_planner::consume::{
+    AckCall, AckDelays, AckFacts, AckItem, AckOutcome, AckQuestion, AckResult, DeadMessage,
+    EngineGroup, FILED_FROM_AT_ONCE, ItemResult, QUEUE_MODE,
+};
+use queen_planner::draft::Draft;
+use queen_planner::limits::check_names;
+use queen_planner::overlay::QueueView;
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Offset, PartitionId, Tenant, TxHash, Uuid};
+use queen_state::State;
+
+use super::transaction_facts::TransactionFacts;
+use super::{Cycle, Ready, Reply, Table};
+
+/// An acknowledgment call.
+#[derive(Debug)]
+pub struct AckCommand {
+    /// Whose.
+    pub tenant: Tenant,
+    /// Group name.
+    pub group: String,
+    /// The items.
+    pub items: Vec<api::AckItem>,
+    /// Where one answer per item goes.
+    pub reply: Reply<Vec<AckDoneItem>>,
+}
+
+/// The result of one item: done, or the text of its failure.
+pub type AckDoneItem = Result<AckDone, String>;
+
+/// The items of a call for one partition, lease and group.
+pub(super) struct AckGroup {
+    /// Group name; `None` is the call's.
+    pub(super) name: Option<String>,
+    pub(super) call: AckCall,
+    /// Which input items it has, in order.
+    pub(super) items: Vec<usize>,
+    /// The redelivery delay that each item asks for.
+    pub(super) delays: Vec<Option<u32>>,
+}
+
+struct Part {
+    group: AckGroup,
+    facts: AckFacts,
+}
+
+/// A call that is not answered yet.
+pub(super) struct PendingAck {
+    group: String,
+    parts: Vec<Part>,
+    results: Vec<Option<AckDoneItem>>,
+    open: usize,
+    /// How many of the open parts wait for messages that are being read, and which ones do so when those are filed.
+    reading: usize,
+    reads_next: VecDeque<usize>,
+    failed: Option<CallError>,
+    reply: Reply<Vec<AckDoneItem>>,
+}
+
+pub(super) const NO_PARTITION_ID: &str = "partitionId is not a partition id";
+pub(super) const LEASE_LOST: &str = "invalid or expired lease";
+/// Bytes of a group's name that an error repeats for each item.
+const NAME_SHOWN_MAX: usize = 100;
+const UNRESOLVED: &str = "unresolvable transactionId, or its offset is already committed";
+
+impl Cycle {
+    pub(super) fn ack(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        command: AckCommand,
+        delays: &AckDelays,
+    ) {
+        let ticket = self.ticket();
+        let mut results = vec![None; command.items.len()];
+        let items = command.items.into_iter().map(|item| (None, item));
+        let (groups, strays) = group_items(command.tenant, self.is_full, items, delays);
+        for at in strays {
+            if let Some(slot) = results.get_mut(at) {
+                *slot = Some(Err(NO_PARTITION_ID.to_owned()));
+            }
+        }
+        let parts: Vec<Part> =
+            groups.into_iter().map(|group| Part { group, facts: AckFacts::default() }).collect();
+        let mut ack = PendingAck {
+            group: command.group,
+            open: parts.len(),
+            parts,
+            results,
+            reading: 0,
+            reads_next: VecDeque::new(),
+            failed: None,
+            reply: command.reply,
+        };
+        for at in 0..ack.parts.len() {
+            self.decide_part(state, draft, (ticket, at), &mut ack);
+        }
+        self.keep_or_answer_ack(ticket, ack);
+    }
+
+    fn decide_part(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        (ticket, at): (u64, usize),
+        ack: &mut PendingAck,
+    ) {
+        let Some(part) = ack.parts.get(at) else { return };
+        let AckCall { partition, tenant, .. } = part.group.call;
+        let Some((queue, view)) = self.queue_of_partition(state, tenant, partition) else {
+            fail_part(ack, at, &format!("no partition {partition}"));
+            return;
+        };
+        if let Err(refusal) = check_names(queue, &ack.group) {
+            ack.failed = Some(refusal.into());
+            ack.open -= 1;
+            return;
+        }
+        let group = self.engine.group(tenant, queue, &ack.group);
+        if let Some(error) = self.wrong_group(state, (group, &ack.group), &part.group.call) {
+            if let Some(row) = state.partition(partition) {
+                self.tallies.acknowledged(row.queue, part.group.items.len());
+            }
+            return fail_part(ack, at, &error);
+        }
+        let call = (&part.group.call, &*part.group.delays);
+        match self.engine.ack_with_delays(state, draft, group, &view, call, &part.facts) {
+            AckOutcome::Done(result) => {
+                put_results(&mut ack.results, &part.group.items, &result);
+                ack.open -= 1;
+                if let Some(row) = state.partition(partition) {
+                    let is_refused =
+                        |item: &&usize| matches!(ack.results.get(**item), Some(Some(Err(_))));
+                    let failed = part.group.items.iter().filter(is_refused).count();
+                    self.tallies.acknowledged(row.queue, failed);
+                }
+            }
+            AckOutcome::NeedLog(question) => {
+                if matches!(question, AckQuestion::Messages { .. }) {
+                    if ack.reading >= FILED_FROM_AT_ONCE {
+                        ack.reads_next.push_back(at);
+                        return;
+                    }
+                    ack.reading += 1;
+                }
+                let of = Known::of(state, partition);
+                self.lookups.push(Lookup::Ack { ack: (ticket, at), of, question });
+            }
+            AckOutcome::Refused(refusal) => fail_part(ack, at, &refusal.to_string()),
+        }
+    }
+
+    /// The error for an ack that omits or mistakes the group that holds its lease.
+    pub(super) fn wrong_group(
+        &self,
+        state: &State,
+        (group, name): (EngineGroup, &str),
+        call: &AckCall,
+    ) -> Option<String> {
+        let lease = if let Some(lease) = call.lease {
+            Some(lease?)
+        } else {
+            // Without a lease id, the only evidence is that nobody consumes the queue without a group.
+            let queue = state.queue_by_number(state.partition(call.partition)?.queue)?;
+            if name != QUEUE_MODE || queue.group(QUEUE_MODE).is_some() {
+                return None;
+            }
+            None
+        };
+        Some(match self.engine.other_holder((call.partition, group), lease)? {
+            QUEUE_MODE => {
+                format!("{LEASE_LOST}: the pop had no consumerGroup, so the ack must have none")
+            }
+            holder => format!(
+                "{LEASE_LOST}: the ack needs the consumerGroup of its pop, {:?}",
+                &holder[..holder.floor_char_boundary(NAME_SHOWN_MAX)]
+            ),
+        })
+    }
+
+    /// The queue of a tenant's partition, unless it is gone or going.
+    pub(super) fn queue_of_partition<'s>(
+        &self,
+        state: &'s State,
+        tenant: Tenant,
+        partition: PartitionId,
+    ) -> Option<(&'s str, QueueView)> {
+        let row = state.partition(partition)?;
+        if self.overlay.is_partition_gone(partition) {
+            return None;
+        }
+        let queue = state.queue_by_number(row.queue).filter(|queue| queue.tenant == tenant)?;
+        let view = self.overlay.queue(state, tenant, &queue.name)?;
+        // One of the same name that was made since does not have this partition.
+        (!view.in_flight).then_some((&*queue.name, view))
+    }
+
+    pub(super) fn offsets_found(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        at: (u64, usize),
+        offsets: Result<Vec<(TxHash, Vec<Offset>)>, LookupError>,
+    ) {
+        self.ack_facts(
+            state,
+            draft,
+            at,
+            offsets.map(|found| move |facts: &mut AckFacts| facts.offsets.extend(found)),
+        );
+    }
+
+    pub(super) fn messages_found(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        at: (u64, usize),
+        messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
+    ) {
+        if let Some(ack) = self.acks.get_mut(&at.0) {
+            ack.reading -= 1;
+        }
+        self.ack_facts(
+            state,
+            draft,
+            at,
+            messages.map(|found| move |facts: &mut AckFacts| facts.messages.extend(found)),
+        );
+    }
+
+    fn ack_facts(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        (ticket, at): (u64, usize),
+        put: Result<impl FnOnce(&mut AckFacts), LookupError>,
+    ) {
+        if self.transactions.contains_key(&ticket) {
+            let put = put.map(|put| {
+                move |facts: &mut dyn TransactionFacts| {
+                    if let Some(facts) = facts.of_ack(at) {
+                        put(facts);
+                    }
+                }
+            });
+            return self.transaction_fact(state, draft, ticket, put);
+        }
+        let Some(mut ack) = self.acks.remove(&ticket) else { return };
+        match put {
+            Ok(put) => {
+                if let Some(part) = ack.parts.get_mut(at) {
+                    put(&mut part.facts);
+                }
+                let open = ack.open;
+                self.decide_part(state, draft, (ticket, at), &mut ack);
+                if ack.open < open
+                    && let Some(part) = ack.parts.get_mut(at)
+                {
+                    // They may be large, and the others of the call may take long.
+                    part.facts = AckFacts::default();
+                }
+            }
+            Err(error) => {
+                ack.failed = Some(self.lookup_failed(&error));
+                ack.open -= 1;
+            }
+        }
+        while ack.reading < FILED_FROM_AT_ONCE
+            && let Some(next) = ack.reads_next.pop_front()
+        {
+            self.decide_part(state, draft, (ticket, next), &mut ack);
+        }
+        self.keep_or_answer_ack(ticket, ack);
+    }
+
+    fn keep_or_answer_ack(&mut self, ticket: u64, ack: PendingAck) {
+        if ack.open > 0 {
+            self.acks.insert(ticket, ack);
+            return;
+        }
+        let answer = match ack.failed {
+            Some(error) => Err(error),
+            None => Ok(ack.results.into_iter().flatten().collect()),
+        };
+        let reply = ack.reply;
+        // The rows that the call changed join this plan when it is finished.
+        self.after_this(Ready::Done(Box::new(move || drop(reply.send(answer)))));
+    }
+}
+
+/// Groups items by partition, lease and group, and names those without a partition. While the disk is full nothing is filed: a
+/// dead letter is a copy of its message, so what failed is delivered again, uncharged.
+pub(super) fn group_items(
+    tenant: Tenant,
+    is_full: bool,
+    items: impl Iterator<Item = (Option<String>, api::AckItem)>,
+    delays: &AckDelays,
+) -> (Vec<AckGroup>, Vec<usize>) {
+    let (mut groups, mut strays) = (Vec::new(), Vec::new());
+    let mut known: Table<(PartitionId, Option<String>, Option<String>), usize> = Table::default();
+    // Neighbours mostly share theirs.
+    let mut last = None;
+    for (at, (name, item)) in items.enumerate() {
+        let Some(partition) = item.partition_id else {
+            strays.push(at);
+            continue;
+        };
+        let key = (partition, item.lease, name);
+        let place = match &last {
+            Some((same, place)) if *same == key => *place,
+            _ => {
+                let place = *known.entry(key.clone()).or_insert_with(|| {
+                    let (_, lease, name) = key.clone();
+                    let lease = lease.as_deref().map(Uuid::parse);
+                    let call = AckCall { tenant, partition, lease, items: Vec::new() };
+                    groups.push(AckGroup { name, call, items: Vec::new(), delays: Vec::new() });
+                    groups.len() - 1
+                });
+                last = Some((key, place));
+                place
+            }
+        };
+        if let Some(group) = groups.get_mut(place) {
+            group.items.push(at);
+            group.delays.extend(delays.get(at));
+            group.call.items.push(AckItem {
+                hash: tx_hash(&item.transaction_id),
+                verdict: verdict(item.status, is_full),
+                error: item.error,
+            });
+        }
+    }
+    (groups, strays)
+}
+
+fn verdict(status: AckStatus, is_full: bool) -> Verdict {
+    match status {
+        AckStatus::Failed | AckStatus::DeadLetter if is_full => Verdict::Retry,
+        AckStatus::Completed => Verdict::Completed,
+        AckStatus::Failed => Verdict::Failed,
+        AckStatus::Retry => Verdict::Retry,
+        AckStatus::DeadLetter => Verdict::Dead,
+    }
+}
+
+/// None of the part's items is taken.
+fn fail_part(ack: &mut PendingAck, at: usize, error: &str) {
+    let Some(part) = ack.parts.get(at) else { return };
+    for item in &part.group.items {
+        if let Some(slot) = ack.results.get_mut(*item) {
+            *slot = Some(Err(error.to_owned()));
+        }
+    }
+    ack.open -= 1;
+}
+
+fn put_results(results: &mut [Option<AckDoneItem>], items: &[usize], found: &AckResult) {
+    for (item, result) in items.iter().zip(found) {
+        let result = match result {
+            ItemResult::Done { released, dead_lettered, noop } => Ok(AckDone {
+                lease_released: *released,
+                dead_lettered: *dead_lettered,
+                noop: *noop,
+            }),
+            ItemResult::LeaseLost => Err(LEASE_LOST.to_owned()),
+            ItemResult::Unresolved => Err(UNRESOLVED.to_owned()),
+        };
+        if let Some(slot) = results.get_mut(*item) {
+            *slot = Some(result);
+        }
+    }
+}
+
+/// Puts the results of a call of which every item holds.
+pub(super) fn put_done(done: &mut [AckDone], items: &[usize], found: &AckResult) {
+    for (item, result) in items.iter().zip(found) {
+        if let (Some(slot), ItemResult::Done { released, dead_lettered, noop }) =
+            (done.get_mut(*item), result)
+        {
+            *slot =
+                AckDone { lease_released: *released, dead_lettered: *dead_lettered, noop: *noop };
+        }
+    }
+}

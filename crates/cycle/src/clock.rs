@@ -1,0 +1,143 @@
+//! Keeps the real duration of leases, locks and parked pops (T4 to T7 in `clock.rs`).
+//!
+//! The *offset* is entry time minus this node's monotonic time. It is constant while entry time runs at the real rate, so a
+//! change between two plans is the amount to compensate.
+
+use queen_model::ClockReading;
+use queen_model::Effect;
+use queen_planner::consume::LeaseSet;
+use queen_planner::draft::{Draft, Route};
+use queen_record::ids::Micros;
+use queen_state::State;
+
+use super::Cycle;
+
+/// A smaller increase of the offset is not a jump.
+const JUMP_MIN_US: i64 = 10_000;
+/// Lost time is compensated once it reaches this, because that rewrites the row of every older lease.
+const LOSS_MIN_US: i64 = 500_000;
+/// Entries whose offsets differ by less than this come from the same clock.
+const JITTER_US: i64 = 1_000_000;
+/// The cluster version that has [`Effect::LocksExtend`].
+const LOCKS_VERSION: u32 = 7;
+
+/// Offsets of past plans and entries.
+#[derive(Default)]
+pub(super) struct Timeline {
+    reading: Option<ClockReading>,
+    /// The offset of the last plan.
+    planned_us: Option<i64>,
+    /// The offset of the last applied entry.
+    applied_us: Option<i64>,
+    /// Monotonic time and offset of the first of the recent entries whose offsets agree.
+    agreeing_since: Option<(i64, i64)>,
+    /// Entries arrive at the rate at which they were made, so their age is not a backlog.
+    is_current: bool,
+    /// Time lost since `marked`, when `marked_leases` were live.
+    lost_us: i64,
+    marked: Micros,
+    marked_leases: LeaseSet,
+}
+
+impl Timeline {
+    pub(super) fn monotonic(&self) -> Option<Micros> {
+        self.reading.map(|reading| Micros(reading.monotonic_us))
+    }
+
+    fn change_since(&self, offset_us: Option<i64>) -> i64 {
+        let both = self.reading.zip(offset_us);
+        both.map_or(0, |(reading, offset_us)| reading.now.0 - reading.monotonic_us - offset_us)
+    }
+
+    /// Whether a plan is needed only to compensate.
+    pub(super) fn is_due(&self) -> bool {
+        let change_us = self.change_since(self.planned_us);
+        change_us >= JUMP_MIN_US || self.lost_us - change_us >= LOSS_MIN_US
+    }
+
+    pub(super) fn applied(&mut self, entry_time: Micros) {
+        let Some(Micros(monotonic_us)) = self.monotonic() else { return };
+        let offset_us = entry_time.0 - monotonic_us;
+        self.applied_us = Some(offset_us);
+        self.agreeing_since.take_if(|(_, first_us)| (offset_us - *first_us).abs() >= JITTER_US);
+        let (since_us, _) = *self.agreeing_since.get_or_insert((monotonic_us, offset_us));
+        self.is_current = monotonic_us - since_us >= 2 * JITTER_US;
+    }
+
+    /// Forgets this node's own plans, which may not have committed (T6).
+    pub(super) fn after_role_change(self) -> Self {
+        let Self { reading, applied_us, .. } = self;
+        Self { reading, applied_us, planned_us: applied_us, ..Self::default() }
+    }
+}
+
+impl Cycle {
+    /// Call before each plan, with the reading that gives that plan its time.
+    pub fn observe_clock(&mut self, reading: ClockReading) {
+        self.timeline.reading = Some(reading);
+        let offset_us = reading.now.0 - reading.monotonic_us;
+        self.timeline.planned_us.get_or_insert(offset_us);
+    }
+
+    /// How far this node's time is ahead of the entries that it receives; 0 if unknown.
+    pub fn ahead_of_log_us(&self) -> i64 {
+        let timeline = &self.timeline;
+        timeline.change_since(timeline.applied_us.filter(|_| timeline.is_current)).max(0)
+    }
+
+    /// The first step of a plan.
+    pub(super) fn compensate_clock(&mut self, state: &State, draft: &mut Draft<'_>) {
+        let now = draft.now();
+        let Some(reading) = &mut self.timeline.reading else { return };
+        reading.now = now;
+        let offset_us = now.0 - reading.monotonic_us;
+        let change_us =
+            offset_us - self.timeline.planned_us.replace(offset_us).unwrap_or(offset_us);
+        if change_us >= JUMP_MIN_US {
+            self.engine.clock_stepped(now, change_us);
+            self.move_pop_deadlines(now, change_us);
+            if self.cluster_version(state) >= LOCKS_VERSION {
+                self.kv.extend_locks(state, draft, self.proposed + 1, change_us);
+            }
+            if self.confirms_leadership && change_us >= JITTER_US {
+                // Followers compare their clocks with the last entry.
+                draft.add(Effect::Noop, Route::Anywhere, 16);
+            }
+            return;
+        }
+        let lost_us = (self.timeline.lost_us - change_us).max(0);
+        self.timeline.lost_us = lost_us;
+        if lost_us >= LOSS_MIN_US {
+            self.engine.move_leases(&self.timeline.marked_leases, -lost_us);
+            self.move_pop_deadlines(self.timeline.marked, -lost_us);
+            self.timeline.marked_leases = self.engine.live_leases(now);
+            (self.timeline.marked, self.timeline.lost_us) = (now, 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use queen_planner::filter::DuplicateFilter;
+
+    use super::*;
+    use crate::CycleLimits;
+
+    /// What a follower reports after one entry a second, each of the given age by its own clock.
+    fn ahead_s(ages_s: [i64; 4]) -> i64 {
+        let mut cycle =
+            Cycle::new(&State::new(), DuplicateFilter::default(), CycleLimits::default());
+        for (second, age_s) in (0..).zip(ages_s) {
+            let now = Micros(0).plus_seconds(1000 + second);
+            cycle.observe_clock(ClockReading { now, monotonic_us: now.0, step_us: 0 });
+            cycle.timeline.applied(now.plus_seconds(-age_s));
+        }
+        cycle.ahead_of_log_us() / 1_000_000
+    }
+
+    #[test]
+    fn a_follower_tells_a_fast_clock_from_a_backlog() {
+        assert_eq!(ahead_s([60, 60, 60, 60]), 60);
+        assert_eq!(ahead_s([90, 80, 70, 60]), 0);
+    }
+}

@@ -1,0 +1,45 @@
+//! Everything that the cycle accepts.
+//!
+//! [`Input`] and its commands are exhaustive public types, so they cannot grow. New commands are variants of [`Command`].
+
+use queen_api::{QuietClaim, QuietClaimed};
+use queen_model::RetryPatch;
+
+use super::{AckCommand, ConfigureCommand, Input, ReplayedLetter, Reply, TransactionCommand};
+
+/// A request or event for the cycle.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Command {
+    /// Configures a queue, including its retry options.
+    Configure(Box<ConfigureCommand>, RetryPatch),
+    /// Acknowledgments, with the redelivery delay in milliseconds that each asks for.
+    Ack(AckCommand, Vec<Option<u32>>),
+    /// A transaction, with the redelivery delay that each of its acknowledgments asks for.
+    Transaction(Box<TransactionCommand>, Vec<Option<u32>>),
+    /// A transaction that pushes copies of dead letters.
+    Replay(Box<TransactionCommand>, Vec<ReplayedLetter>),
+    /// Leases partitions that a stream query has read to the end.
+    Claim(QuietClaim, Reply<Option<QuietClaimed>>),
+    /// One of the basic inputs.
+    Input(Input),
+}
+
+impl From<Input> for Command {
+    fn from(input: Input) -> Self {
+        Self::Input(input)
+    }
+}
+
+impl Command {
+    /// The label of the command in metrics and log lines.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Configure(..) => "configure",
+            Self::Ack(..) => "ack",
+            Self::Claim(..) => "claim",
+            Self::Transaction(..) | Self::Replay(..) => "transaction",
+            Self::Input(input) => input.kind(),
+        }
+    }
+}

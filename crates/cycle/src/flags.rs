@@ -1,0 +1,54 @@
+//! Switches in the cycle: what is turned off is refused from the next command on.
+//!
+//! W1. What is there can be removed whatever is off: keys deleted, timers taken back.
+//! W2. A call whose outcome is known is answered with it, also when it would be refused by now.
+
+use queen_api::CallError;
+use queen_model::{Effect, Flag, Flags};
+use queen_planner::draft::{Draft, Route};
+use queen_planner::kv::{KvAction, KvOp};
+use queen_planner::timer::{TimerAction, TimerOp};
+
+use super::{Cycle, Ready, Reply};
+
+/// About the bytes of a turned switch in the log.
+const FLAG_BYTES: usize = 32;
+
+/// Switches to be turned.
+#[derive(Debug)]
+pub struct FlagsCommand {
+    /// Which, and whether they are on from then on.
+    pub set: Vec<(Flag, bool)>,
+    /// Where it goes how all of them stand then.
+    pub reply: Reply<Flags>,
+}
+
+impl Cycle {
+    pub(super) fn set_flags(&mut self, draft: &mut Draft<'_>, command: FlagsCommand) {
+        let FlagsCommand { set, reply } = command;
+        for (flag, is_on) in set {
+            if self.flags.is_on(flag) != is_on {
+                self.flags.set(flag, is_on);
+                draft.add(Effect::FlagSet { flag, is_on }, Route::Anywhere, FLAG_BYTES);
+            }
+        }
+        let flags = self.flags;
+        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(flags))))));
+    }
+
+    /// Refuses operations on keys that are switched off.
+    pub(super) fn check_keys(&self, ops: &[KvOp]) -> Result<(), CallError> {
+        let removes = |op: &KvOp| matches!(op.action, KvAction::Delete { .. });
+        self.check_flag(Flag::Kv, ops.iter().all(removes))
+    }
+
+    /// Refuses timers that are switched off.
+    pub(super) fn check_timers(&self, ops: &[TimerOp]) -> Result<(), CallError> {
+        let cancels = |op: &TimerOp| op.action == TimerAction::Cancel;
+        self.check_flag(Flag::TimersSchedule, ops.iter().all(cancels))
+    }
+
+    fn check_flag(&self, flag: Flag, only_removes: bool) -> Result<(), CallError> {
+        if only_removes || self.flags.is_on(flag) { Ok(()) } else { Err(CallError::Disabled(flag)) }
+    }
+}

@@ -1,0 +1,95 @@
+//! Keys and their values, in the cycle.
+
+use queen_api::CallError;
+use queen_planner::draft::Draft;
+use queen_planner::kv::{self, KvOp, KvOutcome};
+use queen_record::ids::{Micros, Tenant};
+use queen_state::State;
+
+use super::outcome;
+use super::requests::{Arrival, RequestId};
+use super::{Cycle, Ready, Reply};
+
+/// Until the next removal of expired keys when there were more than one step takes.
+const BEHIND_PAUSE_US: i64 = 5_000;
+
+/// A call about keys.
+#[derive(Debug)]
+pub struct KvCommand {
+    /// Whose.
+    pub tenant: Tenant,
+    /// In order; checked: one key is written at most once.
+    pub ops: Vec<KvOp>,
+    /// The call, where it may arrive twice.
+    pub request: Option<RequestId>,
+    /// Where the outcome goes.
+    pub reply: Reply<KvOutcome>,
+}
+
+impl Cycle {
+    pub(super) fn kv(&mut self, state: &State, draft: &mut Draft<'_>, command: KvCommand) {
+        let KvCommand { tenant, ops, request, reply } = command;
+        let outcome = match (self.requests.arrives(request), self.check_keys(&ops)) {
+            (Arrival::New, Ok(())) => Ok(self.carry_out_keys(state, draft, tenant, &ops, request)),
+            (Arrival::New, Err(disabled)) => {
+                self.requests.ended(request);
+                Err(disabled)
+            }
+            (Arrival::Done(done), _) => {
+                outcome::keys(&done).map(KvOutcome::Done).ok_or(CallError::Forgotten)
+            }
+            (Arrival::Unsure(error), _) => Err(error),
+        };
+        let answer = Ready::Done(Box::new(move || drop(reply.send(outcome))));
+        if ops.iter().any(KvOp::is_write) {
+            self.after_plan(draft, answer);
+        } else {
+            // A read has passed the read barrier.
+            self.after_planned(draft, answer);
+        }
+    }
+
+    fn carry_out_keys(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        tenant: Tenant,
+        ops: &[KvOp],
+        request: Option<RequestId>,
+    ) -> KvOutcome {
+        let plan = self.proposed + 1;
+        let judged = match kv::judge(state, &self.kv, draft, tenant, ops) {
+            Ok(judged) => judged,
+            Err(refused) => {
+                self.requests.ended(request);
+                return KvOutcome::Refused(refused);
+            }
+        };
+        let changes = !judged.is_empty();
+        let results = judged.carry_out(draft, &mut self.kv, plan, tenant);
+        match request {
+            Some(request) if changes => draft.remember(request.id, outcome::of_keys(&results)),
+            // What changed nothing may be asked again.
+            _ => self.requests.ended(request),
+        }
+        KvOutcome::Done(results)
+    }
+
+    /// Removes keys that have expired, now and then.
+    pub(super) fn sweep_keys(&mut self, state: &State, draft: &mut Draft<'_>) {
+        let now = draft.now();
+        if self.sweep_due().is_none_or(|due| due > now) {
+            return;
+        }
+        let (plan, most) = (self.proposed + 1, self.limits.key_sweep_rows);
+        let removed = kv::sweep(state, &mut self.kv, draft, plan, most);
+        // Whatever expires faster than that is removed as fast: what counts as absent must not fill the memory.
+        let pause_us = if removed < most { self.limits.key_sweep_us } else { BEHIND_PAUSE_US };
+        self.sweeps_keys = Micros(now.0 + pause_us.min(self.limits.key_sweep_us));
+    }
+
+    /// When keys are to be removed next.
+    pub(super) fn sweep_due(&self) -> Option<Micros> {
+        self.first_expiry.map(|at| at.max(self.sweeps_keys))
+    }
+}

@@ -1,0 +1,437 @@
+//! What a pop takes: claim partitions, read them, and turn what was read into leases.
+
+use queen_api::{
+    BATCH_DEFAULT, CallError, Chosen, MESSAGE_JSON_MAX, PARTITIONS_DEFAULT, PopRequest, PopTarget,
+    escaped_len,
+};
+use queen_lookup::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Lookup, Reader, Weight};
+use queen_planner::catalog::Catalog;
+use queen_planner::consume::{
+    Claim, ClaimFrom, ClaimRequest, Delivered, EngineGroup, LeaseTerms, Start, Taken,
+};
+use queen_planner::draft::Draft;
+use queen_planner::overlay::QueueView;
+use queen_qlog::{Damage, StoredRecord};
+use queen_record::ids::Micros;
+use queen_state::State;
+
+use super::{ClaimData, PendingPop, PopGranted, refuse, start_of};
+use crate::{Cycle, Ready};
+
+/// Partitions of one pop at most, where each gives one message.
+const CONFLATED_MAX: u32 = 1000;
+/// Partitions of one pop at most, as the autopilot chooses.
+const AUTOPILOT_PARTITIONS_MAX: usize = 64;
+/// Messages of one pop, as the autopilot chooses.
+const AUTOPILOT_BATCH: std::ops::RangeInclusive<u64> = 100..=1000;
+/// The autopilot gives a consumer work for a fifth of a second.
+const AUTOPILOT_PER_SECOND: u64 = 5;
+/// Rounds of claiming and reading for one pop in one plan.
+const ATTEMPTS_MAX: usize = 1024;
+/// Seconds of a lease by labels that names no length.
+const LABELS_LEASE_S: i32 = 60;
+
+/// A partition that a pop has reserved, and what was read of it.
+pub(super) struct PendingClaim {
+    pub(super) group: EngineGroup,
+    pub(super) claim: Claim,
+    /// Whether its messages may be encrypted.
+    sealed: bool,
+    read: Read,
+}
+
+impl PendingClaim {
+    /// One whose messages were at hand, and are plain.
+    pub(super) fn read_already(group: EngineGroup, claim: Claim, read: ClaimRead) -> Self {
+        Self { group, claim, sealed: false, read: Read::Done(Some(Ok(read))) }
+    }
+}
+
+/// How far the reading of a claim is.
+enum Read {
+    /// The disk is asked.
+    Awaited,
+    Done(ClaimAnswer),
+}
+
+pub(super) enum Attempt {
+    /// Answered, or waiting for the disk.
+    Taken,
+    /// Nothing was there.
+    Nothing,
+}
+
+/// How much a pop takes.
+#[derive(Clone, Copy)]
+pub(super) struct Sizes {
+    pub(super) messages: u32,
+    pub(super) partitions: u32,
+    pub(super) conflates: bool,
+}
+
+impl Cycle {
+    /// Tries to claim for a pop.
+    pub(super) fn attempt(
+        &mut self,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+        token: u64,
+    ) -> Attempt {
+        // A claimed partition may turn out to have nothing deliverable yet, while the next one has.
+        (0..ATTEMPTS_MAX)
+            .find_map(|_| self.attempt_once(state, reader, draft, token))
+            .unwrap_or(Attempt::Nothing)
+    }
+
+    /// `None` if partitions were claimed, and none of them had a deliverable message.
+    fn attempt_once(
+        &mut self,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+        token: u64,
+    ) -> Option<Attempt> {
+        // Out of the table while it is worked on; nothing below looks for it there.
+        let Some(mut pop) = self.pops.remove(&token) else { return Some(Attempt::Taken) };
+        if pop.reply.is_closed() {
+            self.pops.insert(token, pop);
+            self.forget_pop(token);
+            return Some(Attempt::Taken);
+        }
+        if let PopTarget::Queue(queue) = &pop.request.target {
+            // The group may have been deleted, with its queue or alone, while the pop was parked.
+            let plan = self.proposed + 1;
+            let terms = pop.terms();
+            let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
+            let names = (pop.request.tenant, queue.as_str());
+            let entered = catalog.register(draft, names, &pop.request.group, terms);
+            debug_assert!(entered.is_ok(), "its names were checked when it arrived");
+        }
+        let claims = self.claim(state, draft.now(), token, &mut pop);
+        let takes_frames = pop.request.frames;
+        self.pops.insert(token, pop);
+        if claims.is_empty() {
+            return Some(Attempt::Nothing);
+        }
+        self.unpark(token);
+        // Decryption, and finding out whether there is anything to decrypt, is no work for this thread.
+        let has_key = reader.vault().has_key();
+        let is_sealed = |of: &EngineGroup| has_key || self.encrypts(state, *of);
+        let sealed: Vec<bool> = claims.iter().map(|(group, _)| is_sealed(group)).collect();
+        // As `PopGranted::can_be_framed` will have it.
+        let is_newest = |claim: &Claim| matches!(claim.from, ClaimFrom::Newest { .. });
+        let is_framed = takes_frames && !claims.iter().any(|(_, claim)| is_newest(claim));
+        let mut room = ClaimRoom::new(self.budgets.pop, claims.len());
+        let mut held = Vec::with_capacity(claims.len());
+        let mut later = Vec::new();
+        for (at, ((group, claim), sealed)) in claims.into_iter().zip(sealed).enumerate() {
+            let weight =
+                if is_framed { Weight::Stored } else { self.json_weight(state, group, &claim) };
+            let now = if sealed { None } else { reader.try_claim(&claim, weight, &mut room) };
+            let read = if let Some(read) = now {
+                Read::Done(read)
+            } else {
+                later.push(ClaimLookup { at, claim, sealed, weight });
+                Read::Awaited
+            };
+            held.push(PendingClaim { group, claim, sealed: sealed && !is_framed, read });
+        }
+        let complete = later.is_empty();
+        if !complete {
+            self.lookups.push(Lookup::Claims { pop: token, claims: later, room });
+        }
+        if let Some(pop) = self.pops.get_mut(&token) {
+            pop.claims = held;
+        }
+        (!complete || matches!(self.grant(state, draft, token), Attempt::Taken))
+            .then_some(Attempt::Taken)
+    }
+
+    /// What a message of a claim counts in a JSON answer, which names group and partition with each.
+    pub(super) fn json_weight(&self, state: &State, group: EngineGroup, claim: &Claim) -> Weight {
+        let (_, _, name) = self.engine.names(group);
+        let partition = state.partition(claim.partition);
+        let partition = partition.map_or(0, |row| escaped_len(state.partition_name(row)));
+        Weight::Json { fields: MESSAGE_JSON_MAX + escaped_len(&*name) + partition }
+    }
+
+    /// Reserves what a pop may take.
+    fn claim(
+        &mut self,
+        state: &State,
+        now: Micros,
+        token: u64,
+        pop: &mut PendingPop,
+    ) -> Vec<(EngineGroup, Claim)> {
+        let mut groups = pop.groups.clone();
+        if groups.len() > 1 {
+            self.rotation.order(&self.engine, &mut groups);
+        }
+        let mut claims: Vec<(EngineGroup, Claim)> = Vec::new();
+        let mut left: Option<Sizes> = None;
+        for group in groups {
+            let sizes = self.sizes(state, group, pop);
+            let request = &pop.request;
+            let now_left = *left.get_or_insert(sizes);
+            if now_left.messages == 0 || now_left.partitions == 0 {
+                break;
+            }
+            let Some(queue) = self.view_of(state, group) else { continue };
+            let asked = ClaimRequest {
+                token,
+                messages_max: now_left.messages,
+                partitions_max: now_left.partitions,
+                queue,
+                now,
+                pinned_start: match start_of(&request.subscribe) {
+                    // What is pushed while it waits is after its start, in a partition made meanwhile too.
+                    Start::End => Start::From(pop.since),
+                    other => other,
+                },
+                conflates: sizes.conflates,
+            };
+            let found = match &request.target {
+                PopTarget::Queue(_) | PopTarget::Labels { .. } => {
+                    self.engine.claim(state, &self.overlay, group, &asked)
+                }
+                PopTarget::Partition { queue, partition } => {
+                    let queue = state.queue(request.tenant, queue);
+                    let id = queue.and_then(|queue| state.partition_named(queue, partition));
+                    let claim = id.and_then(|id| {
+                        self.engine.claim_pinned(state, &self.overlay, group, id, &asked)
+                    });
+                    claim.into_iter().collect()
+                }
+            };
+            if let [claim] = &found[..]
+                && self.engine.is_isolated(state, (claim.partition, group))
+            {
+                if !claims.is_empty() {
+                    self.engine.give_back(state, group, token, claim);
+                    break;
+                }
+                left = Some(Sizes { messages: 0, ..now_left });
+            }
+            if let Some(left) = &mut left {
+                let messages: u32 = found.iter().map(|claim| claim.messages_max).sum();
+                left.messages -= messages.min(left.messages);
+                left.partitions -= u32::try_from(found.len()).unwrap_or(0).min(left.partitions);
+            }
+            claims.extend(found.into_iter().map(|claim| (group, claim)));
+        }
+        if let Some((first, _)) = claims.first().filter(|_| pop.groups.len() > 1) {
+            self.rotation.served_first(&self.engine, *first);
+        }
+        claims
+    }
+
+    /// How much a pop takes from a group: as asked, as the defaults say, or as the autopilot chooses.
+    pub(super) fn sizes(
+        &mut self,
+        state: &State,
+        group: EngineGroup,
+        pop: &mut PendingPop,
+    ) -> Sizes {
+        let request = &pop.request;
+        let conflates = self.conflates(state, group);
+        if conflates {
+            let messages = request.batch.unwrap_or(BATCH_DEFAULT);
+            let partitions = request.partitions.unwrap_or(messages.min(CONFLATED_MAX));
+            return Sizes { messages, partitions, conflates };
+        }
+        if request.autopilot && matches!(request.target, PopTarget::Queue(_)) {
+            let chosen = self.choose(state, group, request);
+            pop.chosen = Some(chosen);
+            let Chosen { batch, partitions } = chosen;
+            return Sizes { messages: batch, partitions, conflates };
+        }
+        Sizes {
+            messages: request.batch.unwrap_or(BATCH_DEFAULT),
+            partitions: request.partitions.unwrap_or(PARTITIONS_DEFAULT),
+            conflates,
+        }
+    }
+
+    /// An even share of what is ready, and work for a fraction of a second.
+    fn choose(&mut self, state: &State, group: EngineGroup, request: &PopRequest) -> Chosen {
+        let load = self.engine.load(state, &self.overlay, group);
+        let asking = self.popping.get(&group).copied().unwrap_or(0) as usize;
+        // A consumer at work comes back: what is ready is shared with it too.
+        let consumers = (asking + load.holders).max(1);
+        let share = load.ready.div_ceil(consumers).clamp(1, AUTOPILOT_PARTITIONS_MAX);
+        let work = load.drain_rate / AUTOPILOT_PER_SECOND;
+        let work = work.clamp(*AUTOPILOT_BATCH.start(), *AUTOPILOT_BATCH.end());
+        Chosen {
+            batch: request.batch.unwrap_or(u32::try_from(work).unwrap_or(u32::MAX)),
+            partitions: request.partitions.unwrap_or(u32::try_from(share).unwrap_or(1)),
+        }
+    }
+
+    /// The applied queue of a group, with the options as planned.
+    pub(super) fn view_of(&self, state: &State, group: EngineGroup) -> Option<QueueView> {
+        let (tenant, queue, _) = self.engine.names(group);
+        self.overlay.queue(state, tenant, &queue).filter(|view| !view.in_flight)
+    }
+
+    /// Whether a group's queue asks for encryption.
+    fn encrypts(&self, state: &State, group: EngineGroup) -> bool {
+        self.view_of(state, group).is_some_and(|view| view.encryption_enabled)
+    }
+
+    pub(crate) fn claims_read(
+        &mut self,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+        token: u64,
+        reads: Vec<(usize, ClaimAnswer)>,
+    ) {
+        let Some(pop) = self.pops.get_mut(&token) else { return };
+        if reads.iter().any(|(_, read)| matches!(read, Some(Ok(read)) if read.needs_decryption())) {
+            return self.read_again_for_json(state, token);
+        }
+        for (at, read) in reads {
+            if let Some(held) = pop.claims.get_mut(at) {
+                held.read = Read::Done(read);
+            }
+        }
+        if matches!(self.grant(state, draft, token), Attempt::Nothing)
+            && matches!(self.attempt(state, reader, draft, token), Attempt::Nothing)
+        {
+            self.park_or_answer(state, draft.now(), token);
+        }
+    }
+
+    /// A pop that asked for frames met an encrypted message. Messages are larger as JSON, so all its claims are selected again.
+    fn read_again_for_json(&mut self, state: &State, token: u64) {
+        let Some(mut pop) = self.pops.remove(&token) else { return };
+        let room = ClaimRoom::new(self.budgets.pop, pop.claims.len());
+        let claims = pop.claims.iter_mut().enumerate().map(|(at, held)| {
+            (held.sealed, held.read) = (true, Read::Awaited);
+            let weight = self.json_weight(state, held.group, &held.claim);
+            ClaimLookup { at, claim: held.claim, sealed: true, weight }
+        });
+        let claims = claims.collect();
+        self.lookups.push(Lookup::Claims { pop: token, claims, room });
+        self.pops.insert(token, pop);
+    }
+
+    /// Turns the read claims of a pop into its answer.
+    pub(super) fn grant(&mut self, state: &State, draft: &mut Draft<'_>, token: u64) -> Attempt {
+        let Some(pop) = self.pops.get_mut(&token) else { return Attempt::Taken };
+        let mut claims = std::mem::take(&mut pop.claims);
+        let gone = pop.reply.is_closed();
+        let damaged = claims.iter().find_map(|held| self.damage_of(state, held));
+        // What stands before it is delivered all the same.
+        let ahead = claims.iter().find_map(|held| match &held.read {
+            Read::Done(Some(Ok(read))) => read.damage.clone(),
+            _ => None,
+        });
+        // A partition that cannot be read fails its own pops, and does not keep others from being served. One that had no
+        // room in the answer is for the next pop.
+        let is_lost =
+            |held: &mut PendingClaim| gone || !matches!(held.read, Read::Done(Some(Ok(_))));
+        for held in claims.extract_if(.., is_lost) {
+            self.engine.give_back(state, held.group, token, &held.claim);
+        }
+        if gone {
+            self.forget_pop(token);
+            return Attempt::Taken;
+        }
+        let granted = self.grant_claims(state, draft, token, claims);
+        self.damage = damaged.clone().or(ahead).or(self.damage.take());
+        if granted.claims.is_empty() {
+            let Some(damaged) = damaged else { return Attempt::Nothing };
+            if let Some(pop) = self.forget_pop(token) {
+                let answer = refuse(pop.reply, CallError::Internal(damaged.text));
+                self.after_planned(draft, Ready::Done(answer));
+            }
+            return Attempt::Taken;
+        }
+        if let Some(pop) = self.forget_pop(token) {
+            self.after_this(Ready::Pop(token, Box::new(granted), pop.reply));
+        }
+        Attempt::Taken
+    }
+
+    /// What is wrong with a claim, for the consumer and for the operator.
+    fn damage_of(&self, state: &State, held: &PendingClaim) -> Option<Damage> {
+        let Read::Done(Some(Err(error))) = &held.read else { return None };
+        let row = state.partition(held.claim.partition);
+        if row.is_none_or(|row| row.log_start() > held.claim.start) {
+            // Removed while it was read; what could not be read is not there any more.
+            return None;
+        }
+        let (_, queue, _) = self.engine.names(held.group);
+        let partition = row.map_or("", |row| state.partition_name(row));
+        let text = format!("queue {queue}, partition {partition}: {error}");
+        Some(Damage { text, ..error.into() })
+    }
+
+    fn grant_claims(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        token: u64,
+        claims: Vec<PendingClaim>,
+    ) -> PopGranted {
+        let mut granted = PopGranted::default();
+        let Some(pop) = self.pops.get(&token) else { return granted };
+        granted.chosen = pop.chosen;
+        let commits = pop.request.commit_on_delivery;
+        let asked_s = lease_seconds(pop);
+        let now = draft.now();
+        granted.lease = (!commits).then(|| draft.mint());
+        for PendingClaim { group, claim, sealed, read } in claims {
+            let Read::Done(Some(Ok(ClaimRead { delivered, records, .. }))) = read else { continue };
+            let view = self.view_of(state, group);
+            let (delay_us, own_s) = view.map_or((0, 1), |view| (view.delay_us, view.lease_time_s));
+            let lease_s = asked_s.unwrap_or(own_s).max(1);
+            let terms = match granted.lease {
+                Some(id) => LeaseTerms::Lease { id, expires: now.plus_seconds(lease_s.into()) },
+                None => LeaseTerms::Commit,
+            };
+            let terms = (now, delay_us, terms);
+            let taken = self.engine.grant(state, group, token, &claim, &delivered, terms);
+            if let Taken::Granted(grant) = taken {
+                granted.sealed |= sealed;
+                granted.conflates |= matches!(claim.from, ClaimFrom::Newest { .. });
+                if grant.passed_over > 0
+                    && let Some(row) = state.partition(claim.partition)
+                {
+                    self.tallies.conflated(row.queue, grant.passed_over);
+                }
+                let data = claim_data(state, (group, &claim), &delivered, records, grant.attempt);
+                self.log_if_stuck(&data, now);
+                granted.claims.push(data);
+            }
+        }
+        granted
+    }
+}
+
+/// Seconds that a pop says; `None` takes the queue's.
+fn lease_seconds(pop: &PendingPop) -> Option<i32> {
+    let by_labels = matches!(pop.request.target, PopTarget::Labels { .. });
+    pop.request.lease_seconds.or(by_labels.then_some(LABELS_LEASE_S))
+}
+
+fn claim_data(
+    state: &State,
+    (group, claim): (EngineGroup, &Claim),
+    delivered: &Delivered,
+    records: Vec<StoredRecord>,
+    attempt: u32,
+) -> ClaimData {
+    let name = state.partition(claim.partition).map_or("", |row| state.partition_name(row));
+    ClaimData {
+        group,
+        partition: claim.partition,
+        name: name.into(),
+        attempt,
+        first: delivered.first,
+        count: delivered.hashes.len(),
+        records,
+    }
+}

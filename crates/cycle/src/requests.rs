@@ -1,0 +1,219 @@
+//! Calls that may arrive twice, and what was answered to them.
+//!
+//! The node that takes a call gives it an id and asks again under that id when the lead passed on before the answer came. What
+//! a push stored is known by its transactionIds, and an ack that is repeated is a no-op; for transactions and keys, which are
+//! neither, the outcome rides in the entry that carries them out. Every node remembers it for a while.
+//!
+//! - I1: a call under an id is carried out once, whoever is asked how often, for as long as the taking node asks.
+//! - I2: a node that cannot know (it began to follow after the call came, or had to forget) says so, and does nothing.
+//!
+//! Only durations are compared, never the clocks of two nodes.
+
+pub use queen_api::RequestId;
+use std::collections::VecDeque;
+
+use queen_api::CallError;
+use queen_model::{Entry, Outcome};
+use queen_record::ids::{Micros, Uuid};
+
+use super::Table;
+
+/// How long outcomes are kept: more than a taking node goes on asking.
+const KEPT_US: i64 = 120_000_000;
+/// Bytes of outcomes that are kept at most.
+const BYTES_MAX: usize = 64 << 20;
+/// Bytes that one takes beside its own.
+const HEAD_BYTES: usize = 120;
+/// What a call takes from one node to the other at most, and two clocks' difference in pace.
+const MARGIN_US: i64 = 1_000_000;
+
+/// What is known of a call that arrives.
+#[derive(Debug)]
+pub(super) enum Arrival {
+    /// It is to be carried out.
+    New,
+    /// It was, with this outcome.
+    Done(Outcome),
+    /// Neither is known.
+    Unsure(CallError),
+}
+
+#[derive(Debug)]
+struct Kept {
+    at: Micros,
+    id: Uuid,
+    bytes: usize,
+}
+
+/// The calls of the last minutes.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    /// This node's own clock, which never goes back.
+    now: Micros,
+    /// All entries since then are known; nothing before the first round.
+    since: Option<Micros>,
+    /// `None` while it is being carried out.
+    outcomes: Table<Uuid, Option<Outcome>>,
+    kept: VecDeque<Kept>,
+    /// Replaces [`BYTES_MAX`].
+    pub(super) bytes_max: Option<usize>,
+    bytes: usize,
+}
+
+impl Requests {
+    /// The node's clock has moved on.
+    pub(super) fn clock(&mut self, now: Micros) {
+        self.now = self.now.max(now);
+        self.since.get_or_insert(self.now);
+        while let Some(first) = self.kept.front()
+            && (first.at.0 + KEPT_US < self.now.0
+                || self.bytes > self.bytes_max.unwrap_or(BYTES_MAX))
+            && let Some(first) = self.kept.pop_front()
+        {
+            self.bytes -= first.bytes;
+            self.outcomes.remove(&first.id);
+            // Of what came up to then some may be forgotten.
+            self.since = self.since.max(Some(first.at));
+        }
+    }
+
+    /// A call arrives; when it is new, it is being carried out from here on.
+    pub(super) fn arrives(&mut self, request: Option<RequestId>) -> Arrival {
+        let Some(RequestId { id, asked_before }) = request else { return Arrival::New };
+        match self.outcomes.get(&id) {
+            Some(Some(outcome)) => return Arrival::Done(outcome.clone()),
+            Some(None) => return Arrival::Unsure(CallError::UnderWay),
+            None => {}
+        }
+        if let Some(ago) = asked_before {
+            let ago = i64::try_from(ago.as_micros()).unwrap_or(i64::MAX);
+            let came = self.now.0.saturating_sub(ago).saturating_sub(MARGIN_US);
+            if self.since.is_none_or(|since| came < since.0) {
+                return Arrival::Unsure(CallError::Forgotten);
+            }
+        }
+        self.outcomes.insert(id, None);
+        Arrival::New
+    }
+
+    /// A call came to nothing that must be remembered.
+    pub(super) fn ended(&mut self, request: Option<RequestId>) {
+        if let Some(RequestId { id, .. }) = request
+            && let Some(None) = self.outcomes.get(&id)
+        {
+            self.outcomes.remove(&id);
+        }
+    }
+
+    /// An entry is applied.
+    pub(super) fn applied(&mut self, entry: &Entry) {
+        for command in &entry.commands {
+            let Some(outcome) = &command.outcome else { continue };
+            let (at, id, bytes) = (self.now, command.request, outcome.body.len() + HEAD_BYTES);
+            self.outcomes.insert(id, Some(outcome.clone()));
+            self.kept.push_back(Kept { at, id, bytes });
+            self.bytes += bytes;
+        }
+    }
+
+    /// The plan ends here: what was being carried out is known by its entry, or was not.
+    pub(super) fn begin_anew(&mut self) {
+        self.outcomes.retain(|_, outcome| outcome.is_some());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use queen_model::CommandSpan;
+
+    use super::*;
+
+    const ID: Uuid = Uuid([7; 16]);
+
+    fn first() -> RequestId {
+        RequestId { id: ID, asked_before: None }
+    }
+
+    fn again(seconds: u64) -> RequestId {
+        RequestId { id: ID, asked_before: Some(Duration::from_secs(seconds)) }
+    }
+
+    fn entry(id: Uuid, bytes: usize) -> Entry {
+        let outcome = Outcome { tag: 6, version: 1, body: Bytes::from(vec![0; bytes]) };
+        let (first_effect, effect_count) = (0, 1);
+        Entry {
+            now: Micros(1),
+            pid_base: queen_record::ids::PartitionId(1),
+            kv_version_base: 1,
+            commands: vec![CommandSpan {
+                request: id,
+                first_effect,
+                effect_count,
+                outcome: Some(outcome),
+            }],
+            effects: vec![queen_model::Effect::Noop],
+        }
+    }
+
+    fn at(seconds: i64) -> Micros {
+        Micros(seconds * 1_000_000)
+    }
+
+    #[test]
+    fn a_call_is_carried_out_once() {
+        let mut requests = Requests::default();
+        requests.clock(at(100));
+        assert!(matches!(requests.arrives(Some(first())), Arrival::New));
+        assert!(matches!(requests.arrives(Some(again(0))), Arrival::Unsure(CallError::UnderWay)));
+        requests.applied(&entry(ID, 3));
+        requests.clock(at(150));
+        assert!(matches!(requests.arrives(Some(again(50))), Arrival::Done(_)));
+        requests.begin_anew();
+        assert!(matches!(requests.arrives(Some(first())), Arrival::Done(_)));
+        assert!(matches!(requests.arrives(None), Arrival::New));
+    }
+
+    #[test]
+    fn what_came_to_nothing_may_be_tried_again() {
+        let mut requests = Requests::default();
+        requests.clock(at(100));
+        assert!(matches!(requests.arrives(Some(first())), Arrival::New));
+        requests.ended(Some(first()));
+        requests.clock(at(110));
+        assert!(matches!(requests.arrives(Some(again(5))), Arrival::New));
+        requests.begin_anew();
+        assert!(matches!(requests.arrives(Some(again(5))), Arrival::New));
+    }
+
+    #[test]
+    fn who_cannot_know_does_nothing() {
+        let mut requests = Requests::default();
+        assert!(matches!(requests.arrives(Some(again(0))), Arrival::Unsure(CallError::Forgotten)));
+        requests.clock(at(100));
+        requests.clock(at(110));
+        // It came when this node did not follow yet, or just so.
+        for ago in [20, 10] {
+            assert!(matches!(
+                requests.arrives(Some(again(ago))),
+                Arrival::Unsure(CallError::Forgotten)
+            ));
+        }
+        assert!(matches!(requests.arrives(Some(again(9))), Arrival::New));
+        requests.ended(Some(again(9)));
+        // What had to be forgotten for its size may have been this one.
+        requests.applied(&entry(Uuid([1; 16]), BYTES_MAX));
+        requests.clock(at(111));
+        assert!(matches!(requests.arrives(Some(again(5))), Arrival::Unsure(CallError::Forgotten)));
+        assert!(matches!(requests.arrives(Some(first())), Arrival::New));
+    }
+
+    #[test]
+    fn outcomes_are_forgotten_with_time() {
+        let mut requests = Requests::default();
+        requests.clock(at(100));
+        requests.applied(&entry(ID, 3));
+        requests.clock(at(221));
+        assert_eq!((requests.outcomes.len(), requests.kept.len(), requests.bytes), (0, 0, 0));
+    }
+}

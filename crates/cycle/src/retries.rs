@@ -1,0 +1,122 @@
+//! Retries in the cycle: reads and dead-letters messages that reached `maxDeliveries`, and logs stuck partitions.
+
+use queen_lookup::{Known, Lookup, LookupError};
+use queen_model::RetryState;
+use queen_planner::consume::{AckQuestion, DeadMessage, Exhausted, FILED_FROM_AT_ONCE};
+use queen_planner::draft::Draft;
+use queen_planner::overlay::QueueView;
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::State;
+
+use super::{ClaimData, Cycle, Table};
+
+/// Log lines about single partitions in one second, at most.
+const LINES_PER_SECOND: u32 = 10;
+
+#[derive(Default)]
+pub(super) struct Retries {
+    pub(super) default_delay_ms: u32,
+    /// Exhausted messages that are being read, by ticket.
+    pub(super) reading: Table<u64, Exhausted>,
+    /// The current second, and the lines logged in it.
+    logged: (i64, u32),
+}
+
+impl Retries {
+    fn may_log(&mut self, now: Micros) -> bool {
+        let second = now.0 / 1_000_000;
+        self.logged = (second, if self.logged.0 == second { self.logged.1 + 1 } else { 1 });
+        self.logged.1 <= LINES_PER_SECOND
+    }
+}
+
+impl Cycle {
+    /// Sets the retry delay of queues that have none of their own.
+    pub fn set_default_retry_delay(&mut self, delay_ms: u32) {
+        self.retries.default_delay_ms = delay_ms;
+    }
+
+    /// Starts to read exhausted messages. While the disk is full they wait, because a dead letter is a copy.
+    pub(super) fn read_exhausted(&mut self, state: &State) {
+        while !self.is_full
+            && self.retries.reading.len() < FILED_FROM_AT_ONCE
+            && let Some(exhausted) = self.engine.take_exhausted()
+        {
+            let Exhausted { partition, offset, .. } = exhausted;
+            let Some((_, view)) = self.live_queue_of(state, partition) else { continue };
+            let is_readable = state
+                .partition(partition)
+                .is_some_and(|row| (row.log_start()..row.next_offset()).contains(&offset));
+            if is_readable {
+                let ticket = self.ticket();
+                let question = AckQuestion::Messages { route: view.route, offsets: vec![offset] };
+                self.lookups.push(Lookup::Ack {
+                    ack: (ticket, 0),
+                    of: Known::of(state, partition),
+                    question,
+                });
+                self.retries.reading.insert(ticket, exhausted);
+            }
+        }
+    }
+
+    /// An exhausted message was read. After a failure, the next pop of its partition tries again.
+    pub(super) fn exhausted_read(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        exhausted: &Exhausted,
+        messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
+    ) {
+        let message = match messages {
+            Ok(mut messages) => messages.pop(),
+            Err(error) => {
+                self.lookup_failed(&error);
+                None
+            }
+        };
+        if let Some((offset, message)) = message
+            && let Some((queue, view)) = self.live_queue_of(state, exhausted.partition)
+            && self.engine.dead_letter_exhausted(state, draft, exhausted, message)
+            && self.retries.may_log(draft.now())
+        {
+            let partition =
+                state.partition(exhausted.partition).map(|row| state.partition_name(row));
+            let outcome = if view.files_dead_letters { "dead-lettered" } else { "dropped" };
+            let group = &*exhausted.group;
+            tracing::warn!(
+                queue,
+                partition,
+                group,
+                offset = offset.0,
+                "message reached maxDeliveries and was {outcome}"
+            );
+        }
+    }
+
+    /// Logs a partition when it becomes stuck, and again each time its count of expired leases doubles.
+    pub(super) fn log_if_stuck(&mut self, claim: &ClaimData, now: Micros) {
+        if claim.attempt <= RetryState::STUCK_AFTER {
+            return;
+        }
+        let expired_leases = self.engine.expired_leases((claim.partition, claim.group));
+        let is_due = expired_leases.is_multiple_of(RetryState::STUCK_AFTER)
+            && (expired_leases / RetryState::STUCK_AFTER).is_power_of_two();
+        if is_due && self.retries.may_log(now) {
+            let (_, queue, group) = self.engine.names(claim.group);
+            tracing::warn!(
+                queue = &*queue,
+                partition = &*claim.name,
+                group = &*group,
+                offset = claim.first.0,
+                expired_leases,
+                "partition is stuck: its leases expire without an ack. Check the consumer, raise leaseTime, or set maxDeliveries"
+            );
+        }
+    }
+
+    fn live_queue_of<'s>(&self, state: &'s State, id: PartitionId) -> Option<(&'s str, QueueView)> {
+        let tenant = state.queue_by_number(state.partition(id)?.queue)?.tenant;
+        self.queue_of_partition(state, tenant, id)
+    }
+}

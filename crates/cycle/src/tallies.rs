@@ -1,0 +1,76 @@
+//! What the core did for each queue since this node started: for the history of queues, and nothing rests on it.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use queen_api::QueueTally;
+use queen_planner::retention::Cause;
+use queen_state::{QueueNumber, State};
+
+/// Counts of one queue.
+#[derive(Clone, Copy, Debug, Default)]
+struct Done {
+    ack_requests: u64,
+    ack_failed: u64,
+    expired: u64,
+    completed: u64,
+    evicted: u64,
+    removals: u64,
+    conflated: u64,
+}
+
+/// Counts by queue.
+#[derive(Debug, Default)]
+pub struct Tallies(Mutex<BTreeMap<QueueNumber, Done>>);
+
+impl Tallies {
+    /// Acknowledgments of one partition were decided.
+    pub(crate) fn acknowledged(&self, queue: QueueNumber, failed: usize) {
+        let mut all = self.0.lock();
+        let done = all.entry(queue).or_default();
+        done.ack_requests += 1;
+        done.ack_failed += failed as u64;
+    }
+
+    /// Messages are left out for newer ones.
+    pub(crate) fn conflated(&self, queue: QueueNumber, messages: u64) {
+        self.0.lock().entry(queue).or_default().conflated += messages;
+    }
+
+    /// Messages are removed.
+    pub(crate) fn removed(&self, queue: QueueNumber, cause: Cause, messages: u64) {
+        let mut all = self.0.lock();
+        let done = all.entry(queue).or_default();
+        done.removals += 1;
+        *match cause {
+            Cause::Age => &mut done.expired,
+            Cause::Completed => &mut done.completed,
+            Cause::Waited => &mut done.evicted,
+        } += messages;
+    }
+
+    /// The counts of all queues that there are.
+    pub fn all(&self, state: &State) -> Vec<QueueTally> {
+        let mut all = self.0.lock();
+        all.retain(|queue, _| state.queue_by_number(*queue).is_some());
+        let tally = |queue: &queen_state::Queue| {
+            let done = all.get(&queue.number).copied().unwrap_or_default();
+            QueueTally {
+                tenant: queue.tenant,
+                queue: queue.name.clone(),
+                appended: queue.tally.appended,
+                consumed: queue.tally.consumed,
+                partitions_made: queue.tally.made,
+                partitions_gone: queue.tally.gone,
+                ack_requests: done.ack_requests,
+                ack_failed: done.ack_failed,
+                expired: done.expired,
+                completed: done.completed,
+                evicted: done.evicted,
+                removals: done.removals,
+                conflated: done.conflated,
+            }
+        };
+        state.all_queues().map(tally).collect()
+    }
+}

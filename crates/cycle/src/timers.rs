@@ -1,0 +1,344 @@
+//! Timers in the cycle: setting them, taking them back, and pushing what is due.
+//!
+//! - F1: a message is pushed by the entry that removes its timer. So it is pushed once, whatever happens.
+//! - F2: a message whose transactionId is stored already within its queue's window is not pushed again; its timer goes.
+//! - F3: what was taken back, set anew or switched off while the log was asked about it is not pushed.
+//! - F4: their ids are older than those of other messages, so they wait for a millisecond in which their partition has none. They
+//!   come first in a plan, before it gets any. Giving them a later time instead would carry the clock ahead, and end leases early.
+
+use queen_api::{CallError, RequestId};
+use queen_cipher::{QueueSealing, Vault, sealed_len_max};
+use queen_model::{Flag, Refusal};
+use queen_planner::draft::Draft;
+use queen_planner::push::{IdsOf, PushPart, PushPartItem};
+use queen_planner::timer::{self, TimerAction, TimerOp, TimerResult};
+use queen_record::frame::FrameRef;
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_state::{State, TimerView};
+use tokio::sync::oneshot;
+
+use super::pushes::Part;
+use super::requests::Arrival;
+use super::{Cycle, Ready, Reply, Table, outcome};
+use crate::duplicates::note_leaders;
+
+/// Messages that one plan pushes at most, and their bytes: what is left comes with the next.
+const FIRED_MAX: usize = 256;
+const FIRED_BYTES_MAX: usize = 4 << 20;
+/// What a message needs beside its payload and its transactionId, generously.
+const OVERHEAD_BYTES: usize = 1024;
+/// Appends that the due timers of one partition become at most, so that they come in the order in which they are due. Each takes
+/// an entry of its own: with more of them timers would fall ever further behind.
+const RUNS_MAX: usize = 64;
+/// The same when more timers are due than one plan pushes.
+const RUNS_MAX_BEHIND: usize = 4;
+/// Due timers that one plan passes over because their partitions have a message of this millisecond.
+const HELD_MAX: usize = 1024;
+/// Until timers are looked at again when all that are due wait for the log.
+const PAUSE_US: i64 = 10_000;
+const MILLI_US: i64 = 1000;
+/// The same after the log could not be read.
+const FAILED_PAUSE_US: i64 = 1_000_000;
+
+/// A call about timers.
+#[derive(Debug)]
+pub struct TimersCommand {
+    /// Whose.
+    pub tenant: Tenant,
+    /// In order; no two name the same timer.
+    pub ops: Vec<TimerOp>,
+    /// The call, where it may arrive twice.
+    pub request: Option<RequestId>,
+    /// Where one result per operation goes.
+    pub reply: Reply<Vec<TimerResult>>,
+}
+
+/// A timer whose message is being pushed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Fired {
+    key: String,
+    id: Uuid,
+}
+
+impl Cycle {
+    pub(super) fn set_timers(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        command: TimersCommand,
+    ) {
+        let TimersCommand { tenant, ops, request, reply } = command;
+        let (bytes, max) = (bytes_of(&ops), self.limits.planning.command_bytes_max);
+        let fits = if bytes > max { Err(Refusal::TooLarge { bytes, max }.into()) } else { Ok(()) };
+        let allowed = self.check_timers(&ops).and(fits);
+        let results = match (self.requests.arrives(request), allowed) {
+            (Arrival::New, Err(refused)) => {
+                self.requests.ended(request);
+                Err(refused)
+            }
+            (Arrival::New, Ok(())) => {
+                let results = self.carry_out_timers(state, draft, tenant, ops);
+                let changes = results.iter().any(|result| *result != TimerResult::Absent);
+                match request {
+                    Some(request) if changes => {
+                        draft.remember(request.id, outcome::of_timers(&results));
+                    }
+                    // What changed nothing may be asked again.
+                    _ => self.requests.ended(request),
+                }
+                Ok(results)
+            }
+            (Arrival::Done(done), _) => outcome::timers(&done).ok_or(CallError::Forgotten),
+            (Arrival::Unsure(error), _) => Err(error),
+        };
+        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(results)))));
+    }
+
+    pub(super) fn carry_out_timers(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        tenant: Tenant,
+        ops: Vec<TimerOp>,
+    ) -> Vec<TimerResult> {
+        timer::carry_out(state, &mut self.timers, draft, (self.proposed + 1, tenant), ops)
+    }
+
+    /// When timers are to be looked at next; never while they are switched off.
+    pub(super) fn timers_due(&self) -> Option<Micros> {
+        let first = self.first_timer.filter(|_| self.flags.is_on(Flag::TimersFire));
+        first.map(|at| at.max(self.fires_timers))
+    }
+
+    /// Timers wait while the disk has no room for what they push, and no dead letter is filed.
+    pub fn hold_growth(&mut self, is_full: bool) {
+        self.is_full = is_full;
+    }
+
+    /// Pushes the messages that are due.
+    pub(super) fn fire_timers(&mut self, state: &State, vault: &Vault, draft: &mut Draft<'_>) {
+        let now = draft.now();
+        if self.timers_due().is_none_or(|at| at > now) {
+            return;
+        }
+        if self.is_full {
+            self.fires_timers = Micros(now.0 + FAILED_PAUSE_US);
+            return;
+        }
+        // Each of them fits alone, or it had not been set.
+        let bytes_max = FIRED_BYTES_MAX.min(self.limits.planning.command_bytes_max);
+        let mut places: Vec<(Tenant, &str, &str)> = Vec::new();
+        let mut due: Table<(Tenant, &str, &str), Vec<TimerView<'_>>> = Table::default();
+        let (mut count, mut bytes, mut held, mut runs_max) = (0, 0, 0, RUNS_MAX);
+        for (tenant, queue, timer) in state.timers_due(now) {
+            let is_pending = self.timers.is_pending(state, (tenant, queue, timer.key), timer.id);
+            if !is_pending || self.firing.contains_key(&timer.id) {
+                continue;
+            }
+            if self.has_message_of(state, now, (tenant, queue, timer.partition)) {
+                held += 1;
+                if held == HELD_MAX {
+                    break;
+                }
+                continue;
+            }
+            let is_sealed_now =
+                !timer.encrypted && vault.sealing_of(state.queue(tenant, queue)).is_due();
+            let payload = timer.payload.len();
+            let payload = if is_sealed_now { sealed_len_max(payload) } else { payload };
+            let own_bytes = payload + timer.transaction_id.len() + OVERHEAD_BYTES;
+            if count == FIRED_MAX || (count > 0 && bytes + own_bytes > bytes_max) {
+                runs_max = RUNS_MAX_BEHIND;
+                break;
+            }
+            let place = (tenant, queue, timer.partition);
+            let of_place = due.entry(place).or_insert_with(|| {
+                places.push(place);
+                Vec::new()
+            });
+            of_place.push(timer);
+            count += 1;
+            bytes += own_bytes;
+        }
+        if count == 0 {
+            let next_milli = (now.0.div_euclid(MILLI_US) + 1) * MILLI_US;
+            self.fires_timers = Micros(if held > 0 { next_milli } else { now.0 + PAUSE_US });
+            return;
+        }
+        let mut parts = Vec::with_capacity(places.len());
+        for (tenant, queue, partition) in places {
+            let timers = due.remove(&(tenant, queue, partition)).unwrap_or_default();
+            let sealing = vault.sealing_of(state.queue(tenant, queue));
+            let (mut part, mut fired) = (empty_part(tenant, queue, partition), Vec::new());
+            for timer in first_run(timers, runs_max) {
+                // What cannot be added waits until the next start or leader: it would fail again each time.
+                self.firing.insert(timer.id, ());
+                if add(&mut part, &timer, sealing) {
+                    fired.push(Fired { key: timer.key.to_owned(), id: timer.id });
+                }
+            }
+            if !fired.is_empty() {
+                // Two of one transactionId are one message.
+                note_leaders(&mut part.items);
+                parts.push(Some(Part::of_timers(part, fired)));
+            }
+        }
+        // Nobody waits for the answer: what is pushed is what the queue has.
+        let (reply, _) = oneshot::channel();
+        self.push_parts(state, draft, parts, reply);
+    }
+
+    /// Whether a partition has a message of this millisecond, or a later one.
+    fn has_message_of(
+        &self,
+        state: &State,
+        now: Micros,
+        (tenant, queue, partition): (Tenant, &str, &str),
+    ) -> bool {
+        let view = self.overlay.queue(state, tenant, queue);
+        let id =
+            view.and_then(|view| self.overlay.partition(state, tenant, queue, &view, partition));
+        let tip = id.and_then(|id| self.overlay.tip(state, id));
+        let milli = |at: Micros| at.0.div_euclid(MILLI_US);
+        tip.is_some_and(|tip| tip.last_offset >= 0 && milli(tip.last_created) >= milli(now))
+    }
+
+    /// Leaves out of a part what was taken back or set anew, or all of it when timers were switched off meanwhile; whether
+    /// anything is left.
+    pub(super) fn drop_unset(
+        &mut self,
+        state: &State,
+        part: &mut PushPart,
+        fired: &mut Vec<Fired>,
+    ) -> bool {
+        let fires = self.flags.is_on(Flag::TimersFire);
+        let is_set = |timer: &Fired| {
+            let place = (part.tenant, &*part.queue, &*timer.key);
+            fires && self.timers.is_pending(state, place, timer.id)
+        };
+        let kept: Vec<bool> = fired.iter().map(is_set).collect();
+        if kept.iter().all(|is_kept| *is_kept) {
+            return !fired.is_empty();
+        }
+        let (mut items, mut frames, mut start) = (Vec::new(), Vec::new(), 0);
+        for (item, is_kept) in part.items.iter().zip(&kept) {
+            let frame = part.frames.get(start..item.end as usize).unwrap_or_default();
+            start = item.end as usize;
+            if *is_kept {
+                frames.extend_from_slice(frame);
+                let end = u32::try_from(frames.len()).unwrap_or(u32::MAX);
+                items.push(PushPartItem { end, ..*item });
+            }
+        }
+        note_leaders(&mut items);
+        (part.items, part.frames) = (items, frames.into());
+        let mut at = 0;
+        fired.retain(|timer| {
+            let is_kept = kept.get(at).copied().unwrap_or_default();
+            at += 1;
+            if !is_kept {
+                self.firing.remove(&timer.id);
+            }
+            is_kept
+        });
+        !fired.is_empty()
+    }
+
+    /// The messages of a part are stored by this plan, or were before: their timers go with it.
+    pub(super) fn timers_fired(&mut self, draft: &mut Draft<'_>, part: &PushPart, fired: &[Fired]) {
+        for timer in fired {
+            let place = (part.tenant, &*part.queue, &*timer.key);
+            timer::remove(&mut self.timers, draft, self.proposed + 1, place);
+            self.firing.remove(&timer.id);
+        }
+    }
+
+    /// The messages of a part are not pushed now.
+    pub(super) fn timers_failed(&mut self, now: Micros, fired: &[Fired]) {
+        for timer in fired {
+            self.firing.remove(&timer.id);
+        }
+        if !fired.is_empty() {
+            self.fires_timers = Micros(now.0 + FAILED_PAUSE_US);
+        }
+    }
+}
+
+fn empty_part(tenant: Tenant, queue: &str, partition: &str) -> PushPart {
+    PushPart {
+        tenant,
+        queue: queue.to_owned(),
+        partition: partition.to_owned(),
+        items: Vec::new(),
+        frames: bytes::Bytes::new(),
+        packed: None,
+        // They were told when the timers were set.
+        ids: IdsOf::Earlier,
+    }
+}
+
+/// Which of a partition's due timers go into one append, whose ids must ascend: readers sort messages of one time by id, and these
+/// have the ids that they got when their timers were set. The others are to come in later milliseconds.
+///
+/// Shape: in the order in which they are due, as far as their ids ascend; when that would take more than `runs_max` appends, all
+/// of them, by id.
+fn first_run(mut timers: Vec<TimerView<'_>>, runs_max: usize) -> Vec<TimerView<'_>> {
+    timers.sort_by_key(|timer| (timer.due, timer.id.0));
+    let falls = |pair: &&[TimerView<'_>]| matches!(pair, [one, next] if one.id.0 >= next.id.0);
+    let mut ends = (1..).zip(timers.windows(2)).filter(|(_, pair)| falls(pair));
+    let Some((first, _)) = ends.next() else { return timers };
+    if 2 + ends.count() <= runs_max {
+        timers.truncate(first);
+    } else {
+        timers.sort_by_key(|timer| timer.id.0);
+    }
+    timers
+}
+
+/// Bytes that operations add to an entry, by the same count as what is pushed when they are due.
+pub(super) fn bytes_of(ops: &[TimerOp]) -> usize {
+    let bytes = |op: &TimerOp| match &op.action {
+        TimerAction::Set { payload, transaction_id, .. } => {
+            payload.len() + transaction_id.len() + op.queue.len() + op.key.len() + OVERHEAD_BYTES
+        }
+        TimerAction::Cancel => op.queue.len() + op.key.len() + OVERHEAD_BYTES,
+    };
+    ops.iter().map(bytes).sum()
+}
+
+/// Adds a timer's message to a part, sealed if its queue wants that by now.
+fn add(part: &mut PushPart, timer: &TimerView<'_>, sealing: QueueSealing<'_>) -> bool {
+    let mut sealed = None;
+    if !timer.encrypted && sealing.is_due() {
+        match sealing.stored(timer.payload) {
+            Ok(stored) => sealed = Some(stored.data),
+            Err(error) => {
+                tracing::error!(queue = part.queue, "a timer is due and is not pushed: {error}");
+                return false;
+            }
+        }
+    }
+    let mut frames = Vec::from(std::mem::take(&mut part.frames));
+    let frame = FrameRef {
+        flags: 0,
+        id: timer.id,
+        trace: None,
+        transaction_id: timer.transaction_id,
+        producer_sub: timer.producer_sub,
+        data: sealed.as_deref().unwrap_or(timer.payload),
+        encrypted: timer.encrypted || sealed.is_some(),
+    };
+    let is_added = frame.encode(&mut frames).is_ok();
+    if is_added {
+        part.items.push(PushPartItem {
+            hash: tx_hash(timer.transaction_id),
+            id: timer.id,
+            end: u32::try_from(frames.len()).unwrap_or(u32::MAX),
+            own_text: false,
+            leader: None,
+        });
+    }
+    part.frames = frames.into();
+    is_added
+}

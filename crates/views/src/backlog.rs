@@ -1,0 +1,118 @@
+//! Exact backlogs of a partition, and walks that provide them. Every count of pending messages comes from here.
+
+use std::ops::ControlFlow;
+
+use queen_api::CallError;
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::{Group, GroupBacklog, PartitionCounts, Queue};
+
+use super::starts::{Starts, with_starts};
+use super::walk::{self, At, Target, Walked};
+use crate::Views;
+
+/// One partition under the lock, with the start offsets of its groups.
+#[derive(Clone, Copy)]
+pub(crate) struct Backlogs<'s> {
+    pub(super) at: At<'s>,
+    starts: &'s Starts,
+}
+
+impl Backlogs<'_> {
+    /// The last offset that a group has consumed or started after; `None` if it does not read the partition.
+    pub(super) fn done(self, group: &Group) -> Option<i64> {
+        let At { state, queue, id, row } = self.at;
+        match group.start_time().and_then(|time| self.starts.get(&(id, time))) {
+            Some(start) if state.cursor(id, group.number).is_none() => {
+                Some(start.0.cast_signed() - 1)
+            }
+            _ => state.done_by(queue, group, (id, row)),
+        }
+    }
+
+    /// `None` if the group does not read the partition.
+    pub(super) fn of_group(self, group: &Group, now: Micros) -> Option<GroupBacklog> {
+        let At { state, id, row, .. } = self.at;
+        let lease = state.cursor(id, group.number).and_then(|cursor| cursor.live_lease(now));
+        Some(state.group_backlog(&group.name, (id, row), self.done(group)?, lease))
+    }
+
+    /// The partition's counts and its oldest pending offset.
+    pub(super) fn counts(self, now: Micros) -> (PartitionCounts, Offset) {
+        let At { state, queue, id, row } = self.at;
+        state.counts_with(queue, (id, row), now, |group| self.done(group))
+    }
+}
+
+/// Like [`walk::hold`].
+pub(super) fn hold(
+    views: &Views,
+    target: &Target,
+    from: PartitionId,
+    max: usize,
+    visit: &mut impl FnMut(Backlogs<'_>) -> ControlFlow<()>,
+) -> Result<Walked, CallError> {
+    let select = |queue: &Queue| {
+        queue.partitions_from(from).take(walk::partitions_per_hold(queue).min(max)).collect()
+    };
+    let walked = with_starts(views, target, select, |state, queue, ids, starts| {
+        let first_from = |id: PartitionId| queue.partitions_from(id).next();
+        let next = first_from(ids.last().map_or(from, |last| PartitionId(last.0 + 1)));
+        let covered = from..next.unwrap_or(PartitionId(u64::MAX));
+        views.sampled.starts.replace(queue.number, covered, starts);
+        for &id in ids {
+            let Some(row) = state.partition(id) else { continue };
+            if visit(Backlogs { at: At { state, queue, id, row }, starts }).is_break() {
+                return first_from(PartitionId(id.0 + 1)).map_or(Walked::Ended, Walked::Stopped);
+            }
+        }
+        next.map_or(Walked::Ended, Walked::Paused)
+    })?;
+    Ok(walked.unwrap_or(Walked::Ended))
+}
+
+/// Visits partitions in order of creation until the visitor stops.
+pub(super) fn until(
+    views: &Views,
+    target: &Target,
+    mut visit: impl FnMut(Backlogs<'_>) -> ControlFlow<()>,
+) -> Result<(), CallError> {
+    let mut from = PartitionId(0);
+    while let Walked::Paused(next) = hold(views, target, from, usize::MAX, &mut visit)? {
+        from = next;
+    }
+    Ok(())
+}
+
+/// Visits all partitions in order of creation.
+pub(super) fn all(
+    views: &Views,
+    target: &Target,
+    mut visit: impl FnMut(Backlogs<'_>),
+) -> Result<(), CallError> {
+    until(views, target, |backlogs| {
+        visit(backlogs);
+        ControlFlow::Continue(())
+    })
+}
+
+/// Visits these partitions of the queue under one hold of the lock.
+pub(super) fn some(
+    views: &Views,
+    target: &Target,
+    ids: &[PartitionId],
+    mut visit: impl FnMut(Backlogs<'_>),
+) -> Result<(), CallError> {
+    with_starts(
+        views,
+        target,
+        |_| ids.to_vec(),
+        |state, queue, ids, starts| {
+            for &id in ids {
+                if let Some(row) = state.partition(id) {
+                    visit(Backlogs { at: At { state, queue, id, row }, starts });
+                }
+            }
+        },
+    )?;
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! What every read works with.
+
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use queen_api::CallError;
+use queen_clock::LeaderClock;
+use queen_lookup::Reader;
+use queen_model::Entry;
+use queen_qlog::Damage;
+use queen_state::State;
+
+use crate::recent::{PageLimits, Recent};
+use crate::sampled::Sampled;
+
+/// What reads need from the node besides its state and logs.
+pub trait Storage: Send + Sync {
+    /// Reads dead-letter rows from the checkpoint. Called without the state's lock.
+    fn letter_rows(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CallError>;
+
+    /// Records damage in the node's health and returns the error for the caller.
+    fn report_damage(&self, damage: Damage) -> CallError;
+}
+
+/// The read side of one node.
+pub struct Views {
+    pub(crate) state: Arc<RwLock<State>>,
+    pub(crate) reader: Reader,
+    pub(crate) clock: Arc<LeaderClock>,
+    pub(crate) storage: Box<dyn Storage>,
+    pub(crate) sampled: Sampled,
+    pub(crate) recent: Recent,
+}
+
+impl Views {
+    /// Views with empty caches.
+    pub fn new(
+        state: Arc<RwLock<State>>,
+        reader: Reader,
+        clock: Arc<LeaderClock>,
+        storage: Box<dyn Storage>,
+        pages: PageLimits,
+    ) -> Self {
+        Self {
+            state,
+            reader,
+            clock,
+            storage,
+            sampled: Sampled::default(),
+            recent: Recent::new(pages),
+        }
+    }
+
+    /// Call after each applied entry, to keep the index of recent writes current.
+    pub fn applied(&self, state: &State, entry: &Entry) {
+        self.recent.applied(state, entry);
+    }
+
+    /// Omits groups from the lag report when there are more cursors than this.
+    pub fn set_lag_cursors_max(&self, cursors: u64) {
+        *self.sampled.lag_cursors_max.lock() = Some(cursors);
+    }
+
+    pub(crate) fn damaged_read(&self, damage: impl Into<Damage>) -> CallError {
+        self.storage.report_damage(damage.into())
+    }
+}

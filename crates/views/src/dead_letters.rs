@@ -1,0 +1,188 @@
+//! Pages of dead letters.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::Bound;
+
+use queen_api::{CallError, DeadLetter, DeadLetterPage, DeadLetterQuery, escaped_len};
+use queen_record::ids::{Micros, Uuid};
+use queen_state::{LetterEntry, State};
+
+use super::stored_letters::{LoadedLetter, load_letters};
+use super::walk::{self, Target};
+use crate::Views;
+
+/// Bytes of a page of dead letters as JSON at most; one letter is always shown.
+const BYTES_MAX: u64 = 16 << 20;
+/// Letters looked at under one hold of the state's lock: a fraction of a millisecond.
+const LETTERS_PER_HOLD: usize = 1024;
+/// Bytes of a letter in an answer at most, its payload and its texts aside.
+const LETTER_JSON_MAX: u64 = 600;
+
+/// A page of dead letters, newest failure first; shorter than asked for when its payloads are large.
+///
+/// # Errors
+/// A payload of the page does not open.
+pub fn dead_letters(views: &Views, query: &DeadLetterQuery) -> Result<DeadLetterPage, CallError> {
+    let (entries, total) = page(views, query);
+    let rows = load_letters(views, &entries)?.into_iter().map(dead_letter).collect();
+    Ok(DeadLetterPage { rows, total })
+}
+
+/// The ids of the dead letters that [`dead_letters`] lists. A limit of `usize::MAX` stands for all pages.
+pub fn listed_letters(views: &Views, query: &DeadLetterQuery) -> Vec<Uuid> {
+    if query.limit == usize::MAX {
+        return newest(views, query, &targets(views, query))
+            .0
+            .into_iter()
+            .map(|(_, id, _)| id)
+            .collect();
+    }
+    page(views, query).0.iter().map(|entry| entry.header().id).collect()
+}
+
+/// Up to `query.limit` matching dead letters by partition and offset, and how many match in all.
+pub fn oldest_letters(views: &Views, query: &DeadLetterQuery) -> (Vec<LetterEntry>, usize) {
+    let (mut found, mut total) = (Vec::new(), 0);
+    for target in targets(views, query) {
+        let mut from = Some(Bound::Unbounded);
+        while let Some(start) = from.take() {
+            let state = views.state.read();
+            let Some(queue) = target.queue(&state) else { break };
+            for entry in queue.letter_entries_from(start).take(LETTERS_PER_HOLD) {
+                let letter = entry.header();
+                from = Some(Bound::Excluded((
+                    letter.partition,
+                    letter.offset,
+                    letter.failed,
+                    letter.id,
+                )));
+                if matches_query(&state, query, entry) {
+                    total += 1;
+                    found.extend((total <= query.limit).then(|| entry.clone()));
+                }
+            }
+        }
+    }
+    (found, total)
+}
+
+/// A letter's place among all: when it failed, its id, and which of the queues has it.
+type Place = (Micros, Uuid, usize);
+
+fn targets(views: &Views, query: &DeadLetterQuery) -> Vec<Target> {
+    let is_asked = |target: &Target| query.queue.as_ref().is_none_or(|name| **name == *target.name);
+    walk::queues(views, query.tenant).into_iter().filter(is_asked).collect()
+}
+
+/// The entries of a page, and how many match in all.
+fn page(views: &Views, query: &DeadLetterQuery) -> (Vec<LetterEntry>, usize) {
+    let queues = targets(views, query);
+    let (places, total) = newest(views, query, &queues);
+    let state = views.state.read();
+    // One that was replayed or removed since is not shown.
+    let entry = |(_, id, at): Place| queues.get(at)?.queue(&state)?.letter_entry(id);
+    let mut left = BYTES_MAX;
+    let fits = |entry: &&LetterEntry| {
+        let had = left;
+        let bytes = json_len(&state, entry);
+        left = left.saturating_sub(bytes);
+        had == BYTES_MAX || bytes <= had
+    };
+    (places.into_iter().filter_map(entry).take_while(fits).cloned().collect(), total)
+}
+
+/// Where the letters of the page are, newest failure first, and how many match in all. Lets the writer in between.
+fn newest(views: &Views, query: &DeadLetterQuery, queues: &[Target]) -> (Vec<Place>, usize) {
+    let most = query.offset.saturating_add(query.limit);
+    let is_every = query.group.is_none()
+        && query.partition.is_none()
+        && query.from.is_none()
+        && query.to.is_none();
+    let mut found: BinaryHeap<Reverse<Place>> = BinaryHeap::new();
+    let mut total = 0;
+    for (at, target) in queues.iter().enumerate() {
+        let mut before = query.to.map(|to| (to, Uuid([0; 16])));
+        let mut matching = 0;
+        loop {
+            let state = views.state.read();
+            let Some(queue) = target.queue(&state) else { break };
+            let is_recent =
+                |row: &&LetterEntry| query.from.is_none_or(|from| row.header().failed >= from);
+            let rows = queue.letter_entries_before(before).take(LETTERS_PER_HOLD);
+            let mut seen = 0;
+            for row in rows.take_while(is_recent) {
+                seen += 1;
+                let (failed, id) = (row.header().failed, row.header().id);
+                before = Some((failed, id));
+                if matches_query(&state, query, row) {
+                    matching += 1;
+                    found.push(Reverse((failed, id, at)));
+                    if found.len() > most {
+                        found.pop();
+                    }
+                }
+            }
+            if is_every && (matching >= most || seen < LETTERS_PER_HOLD) {
+                // The others are older, and are counted already.
+                matching = usize::try_from(queue.dead_letter_count()).unwrap_or(usize::MAX);
+                break;
+            }
+            if seen < LETTERS_PER_HOLD {
+                break;
+            }
+        }
+        total += matching;
+    }
+    let places = found.into_sorted_vec().into_iter().map(|Reverse(place)| place);
+    (places.skip(query.offset).collect(), total)
+}
+
+/// Bytes of a letter in an answer at most.
+fn json_len(state: &State, entry: &LetterEntry) -> u64 {
+    let letter = entry.header();
+    let row = state.partition(letter.partition);
+    let queue = row
+        .and_then(|row| state.queue_by_number(row.queue))
+        .map_or(0, |queue| escaped_len(&*queue.name));
+    let names = queue
+        + row.map_or(0, |row| escaped_len(state.partition_name(row)))
+        + escaped_len(entry.group());
+    // The payload is shown twice, and an escape has up to six bytes.
+    let unloaded = 2 * entry.payload_bytes() + 6 * entry.transaction_bytes();
+    LETTER_JSON_MAX + names + escaped_len(&letter.error) + unloaded as u64
+}
+
+fn matches_query(state: &State, query: &DeadLetterQuery, entry: &LetterEntry) -> bool {
+    let letter = entry.header();
+    let partition =
+        || state.partition(letter.partition).map_or("", |row| state.partition_name(row));
+    query.group.as_ref().is_none_or(|group| group == entry.group())
+        && query.partition.as_ref().is_none_or(|name| name == partition())
+        && query.from.is_none_or(|from| letter.failed >= from)
+        && query.to.is_none_or(|to| letter.failed < to)
+}
+
+fn dead_letter(LoadedLetter { letter, partition }: LoadedLetter) -> DeadLetter {
+    DeadLetter {
+        id: letter.id,
+        queue: letter.queue,
+        partition,
+        partition_id: letter.partition,
+        group: letter.group,
+        offset: letter.offset,
+        message_id: letter.message_id,
+        transaction_id: letter.transaction_id,
+        payload: letter.payload,
+        error: letter.error,
+        retries: letter.retries,
+        failed: letter.failed,
+        created: letter.message_id.map(created_of),
+    }
+}
+
+/// A `UUIDv7` begins with its time.
+fn created_of(id: Uuid) -> Micros {
+    let millis = queen_planner::push::tick_of(id) >> 12;
+    Micros(i64::try_from(millis).unwrap_or(0).saturating_mul(1000))
+}

@@ -1,0 +1,325 @@
+//! What one walk over a queue's partitions sums up: its counts and how far behind each group is.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::ControlFlow;
+
+use queen_api::{CallError, Counts};
+use queen_record::ids::{Micros, PartitionId};
+use queen_state::{GroupNumber, Partition, Queue};
+
+use super::backlog::{self, Backlogs};
+use super::oldest::Oldest;
+use super::sampled::Extent;
+use super::walk::{At, Target, Walked};
+use crate::Views;
+
+/// Sums over one queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueueFigures {
+    /// `pending` includes what is leased.
+    pub(crate) counts: Counts,
+    /// The oldest message that the slowest group has not consumed.
+    pub(crate) oldest: Option<Micros>,
+    /// When its partitions were written to.
+    pub(crate) writes: Writes,
+    /// The [`subscriptions_hash`] at the first partition.
+    pub(crate) subscriptions: Option<u64>,
+    /// Groups that read any partition, by number.
+    pub(crate) groups: Vec<GroupFigures>,
+    /// When this was summed up.
+    pub(crate) taken: Micros,
+}
+
+/// When the partitions of a queue were written to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Writes {
+    /// Partitions with a message of the last hour, day and week.
+    pub(crate) within: [u64; 3],
+    /// Partitions that were made in the last day.
+    pub(crate) made: u64,
+    /// The earliest of the partitions' last messages.
+    pub(crate) oldest: Option<Micros>,
+    /// The latest of all messages.
+    pub(crate) newest: Option<Micros>,
+}
+
+/// Seconds of an hour, a day and a week.
+const SPANS_S: [i64; 3] = [3600, 86_400, 604_800];
+
+impl Writes {
+    fn visit(&mut self, row: &Partition, now: Micros) {
+        let [_, day, _] = SPANS_S;
+        self.made += u64::from(row.created > now.plus_seconds(-day));
+        if row.last_offset < 0 {
+            return;
+        }
+        let last = row.last_created;
+        for (count, span) in self.within.iter_mut().zip(SPANS_S) {
+            *count += u64::from(last > now.plus_seconds(-span));
+        }
+        self.oldest = Some(self.oldest.map_or(last, |oldest| oldest.min(last)));
+        self.newest = self.newest.max(Some(last));
+    }
+}
+
+/// Sums over one group's cursors on one queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct GroupFigures {
+    pub(crate) number: GroupNumber,
+    /// Partitions that it takes messages of.
+    pub(crate) partitions: u64,
+    pub(crate) with_lag: u64,
+    pub(crate) lag: u64,
+    pub(crate) consumed: u64,
+    /// The oldest message that it has not consumed.
+    pub(crate) oldest: Option<Micros>,
+}
+
+#[derive(Default)]
+struct GroupSum {
+    partitions: u64,
+    with_lag: u64,
+    lag: u64,
+    consumed: u64,
+    oldest: Oldest,
+}
+
+/// A walk under way.
+#[derive(Default)]
+pub(crate) struct Gathering {
+    now: Micros,
+    visited: u64,
+    subscriptions: Option<u64>,
+    counts: Counts,
+    oldest: Oldest,
+    writes: Writes,
+    groups: BTreeMap<GroupNumber, GroupSum>,
+}
+
+/// Changes when a group is added or deleted, or its start is moved.
+pub(super) fn subscriptions_hash(queue: &Queue) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for group in queue.groups() {
+        (group.number, group.subscription.as_ref().map(|stored| stored.subscribe_at.0))
+            .hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+impl Gathering {
+    pub(crate) fn new(now: Micros) -> Self {
+        Self { now, ..Self::default() }
+    }
+
+    /// Partitions added so far.
+    pub(crate) fn visited(&self) -> u64 {
+        self.visited
+    }
+
+    /// Adds one partition.
+    pub(crate) fn visit(&mut self, backlogs: Backlogs<'_>) {
+        let At { state, queue, id, row } = backlogs.at;
+        let (counts, first) = backlogs.counts(self.now);
+        self.subscriptions.get_or_insert_with(|| subscriptions_hash(queue));
+        self.visited += 1;
+        self.writes.visit(row, self.now);
+        self.counts.total += counts.total;
+        self.counts.pending += counts.pending;
+        self.counts.processing += counts.processing;
+        let letters = if queue.dead_letter_count() > 0 {
+            queue.dead_letters_at(id, i64::MIN..=i64::MAX).count() as u64
+        } else {
+            0
+        };
+        self.counts.completed += counts.total.saturating_sub(counts.pending + letters);
+        if counts.pending > 0 {
+            self.oldest.add(id, first, row);
+        }
+        for group in queue.groups() {
+            let Some(done) = backlogs.done(group) else { continue };
+            let sum = self.groups.entry(group.number).or_default();
+            let left = state.group_backlog(&group.name, (id, row), done, None);
+            sum.partitions += 1;
+            sum.consumed += state.cursor(id, group.number).map_or(0, |cursor| cursor.consumed);
+            sum.lag += left.pending;
+            if left.pending > 0 {
+                sum.with_lag += 1;
+                sum.oldest.add(id, left.first, row);
+            }
+        }
+    }
+
+    /// Scales sums up when only some of the partitions were visited.
+    pub(crate) fn scale(&mut self, partitions: u64) {
+        let visited = u128::from(self.visited.max(1));
+        let scaled = |sum: &mut u64| {
+            let all = u128::from(*sum) * u128::from(partitions) / visited;
+            *sum = u64::try_from(all).unwrap_or(u64::MAX);
+        };
+        let Counts { total, pending, processing, completed, .. } = &mut self.counts;
+        [total, pending, processing, completed].into_iter().for_each(scaled);
+        self.writes.within.iter_mut().chain([&mut self.writes.made]).for_each(scaled);
+        for sum in self.groups.values_mut() {
+            let GroupSum { partitions, with_lag, lag, consumed, .. } = sum;
+            [partitions, with_lag, lag, consumed].into_iter().for_each(scaled);
+        }
+    }
+
+    /// Ends the walk; asks the logs for the oldest messages, at most `lookups` times in all.
+    pub(crate) fn finish(
+        self,
+        views: &Views,
+        target: &Target,
+        lookups: &mut usize,
+    ) -> Result<QueueFigures, CallError> {
+        let letters =
+            |state: &queen_state::State| target.queue(state).map_or(0, Queue::dead_letter_count);
+        let mut counts = self.counts;
+        counts.dead_letter = letters(&views.state.read());
+        let route = target.route();
+        let oldest = self.oldest.find(views, route, lookups)?;
+        let mut groups = Vec::with_capacity(self.groups.len());
+        for (number, sum) in self.groups {
+            let GroupSum { partitions, with_lag, lag, consumed, oldest } = sum;
+            let oldest = oldest.find(views, route, lookups)?;
+            groups.push(GroupFigures { number, partitions, with_lag, lag, consumed, oldest });
+        }
+        Ok(QueueFigures {
+            counts,
+            oldest,
+            writes: self.writes,
+            subscriptions: self.subscriptions,
+            groups,
+            taken: self.now,
+        })
+    }
+}
+
+/// Visits every partition of a queue.
+pub(crate) fn exact(
+    views: &Views,
+    target: &Target,
+    lookups: &mut usize,
+) -> Result<QueueFigures, CallError> {
+    let mut gathering = Gathering::new(views.clock.now());
+    backlog::all(views, target, |backlogs| gathering.visit(backlogs))?;
+    gathering.finish(views, target, lookups)
+}
+
+/// Visits `visits` partitions spread over the whole queue and scales what they sum up to.
+pub(crate) fn estimate(
+    views: &Views,
+    target: &Target,
+    visits: u64,
+    lookups: &mut usize,
+) -> Result<QueueFigures, CallError> {
+    const VISITS_PER_HOLD: u64 = 256;
+    let mut gathering = Gathering::new(views.clock.now());
+    let mut partitions = 0;
+    let mut first = 0;
+    while first < visits {
+        let state = views.state.read();
+        let Some(queue) = target.queue(&state) else { break };
+        partitions = queue.partition_count();
+        let last = (first + Extent::of(queue).afford(VISITS_PER_HOLD)).min(visits);
+        let at_turn = |turn| {
+            let rank = u128::from(turn) * u128::from(partitions) / u128::from(visits);
+            queue.partition_at(u64::try_from(rank).unwrap_or(u64::MAX))
+        };
+        let ids: Vec<PartitionId> = (first..last).filter_map(at_turn).collect();
+        drop(state);
+        backlog::some(views, target, &ids, |backlogs| gathering.visit(backlogs))?;
+        first = last;
+    }
+    gathering.scale(partitions);
+    gathering.finish(views, target, lookups)
+}
+
+/// Visits some more partitions; `None` once all were visited.
+pub(crate) fn visit_some(
+    views: &Views,
+    target: &Target,
+    from: PartitionId,
+    gathering: &mut Gathering,
+) -> Result<Option<PartitionId>, CallError> {
+    let mut visit = |backlogs: Backlogs<'_>| {
+        gathering.visit(backlogs);
+        ControlFlow::Continue(())
+    };
+    Ok(match backlog::hold(views, target, from, usize::MAX, &mut visit)? {
+        Walked::Paused(next) | Walked::Stopped(next) => Some(next),
+        Walked::Ended => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use queen_record::ids::{Offset, Tenant};
+    use queen_state::{Keyspace, State};
+
+    use super::super::oldest::known_time;
+    use super::*;
+
+    fn left(state: &State, committed: i64) -> (u64, Offset) {
+        let id = PartitionId(1);
+        let left = state.group_backlog("g", (id, state.partition(id).unwrap()), committed, None);
+        (left.pending, left.first)
+    }
+
+    /// A checkpoint's rows of a queue with one partition of which retention removed the beginning, or nothing.
+    fn state(last_offset: i64, log_start: Option<u8>) -> State {
+        let signed = |value: i64| u8::try_from(value << 1 ^ value >> 63).unwrap();
+        let mut queue = vec![1];
+        queue.extend(Tenant::DEFAULT.0.0);
+        queue.extend([1, b'q']);
+        queue.extend([2; 16]);
+        queue.extend([signed(7), 1, 0]);
+        queen_model::encode_options(&queen_model::QueueOptions::configured(), &mut queue);
+        let mut row = vec![1, 1];
+        row.extend([3; 16]);
+        row.extend([1, b'p', signed(last_offset), signed(20), signed(50), signed(0)]);
+        match log_start {
+            None => row.push(0),
+            Some(start) => row.extend([1, start, start, start, signed(30)]),
+        }
+        row.push(0);
+        let mut state = State::new();
+        state.load_row(Keyspace::Queues, &[0, 0, 0, 1], &queue).unwrap();
+        state.load_row(Keyspace::Partitions, &[0, 0, 0, 0, 0, 0, 0, 1], &row).unwrap();
+        state
+    }
+
+    #[test]
+    fn a_cursor_below_the_retained_messages_has_all_of_them_left() {
+        let state = state(9, Some(4));
+        let row = state.partition(PartitionId(1)).unwrap();
+        for (committed, expected) in [
+            (-1, (6, 4)),
+            (2, (6, 4)),
+            (3, (6, 4)),
+            (4, (5, 5)),
+            (8, (1, 9)),
+            (9, (0, 10)),
+            (20, (0, 21)),
+        ] {
+            let (count, wanted) = left(&state, committed);
+            assert_eq!((count, wanted.0), expected, "{committed}");
+        }
+        let times = [(3, None), (4, Some(30)), (5, None), (9, Some(50)), (10, None)];
+        for (offset, expected) in times {
+            assert_eq!(known_time(row, Offset(offset)), expected.map(Micros), "{offset}");
+        }
+    }
+
+    #[test]
+    fn the_first_message_has_the_time_of_its_partition() {
+        let whole = state(9, None);
+        let row = whole.partition(PartitionId(1)).unwrap();
+        assert_eq!(left(&whole, -1), (10, Offset(0)));
+        assert_eq!(known_time(row, Offset(0)), Some(Micros(20)));
+        assert_eq!(known_time(row, Offset(1)), None);
+        let empty = state(-1, None);
+        assert_eq!(left(&empty, -1), (0, Offset(0)));
+    }
+}

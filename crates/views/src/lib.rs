@@ -1,0 +1,57 @@
+//! Reads of the applied state for people and tools: listings, details, pages, messages by offset.
+//!
+//! V1. No read holds the state's lock for longer than a few thousand rows take.
+//! V2. What the logs hold is shown verified or not at all: damage is an error, and is said in the node's health.
+//! V3. Whatever a request asks for, there is a ceiling to the rows, the bytes and the look-ups that it gets.
+#![forbid(unsafe_code)]
+#![expect(clippy::missing_errors_doc, reason = "every read fails in the same way: see V2")]
+
+pub mod arrivals;
+mod backlog;
+mod browse;
+mod changed;
+mod context;
+mod dead_letters;
+mod depth;
+mod fetch;
+mod figures;
+mod groups;
+mod kv;
+mod lag_report;
+mod lagging;
+mod message;
+mod oldest;
+mod opened;
+mod overview;
+mod queues;
+mod recent;
+mod sampled;
+mod starts;
+mod stored;
+mod stored_letters;
+mod stream_state;
+mod streams;
+mod timers;
+pub mod trace_queue;
+mod traces;
+mod walk;
+
+pub use browse::messages;
+pub use changed::changed;
+pub use context::{Storage, Views};
+pub use dead_letters::{dead_letters, listed_letters, oldest_letters};
+pub use depth::{busy, depth};
+pub use fetch::{Fetch, offsets};
+pub use groups::{group, groups, positions, positions_in};
+pub use kv::{kv_namespaces, kv_page};
+pub use lag_report::lag_report;
+pub use lagging::lagging;
+pub use message::{message, numbered};
+pub use overview::{labels, liveness, overview};
+pub use queues::{queue, queues};
+pub use recent::PageLimits;
+pub use stored_letters::{LoadedLetter, load_letters};
+pub use stream_state::{query_summaries, state_partitions};
+pub use streams::query_state;
+pub use timers::{timer, timer_count, timers};
+pub use traces::{trace_names, traced, traces};

@@ -1,0 +1,32 @@
+//! Payloads as they were pushed, whether they are stored sealed or not.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use queen_api::CallError;
+
+use crate::Views;
+
+/// A stored payload as it was pushed; `place` names it for a person.
+///
+/// # Errors
+/// It does not open.
+pub(crate) fn opened(
+    views: &Views,
+    (data, encrypted): (&Bytes, bool),
+    place: impl FnOnce() -> String,
+) -> Result<Bytes, CallError> {
+    match views.reader.vault().opened(data, encrypted) {
+        Ok(Cow::Borrowed(_)) => Ok(data.clone()),
+        Ok(Cow::Owned(payload)) => Ok(payload.into()),
+        Err(error) => {
+            let what = format!("a message cannot be shown: {}: {error}", place());
+            Err(views.damaged_read(what))
+        }
+    }
+}
+
+/// A message's place as it is told to a person.
+pub(crate) fn place(queue: &str, partition: &str, offset: i64) -> String {
+    format!("queue {queue}, partition {partition}, offset {offset}")
+}

@@ -1,0 +1,99 @@
+//! Start offsets of `new` and timestamp subscriptions.
+//!
+//! Such a subscription stores a time. In a partition with messages on both sides of that time and no cursor yet, only the log's
+//! index knows the offset. It is looked up without the state's lock. The result never changes, so it is cached until a walk finds
+//! that no group needs it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use parking_lot::Mutex;
+use queen_api::CallError;
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::{Group, Queue, QueueNumber, State};
+
+use super::stored::damaged;
+use super::walk::Target;
+use crate::Views;
+
+/// Cached offsets of one queue. Further ones are looked up by every read.
+const CACHED_MAX: usize = 4_000_000;
+
+type Key = (PartitionId, Micros);
+
+/// The first offset of a partition at or after a time.
+pub(super) type Starts = BTreeMap<Key, Offset>;
+
+#[derive(Default)]
+pub(super) struct StartCache(Mutex<BTreeMap<QueueNumber, Starts>>);
+
+impl StartCache {
+    /// Replaces what is cached for a range of partitions.
+    pub(super) fn replace(&self, queue: QueueNumber, ids: Range<PartitionId>, used: &Starts) {
+        let mut queues = self.0.lock();
+        let cached = queues.entry(queue).or_default();
+        let range = (ids.start, Micros(i64::MIN))..(ids.end, Micros(i64::MIN));
+        if !cached.range(range.clone()).eq(used) {
+            cached.extract_if(range, |key, _| !used.contains_key(key)).for_each(drop);
+            cached.extend(used.iter().take(CACHED_MAX.saturating_sub(cached.len())));
+        }
+        if cached.is_empty() {
+            queues.remove(&queue);
+        }
+    }
+
+    pub(super) fn forget_deleted(&self, state: &State) {
+        self.0.lock().retain(|queue, _| state.queue_by_number(*queue).is_some());
+    }
+}
+
+/// Calls `read` under the state's lock, with every start offset that the selected partitions need. `None` if the queue is gone.
+pub(super) fn with_starts<T>(
+    views: &Views,
+    target: &Target,
+    select: impl Fn(&Queue) -> Vec<PartitionId>,
+    read: impl FnOnce(&State, &Queue, &[PartitionId], &Starts) -> T,
+) -> Result<Option<T>, CallError> {
+    let mut looked_up = Starts::new();
+    // A further pass is needed only for partitions that got their first message after a start time during the lookups.
+    loop {
+        let state = views.state.read();
+        let Some(queue) = target.queue(&state) else { return Ok(None) };
+        let ids = select(queue);
+        let keys = needed(&state, queue, &ids);
+        let starts: Starts = {
+            let queues = views.sampled.starts.0.lock();
+            let cached = queues.get(&queue.number);
+            let known = |key: &Key| Some((*key, *looked_up.get(key).or_else(|| cached?.get(key))?));
+            keys.iter().filter_map(known).collect()
+        };
+        if starts.len() == keys.len() {
+            return Ok(Some(read(&state, queue, &ids, &starts)));
+        }
+        let route = queue.route;
+        views.sampled.starts.forget_deleted(&state);
+        drop(state);
+        let qlog = views.reader.qlog();
+        for (id, time) in keys.into_iter().filter(|key| !starts.contains_key(key)) {
+            let found = qlog.first_at_or_after(qlog.log_of(route, Some(id)), id, time);
+            let found = found.map_err(|error| damaged(views, error))?;
+            // If retention has just removed the message, everything that remains is later.
+            looked_up.insert((id, time), found.map_or(Offset(0), |(offset, _)| offset));
+        }
+    }
+}
+
+/// Sorted and without duplicates.
+fn needed(state: &State, queue: &Queue, ids: &[PartitionId]) -> Vec<Key> {
+    let partitions = queue.partition_count();
+    let may_need = |group: &&Group| group.cursor_count < partitions && group.start_time().is_some();
+    let mut keys = Vec::new();
+    for group in queue.groups().filter(may_need) {
+        keys.extend(ids.iter().filter_map(|id| {
+            Some((*id, state.unresolved_start(group, (*id, state.partition(*id)?))?))
+        }));
+    }
+    keys.sort();
+    keys.dedup();
+    keys
+}

@@ -1,0 +1,57 @@
+//! Where traces are kept: in a queue of their own, which no other call can name.
+//!
+//! A trace is a message of that queue once for its own message and once for each of its names; what it can be found by stands in the
+//! place of the transactionId, and the queue takes equal ones. So traces are replicated, encrypted, backed up, kept for their time
+//! and removed as messages are, and cost no memory. Only their names are rows, which expire with the last trace that has them.
+
+use queen_api::TracesOf;
+use queen_model::{OptionsPatch, Patch};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{PartitionId, Tenant, Uuid};
+
+/// The queue, and the namespace of the names.
+pub const QUEUE: &str = "traces";
+/// Partitions for each way to find a trace: a search looks through one of them.
+const LANES: u8 = 16;
+
+/// The tenant in whose place a tenant's traces are kept.
+pub fn keeper(tenant: Tenant) -> Tenant {
+    Tenant(Uuid(tx_hash(&format!("traces of {tenant}")).0))
+}
+
+/// What a trace is stored under: partition and transactionId.
+pub fn place(of: &TracesOf) -> (String, String) {
+    let (kind, id) = match of {
+        TracesOf::Message(PartitionId(partition), id) => ('m', format!("{partition}/{id}")),
+        TracesOf::Name(name) => ('n', name.clone()),
+    };
+    let lane = tx_hash(&id).0.first().map_or(0, |byte| byte % LANES);
+    (format!("{kind}{lane:02}"), id)
+}
+
+/// The options of the queue.
+pub fn options(kept_s: i32, is_encrypted: bool) -> OptionsPatch {
+    OptionsPatch {
+        retention_enabled: Patch::Set(true),
+        retention_seconds: Patch::Set(kept_s),
+        dedup_window_seconds: Patch::Set(0),
+        encryption_enabled: Patch::Set(is_encrypted),
+        ..OptionsPatch::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trace_has_one_place_for_each_way_to_find_it() {
+        let message = |id: &str| place(&TracesOf::Message(PartitionId(7), id.to_owned()));
+        assert_eq!(message("a"), message("a"));
+        assert_eq!(message("a").1, "7/a");
+        assert!(message("a").0.starts_with('m'));
+        let name = place(&TracesOf::Name("7/a".to_owned()));
+        assert!(name.0.starts_with('n'), "a name never meets a message: {name:?}");
+        assert_ne!(keeper(Tenant::DEFAULT), Tenant::DEFAULT);
+    }
+}
