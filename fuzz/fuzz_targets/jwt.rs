@@ -16,7 +16,7 @@ use libfuzzer_sys::fuzz_target;
 use queen_http::{Accepted, AuthOptions, Authenticator};
 
 const SECRET: &str = "a secret that only this target has";
-const RSA_PUBLIC: &str = include_str!("../../crates/http/tests/keys/rsa-a.pub.pem");
+const RSA_PUBLIC: &str = include_str!("../../crates/auth/tests/keys/rsa-a.pub.pem");
 
 static AUTHENTICATOR: LazyLock<Authenticator> = LazyLock::new(|| {
     let options = AuthOptions {

@@ -96,3 +96,6 @@ pub use transaction::{
     PositionSet, Rollback, RollbackReason, Transaction, TransactionAck, TransactionAnswer,
 };
 pub use writes::Api;
+
+/// The most connections that are open beyond [`crate::ServeOptions::connections_max`].
+pub const OVERFLOW_CONNECTIONS_MAX: u32 = 48;

@@ -7,9 +7,12 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use queen_cli as client;
+use queen_config::{Environment, show};
+use queen_offline::{examine, promote, relayout, restore};
+use queen_telemetry::logging;
 
-use crate::config::{Environment, show};
-use crate::{client, examine, logging, node, promote, relayout, restore, start};
+use crate::{node, start};
 
 const TEACH: &str = r#"Run one:
 
@@ -102,19 +105,25 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     let command = Cli::parse().command;
     if command.is_some() {
         // The offline tools open as many files as a node does.
-        crate::descriptors::raise();
+        queen_host::descriptors::raise();
     }
     match command {
         Some(Command::Client(command)) => return Ok(client::run(&command)),
-        Some(Command::Examine(command)) => return Ok(examine::run(&command)),
-        Some(Command::Restore(args)) => return Ok(restore::run(&args)),
-        Some(Command::PromoteDir(args)) => return Ok(promote::run(&args)),
-        Some(Command::Relayout(args)) => return Ok(relayout::run(&args)),
+        Some(Command::Examine(command)) => {
+            return Ok(examine::run(&command, &Environment::of_process()));
+        }
+        Some(Command::Restore(args)) => return Ok(restore::run(&args, &Environment::of_process())),
+        Some(Command::PromoteDir(args)) => {
+            return Ok(promote::run(&args, &Environment::of_process(), node::checkpoint));
+        }
+        Some(Command::Relayout(args)) => {
+            return Ok(relayout::run(&args, &Environment::of_process()));
+        }
         None => {
             let environment = Environment::of_process();
-            let settings = crate::memory::fitted_settings(&environment)?;
+            let settings = queen_host::memory::fitted_settings(&environment)?;
             logging::start(&settings)?;
-            crate::panics::abort_on_panic();
+            queen_telemetry::panics::abort_on_panic();
             return start::run(&settings, &environment, node::open);
         }
         Some(Command::Completions { shell }) => {
@@ -132,7 +141,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Config { markdown: true }) => print(&show::markdown())?,
         Some(Command::Config { markdown: false }) => {
             let environment = Environment::of_process();
-            print(&show::table(&crate::memory::fitted_settings(&environment)?, &environment))?;
+            print(&show::table(&queen_host::memory::fitted_settings(&environment)?, &environment))?;
             if let Some(unknown) = environment.unknown() {
                 client::note(&unknown);
             }

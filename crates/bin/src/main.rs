@@ -4,27 +4,15 @@
 
 mod auth;
 mod cli;
-mod client;
-mod config;
-mod descriptors;
-mod examine;
-mod fatal;
-mod logging;
-mod memory;
-mod metrics;
 mod node;
-mod panics;
-mod promote;
-mod relayout;
-mod restore;
 mod runtime;
-mod sampler;
 mod start;
-mod watch;
 
 use std::process::ExitCode;
 
+use queen_cli::fatal;
 use queen_memory::Allocator;
+use queen_telemetry::logging;
 use tracing::error;
 
 #[global_allocator]

@@ -1,19 +1,22 @@
 //! Opens the data directory and makes the node of it.
 
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use metrics::{NoopRecorder, Recorder};
+use metrics_exporter_prometheus::PrometheusBuilder;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::{
     Broker, BrokerOptions, End, Node, NodeOptions, NodeParts, PageLimits, Readiness,
     RetentionOptions, ScrubPace, SpaceLimits, StartError, StorageOptions, StoreScrubPace,
 };
+use queen_config::Environment;
+use queen_config::{Replicator, Settings};
 use queen_http::Gate;
 use queen_io::{RealDisk, SystemClock};
 use queen_planner::limits::Limits;
@@ -21,8 +24,8 @@ use queen_raft::{ClusterOptions, Member};
 use queen_record::layout::Shards;
 use queen_store::{LmdbOptions, LmdbStore};
 
-use crate::config::{Replicator, Settings};
-use crate::examine::lock::{open_plain, resolved};
+use crate::runtime::Hooks;
+use crate::start::Broker as _;
 use crate::start::{self, Boot};
 
 /// A running node and its hold on the directory.
@@ -40,11 +43,7 @@ pub(crate) struct OpenNode {
 pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     queen_memory::bound();
     let settings = boot.settings;
-    let dir = resolved(Path::new(&settings.dir));
-    make_dir(&dir)?;
-    check_finished(&dir)?;
-    warn_of_others(&dir)?;
-    let lock = lock(&dir)?;
+    let (dir, lock) = queen_offline::directory::acquire(Path::new(&settings.dir))?;
     if settings.replicator != Replicator::Local {
         let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
         queen_raft::load_staged(&disk, &dir, settings.node_number()?)?;
@@ -69,9 +68,26 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     boot.hooks.set(node.idle_hook(), Arc::new(|| {}));
     node.api().set_lag_cursors_max(settings.lag_cursors_max);
     node.set_fetch_topic_wake(settings.fetch_wake_ms);
-    let guard = crate::memory::start_guard(settings, &*boot.recorder, node.memory_pressure_hook())
-        .context("cannot start the memory guard")?;
+    let guard =
+        queen_host::memory::start_guard(settings, &*boot.recorder, node.memory_pressure_hook())
+            .context("cannot start the memory guard")?;
     Ok(OpenNode { node, _lock: lock, _memory_guard: guard })
+}
+
+/// Starts the node without its edges and stops it: everything in its logs is in the checkpoint then.
+pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Result<()> {
+    let mut settings = Settings::read(environment)?;
+    dir.to_str()
+        .ok_or_else(|| anyhow::anyhow!("{} is not UTF-8", dir.display()))?
+        .clone_into(&mut settings.dir);
+    settings.replicator = Replicator::Local;
+    let boot = Boot {
+        settings: &settings,
+        recorder: Arc::new(PrometheusBuilder::new().build_recorder()),
+        hooks: Hooks::default(),
+        address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+    };
+    open(&boot)?.stop()
 }
 
 impl start::Broker for OpenNode {
@@ -92,16 +108,6 @@ impl start::Broker for OpenNode {
     }
 }
 
-fn make_dir(dir: &Path) -> anyhow::Result<()> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.with_context(|| {
-        format!(
-            "QUEEN_RAFT_DIR={} cannot be made; name a directory you may write to",
-            dir.display()
-        )
-    })
-}
-
 /// Says what helps, before the line of a start that is refused for what the files are.
 fn advise(dir: &Path) {
     tracing::error!(
@@ -111,74 +117,17 @@ fn advise(dir: &Path) {
     );
 }
 
-/// Refuses what `queen relayout` has not finished: the rest of the messages is not in it, and the next run would remove it.
-///
-/// # Errors
-/// The text of the FATAL line.
-pub(crate) fn check_finished(dir: &Path) -> anyhow::Result<()> {
-    if crate::restore::is_unfinished(dir) {
-        bail!("{} holds an unfinished `queen restore`: run the same command again", dir.display());
-    }
-    if dir.join(queen_relayout::MARK).exists() {
-        bail!(
-            "{} is the unfinished work of `queen relayout`: run the same command again, or remove the directory",
-            dir.display()
-        );
-    }
-    Ok(())
-}
-
-/// Entries that a directory without data may have.
-pub(crate) const USUAL: [&str; 3] = ["lost+found", "queen.lock", "ballast"];
-
-/// Warns before a data directory is begun among the files of something else: the name may be wrong.
-fn warn_of_others(dir: &Path) -> anyhow::Result<()> {
-    if ["qlog", "store", queen_raft::DIR].iter().any(|name| dir.join(name).exists()) {
-        return Ok(());
-    }
-    let listed = || format!("{} cannot be listed", dir.display());
-    let mut others = Vec::new();
-    for entry in std::fs::read_dir(dir).with_context(listed)? {
-        let name = entry.with_context(listed)?.file_name().to_string_lossy().into_owned();
-        if !USUAL.contains(&&*name) {
-            others.push(name);
-        }
-    }
-    others.sort();
-    if let Some(first) = others.first() {
-        tracing::warn!(
-            dir = %dir.display(),
-            "QUEEN_RAFT_DIR holds no node's data but {} other files, {first:?} among them: a new data directory is begun there",
-            others.len()
-        );
-    }
-    Ok(())
-}
-
-/// Takes the directory for this process.
-fn lock(dir: &Path) -> anyhow::Result<File> {
-    let path = dir.join("queen.lock");
-    let mut options = OpenOptions::new();
-    options.create(true).truncate(false).write(true).mode(0o600);
-    let file = open_plain(&path, &mut options);
-    let file = file.with_context(|| format!("{} cannot be opened", path.display()))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(std::fs::TryLockError::WouldBlock) => {
-            bail!("QUEEN_RAFT_DIR={} is in use by another process", dir.display())
-        }
-        Err(std::fs::TryLockError::Error(error)) => {
-            Err(error).with_context(|| format!("{} cannot be locked", path.display()))
-        }
-    }
-}
-
 /// What the node is a member of.
 fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOptions>> {
     if settings.replicator == Replicator::Local {
         return Ok(None);
     }
-    let peers = settings.peers.0.clone();
+    let peers = settings
+        .peers
+        .0
+        .iter()
+        .map(|(id, peer)| (*id, Member::at(&peer.raft, &peer.http)))
+        .collect::<BTreeMap<_, _>>();
     // A single voter has the same defaults, because members may be added while it runs.
     let or =
         |given: u64, default: u64| Duration::from_millis(if given == 0 { default } else { given });
@@ -244,7 +193,7 @@ fn storage(settings: &Settings) -> StorageOptions {
     storage.dlq_max_rows = settings.dlq_max_rows;
     storage.dlq_max_bytes = settings.dlq_max_bytes;
     storage.dlq_max_age_s = settings.dlq_max_age_s;
-    storage.memory_limit_bytes = crate::memory::limit_bytes(settings);
+    storage.memory_limit_bytes = queen_host::memory::limit_bytes(settings);
     storage.log_keep_bytes = settings.log_keep_bytes;
     storage.member_hold_percent = settings.member_hold_disk_pct.0;
     storage
@@ -265,7 +214,7 @@ fn options(settings: &Settings, dir: PathBuf) -> anyhow::Result<NodeOptions> {
         precreate: settings.precreate,
         drop_behind_bytes: settings.drop_behind_mb << 20,
         fsync_threads: size(settings.fsync_threads),
-        fd_cache: size(crate::descriptors::log_files_max(settings.fd_cache)),
+        fd_cache: size(queen_host::descriptors::log_files_max(settings.fd_cache)),
         ..queen_qlog::Options::new(dir.join("qlog"))
     };
     let cluster = cluster(settings, &dir)?;

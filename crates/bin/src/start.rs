@@ -19,13 +19,19 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use metrics_exporter_prometheus::PrometheusRecorder;
 use queen_broker::{Broker as RealBroker, End};
-use queen_dash::history::History;
-use queen_dash::history::queues::QueueHistory;
+use queen_config::{Environment, Replicator, Settings, show};
 use queen_front::serve;
+use queen_history::History;
+use queen_history::queues::QueueHistory;
+use queen_host::descriptors;
+use queen_host::usage::resident_bytes;
 use queen_http::{
     App, AppOptions, Gate, HttpMetrics, HttpStats, KvLimits, KvRates, LoadLimits, NodeHistory,
     Rate, ServeOptions, SubscribeDefault, TimerLimits,
 };
+use queen_telemetry::metrics::NodeMetrics;
+use queen_telemetry::sampler::Sampler;
+use queen_telemetry::sampler::queues::QueueSampler;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -33,12 +39,7 @@ use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
 use crate::auth::Auth;
-use crate::config::{Environment, Replicator, Settings, show};
-use crate::descriptors;
-use crate::metrics::{NodeMetrics, resident_bytes};
 use crate::runtime::{self, Hooks};
-use crate::sampler::Sampler;
-use crate::sampler::queues::QueueSampler;
 
 /// How long a request body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -289,7 +290,7 @@ fn serve_options(settings: &Settings) -> ServeOptions {
 
 fn load_limits(settings: &Settings) -> LoadLimits {
     let mut limits = LoadLimits::default();
-    limits.memory_bytes = crate::memory::limit_bytes(settings);
+    limits.memory_bytes = queen_host::memory::limit_bytes(settings);
     limits.heavy_reads_max = u32::try_from(settings.heavy_reads_max).unwrap_or(u32::MAX);
     limits.parked_pops_max = u32::try_from(settings.parked_pops_max).unwrap_or(u32::MAX);
     limits
@@ -424,7 +425,7 @@ impl Signals {
 
 #[expect(clippy::exit, reason = "the main thread is loading or stopping and cannot be asked")]
 fn exit(code: i32) -> ! {
-    crate::logging::flush();
+    queen_telemetry::logging::flush();
     std::process::exit(code)
 }
 

@@ -9,7 +9,7 @@
 //! - A3: what a module imports is embedded, and everything in `page/` is.
 #![forbid(unsafe_code)]
 
-pub mod history;
+pub use queen_history as history;
 
 use std::sync::LazyLock;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use queen_dash::history::queues::{QueueCount, QueueRow};
+use queen_history::queues::{QueueCount, QueueRow};
 use queen_record::ids::Tenant;
 
 /// Queues that are remembered; of others nothing is known.

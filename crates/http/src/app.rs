@@ -16,11 +16,11 @@ use hyper::body::Body;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode};
 use queen_api::{Admission, Api, CallError, Health, Place, RequestId};
+use queen_auth::{Denied, Level};
 use queen_record::ids::Tenant;
 use tracing::debug;
 
 use crate::attempt::{self, Attempt};
-use crate::auth::{Denied, Level};
 use crate::binary::GroupReader;
 use crate::body::{self, BodyBudget, BodyLimit};
 use crate::budget::{AnswerBudget, FREE_BYTES, MIRROR_BYTES_MAX, Room, Taker};
@@ -607,6 +607,3 @@ impl<A: Api> App<A> {
 fn may_go_on(parts: &Parts, route: &Route, attempt: &mut Attempt) -> bool {
     !attempt::is_forwarded(&parts.headers) && route.may_repeat() && attempt.is_lost()
 }
-
-#[cfg(test)]
-mod tests;

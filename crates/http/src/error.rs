@@ -8,10 +8,10 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 use queen_api::CallError;
+use queen_auth::Denied;
 use queen_model::{Flag, Refusal};
 
 use crate::answer::AnswerBody;
-use crate::auth::Denied;
 use crate::budget::Room;
 use crate::forward;
 use crate::json::Json;

@@ -26,7 +26,6 @@ mod activity;
 mod answer;
 mod app;
 mod attempt;
-mod auth;
 mod binary;
 mod body;
 mod budget;
@@ -52,15 +51,15 @@ mod warning;
 
 pub use activity::{Activity, Served};
 pub use app::App;
-pub use auth::{
-    Accepted, Algorithm, AuthError, AuthOptions, Authenticator, Denied, Identity, JwksOptions,
-    Keeper, Role, RoleNames, Roles, UnknownAlgorithm,
-};
 pub use gate::Gate;
 pub use guard::LoadLimits;
 pub use metrics::HttpMetrics;
 pub use openapi::{document_text as api_document, markdown as api_markdown};
 pub use options::{AppOptions, KvLimits, ServeOptions, Source, SubscribeDefault, TimerLimits};
+pub use queen_auth::{
+    Accepted, Algorithm, AuthError, AuthOptions, Authenticator, Denied, Identity, JwksOptions,
+    Keeper, Role, RoleNames, Roles, UnknownAlgorithm,
+};
 pub use rates::{KvRates, Rate};
 pub use routes::history::NodeHistory;
 pub use server::overflow::OVERFLOW_CONNECTIONS_MAX;

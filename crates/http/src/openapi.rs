@@ -9,16 +9,15 @@ mod page;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use queen_auth::Level;
 use serde_json::{Map, Value, json};
 
-use crate::auth::Level;
 use crate::routes::{RouteSpec, TABLE};
 use components::COMPONENTS;
 pub(crate) use describe::describe;
 use describe::{Body, Described};
 use notation::schema;
 use notes::notes;
-
 pub use page::markdown;
 
 /// Failures that every route may answer, and what they mean.

@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::auth::Authenticator;
+use queen_auth::Authenticator;
+
 use crate::metrics::HttpMetrics;
 use crate::rates::KvRates;
 use crate::routes::history::NodeHistory;

@@ -2,11 +2,12 @@
 
 use std::fmt::Write;
 
+use queen_auth::Level;
+
 use super::FAILURES;
 use super::components::COMPONENTS;
 use super::describe::describe;
 use super::notes::notes;
-use crate::auth::Level;
 use crate::routes::TABLE;
 
 /// The reference of all routes as Markdown.

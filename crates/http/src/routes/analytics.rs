@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use queen_api::Api;
-use queen_dash::history::queues::{QueueCount, QueueRow};
-use queen_dash::history::{Count, Gauge, Level, Row};
+use queen_history::queues::{QueueCount, QueueRow};
+use queen_history::{Count, Gauge, Level, Row};
 
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use queen_api::{Api, Member};
-use queen_dash::history::queues::{QueueHistory, QueueRow};
-use queen_dash::history::{DiskUsage, History, Row};
+use queen_history::queues::{QueueHistory, QueueRow};
+use queen_history::{DiskUsage, History, Row};
 use queen_record::ids::Micros;
 use serde::Deserialize;
 use tokio::task::JoinSet;

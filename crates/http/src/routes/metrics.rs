@@ -8,7 +8,7 @@ mod stuck;
 use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::Api;
-use queen_dash::history::queues::QueueCount;
+use queen_history::queues::QueueCount;
 
 use crate::app::Call;
 use crate::error::{self, Answer};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{Api, PushAnswer, PushBatch, PushItem, PushStatus, escaped_len};
-use queen_dash::history::queues::QueueCount;
+use queen_history::queues::QueueCount;
 use queen_model::TRANSACTION_ID_BYTES_MAX;
 use queen_record::frame::Frames;
 use queen_record::ids::Uuid;

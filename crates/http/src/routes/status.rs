@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{Api, Counts, DeadLetterQuery, QueueSummary};
-use queen_dash::history::{Count, Gauge, Row};
+use queen_history::{Count, Gauge, Row};
 use queen_record::ids::Micros;
 
 use crate::app::Call;

@@ -5,7 +5,8 @@
 
 use std::sync::LazyLock;
 
-use crate::auth::Level;
+use queen_auth::Level;
+
 use Effect::{Changes, Reads};
 use Level::{Admin, Public, ReadOnly, ReadWrite, WriteOnly};
 

@@ -11,7 +11,7 @@ use queen_api::{
     RollbackReason, TimerAction, TimerOp, TimerResult, Transaction, TransactionAck,
     TransactionAnswer, escaped_len,
 };
-use queen_dash::history::queues::QueueCount;
+use queen_history::queues::QueueCount;
 use queen_record::ids::Uuid;
 
 use crate::app::Call;

@@ -11,9 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::error::{Answer, ApiError};
-
-/// The most connections that are open beyond [`crate::ServeOptions::connections_max`].
-pub const OVERFLOW_CONNECTIONS_MAX: u32 = 48;
+pub use queen_api::OVERFLOW_CONNECTIONS_MAX;
 /// How long an overflow connection may be silent.
 pub(super) const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// How long a request waits while others use all slots that are not reserved for probes.

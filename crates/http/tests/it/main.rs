@@ -1,6 +1,7 @@
 //! The routes over a real listener, with a scripted broker behind them.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking, as tests do")]
 
+mod access;
 mod auth;
 mod backup;
 mod binary;
@@ -14,7 +15,6 @@ mod fake_reads;
 mod fake_switches;
 mod group_reads;
 mod hostile;
-mod jwks;
 mod kv;
 mod life;
 mod locks;

@@ -168,7 +168,7 @@ fn https_is_spoken_with_the_certificates_of_the_system() {
 
 /// TLS in front of a node, and where its keys lie.
 fn tls_before(node: String) -> (String, String) {
-    let keys = Path::new(env!("CARGO_MANIFEST_DIR")).join("../http/tests/keys");
+    let keys = Path::new(env!("CARGO_MANIFEST_DIR")).join("../auth/tests/keys");
     let chain = vec![CertificateDer::from_pem_file(keys.join("tls.crt.pem")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(keys.join("tls.pem")).unwrap();
     let provider = Arc::new(crypto::ring::default_provider());

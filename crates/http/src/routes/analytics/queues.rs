@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::Api;
-use queen_dash::history::queues::{QueueCount, QueueRow};
+use queen_history::queues::{QueueCount, QueueRow};
 
 use crate::app::Call;
 use crate::error::{self, Answer, ApiError};

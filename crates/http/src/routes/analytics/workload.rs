@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{Api, QueueSummary};
-use queen_dash::history::queues::{QueueCount, QueueRow};
+use queen_history::queues::{QueueCount, QueueRow};
 
 use super::queues::{counts, lag, parked, steps};
 use crate::app::Call;

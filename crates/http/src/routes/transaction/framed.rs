@@ -4,7 +4,7 @@ use bytes::Bytes;
 use queen_api::{
     Api, FramedGroup, PushBatch, Rollback, RollbackReason, Transaction, TransactionAnswer,
 };
-use queen_dash::history::queues::QueueCount;
+use queen_history::queues::QueueCount;
 use queen_record::frame::Frames;
 
 use super::body::{Bundle, Shape};

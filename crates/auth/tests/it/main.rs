@@ -1,0 +1,4 @@
+//! Authentication against a local identity provider.
+#![cfg(test)]
+
+mod jwks;

@@ -1,0 +1,155 @@
+//! The memory guard: finds the limit, fits defaults to it, and tells the broker how close the process is to it.
+
+mod cgroup;
+
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+use metrics::Recorder;
+use queen_api::MemoryPressure;
+use queen_config::{Environment, Settings};
+
+use crate::usage::{anonymous_bytes, approximate};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// A level ends this many percentage points below its threshold.
+const HYSTERESIS_PCT: u64 = 2;
+/// Memory above the default hard threshold, for work that was accepted before the guard reacted.
+const HEADROOM_MIB: u64 = 48;
+
+/// Reads the settings, with the effective memory limit and with defaults lowered to fit it.
+///
+/// # Errors
+/// A setting is invalid.
+pub fn fitted_settings(environment: &Environment) -> anyhow::Result<Settings> {
+    let mut settings = Settings::read(environment)?;
+    fit(&mut settings, environment, cgroup::limit_bytes());
+    Ok(settings)
+}
+
+fn fit(settings: &mut Settings, environment: &Environment, cgroup_bytes: Option<u64>) {
+    let Some(limit) = limit_bytes(settings).into_iter().chain(cgroup_bytes).min() else { return };
+    settings.memory_limit_bytes = limit;
+    let mib = limit >> 20;
+    let hard_pct = 100 - (100 * HEADROOM_MIB).div_ceil(mib.max(1)).min(25);
+    for (name, value, max) in [
+        ("QUEEN_MEMGUARD_HARD_PCT", &mut settings.memory_hard_pct, hard_pct),
+        ("QUEEN_MEMGUARD_SOFT_PCT", &mut settings.memory_soft_pct, hard_pct - 10),
+        ("QUEEN_RAFT_ADMIT_MAX_MB", &mut settings.admit_max_mb, mib / 32),
+        ("QUEEN_RAFT_LOG_CACHE_MB", &mut settings.log_cache_mb, mib / 8),
+        ("QUEEN_QLOG_DROP_BEHIND_MB", &mut settings.drop_behind_mb, mib / 4),
+        // A connection that pushes keeps about 100 kB of buffers.
+        ("QUEEN_MAX_CONNECTIONS", &mut settings.connections_max, (mib * 4).max(256)),
+        ("QUEEN_HEAVY_READS_MAX", &mut settings.heavy_reads_max, (mib / 32).max(4)),
+    ] {
+        if !environment.is_filled(name) {
+            *value = (*value).min(max.max(1));
+        }
+    }
+}
+
+/// The memory limit, if there is one.
+pub fn limit_bytes(settings: &Settings) -> Option<u64> {
+    Some(settings.memory_limit_bytes).filter(|bytes| *bytes > 0)
+}
+
+#[derive(Clone, Copy)]
+struct Thresholds {
+    limit_bytes: u64,
+    soft_pct: u64,
+    hard_pct: u64,
+}
+
+impl Thresholds {
+    fn level(self, current: MemoryPressure, used_bytes: u64) -> MemoryPressure {
+        let used_pct = used_bytes.saturating_mul(100) / self.limit_bytes;
+        let levels = [(MemoryPressure::Hard, self.hard_pct), (MemoryPressure::Soft, self.soft_pct)];
+        let reached = levels.into_iter().find(|(level, pct)| {
+            used_pct + if current >= *level { HYSTERESIS_PCT } else { 0 } >= *pct
+        });
+        reached.map_or(MemoryPressure::None, |(level, _)| level)
+    }
+}
+
+/// Starts the guard if there is a limit. It runs until the returned sender is dropped.
+///
+/// # Errors
+/// Its thread cannot be started.
+pub fn start_guard(
+    settings: &Settings,
+    recorder: &dyn Recorder,
+    publish: impl Fn(MemoryPressure) + Send + 'static,
+) -> std::io::Result<Option<Sender<()>>> {
+    let gauge = metrics::with_local_recorder(recorder, || {
+        let (limit, pressure) = ("queen_memory_limit_bytes", "queen_memory_pressure");
+        metrics::describe_gauge!(limit, "The memory limit; 0 if there is none");
+        metrics::describe_gauge!(pressure, "1: heavy reads are refused; 2: new data too");
+        metrics::gauge!(limit).set(approximate(settings.memory_limit_bytes));
+        metrics::gauge!(pressure)
+    });
+    let Some(limit_bytes) = limit_bytes(settings) else { return Ok(None) };
+    let (soft_pct, hard_pct) = (settings.memory_soft_pct, settings.memory_hard_pct);
+    if soft_pct > hard_pct {
+        tracing::warn!("QUEEN_MEMGUARD_SOFT_PCT has no effect above QUEEN_MEMGUARD_HARD_PCT");
+    }
+    if limit_bytes < 32 << 20 {
+        tracing::warn!(
+            "a memory limit of {limit_bytes} bytes is too low to accept writes: QUEEN_MEMORY_LIMIT_BYTES is in bytes"
+        );
+    }
+    let thresholds = Thresholds { limit_bytes, soft_pct, hard_pct };
+    let mut current = MemoryPressure::None;
+    let mut sample = move || {
+        let used_bytes = anonymous_bytes();
+        let level = thresholds.level(current, used_bytes);
+        // 0 is a failed reading.
+        if level != current && used_bytes > 0 {
+            current = level;
+            publish(level);
+            gauge.set(level as u8);
+            tracing::warn!(pressure = ?level, used_bytes, limit_bytes, "memory pressure changed");
+        }
+        if current != MemoryPressure::None {
+            queen_memory::release();
+        }
+    };
+    sample();
+    let (running, stopped) = channel();
+    std::thread::Builder::new().name("queen-memory".to_owned()).spawn(move || {
+        while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            sample();
+        }
+    })?;
+    Ok(Some(running))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_level_ends_two_points_below_its_threshold() {
+        let thresholds = Thresholds { limit_bytes: 1000, soft_pct: 80, hard_pct: 90 };
+        let mut current = MemoryPressure::None;
+        let levels = [799, 800, 899, 900, 880, 879, 780, 779, 5000, 1].map(|used| {
+            current = thresholds.level(current, used);
+            current as u8
+        });
+        assert_eq!(levels, [0, 1, 1, 2, 2, 1, 1, 0, 2, 0]);
+    }
+
+    #[test]
+    fn defaults_fit_the_lower_limit_and_explicit_values_stay() {
+        let pairs =
+            [("QUEEN_MEMORY_LIMIT_BYTES", "999999999999"), ("QUEEN_RAFT_ADMIT_MAX_MB", "99")];
+        let environment = Environment::new(pairs.map(|(name, value)| (name.into(), value.into())));
+        let mut settings = Settings::read(&environment).unwrap();
+        fit(&mut settings, &environment, None);
+        assert_eq!(settings.log_cache_mb, 512);
+        assert_eq!((settings.memory_soft_pct, settings.memory_hard_pct), (80, 90));
+        fit(&mut settings, &environment, Some(256 << 20));
+        assert_eq!((settings.log_cache_mb, settings.admit_max_mb), (32, 99));
+        assert_eq!(settings.connections_max, 1024);
+        assert_eq!((settings.memory_soft_pct, settings.memory_hard_pct), (71, 81));
+    }
+}

@@ -1,0 +1,94 @@
+//! Creates, checks and locks a data directory before it is opened.
+
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+
+use crate::examine::lock::{open_plain, resolved};
+
+/// Returns the resolved path of a node's directory, and the lock to hold while it runs.
+///
+/// # Errors
+/// The directory cannot be created, is in use, or holds the unfinished work of an offline command.
+pub fn acquire(path: &Path) -> anyhow::Result<(PathBuf, File)> {
+    let dir = resolved(path);
+    make_dir(&dir)?;
+    check_finished(&dir)?;
+    warn_of_others(&dir)?;
+    let lock = lock(&dir)?;
+    Ok((dir, lock))
+}
+
+fn make_dir(dir: &Path) -> anyhow::Result<()> {
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    made.with_context(|| {
+        format!(
+            "QUEEN_RAFT_DIR={} cannot be made; name a directory you may write to",
+            dir.display()
+        )
+    })
+}
+
+/// Refuses what `queen relayout` has not finished: the rest of the messages is not in it, and the next run would remove it.
+///
+/// # Errors
+/// The text of the FATAL line.
+pub(crate) fn check_finished(dir: &Path) -> anyhow::Result<()> {
+    if crate::restore::is_unfinished(dir) {
+        bail!("{} holds an unfinished `queen restore`: run the same command again", dir.display());
+    }
+    if dir.join(queen_relayout::MARK).exists() {
+        bail!(
+            "{} is the unfinished work of `queen relayout`: run the same command again, or remove the directory",
+            dir.display()
+        );
+    }
+    Ok(())
+}
+
+/// Entries that a directory without data may have.
+pub(crate) const USUAL: [&str; 3] = ["lost+found", "queen.lock", "ballast"];
+
+/// Warns before a data directory is begun among the files of something else: the name may be wrong.
+fn warn_of_others(dir: &Path) -> anyhow::Result<()> {
+    if ["qlog", "store", queen_raft::DIR].iter().any(|name| dir.join(name).exists()) {
+        return Ok(());
+    }
+    let listed = || format!("{} cannot be listed", dir.display());
+    let mut others = Vec::new();
+    for entry in std::fs::read_dir(dir).with_context(listed)? {
+        let name = entry.with_context(listed)?.file_name().to_string_lossy().into_owned();
+        if !USUAL.contains(&&*name) {
+            others.push(name);
+        }
+    }
+    others.sort();
+    if let Some(first) = others.first() {
+        tracing::warn!(
+            dir = %dir.display(),
+            "QUEEN_RAFT_DIR holds no node's data but {} other files, {first:?} among them: a new data directory is begun there",
+            others.len()
+        );
+    }
+    Ok(())
+}
+
+/// Takes the directory for this process.
+fn lock(dir: &Path) -> anyhow::Result<File> {
+    let path = dir.join("queen.lock");
+    let mut options = OpenOptions::new();
+    options.create(true).truncate(false).write(true).mode(0o600);
+    let file = open_plain(&path, &mut options);
+    let file = file.with_context(|| format!("{} cannot be opened", path.display()))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(std::fs::TryLockError::WouldBlock) => {
+            bail!("QUEEN_RAFT_DIR={} is in use by another process", dir.display())
+        }
+        Err(std::fs::TryLockError::Error(error)) => {
+            Err(error).with_context(|| format!("{} cannot be locked", path.display()))
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! The commands that work on the directory of a stopped node.
+#![forbid(unsafe_code)]
+
+pub mod directory;
+pub mod examine;
+pub mod promote;
+pub mod relayout;
+pub mod restore;

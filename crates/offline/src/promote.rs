@@ -1,0 +1,118 @@
+//! `queen promote-dir`: the directory of a node alone becomes that of a cluster whose only member it is.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use queen_broker::recover::Kind;
+use queen_cli::ended;
+use queen_cli::failure::Failure;
+use queen_cli::fatal;
+use queen_cli::output::Output;
+use queen_config::{Environment, is_address};
+use queen_io::{Disk, RealDisk, ScratchDisk};
+use queen_raft::Member;
+use queen_record::ids::EntryIndex;
+
+use crate::examine::{doctor, lock};
+
+/// Whose the directory becomes.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:
+  queen promote-dir /var/lib/queen/raft --node 1 --raft 10.0.0.11:7400 --http 10.0.0.11:6632
+
+The node must be stopped; take a copy or a backup first, since there is no way back. Set QUEEN_ENCRYPTION_KEY as for a start,
+where payloads are encrypted. Then start it with QUEEN_RAFT_REPLICATOR=openraft, the same number in QUEEN_RAFT_NODE_ID, and
+QUEEN_RAFT_PEERS; start the others empty with QUEEN_RAFT_JOIN=true, and add them (docs/cluster.md).
+
+Interrupted, the same command again finishes it. Exit code 0: the directory is a cluster's. 1: it is as it was, and a line
+says why. 2: the arguments are wrong.")]
+pub struct Args {
+    /// The data directory.
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// The node's number in its cluster.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    node: u64,
+    /// Where other members will reach its replication.
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    raft: String,
+    /// Where other members will reach its API.
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    http: String,
+}
+
+fn address(text: &str) -> Result<String, String> {
+    if is_address(text) { Ok(text.to_owned()) } else { Err("is not host:port".to_owned()) }
+}
+
+/// Starts and stops a single node on a directory, so that its checkpoint covers its logs.
+pub type Checkpoint = fn(&Path, &Environment) -> anyhow::Result<()>;
+
+/// Does it.
+pub fn run(args: &Args, environment: &Environment, checkpoint: Checkpoint) -> ExitCode {
+    ended(promote(args, environment, checkpoint))
+}
+
+fn promote(
+    args: &Args,
+    environment: &Environment,
+    checkpoint: Checkpoint,
+) -> Result<ExitCode, Failure> {
+    let dir = &*lock::resolved(&args.dir);
+    let said = |error: anyhow::Error| Failure::said(fatal::text(&error));
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    // A restored backup has a store and was never locked.
+    if lock::take(dir)?.is_none() && !doctor::target(dir, environment)?.store_dir().is_dir() {
+        let dir = dir.display();
+        return Err(Failure::said(format!("{dir} holds no node's data: nothing to promote")));
+    }
+    let kind = Kind::of(&*disk, dir).map_err(|error| Failure::said(error.to_string()))?;
+    if kind == Kind::Member {
+        let dir = dir.display();
+        return Err(Failure::said(format!("{dir} is a cluster's already: start it as it is")));
+    }
+    let raft = dir.join(queen_raft::DIR);
+    if raft.symlink_metadata().is_ok_and(|entry| !entry.is_dir()) {
+        return Err(Failure::said(format!(
+            "{} is a link or a file, but a cluster member needs a directory there: move it away and retry",
+            raft.display()
+        )));
+    }
+    checkpoint(dir, environment).map_err(said)?;
+    let _lock = lock::take(dir)?;
+    let applied = applied(&disk, dir, environment)?;
+    let member = Member::at(&*args.raft, &*args.http);
+    queen_raft::promote(&disk, dir, (args.node, member), applied)
+        .map_err(|error| Failure::said(error.to_string()))?;
+    let mut output = Output::new();
+    let (node, entry) = (args.node, applied.0);
+    output.line(&format!(
+        "{} is node {node} of a cluster now, its only member, at entry {entry}.",
+        dir.display()
+    ))?;
+    output.line(&format!(
+        "Start it with QUEEN_RAFT_REPLICATOR=openraft QUEEN_RAFT_NODE_ID={node}; then add the others to it."
+    ))?;
+    output.flush()?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What the checkpoint covers, which must be all there is.
+fn applied(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    environment: &Environment,
+) -> Result<(EntryIndex, u64), Failure> {
+    let over: Arc<dyn Disk> = Arc::new(ScratchDisk::new(disk.clone(), dir));
+    let opened = queen_doctor::start(&over, &doctor::target(dir, environment)?)
+        .map_err(|error| Failure::said(error.to_string()))?;
+    let (applied, durable) = (opened.state.applied(), opened.durable);
+    if applied != durable {
+        return Err(Failure::said(format!(
+            "the checkpoint of {} is at entry {durable}, its logs at {applied}: start and stop the node once, then ask again",
+            dir.display()
+        )));
+    }
+    Ok((applied, opened.state.term()))
+}

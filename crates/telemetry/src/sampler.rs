@@ -1,0 +1,192 @@
+//! Writes rows of the node's own history: what it served, and what it was like meanwhile.
+
+pub mod queues;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use queen_api::Api;
+use queen_history::{Count, DiskUsage, Gauge, History, Row};
+use queen_host::usage::{processor_us, resident_bytes, virtual_bytes};
+use queen_http::HttpStats;
+use queen_io::{Disk, RealDisk};
+use tokio::sync::oneshot;
+use tracing::warn;
+
+use self::queues::QueueSampler;
+use crate::metrics::NodeMetrics;
+
+/// Between two looks at how late timers are.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// What the rows are made of.
+pub struct Sampler {
+    /// Where the samples are stored.
+    pub history: Arc<History>,
+    /// The request counters.
+    pub stats: Arc<HttpStats>,
+    /// The node's metrics.
+    pub metrics: Arc<NodeMetrics>,
+    /// The data directory.
+    pub dir: PathBuf,
+    /// Time that one row covers.
+    pub every: Duration,
+}
+
+/// Counters as they were at the last row, in the order of [`Sampler::counters`].
+type Before = [u64; 12];
+
+impl Sampler {
+    /// Writes a row again and again, and those of queues with it; a last one when the other end of `stop` is dropped.
+    pub async fn run<A: Api>(
+        self,
+        mut queues: Option<QueueSampler<A>>,
+        mut stop: oneshot::Receiver<()>,
+    ) {
+        let (mut before, mut since) = (self.counters().map(|(_, value)| value), Instant::now());
+        let (mut looks, mut late, mut latest) = (0_u64, 0_u64, 0_u64);
+        let (mut all_looks, mut all_late) = (0_u32, Duration::ZERO);
+        loop {
+            let asked = Instant::now();
+            let is_last = tokio::time::timeout(LOOK, &mut stop).await.is_ok();
+            if !is_last {
+                let lag = asked.elapsed().saturating_sub(LOOK);
+                (all_looks, all_late) = (all_looks.saturating_add(1), all_late + lag);
+                self.metrics.lags((all_late / all_looks).as_secs_f64() * 1000.0);
+                let lag = u64::try_from(lag.as_micros()).unwrap_or(u64::MAX);
+                (looks, late, latest) = (looks + 1, late.saturating_add(lag), latest.max(lag));
+                if since.elapsed() < self.every {
+                    continue;
+                }
+            }
+            let late_each = late.checked_div(looks).unwrap_or(0);
+            let gauges = [(Gauge::LoopLagUs, late_each), (Gauge::LoopLagMostUs, latest)];
+            let minute = minute();
+            self.keep(minute, self.row(&mut before, since.elapsed(), &gauges)).await;
+            if let Some(queues) = &mut queues {
+                queues.keep(minute).await;
+            }
+            if is_last {
+                return;
+            }
+            (since, looks, late, latest) = (Instant::now(), 0, 0, 0);
+        }
+    }
+
+    fn counters(&self) -> [(Count, u64); 12] {
+        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let (stats, (user, system)) = (&*self.stats, processor_us());
+        [
+            (Count::PushRequests, of(&stats.push_requests)),
+            (Count::PushMessages, of(&stats.push_messages)),
+            (Count::PopRequests, of(&stats.pop_requests)),
+            (Count::PopMessages, of(&stats.pop_messages)),
+            (Count::PopLagMs, of(&stats.pop_lag_ms)),
+            (Count::AckRequests, of(&stats.ack_requests)),
+            (Count::AckMessages, of(&stats.ack_messages)),
+            (Count::AckFailed, of(&stats.ack_failed)),
+            (Count::DeadLettered, of(&stats.dead_lettered)),
+            (Count::Transactions, of(&stats.transaction_requests)),
+            (Count::CpuUserUs, user),
+            (Count::CpuSystemUs, system),
+        ]
+    }
+
+    fn row(&self, before: &mut Before, took: Duration, more: &[(Gauge, u64)]) -> Row {
+        let mut counts: Vec<(Count, u64)> = self.counters().into();
+        for ((_, value), before) in counts.iter_mut().zip(before) {
+            let now = std::mem::replace(before, *value);
+            *value = value.saturating_sub(now);
+        }
+        counts.push((Count::SampledMs, u64::try_from(took.as_millis()).unwrap_or(u64::MAX)));
+        // What the metrics say is what there is to know: nothing is measured twice.
+        let text = self.metrics.render();
+        let index = |kind| figure(&text, &format!("queen_raft_index{{kind=\"{kind}\"}}"));
+        let lag = index("committed").saturating_sub(index("applied"));
+        let mut gauges = more.to_vec();
+        gauges.extend([
+            (Gauge::ResidentBytes, resident_bytes()),
+            (Gauge::VirtualBytes, virtual_bytes()),
+            (Gauge::Parked, figure(&text, "queen_parked_long_polls")),
+            (Gauge::InFlight, figure(&text, "queen_raft_inflight")),
+            (Gauge::ApplyLag, lag),
+            (Gauge::LogBytes, figure(&text, "queen_raft_log_storage{kind=\"bytes\"}")),
+            (Gauge::LogFiles, figure(&text, "queen_raft_log_storage{kind=\"files\"}")),
+            (Gauge::PopLagMs, self.stats.pop_lag_most_ms.swap(0, Ordering::Relaxed)),
+        ]);
+        Row::of(&counts, &gauges)
+    }
+
+    async fn keep(&self, minute: u32, row: Row) {
+        let history = Arc::clone(&self.history);
+        let dir = self.dir.clone();
+        let add = move || {
+            // If the volume does not report its usage, the row has none.
+            let space = RealDisk.space(&dir).ok().flatten();
+            let usage = space.map(|space| {
+                DiskUsage::new(space.used, space.used.saturating_add(space.available))
+            });
+            history.add(minute, &row.with_disk(usage))
+        };
+        let kept = tokio::task::spawn_blocking(add).await;
+        if let Ok(Err(error)) = kept {
+            warn!("a row of this node's history is not kept: {error}");
+        }
+    }
+}
+
+/// Minutes since 1970.
+fn minute() -> u32 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u32::try_from(since.as_secs() / 60).unwrap_or(u32::MAX)
+}
+
+/// The value of a series; 0 when it is not there.
+fn figure(text: &str, series: &str) -> u64 {
+    let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    let whole = line.and_then(|value| value.split('.').next());
+    whole.and_then(|value| value.parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_are_found_in_the_text() {
+        let text = "# HELP a b\na_total 1\na 17\nb{kind=\"x\"} 2.5\n";
+        assert_eq!(
+            (figure(text, "a"), figure(text, "b{kind=\"x\"}"), figure(text, "c")),
+            (17, 2, 0)
+        );
+    }
+
+    #[test]
+    fn a_row_has_what_came_since_the_last() {
+        let stats = Arc::new(HttpStats::new());
+        let metrics = Arc::new(NodeMetrics::new(Arc::clone(&stats), "n"));
+        let directory = tempfile::tempdir().unwrap();
+        let history = History::open(&directory.path().join("local.db"), 1).unwrap();
+        let sampler = Sampler {
+            history: Arc::new(history),
+            stats: Arc::clone(&stats),
+            metrics,
+            dir: directory.path().into(),
+            every: Duration::from_mins(1),
+        };
+        let mut before = sampler.counters().map(|(_, value)| value);
+        stats.push_messages.fetch_add(3, Ordering::Relaxed);
+        let row = sampler.row(&mut before, Duration::from_mins(1), &[]);
+        assert_eq!((row.count(Count::PushMessages), row.count(Count::SampledMs)), (3, 60_000));
+        assert!(row.gauge(Gauge::ResidentBytes).last > 0);
+        let row = sampler.row(&mut before, Duration::from_mins(1), &[]);
+        assert_eq!(row.count(Count::PushMessages), 0);
+        // Something has run for longer than a tick by now.
+        let until = Instant::now() + Duration::from_mins(1);
+        while processor_us() == (0, 0) {
+            assert!(Instant::now() < until);
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Times as the API writes and reads them: UTC, to the microsecond.
+//!
+//! Read: see [`parse()`].
+//! Written: `YYYY-MM-DDTHH:MM:SSZ` (iso0), `….mmmZ` (iso3) and `….uuuuuuZ` (iso6). Calendar arithmetic is proleptic
+//! Gregorian over 400-year eras (H. Hinnant, "chrono-compatible low-level date algorithms").
+#![forbid(unsafe_code)]
+
+mod parse;
+
+use queen_record::ids::Micros;
+
+pub use parse::parse;
+
+const SECOND_US: i64 = 1_000_000;
+const DAY_S: i64 = 86_400;
+const ERA_DAYS: i64 = 146_097;
+/// 0000-03-01 to 1970-01-01.
+const EPOCH_DAYS: i64 = 719_468;
+/// 0000-01-01T00:00:00Z; an earlier time has no four-digit year and is shown as this one.
+const MICROS_MIN: i64 = -62_167_219_200_000_000;
+/// 9999-12-31T23:59:59.999999Z; a later time is shown as this one.
+const MICROS_MAX: i64 = 253_402_300_799_999_999;
+
+/// Appends the time with whole seconds; finer digits are cut.
+pub fn iso0(out: &mut Vec<u8>, time: Micros) {
+    seconds(out, time);
+    out.push(b'Z');
+}
+
+/// Appends the time with milliseconds; finer digits are cut.
+pub fn iso3(out: &mut Vec<u8>, time: Micros) {
+    let micros = seconds(out, time);
+    out.push(b'.');
+    digits(out, micros / 1000, 3);
+    out.push(b'Z');
+}
+
+/// Appends the time with microseconds.
+pub fn iso6(out: &mut Vec<u8>, time: Micros) {
+    let micros = seconds(out, time);
+    out.push(b'.');
+    digits(out, micros, 6);
+    out.push(b'Z');
+}
+
+/// Appends the time with the microsecond's digits that are not 0 at the end, and the offset `+00:00`.
+pub fn iso_offset(out: &mut Vec<u8>, time: Micros) {
+    let micros = seconds(out, time);
+    if micros != 0 {
+        out.push(b'.');
+        digits(out, micros, 6);
+        while out.last() == Some(&b'0') {
+            out.pop();
+        }
+    }
+    out.extend_from_slice(b"+00:00");
+}
+
+/// Appends everything before the fraction; returns the microseconds within the second.
+fn seconds(out: &mut Vec<u8>, time: Micros) -> i64 {
+    let micros = time.0.clamp(MICROS_MIN, MICROS_MAX);
+    let total = micros.div_euclid(SECOND_US);
+    let (days, second) = (total.div_euclid(DAY_S), total.rem_euclid(DAY_S));
+    let (year, month, day) = civil_from_days(days);
+    digits(out, year, 4);
+    out.push(b'-');
+    digits(out, month, 2);
+    out.push(b'-');
+    digits(out, day, 2);
+    out.push(b'T');
+    digits(out, second / 3600, 2);
+    out.push(b':');
+    digits(out, second / 60 % 60, 2);
+    out.push(b':');
+    digits(out, second % 60, 2);
+    micros.rem_euclid(SECOND_US)
+}
+
+/// Of one number.
+const DIGITS_MAX: usize = 6;
+
+/// Appends `value`, not negative, as exactly `width` digits.
+fn digits(out: &mut Vec<u8>, value: i64, width: usize) {
+    let (mut text, mut left) = ([b'0'; DIGITS_MAX], value);
+    let used = text.get_mut(..width.min(DIGITS_MAX)).unwrap_or_default();
+    for slot in used.iter_mut().rev() {
+        *slot += u8::try_from(left % 10).unwrap_or(0);
+        left /= 10;
+    }
+    out.extend_from_slice(used);
+}
+
+fn civil_from_days(days: i64) -> (i64, i64, i64) {
+    let shifted = days + EPOCH_DAYS;
+    let era = shifted.div_euclid(ERA_DAYS);
+    let day_of_era = shifted.rem_euclid(ERA_DAYS);
+    let year_of_era =
+        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    // The computed year starts in March, so that the leap day is its last one.
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
+    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
+    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_form_cuts_zeros() {
+        let text = |micros| {
+            let mut out = Vec::new();
+            iso_offset(&mut out, Micros(micros));
+            String::from_utf8(out).unwrap()
+        };
+        assert_eq!(text(1_790_072_130_123_400), "2026-09-22T10:15:30.1234+00:00");
+        assert_eq!(text(1_790_072_130_000_001), "2026-09-22T10:15:30.000001+00:00");
+        assert_eq!(text(1_790_072_130_000_000), "2026-09-22T10:15:30+00:00");
+    }
+
+    fn text(render: fn(&mut Vec<u8>, Micros), micros: i64) -> String {
+        let mut out = Vec::new();
+        render(&mut out, Micros(micros));
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn known_instants() {
+        assert_eq!(text(iso6, 0), "1970-01-01T00:00:00.000000Z");
+        assert_eq!(text(iso0, 1_790_932_443_512_887), "2026-10-02T09:14:03Z");
+        assert_eq!(text(iso3, 1_790_932_443_512_887), "2026-10-02T09:14:03.512Z");
+        assert_eq!(text(iso6, 1_790_932_443_512_887), "2026-10-02T09:14:03.512887Z");
+        assert_eq!(text(iso6, 951_782_400_000_000), "2000-02-29T00:00:00.000000Z");
+        assert_eq!(text(iso6, -1), "1969-12-31T23:59:59.999999Z");
+        assert_eq!(text(iso6, i64::MAX), "9999-12-31T23:59:59.999999Z");
+        assert_eq!(text(iso6, i64::MIN), "0000-01-01T00:00:00.000000Z");
+    }
+
+    #[test]
+    fn every_input_form() {
+        let day = 1_790_899_200_000_000;
+        let cases = [
+            ("2026-10-02", 0),
+            ("2026-10-02Z", 0),
+            ("2026-10-02T09:14", 33_240_000_000),
+            ("2026-10-02T09:14:03", 33_243_000_000),
+            ("2026-10-02T09:14:03Z", 33_243_000_000),
+            ("2026-10-02T09:14:03.5", 33_243_500_000),
+            ("2026-10-02T09:14:03.512887Z", 33_243_512_887),
+            ("2026-10-02T09:14:03.5128879Z", 33_243_512_887),
+            ("2026-10-02T09:14:03+02:00", 33_243_000_000 - 7_200_000_000),
+            ("2026-10-02T09:14-01:30", 33_240_000_000 + 5_400_000_000),
+        ];
+        for (input, expected) in cases {
+            assert_eq!(parse(input), Some(Micros(day + expected)), "{input}");
+        }
+        for input in [
+            "",
+            "now",
+            "2026",
+            "2026-13-01",
+            "2026-00-01",
+            "2026-02-29",
+            "2026-04-31",
+            "2026-10-02T",
+            "2026-10-02T9:14",
+            "2026-10-02T24:00",
+            "2026-10-02T09:60",
+            "2026-10-02T09:14:61",
+            "2026-10-02T09:14:03.",
+            "2026-10-02T09:14:03+24:00",
+            "2026-10-02T09:14:03Zx",
+            "１２３４-10-02",
+        ] {
+            assert_eq!(parse(input), None, "{input}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_written_time_reads_back(micros in MICROS_MIN..=MICROS_MAX) {
+            proptest::prop_assert_eq!(parse(&text(iso6, micros)), Some(Micros(micros)));
+        }
+
+        #[test]
+        fn any_text_is_read_without_a_panic(text in "\\PC{0,40}") {
+            proptest::prop_assert!(parse(&text).is_none() || text.contains(char::is_numeric));
+        }
+    }
+}
