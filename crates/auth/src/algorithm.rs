@@ -52,6 +52,10 @@ impl Algorithm {
         Self::ALL.into_iter().find(|algorithm| algorithm.name() == name)
     }
 
+    pub(super) fn of_library(named: jsonwebtoken::Algorithm) -> Option<Self> {
+        Self::ALL.into_iter().find(|algorithm| algorithm.name().parse().ok() == Some(named))
+    }
+
     pub(super) fn family(self) -> Family {
         match self {
             Self::Hs256 | Self::Hs384 | Self::Hs512 => Family::Hmac,

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use ring::{hmac, signature};
+use jsonwebtoken::crypto::rust_crypto::DEFAULT_PROVIDER;
+use jsonwebtoken::{AlgorithmFamily, DecodingKey};
 
 use crate::algorithm::{Accepted, Algorithm, Family};
-use crate::der::{self, Encoded};
 use crate::options::{AuthError, AuthOptions};
+use crate::pem;
 
 /// Bits of an RSA modulus: below, signatures can be forged; above, checking one costs too much.
 const RSA_BITS_MIN: usize = 2048;
@@ -46,11 +47,16 @@ impl PublicKey {
         key.try_into().map(Self::Ed25519).map_err(|_| "its Ed25519 key has not 32 bytes")
     }
 
-    fn pem(text: &str) -> Result<Self, &'static str> {
-        match der::read(text)? {
-            Encoded::Rsa { n, e } => Self::rsa(&n, &e),
-            Encoded::Ed25519(key) => Self::ed25519(&key),
+    pub(super) fn pem(text: &str) -> Result<Self, &'static str> {
+        let key = pem::read(text)?;
+        let bytes = key.try_get_as_bytes().map_err(|_| "its content is damaged")?;
+        if key.family() != AlgorithmFamily::Rsa {
+            return Self::ed25519(bytes);
         }
+        let numbers = (DEFAULT_PROVIDER.key_utils.rsa_pub_components_from_public_key)(bytes);
+        let (n, e) = numbers
+            .map_err(|_| "its RSA key is damaged, or has less than 2048 bits or more than 8192")?;
+        Self::rsa(&n, &e)
     }
 
     pub(super) fn family(&self) -> Family {
@@ -60,21 +66,11 @@ impl PublicKey {
         }
     }
 
-    /// Whether the signature is this key's, made with this algorithm.
-    pub(super) fn verifies(&self, algorithm: Algorithm, signed: &[u8], made: &[u8]) -> bool {
-        let rsa = match algorithm {
-            Algorithm::Rs256 => &signature::RSA_PKCS1_2048_8192_SHA256,
-            Algorithm::Rs384 => &signature::RSA_PKCS1_2048_8192_SHA384,
-            Algorithm::Rs512 => &signature::RSA_PKCS1_2048_8192_SHA512,
-            Algorithm::EdDsa => {
-                let Self::Ed25519(key) = self else { return false };
-                let key = signature::UnparsedPublicKey::new(&signature::ED25519, key);
-                return key.verify(signed, made).is_ok();
-            }
-            Algorithm::Hs256 | Algorithm::Hs384 | Algorithm::Hs512 => return false,
-        };
-        let Self::Rsa { n, e } = self else { return false };
-        signature::RsaPublicKeyComponents { n, e }.verify(rsa, signed, made).is_ok()
+    pub(super) fn decoding_key(&self) -> DecodingKey {
+        match self {
+            Self::Rsa { n, e } => DecodingKey::from_rsa_raw_components(n, e),
+            Self::Ed25519(key) => DecodingKey::from_ed_der(key),
+        }
     }
 }
 
@@ -87,22 +83,18 @@ fn without_zeros(number: &[u8]) -> &[u8] {
 #[derive(Debug)]
 pub(super) struct Keys {
     accepted: Accepted,
-    secret: Option<Secret>,
+    secret: Option<DecodingKey>,
     public: Option<Arc<PublicKey>>,
     /// Whether more public keys come from elsewhere.
     has_published: bool,
 }
-
-/// One secret, prepared for each algorithm; [`hmac::Key`] does not show it.
-#[derive(Debug)]
-struct Secret([hmac::Key; 3]);
 
 impl Keys {
     /// # Errors
     /// Key material that is none, or none for the accepted algorithm; names the variable.
     pub(super) fn new(options: &AuthOptions) -> Result<Self, AuthError> {
         let accepted = options.algorithm;
-        let secret = options.secret.as_deref().map(Secret::new).transpose()?;
+        let secret = options.secret.as_deref().map(secret_key).transpose()?;
         let public = options.public_key.as_deref().map(PublicKey::pem).transpose();
         let public = public.map_err(AuthError::PublicKey)?.map(Arc::new);
         let keys = Self { accepted, secret, public, has_published: options.jwks.is_some() };
@@ -138,8 +130,8 @@ impl Keys {
     }
 
     /// The algorithm of a token, when it is accepted and there can be a key for it.
-    pub(super) fn algorithm(&self, name: &str) -> Option<Algorithm> {
-        let algorithm = Algorithm::named(name)?;
+    pub(super) fn algorithm(&self, named: jsonwebtoken::Algorithm) -> Option<Algorithm> {
+        let algorithm = Algorithm::of_library(named)?;
         (self.accepted.takes(algorithm) && self.have(algorithm.family())).then_some(algorithm)
     }
 
@@ -156,35 +148,20 @@ impl Keys {
         self.public.clone().filter(|key| key.family() == algorithm.family())
     }
 
-    /// Whether the signature was made with the secret.
-    pub(super) fn secret_verifies(&self, algorithm: Algorithm, signed: &[u8], made: &[u8]) -> bool {
-        let key = self.secret.as_ref().and_then(|secret| secret.key(algorithm));
-        key.is_some_and(|key| hmac::verify(key, signed, made).is_ok())
+    pub(super) fn secret(&self) -> Option<&DecodingKey> {
+        self.secret.as_ref()
     }
 }
 
-impl Secret {
-    fn new(secret: &str) -> Result<Self, AuthError> {
-        if secret.trim().is_empty() {
-            return Err(AuthError::SecretIsBlank);
-        }
-        if secret.contains("-----BEGIN ") {
-            // Everybody has a public key: whoever takes it for a secret can sign.
-            return Err(AuthError::SecretIsPem);
-        }
-        let algorithms = [hmac::HMAC_SHA256, hmac::HMAC_SHA384, hmac::HMAC_SHA512];
-        Ok(Self(algorithms.map(|algorithm| hmac::Key::new(algorithm, secret.as_bytes()))))
+fn secret_key(secret: &str) -> Result<DecodingKey, AuthError> {
+    if secret.trim().is_empty() {
+        return Err(AuthError::SecretIsBlank);
     }
-
-    fn key(&self, algorithm: Algorithm) -> Option<&hmac::Key> {
-        let [sha256, sha384, sha512] = &self.0;
-        match algorithm {
-            Algorithm::Hs256 => Some(sha256),
-            Algorithm::Hs384 => Some(sha384),
-            Algorithm::Hs512 => Some(sha512),
-            _ => None,
-        }
+    if secret.contains("-----BEGIN ") {
+        // Everybody has a public key: whoever takes it for a secret can sign.
+        return Err(AuthError::SecretIsPem);
     }
+    DecodingKey::from_secret(secret.as_bytes()).map_err(|_| AuthError::SecretIsBlank)
 }
 
 #[cfg(test)]
@@ -228,7 +205,7 @@ mod tests {
         for (text, why) in [
             ("nonsense", "no PEM text"),
             ("-----BEGIN PUBLIC KEY-----\n-----END PUBLIC KEY-----", "damaged"),
-            ("-----BEGIN PUBLIC KEY-----\n!\n-----END PUBLIC KEY-----", "no PEM text"),
+            ("-----BEGIN PUBLIC KEY-----\n!\n-----END PUBLIC KEY-----", "damaged"),
             (&cut, "damaged"),
             (RSA_PRIVATE, "private key"),
             (EC_PUBLIC, "neither an RSA nor an Ed25519 key"),

@@ -15,13 +15,13 @@
 mod algorithm;
 mod claims;
 mod denied;
-mod der;
 mod fetch;
 mod key_set;
 mod keys;
 mod level;
 mod object;
 mod options;
+mod pem;
 mod published;
 mod role;
 mod skip;
@@ -32,6 +32,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use hyper::header::HeaderMap;
+use quick_cache::sync::Cache;
+use sha2::{Digest, Sha256};
 use tracing::warn;
 
 use algorithm::Family;
@@ -49,6 +51,7 @@ use token::Token;
 
 /// Bytes below which a secret can be guessed faster than its algorithm be broken (RFC 7518, 3.2).
 const SECRET_BYTES_MIN: usize = 32;
+const VERIFIED_TOKENS_MAX: usize = 32_768;
 
 /// Who calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,6 +67,8 @@ pub struct Identity {
 pub struct Authenticator {
     keys: Keys,
     published: Option<PublishedKeys>,
+    /// The public key that verified a token, by the token's hash. Verifying costs far more than a request.
+    verified: Cache<[u8; 32], Arc<PublicKey>>,
     rules: Rules,
     skip_paths: SkipPaths,
     /// Whether a token that never ends was told of.
@@ -84,7 +89,17 @@ impl Authenticator {
         let (published, keeper) = jwks.map(published::open).transpose()?.unzip();
         let skip_paths = SkipPaths::new(options.skip_paths);
         let has_warned = AtomicBool::new(false);
-        Ok((Self { keys, published, rules, skip_paths, has_warned }, keeper))
+        Ok((
+            Self {
+                keys,
+                published,
+                verified: Cache::new(VERIFIED_TOKENS_MAX),
+                rules,
+                skip_paths,
+                has_warned,
+            },
+            keeper,
+        ))
     }
 
     /// Whether a path needs no token.
@@ -98,16 +113,16 @@ impl Authenticator {
     /// Why its token is not accepted; never [`Denied::Level`], which is about a route.
     pub async fn identify(&self, headers: &HeaderMap, now: SystemTime) -> Result<Identity, Denied> {
         let token = Token::split(token::of_request(headers)?)?;
-        let algorithm = self.keys.algorithm(&token.algorithm).ok_or(Denied::Algorithm)?;
-        let (signed, signature) = (token.signed.as_bytes(), token.signature()?);
-        let fits = if algorithm.family() == Family::Hmac {
-            self.keys.secret_verifies(algorithm, signed, &signature)
+        let algorithm = self.keys.algorithm(token.algorithm).ok_or(Denied::Algorithm)?;
+        if algorithm.family() == Family::Hmac {
+            token.verify(self.keys.secret().ok_or(Denied::Algorithm)?)?;
         } else {
             let key = self.public_key(&token, algorithm).await.ok_or(Denied::KeyId)?;
-            key.verifies(algorithm, signed, &signature)
-        };
-        if !fits {
-            return Err(Denied::Signature);
+            let digest: [u8; 32] = Sha256::digest(token.text).into();
+            if self.verified.get(&digest).is_none_or(|signer| signer != key) {
+                token.verify(&key.decoding_key())?;
+                self.verified.insert(digest, key);
+            }
         }
         // A clock before 1970 is no reason to let expired tokens in: they are all from later.
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();

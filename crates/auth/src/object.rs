@@ -18,6 +18,7 @@ pub(super) struct Object(BTreeMap<String, Value>);
 pub(super) struct NoObject;
 
 impl Object {
+    #[cfg(test)]
     pub(super) fn read(bytes: &[u8]) -> Result<Self, NoObject> {
         serde_json::from_slice(bytes).map_err(|_| NoObject)
     }

@@ -81,7 +81,7 @@ impl AuthOptions {
             return Err(AuthError::SkipPath(path.clone()));
         }
         if let Some(jwks) = &self.jwks {
-            fetch::Target::parse(&jwks.url).map_err(AuthError::Url)?;
+            fetch::parse_url(&jwks.url).map_err(AuthError::Url)?;
         }
         Keys::new(self).map(drop)
     }

@@ -1,8 +1,8 @@
 //! From the `Authorization` header to the parts of a token, before anything in it is believed.
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use hyper::header::{AUTHORIZATION, HeaderMap};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Algorithm, DecodingKey, Header, crypto, dangerous, decode_header};
 
 use crate::Denied;
 use crate::object::Object;
@@ -10,18 +10,11 @@ use crate::object::Object;
 /// Bytes of a token at most. Directories that list a person's groups make tokens of several KiB.
 pub(super) const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// Header fields that name a key, or where to get one: a key from the token itself would prove nothing.
-const KEY_FIELDS: [&str; 4] = ["jwk", "jku", "x5c", "x5u"];
-
-/// A token taken apart.
-#[derive(Debug)]
+/// A token whose header was read.
 pub(super) struct Token<'a> {
-    pub(super) algorithm: String,
+    pub(super) algorithm: Algorithm,
     pub(super) key_id: Option<String>,
-    /// What the signature is about.
-    pub(super) signed: &'a str,
-    pub(super) payload: &'a str,
-    pub(super) signature: &'a str,
+    pub(super) text: &'a str,
 }
 
 /// The token of a request: with or without the scheme in front of it.
@@ -43,41 +36,45 @@ pub(super) fn of_request(headers: &HeaderMap) -> Result<&str, Denied> {
 }
 
 impl<'a> Token<'a> {
-    pub(super) fn split(token: &'a str) -> Result<Self, Denied> {
-        if token.len() > TOKEN_BYTES_MAX {
+    pub(super) fn split(text: &'a str) -> Result<Self, Denied> {
+        if text.len() > TOKEN_BYTES_MAX {
             return Err(Denied::Header);
         }
-        let (signed, signature) = token.rsplit_once('.').ok_or(Denied::Header)?;
-        let (header, payload) = signed.split_once('.').ok_or(Denied::Header)?;
-        if payload.contains('.') {
+        let header = decode_header(text).map_err(|error| match error.kind() {
+            // The library has no error kind for an algorithm that it does not know, such as `none`.
+            ErrorKind::Json(error) if error.to_string().starts_with("unknown variant") => {
+                Denied::Algorithm
+            }
+            _ => Denied::Header,
+        })?;
+        // A key from the token itself would prove nothing, and no `crit` extension is supported.
+        let Header { alg, kid, jwk: None, jku: None, x5c: None, x5u: None, crit: None, .. } =
+            header
+        else {
             return Err(Denied::Header);
-        }
-        let header = BASE64.decode(header).map_err(|_| Denied::Header)?;
-        let header = Object::read(&header).map_err(|_| Denied::Header)?;
-        let is_unfit = |name: &&str| header.value(name).is_some();
-        // `crit` lists extensions that a reader has to know, and this one knows none.
-        if KEY_FIELDS.iter().chain(&["crit"]).any(is_unfit) {
-            return Err(Denied::Header);
-        }
-        let text = |name: &str| header.text(name).map_err(|_| Denied::Header);
-        let algorithm = text("alg")?.ok_or(Denied::Header)?.to_owned();
-        let key_id = text("kid")?.map(str::to_owned);
-        Ok(Self { algorithm, key_id, signed, payload, signature })
+        };
+        Ok(Self { algorithm: alg, key_id: kid, text })
     }
 
-    pub(super) fn signature(&self) -> Result<Vec<u8>, Denied> {
-        BASE64.decode(self.signature).map_err(|_| Denied::Signature)
+    pub(super) fn verify(&self, key: &DecodingKey) -> Result<(), Denied> {
+        let (signed, signature) = self.text.rsplit_once('.').ok_or(Denied::Header)?;
+        match crypto::verify(signature, signed.as_bytes(), key, self.algorithm) {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(_) => Err(Denied::Signature),
+        }
     }
 
-    /// The claims as they were signed.
+    /// Call only after [`Token::verify`]. The library's own validation is not used, because it reads the system clock.
     pub(super) fn claims(&self) -> Result<Object, Denied> {
-        let payload = BASE64.decode(self.payload).map_err(|_| Denied::Claims)?;
-        Object::read(&payload).map_err(|_| Denied::Claims)
+        dangerous::insecure_decode_claims(self.text).map_err(|_| Denied::Claims)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+
     use super::*;
 
     fn request(values: &[&str]) -> Result<String, Denied> {
@@ -102,7 +99,7 @@ mod tests {
 
     fn header(json: &str) -> Result<(String, Option<String>), Denied> {
         let text = format!("{}.e30.c2ln", BASE64.encode(json));
-        Token::split(&text).map(|token| (token.algorithm, token.key_id))
+        Token::split(&text).map(|token| (format!("{:?}", token.algorithm), token.key_id))
     }
 
     #[test]

@@ -216,6 +216,7 @@ fn leader_problem(quorum_age: Option<Duration>, commit_stall: Option<Duration>) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::readiness::Moved;
 
     #[test]
     fn a_leader_that_cannot_commit_is_not_healthy() {

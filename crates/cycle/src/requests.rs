@@ -127,6 +127,8 @@ mod tests {
     use bytes::Bytes;
     use queen_model::CommandSpan;
 
+    use std::time::Duration;
+
     use super::*;
 
     const ID: Uuid = Uuid([7; 16]);

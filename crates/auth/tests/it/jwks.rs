@@ -178,6 +178,19 @@ async fn keys_of_both_kinds_by_id_or_alone() {
 }
 
 #[tokio::test]
+async fn a_cached_token_ends_when_its_key_id_gets_another_key() {
+    let provider = Provider::start(keys(&["a"])).await;
+    let authenticator = start(provider.options(), None);
+    check(&authenticator, "a", Some("a"), Ok(())).await;
+    let mut other = public("b");
+    other["kid"] = json!("a");
+    provider.publish(Answer::Keys(json!([other])));
+    // An unknown id makes the node fetch the keys again.
+    check(&authenticator, "b", Some("b"), Err(Denied::KeyId)).await;
+    check(&authenticator, "a", Some("a"), Err(Denied::Signature)).await;
+}
+
+#[tokio::test]
 async fn keys_are_exchanged() {
     let provider = Provider::start(keys(&["a"])).await;
     let authenticator = start(provider.options(), None);

@@ -174,6 +174,8 @@ impl Comparer {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[expect(clippy::unnecessary_wraps, reason = "as members answer it")]

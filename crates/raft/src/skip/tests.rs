@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use queen_cluster_types::Refused;
 use queen_io::SimDisk;
 use queen_io::sim::Explorer;
 use queen_model::{Append, AppendPayload, CommandSpan, Effect};
