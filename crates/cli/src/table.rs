@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use comfy_table::{CellAlignment, presets};
+
 use super::escape;
 
 /// A column's header, and the side its cells stand at.
@@ -42,22 +44,15 @@ impl Table {
         let head = self.columns.iter().map(|column| match column {
             Column::Text(name) | Column::Number(name) => (*name).to_owned(),
         });
-        let head: Vec<String> = head.collect();
-        let mut widths = vec![0_usize; head.len()];
-        for row in std::iter::once(&head).chain(&self.rows) {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = (*width).max(cell.chars().count());
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING).set_header(head).add_rows(&self.rows);
+        for (column, kind) in table.column_iter_mut().zip(self.columns) {
+            column.set_padding((0, 2));
+            if matches!(kind, Column::Number(_)) {
+                column.set_cell_alignment(CellAlignment::Right);
             }
         }
-        let line = |row: &Vec<String>| {
-            let cells = self.columns.iter().zip(&widths).zip(row);
-            let cells = cells.map(|((column, width), cell)| match column {
-                Column::Text(_) => format!("{cell:width$}"),
-                Column::Number(_) => format!("{cell:>width$}"),
-            });
-            cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-        };
-        std::iter::once(&head).chain(&self.rows).map(line).collect()
+        table.lines().map(|line| line.trim_end().to_owned()).collect()
     }
 }
 

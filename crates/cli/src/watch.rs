@@ -1,8 +1,10 @@
 //! Long work that says on standard error how far it is.
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
+
+use indicatif::ProgressBar;
 
 /// Between two looks at a terminal, and between two lines elsewhere.
 const TERMINAL_EVERY: Duration = Duration::from_millis(200);
@@ -18,21 +20,18 @@ pub fn watched<T: Send>(line: impl Fn(Duration) -> String, work: impl FnOnce() -
             let _done = done;
             work()
         });
-        let is_terminal = std::io::stderr().is_terminal();
-        let every = if is_terminal { TERMINAL_EVERY } else { LINE_EVERY };
-        let mut shown = 0;
+        let spinner = ProgressBar::new_spinner();
+        let every = if spinner.is_hidden() { LINE_EVERY } else { TERMINAL_EVERY };
         while waiting.recv_timeout(every) == Err(RecvTimeoutError::Timeout) {
             let line = line(started.elapsed());
-            let width = line.len();
-            // Nobody reads standard error: then there is nobody to tell.
-            let text = if is_terminal { format!("\r{line:shown$}") } else { format!("{line}\n") };
-            std::io::stderr().write_all(text.as_bytes()).unwrap_or_default();
-            shown = width;
+            if spinner.is_hidden() {
+                // Nobody reads standard error: then there is nobody to tell.
+                writeln!(std::io::stderr(), "{line}").unwrap_or_default();
+            }
+            spinner.set_message(line);
+            spinner.tick();
         }
-        if is_terminal && shown > 0 {
-            let blank = format!("\r{:shown$}\r", "");
-            std::io::stderr().write_all(blank.as_bytes()).unwrap_or_default();
-        }
+        spinner.finish_and_clear();
         worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }

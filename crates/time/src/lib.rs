@@ -1,21 +1,18 @@
 //! Times as the API writes and reads them: UTC, to the microsecond.
 //!
 //! Read: see [`parse()`].
-//! Written: `YYYY-MM-DDTHH:MM:SSZ` (iso0), `….mmmZ` (iso3) and `….uuuuuuZ` (iso6). Calendar arithmetic is proleptic
-//! Gregorian over 400-year eras (H. Hinnant, "chrono-compatible low-level date algorithms").
+//! Written: `YYYY-MM-DDTHH:MM:SSZ` (iso0), `….mmmZ` (iso3) and `….uuuuuuZ` (iso6).
 #![forbid(unsafe_code)]
 
 mod parse;
 
+use jiff::SignedDuration;
+use jiff::civil::date;
 use queen_record::ids::Micros;
 
 pub use parse::parse;
 
 const SECOND_US: i64 = 1_000_000;
-const DAY_S: i64 = 86_400;
-const ERA_DAYS: i64 = 146_097;
-/// 0000-03-01 to 1970-01-01.
-const EPOCH_DAYS: i64 = 719_468;
 /// 0000-01-01T00:00:00Z; an earlier time has no four-digit year and is shown as this one.
 const MICROS_MIN: i64 = -62_167_219_200_000_000;
 /// 9999-12-31T23:59:59.999999Z; a later time is shown as this one.
@@ -59,20 +56,19 @@ pub fn iso_offset(out: &mut Vec<u8>, time: Micros) {
 /// Appends everything before the fraction; returns the microseconds within the second.
 fn seconds(out: &mut Vec<u8>, time: Micros) -> i64 {
     let micros = time.0.clamp(MICROS_MIN, MICROS_MAX);
-    let total = micros.div_euclid(SECOND_US);
-    let (days, second) = (total.div_euclid(DAY_S), total.rem_euclid(DAY_S));
-    let (year, month, day) = civil_from_days(days);
-    digits(out, year, 4);
+    // Not through `Timestamp`, whose range ends a day before the year 9999 does.
+    let at = date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(SignedDuration::from_micros(micros));
+    digits(out, at.year().into(), 4);
     out.push(b'-');
-    digits(out, month, 2);
+    digits(out, at.month().into(), 2);
     out.push(b'-');
-    digits(out, day, 2);
+    digits(out, at.day().into(), 2);
     out.push(b'T');
-    digits(out, second / 3600, 2);
+    digits(out, at.hour().into(), 2);
     out.push(b':');
-    digits(out, second / 60 % 60, 2);
+    digits(out, at.minute().into(), 2);
     out.push(b':');
-    digits(out, second % 60, 2);
+    digits(out, at.second().into(), 2);
     micros.rem_euclid(SECOND_US)
 }
 
@@ -88,20 +84,6 @@ fn digits(out: &mut Vec<u8>, value: i64, width: usize) {
         left /= 10;
     }
     out.extend_from_slice(used);
-}
-
-fn civil_from_days(days: i64) -> (i64, i64, i64) {
-    let shifted = days + EPOCH_DAYS;
-    let era = shifted.div_euclid(ERA_DAYS);
-    let day_of_era = shifted.rem_euclid(ERA_DAYS);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    // The computed year starts in March, so that the leap day is its last one.
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]
