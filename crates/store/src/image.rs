@@ -25,6 +25,6 @@ mod walk;
 
 pub use scrub::ScrubPlace;
 
-pub(crate) use meta::page_len;
+pub(crate) use meta::{PAGE_LEN_MIN, page_len};
 pub(crate) use scrub::scrub;
 pub(crate) use verify::{Verified, verify};

@@ -31,7 +31,7 @@ use queen_state::{Keyspace, StoredRow};
 use crate::checkpoint::{Change, Checkpoint, IsSame, Loaded, MapBytes, Merged, OnRow, Written};
 use crate::directory::{MAKING, prepare};
 use crate::error::StoreError;
-use crate::image::{self, ScrubPlace, page_len};
+use crate::image::{self, PAGE_LEN_MIN, ScrubPlace, page_len};
 use crate::lmdb::{Env, EnvOptions, LmdbError, Table, Txn};
 use crate::seal::Seals;
 use crate::sums::{FORMAT, FORMAT_KEY, SUMS_KEY, Sums};
@@ -89,6 +89,8 @@ pub struct LmdbStore {
     deferred: Deferred,
     /// Length of the file as of the last transaction, free pages included.
     used_bytes: u64,
+    /// The page size of the file, once it is open.
+    page_len: usize,
     tuning: Tuning,
     seals: Seals,
     clock: SystemClock,
@@ -115,6 +117,7 @@ impl LmdbStore {
             format: FORMAT,
             deferred: Deferred::default(),
             used_bytes: 0,
+            page_len: PAGE_LEN_MIN,
             tuning: Tuning::default(),
             seals: Seals::new(),
             clock: SystemClock::new(),
@@ -132,6 +135,7 @@ impl LmdbStore {
             self.make()?;
         }
         let file = RealDisk.open(&self.file_path, OpenMode::Read).map_err(fault("open"))?;
+        self.page_len = page_len(&*file).map_err(fault("read"))?;
         self.file = Some(Arc::clone(&file));
         Ok((file, fresh))
     }
@@ -186,7 +190,7 @@ impl LmdbStore {
             let options = EnvOptions { map_bytes, tables_max: TABLES_MAX };
             Env::open(&self.directory, options).map_err(failed)?
         };
-        let used = env.used_pages().map_err(failed)?.saturating_mul(page_len() as u64);
+        let used = env.used_pages().map_err(failed)?.saturating_mul(self.page_len as u64);
         self.used_bytes = used;
         let needed = used.saturating_add(room).saturating_add(self.options.headroom_bytes);
         if needed > self.options.map_bytes && !self.tuning.is_map_fixed {
@@ -204,7 +208,7 @@ impl LmdbStore {
         room: Room,
         work: impl FnOnce(&mut Writer<'_>) -> Result<T, StoreError>,
     ) -> Result<(T, i64), StoreError> {
-        self.env(room.bytes())?;
+        self.env(room.bytes(self.page_len))?;
         let (Some(env), seals, path) = (&mut self.env, &self.seals, &self.file_path) else {
             return Err(StoreError::Poisoned);
         };

@@ -10,6 +10,8 @@
 //!
 //! The pad of the free tree is the page size, its flags say that keys are numbers (8).
 
+use queen_io::DiskFile;
+
 use super::bytes::{u16_at, u32_at, u64_at};
 
 const MAGIC: u32 = 0xBEEF_C0DE;
@@ -19,9 +21,19 @@ const NUMBER_KEYS: u16 = 0x08;
 /// Root of an empty tree.
 const NO_PAGE: u64 = u64::MAX;
 
-/// LMDB takes the system's page size, up to its own limit; a file from a system with another one is refused.
-pub(crate) fn page_len() -> usize {
-    rustix::param::page_size().min(0x8000)
+/// The smallest page size of any supported system.
+pub(crate) const PAGE_LEN_MIN: usize = 4096;
+/// LMDB's own limit.
+const PAGE_LEN_MAX: usize = 0x8000;
+
+/// The page size of a file, which is that of the system that created it. For an impossible one this returns the smallest, and
+/// [`Meta::decode`] then reports the damage.
+pub(crate) fn page_len(file: &dyn DiskFile) -> std::io::Result<usize> {
+    let mut field = [0; 4];
+    file.read_at(&mut field, 40)?;
+    let len = u32_at(&field, 0).unwrap_or(0) as usize;
+    let is_possible = len.is_power_of_two() && (PAGE_LEN_MIN..=PAGE_LEN_MAX).contains(&len);
+    Ok(if is_possible { len } else { PAGE_LEN_MIN })
 }
 
 /// Length of a tree record.
@@ -88,8 +100,8 @@ impl Meta {
             })
         })();
         let meta = meta.ok_or("has a damaged meta page")?;
-        if meta.free.pad as usize != page_len() {
-            return Err("has another page size than this system");
+        if meta.free.pad as usize != page.len() {
+            return Err("has a damaged page size");
         }
         let right = meta.free.flags == NUMBER_KEYS
             && (meta.main.flags, meta.main.pad) == (0, 0)

@@ -41,7 +41,7 @@ pub(super) struct Pages {
 impl Pages {
     pub(super) fn new(path: PathBuf, file: Arc<dyn DiskFile>) -> Result<Self, StoreError> {
         let len = file.len().map_err(StoreError::fault(&path, "length"))?;
-        let page_len = page_len();
+        let page_len = page_len(&*file).map_err(StoreError::fault(&path, "read"))?;
         let count = len / page_len as u64;
         let words = usize::try_from(count.div_ceil(64)).unwrap_or(usize::MAX);
         Ok(Self { path, file, page_len, count, met: vec![0; words], met_count: 0 })

@@ -21,7 +21,7 @@ use super::writer::{Writer, unsealed};
 use crate::checkpoint::{Change, Merged, Written};
 use crate::delta::{KeySet, PagesTouched, Pending, Place, SealedChange, batches, order, row_at};
 use crate::error::StoreError;
-use crate::image::{Verified, page_len};
+use crate::image::{PAGE_LEN_MIN, Verified};
 use crate::seal::{SEAL_LEN, Seals};
 use crate::sums::check_key;
 use crate::table::TableName;
@@ -84,11 +84,11 @@ impl Room {
     /// Counts a row: its leaf is copied and may be split in three, so may the branch above, and a long value has pages
     /// of its own.
     fn add(&mut self, stored_len: usize) {
-        self.pages += 5 + (stored_len / page_len()) as u64;
+        self.pages += 5 + (stored_len / PAGE_LEN_MIN) as u64;
     }
 
-    pub(super) fn bytes(self) -> u64 {
-        (self.pages + Self::BASE_PAGES).saturating_mul(page_len() as u64)
+    pub(super) fn bytes(self, page_len: usize) -> u64 {
+        (self.pages + Self::BASE_PAGES).saturating_mul(page_len as u64)
     }
 }
 
@@ -269,7 +269,7 @@ impl LmdbStore {
             touched.add(change.keyspace, &change.key, change.stored.as_ref().map_or(0, Vec::len));
             bytes += change.len() as u64;
         }
-        let pages_worth = bytes.saturating_mul(2) / page_len() as u64;
+        let pages_worth = bytes.saturating_mul(2) / self.page_len as u64;
         touched.pages <= self.tuning.pages_at_once.max(pages_worth)
     }
 
@@ -420,7 +420,7 @@ impl Merge {
     fn room(&self, tuning: &Tuning) -> Room {
         let mut room = Room::of_rows([tuning.slice_bytes]);
         room.pages += 5 * tuning.slice_rows() as u64;
-        room.pages += self.bytes / page_len() as u64;
+        room.pages += self.bytes / PAGE_LEN_MIN as u64;
         room
     }
 }

@@ -12,6 +12,7 @@ use super::*;
 use crate::suite::{Model, load, random_changes};
 
 mod deferred;
+mod page_size;
 
 const OPTIONS: LmdbOptions = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 4 << 20 };
 
