@@ -22,7 +22,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::shell::{self, Running, must};
 
@@ -61,7 +60,12 @@ impl Namespace {
     pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
         let entered = || -> anyhow::Result<T> {
             let file = File::open(place(self.holder))?;
-            move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
+            ensure!(cfg!(target_os = "linux"), "network namespaces need Linux");
+            #[cfg(target_os = "linux")]
+            rustix::thread::move_into_link_name_space(
+                file.as_fd(),
+                Some(rustix::thread::LinkNameSpaceType::Network),
+            )?;
             Ok(work())
         };
         let done = thread::scope(|scope| scope.spawn(entered).join());

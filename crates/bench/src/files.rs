@@ -6,8 +6,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use rustix::fs::{Advice, fadvise};
-
 /// Every file below a directory.
 fn files(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
@@ -51,7 +49,9 @@ pub(crate) fn evict(dir: &Path) -> anyhow::Result<()> {
     for path in files(dir)? {
         let file = File::open(path)?;
         file.sync_data()?;
-        fadvise(&file, 0, None, Advice::DontNeed)?;
+        anyhow::ensure!(cfg!(target_os = "linux"), "evicting the page cache needs Linux");
+        #[cfg(target_os = "linux")]
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
     }
     Ok(())
 }

@@ -1,16 +1,13 @@
-//! Memory and CPU time of this process.
+//! Memory and CPU time of this process. Without `/proc`, every memory figure is the size of the heap.
 
-/// Length of the system's ticks in which it counts processor time, µs: the same on every Linux.
-const TICK_US: u64 = 10_000;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::{TimeVal, TimeValLike};
 
-/// Processor time of the process and of the system for it, µs.
+/// User and system CPU time of the process, in microseconds; 0 if unknown.
 pub fn processor_us() -> (u64, u64) {
-    let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name in parentheses may hold anything; the state is the first field behind it.
-    let fields = text.rsplit_once(") ").map(|(_, rest)| rest.split(' ').skip(11));
-    let mut ticks = fields.into_iter().flatten().map(|field| field.parse::<u64>().unwrap_or(0));
-    let mut next = || ticks.next().unwrap_or(0) * TICK_US;
-    (next(), next())
+    let micros = |time: TimeVal| time.num_microseconds().unsigned_abs();
+    getrusage(UsageWho::RUSAGE_SELF)
+        .map_or((0, 0), |usage| (micros(usage.user_time()), micros(usage.system_time())))
 }
 
 /// A size as the value of a gauge.
@@ -19,12 +16,12 @@ pub fn approximate(bytes: u64) -> f64 {
     bytes as f64
 }
 
-/// Resident memory as the kernel counts it; 0 where it does not say.
+/// Resident memory as the kernel counts it.
 pub fn resident_bytes() -> u64 {
     memory("VmRSS:")
 }
 
-/// Resident memory that no file backs, so the kernel cannot reclaim it; 0 if unknown.
+/// Resident memory that no file backs, so the kernel cannot reclaim it.
 pub fn anonymous_bytes() -> u64 {
     memory("RssAnon:")
 }
@@ -36,7 +33,26 @@ pub fn virtual_bytes() -> u64 {
 
 fn memory(name: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    field_or_heap(&status, name)
+}
+
+fn field_or_heap(status: &str, name: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     let kib = line.and_then(|line| line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok());
-    kib.unwrap_or(0) * 1024
+    kib.map_or_else(queen_memory::in_use_bytes, |kib| kib * 1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: queen_memory::Allocator = queen_memory::Allocator;
+
+    #[test]
+    fn without_proc_the_heap_is_reported() {
+        let held = std::hint::black_box(vec![1_u8; 32 << 20]);
+        assert_eq!(field_or_heap("VmRSS:  3 kB", "VmRSS:"), 3072);
+        assert!(field_or_heap("", "VmRSS:") >= held.len() as u64);
+    }
 }

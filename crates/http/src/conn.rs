@@ -193,9 +193,9 @@ impl TimedStream {
         if self.stream.poll_read_ready(context).is_pending() {
             return Poll::Pending;
         }
-        // There are unread bytes, or the end. Priority data is not asked for, so this is about the end only.
+        // There are unread bytes, or the end. The readiness says which.
         let mut look = Context::from_waker(Waker::noop());
-        match pin!(self.stream.ready(Interest::PRIORITY)).poll(&mut look) {
+        match pin!(self.stream.ready(Interest::READABLE)).poll(&mut look) {
             Poll::Ready(Ok(found)) if !found.is_read_closed() => {}
             Poll::Ready(_) => return Poll::Ready(()),
             Poll::Pending => {}

@@ -4,17 +4,25 @@
 //! refused, not followed: a data directory holds none. So is everything else that is no regular file, without waiting
 //! for it: the open of a FIFO would wait for its other end. Interrupted calls are repeated.
 
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(any(test, not(target_os = "linux")))]
+mod portable;
+
 use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, ErrorKind, IoSliceMut};
-use std::num::NonZeroU64;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{Advice, FallocateFlags, OFlags};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::fs::OFlags;
+use rustix::io::Errno;
 
 use crate::disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
+#[cfg(target_os = "linux")]
+use linux as platform;
+#[cfg(not(target_os = "linux"))]
+use portable as platform;
 
 /// The operating system's files and directories.
 #[derive(Clone, Copy, Debug, Default)]
@@ -151,20 +159,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_at_nowait(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
-        let mut done = 0;
-        while let Some(rest) = buf.get_mut(done..).filter(|rest| !rest.is_empty()) {
-            let at = offset + done as u64;
-            let mut rest = [IoSliceMut::new(rest)];
-            match rustix::io::preadv2(&self.file, &mut rest, at, ReadWriteFlags::NOWAIT) {
-                Ok(0) => break,
-                Ok(read) => done += read,
-                Err(Errno::INTR) => {}
-                // Not in memory, or a file system that cannot tell.
-                Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS) => return Ok(None),
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(Some(done))
+        platform::read_cached(&self.file, buf, offset)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -176,7 +171,7 @@ impl DiskFile for RealFile {
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        Ok(rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len)?)
+        platform::reserve(&self.file, len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -188,9 +183,7 @@ impl DiskFile for RealFile {
     }
 
     fn forget_range(&self, offset: u64, len: u64) {
-        let Some(len) = NonZeroU64::new(len) else { return };
-        // A hint: a file system that does not take it changes nothing.
-        rustix::fs::fadvise(&self.file, offset, Some(len), Advice::DontNeed).unwrap_or(());
+        platform::evict(&self.file, offset, len);
     }
 }
 

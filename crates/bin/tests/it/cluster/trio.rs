@@ -24,7 +24,10 @@ pub(crate) struct Trio {
 /// An address of the loopback network that no other process of the tests uses.
 pub(crate) fn own_ip() -> String {
     // Without nextest, tests are threads of one process. Thread ids are unique on the machine.
+    #[cfg(target_os = "linux")]
     let id = rustix::thread::gettid().as_raw_nonzero().get();
+    #[cfg(not(target_os = "linux"))]
+    let id = std::process::id();
     format!("127.{}.{}.{}", 64 + (id >> 16) % 128, (id >> 8) & 255, id & 255)
 }
 
