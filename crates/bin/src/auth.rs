@@ -45,12 +45,12 @@ mod tests {
     fn read(pairs: &[(&str, &str)]) -> Result<Settings, String> {
         let all = pairs.iter().chain(&[("JWT_ENABLED", "true")]);
         let all = all.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Settings::read(&Environment::new(all)).map_err(|error| format!("{error:#}"))
+        Settings::read(&Environment::new(all).unwrap()).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
     fn where_nothing_is_set_the_defaults_count() {
-        let settings = Settings::read(&Environment::new([])).unwrap();
+        let settings = Settings::read(&Environment::new([]).unwrap()).unwrap();
         assert!(options(&settings) == AuthOptions::default());
     }
 
@@ -71,7 +71,7 @@ mod tests {
             let settings = read(pairs).unwrap_or_else(|error| panic!("{pairs:?}: {error}"));
             assert!(Auth::open(&settings).unwrap().0.is_some(), "{pairs:?}");
         }
-        let off = Settings::read(&Environment::new([])).unwrap();
+        let off = Settings::read(&Environment::new([]).unwrap()).unwrap();
         assert!(Auth::open(&off).unwrap().0.is_none());
     }
 

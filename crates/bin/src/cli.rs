@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use queen_cli as client;
-use queen_config::{Environment, show};
+use queen_config::{Environment, Flags, show};
 use queen_offline::{examine, promote, relayout, restore};
 use queen_telemetry::logging;
 
@@ -16,7 +16,7 @@ use crate::{node, start};
 
 const TEACH: &str = r#"Run one:
 
-  QUEEN_RAFT_DIR=./queen-data queen
+  queen --data-dir ./queen-data
 
 Push a message, see the queues, take it:
 
@@ -37,7 +37,7 @@ Look after it:
   curl localhost:6632/health
   curl localhost:6632/metrics/prometheus
 
-Settings are environment variables, read once at start. Those that matter first:
+Settings come from --config FILE, the environment and flags; the later one wins. The main variables:
 
   PORT                       HTTP port (6632)
   QUEEN_BIND_ADDR            address to listen on (0.0.0.0); 127.0.0.1 for this machine only
@@ -62,6 +62,42 @@ why."#;
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
+    /// Read settings from a TOML file.
+    #[arg(long, global = true, value_name = "FILE", help_heading = SETTINGS)]
+    config: Option<PathBuf>,
+    /// HTTP port to listen on.
+    #[arg(long, global = true, help_heading = SETTINGS)]
+    port: Option<u16>,
+    /// Data directory.
+    #[arg(long, global = true, value_name = "DIR", help_heading = SETTINGS)]
+    data_dir: Option<String>,
+}
+
+const SETTINGS: &str = "Broker settings";
+
+/// Why a command cannot use the given flags. If they were ignored, it would work on another node than the user named.
+fn unused_flags(command: Option<&Command>, flags: &Flags) -> Option<&'static str> {
+    let names_node = flags.port.is_some() || flags.data_dir.is_some();
+    match command? {
+        Command::Config { markdown: false } => None,
+        Command::Restore(_)
+        | Command::Relayout(_)
+        | Command::PromoteDir(_)
+        | Command::Examine(_) => names_node
+            .then_some("this command takes its directory as an argument, not --data-dir or --port"),
+        _ => (names_node || flags.config.is_some()).then_some(
+            "--config, --port and --data-dir configure a broker; client commands take --url",
+        ),
+    }
+}
+
+/// The settings of a command that has no log, with their warnings on standard error.
+fn command_settings(flags: &Flags) -> anyhow::Result<Environment> {
+    let environment = Environment::of_process(flags)?;
+    for warning in environment.warnings() {
+        client::note(&warning);
+    }
+    Ok(environment)
 }
 
 #[derive(Debug, Subcommand)]
@@ -102,7 +138,11 @@ enum Command {
 
 /// Does what the command line says; an error is the text of the FATAL line.
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
-    let command = Cli::parse().command;
+    let Cli { command, config, port, data_dir } = Cli::parse();
+    let flags = Flags { config, port, data_dir };
+    if let Some(reason) = unused_flags(command.as_ref(), &flags) {
+        Cli::command().error(clap::error::ErrorKind::ArgumentConflict, reason).exit();
+    }
     if command.is_some() {
         // The offline tools open as many files as a node does.
         queen_host::descriptors::raise();
@@ -110,17 +150,17 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     match command {
         Some(Command::Client(command)) => return Ok(client::run(&command)),
         Some(Command::Examine(command)) => {
-            return Ok(examine::run(&command, &Environment::of_process()));
+            return Ok(examine::run(&command, &command_settings(&flags)?));
         }
-        Some(Command::Restore(args)) => return Ok(restore::run(&args, &Environment::of_process())),
+        Some(Command::Restore(args)) => return Ok(restore::run(&args, &command_settings(&flags)?)),
         Some(Command::PromoteDir(args)) => {
-            return Ok(promote::run(&args, &Environment::of_process(), node::checkpoint));
+            return Ok(promote::run(&args, &command_settings(&flags)?, node::checkpoint));
         }
         Some(Command::Relayout(args)) => {
-            return Ok(relayout::run(&args, &Environment::of_process()));
+            return Ok(relayout::run(&args, &command_settings(&flags)?));
         }
         None => {
-            let environment = Environment::of_process();
+            let environment = Environment::of_process(&flags)?;
             let settings = queen_host::memory::fitted_settings(&environment)?;
             logging::start(&settings)?;
             queen_telemetry::panics::abort_on_panic();
@@ -140,11 +180,8 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Api { markdown: false }) => print(&queen_http::api_document())?,
         Some(Command::Config { markdown: true }) => print(&show::markdown())?,
         Some(Command::Config { markdown: false }) => {
-            let environment = Environment::of_process();
+            let environment = command_settings(&flags)?;
             print(&show::table(&queen_host::memory::fitted_settings(&environment)?, &environment))?;
-            if let Some(unknown) = environment.unknown() {
-                client::note(&unknown);
-            }
         }
     }
     Ok(ExitCode::SUCCESS)

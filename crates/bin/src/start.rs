@@ -111,8 +111,8 @@ fn announce(settings: &Settings, environment: &Environment) {
     for (area, line) in show::areas(settings) {
         info!("{area}: {line}");
     }
-    if let Some(unknown) = environment.unknown() {
-        warn!("{unknown}");
+    for warning in environment.warnings() {
+        warn!("{warning}");
     }
 }
 
@@ -460,7 +460,7 @@ mod tests {
     fn settings() -> Settings {
         let pairs = [("PORT", "0"), ("QUEEN_BIND_ADDR", "127.0.0.1"), ("QUEEN_HTTP_THREADS", "1")];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Settings::read(&Environment::new(pairs)).unwrap()
+        Settings::read(&Environment::new(pairs).unwrap()).unwrap()
     }
 
     fn node(settings: &Settings) -> Node<'_> {

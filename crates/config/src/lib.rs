@@ -1,17 +1,20 @@
-//! The one table of settings: names, defaults, ranges, meaning; and the struct that the program works with.
+//! Reads and validates the settings.
 //!
-//! Only this module reads the environment. A value is parsed by its field's type ([`values`]); a default is
-//! written as an operator would write it and parsed the same way. Unset and, except for texts, empty mean the
-//! default. A number outside its range is moved to the nearer end; a value that does not parse stops the start.
+//! `table` declares each setting, `source` merges the places that give it a value, and `values` parses that value. A number
+//! outside its range is clamped with a warning; a value that does not parse refuses the start.
 #![forbid(unsafe_code)]
 
 pub mod auth;
+mod file;
+mod names;
+mod normalize;
 pub mod show;
 mod source;
 mod table;
+mod units;
 mod values;
 
-pub use source::Environment;
+pub use source::{Environment, Flags};
 pub use values::{
     Algorithm, ByteBudget, Filter, Host, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,
     Percent, Replicator, Secret, ServerId, Shards, SkipList, Threads, is_address,
@@ -63,7 +66,7 @@ impl Settings {
             );
         }
         self.encryption_key()?;
-        if environment.is_set("QUEEN_TEST_FAULTS") {
+        if environment.has_unknown("QUEEN_TEST_FAULTS") {
             // Ignored, it would make a test of faults pass without any.
             bail!("QUEEN_TEST_FAULTS is set, but this build injects no faults");
         }
@@ -128,7 +131,7 @@ mod tests {
 
     fn read(pairs: &[(&str, &str)]) -> Result<Settings, String> {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let environment = Environment::new(pairs);
+        let environment = Environment::new(pairs).unwrap();
         Settings::read(&environment).map_err(|error| format!("{error:#}"))
     }
 
@@ -138,7 +141,7 @@ mod tests {
             let pairs = [("PARTITION_CLEANUP_DAYS", "2"), ("PARTITION_CLEANUP_SECONDS", seconds)];
             assert_eq!(read(&pairs).unwrap().cleanup_age_s(), Some(expected));
         }
-        refused("PARTITION_CLEANUP_SECONDS", "1h");
+        refused("PARTITION_CLEANUP_SECONDS", "1 fortnight");
     }
 
     fn refused(name: &str, value: &str) {
@@ -173,7 +176,7 @@ mod tests {
         let settings = read(&[("QUEEN_SERVER_ID", "0123"), ("QUEEN_RAFT_DIR", "[1]")]).unwrap();
         assert_eq!((&*settings.server_id.0, &*settings.dir), ("0123", "[1]"));
         let settings = read(&[("QUEEN_SERVER_ID", "true"), ("QUEEN_RAFT_DIR", "\"a\"")]).unwrap();
-        assert_eq!((&*settings.server_id.0, &*settings.dir), ("true", "\"a\""));
+        assert_eq!((&*settings.server_id.0, &*settings.dir), ("true", "a"));
     }
 
     #[test]
@@ -200,7 +203,7 @@ mod tests {
             ("JWT_ALGORITHM", "none"),
             ("JWT_ALGORITHM", "ES256"),
             ("JWT_REQUIRE_EXP", "sometimes"),
-            ("JWT_CLOCK_SKEW", "30s"),
+            ("JWT_CLOCK_SKEW", "30MiB"),
             ("QUEEN_TENANCY_HEADER", "true"),
             ("QUEEN_KV_TRUSTED_PROXY", "nginx"),
             ("QUEEN_ENCRYPTION_KEY", "00"),
@@ -293,7 +296,7 @@ mod tests {
             read(&[("QUEEN_ENCRYPTION_KEY", &key)]).unwrap().encryption_key().unwrap().is_some()
         );
         assert!(read(&[("QUEEN_ENCRYPTION_KEY", "")]).unwrap().encryption_key().unwrap().is_none());
-        for bad in [" ", &key[1..], &format!("{key}\n"), &key.replace('a', "g"), &"é".repeat(32)] {
+        for bad in [" ", &key[1..], &format!("{key}0"), &key.replace('a', "g"), &"é".repeat(32)] {
             refused("QUEEN_ENCRYPTION_KEY", bad);
         }
     }
@@ -303,12 +306,15 @@ mod tests {
         let error = read(&[("QUEEN_ENCRYPTION_KEY", "s3cr3t-key")]).unwrap_err();
         assert!(!error.contains("s3cr3t"), "{error}");
         let pairs = [("QUEEN_ENCRYPTION_KEY".to_owned(), "s3cr3t-key".to_owned())];
-        let environment = Environment::new(pairs);
+        let environment = Environment::new(pairs).unwrap();
         let settings = Settings::parse(&environment).unwrap();
         let shown = show::table(&settings, &environment);
         assert!(!shown.contains("s3cr3t") && shown.contains("<set:10 chars>"), "{shown}");
         assert!(!format!("{settings:?}").contains("s3cr3t"));
-        let unset = show::table(&read(&[]).unwrap(), &Environment::new([]));
+        let unset = show::table(&read(&[]).unwrap(), &Environment::new([]).unwrap());
         assert!(unset.contains("<unset>"));
     }
 }
+
+#[cfg(test)]
+mod source_tests;

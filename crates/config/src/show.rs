@@ -10,40 +10,27 @@ pub fn table(settings: &Settings, environment: &Environment) -> String {
     let rows = TABLE.iter().zip(&shown).map(|(row, value)| {
         [
             name(row),
-            value.clone(),
-            environment.source(row).map_or("default", |(name, _)| name).to_owned(),
+            printable(value),
+            environment.source(row.name()).to_owned(),
             row.default.to_owned(),
             row.unit.to_owned(),
             row.meaning.to_owned(),
         ]
     });
-    let head = ["NAME", "VALUE", "FROM", "DEFAULT", "UNIT", "MEANING"].map(str::to_owned);
-    let rows: Vec<_> = std::iter::once(head).chain(rows).collect();
-    let mut widths = [0_usize; 6];
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
+    let mut table = comfy_table::Table::new();
+    table
+        .load_style(comfy_table::presets::NOTHING)
+        .set_header(["NAME", "VALUE", "FROM", "DEFAULT", "UNIT", "MEANING"])
+        .add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
     }
-    let mut text = String::new();
-    for row in &rows {
-        let mut line = String::new();
-        for (width, cell) in widths.iter().zip(row) {
-            push(&mut line, format_args!("{cell:width$}  "));
-        }
-        push(&mut text, format_args!("{}\n", line.trim_end()));
-    }
-    text
+    table.trim_fmt() + "\n"
 }
 
 /// The reference page: one section per area, without values of this process.
 pub fn markdown() -> String {
-    let mut text = String::from(
-        "# Settings\n\nEnvironment variables, read once at start. Made by `queen config --markdown`.\n\n\
-         An unset variable takes its default; so does an empty one, except for texts. A number outside its \
-         range is moved to the nearer end, a percentage outside it and any value that does not parse refuse \
-         the start. Of two names in one row the first that is set counts.\n",
-    );
+    let mut text = String::from(include_str!("introduction.md"));
     let mut area = "";
     for row in TABLE {
         if row.area != area {
@@ -74,11 +61,15 @@ pub fn areas(settings: &Settings) -> Vec<(&'static str, String)> {
         }
         if let Some((_, line)) = lines.last_mut() {
             let blank = if line.is_empty() { "" } else { " " };
-            let name = row.names.first().copied().unwrap_or_default();
-            push(line, format_args!("{blank}{name}={value}"));
+            let name = row.name();
+            push(line, format_args!("{blank}{name}={}", printable(&value)));
         }
     }
     lines
+}
+
+fn printable(value: &str) -> String {
+    if value.contains(char::is_control) { format!("{value:?}") } else { value.to_owned() }
 }
 
 fn name(row: &Setting) -> String {
@@ -97,7 +88,7 @@ mod tests {
 
     #[test]
     fn all_three_forms_name_every_setting() {
-        let environment = Environment::new([]);
+        let environment = Environment::new([]).unwrap();
         let settings = Settings::read(&environment).unwrap();
         let lines: String = areas(&settings).into_iter().map(|(_, line)| line + "\n").collect();
         for row in TABLE {

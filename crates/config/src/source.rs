@@ -1,122 +1,218 @@
-//! Where values come from: the environment, through a figment provider that leaves them as they are.
+//! Merges the sources of settings: defaults, a TOML file, the environment and flags. A later source wins.
 //!
-//! figment's own environment provider gives a value a type before anybody asked for one: `0123` and `true` are
-//! then no texts, and `1` or `on` no booleans. This one passes every value as the text it is.
+//! Every value stays text until its setting parses it. figment's own environment provider would turn `0123` into a number.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use anyhow::anyhow;
-use figment::value::{Dict, Map, Value};
+use anyhow::{Context, anyhow, bail};
+use figment::value::{Dict, Map};
 use figment::{Figment, Metadata, Profile, Provider};
 
+use crate::names::{LIKENESS_MIN, is_misspelt, is_setting, nearest};
 use crate::values::Parse;
-use crate::{Setting, TABLE};
+use crate::{Setting, TABLE, file, normalize, units};
 
-/// The variables of one process, those of the table and those that look like settings.
-#[derive(Debug)]
-pub struct Environment {
-    figment: Figment,
-    /// Set, but not in the table.
-    unknown: Vec<String>,
+const DEFAULT: &str = "default";
+
+/// The settings that the command line can give.
+#[derive(Clone, Debug, Default)]
+pub struct Flags {
+    /// `--config`.
+    pub config: Option<PathBuf>,
+    /// `--port`.
+    pub port: Option<u16>,
+    /// `--data-dir`.
+    pub data_dir: Option<String>,
 }
 
-/// Variables of the same form that the command line reads and a node does not.
-const OF_CLIENT: [&str; 2] = ["QUEEN_URL", "QUEEN_TOKEN"];
-
-/// Letters of a name without our prefix that may be a misspelt setting: short ones are like many.
-const MEANT_LEN_MIN: usize = 8;
-/// Of 1: about one letter in five may differ.
-const LIKENESS_MIN: f64 = 0.8;
-/// The same of a name without our prefix, which may be somebody else's.
-const LIKENESS_OF_OTHERS_MIN: f64 = 0.9;
+/// The unparsed value of every setting, with its source.
+#[derive(Default)]
+pub struct Environment {
+    figment: Figment,
+    /// Environment variables that look like settings but are none.
+    unknown: Vec<String>,
+    warnings: Vec<String>,
+}
 
 impl Environment {
-    /// The variables of this process; one that is not text cannot be a setting and is left out.
-    pub fn of_process() -> Self {
-        let pairs = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        Self::new(pairs)
+    /// Reads all sources of this process.
+    ///
+    /// # Errors
+    /// A file cannot be read or has an unknown key, or a setting is not UTF-8.
+    pub fn of_process(flags: &Flags) -> anyhow::Result<Self> {
+        let mut variables = BTreeMap::new();
+        for (name, value) in std::env::vars_os() {
+            let name = name.to_string_lossy().into_owned();
+            if value.to_str().is_none() && is_setting(&name) {
+                bail!("{name} is not UTF-8");
+            }
+            variables.insert(name, value.to_string_lossy().into_owned());
+        }
+        Self::load(variables, flags)
     }
 
-    /// Reads the given variables.
-    pub fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
-        let pairs: BTreeMap<String, String> = pairs.into_iter().collect();
-        let is_known = |name: &str| {
-            OF_CLIENT.contains(&name) || TABLE.iter().any(|row| row.names.contains(&name))
+    /// Reads the given environment variables, without flags.
+    ///
+    /// # Errors
+    /// The file of a secret cannot be read.
+    pub fn new(variables: impl IntoIterator<Item = (String, String)>) -> anyhow::Result<Self> {
+        Self::load(variables.into_iter().collect(), &Flags::default())
+    }
+
+    pub(crate) fn load(
+        mut variables: BTreeMap<String, String>,
+        flags: &Flags,
+    ) -> anyhow::Result<Self> {
+        let unknown = variables.keys().filter(|name| is_misspelt(name)).cloned().collect();
+        let defaults =
+            TABLE.iter().map(|row| (row.name().to_owned(), row.default.into())).collect();
+        let figment = Figment::from(Source { name: DEFAULT.to_owned(), values: defaults });
+        let mut merged = Self { figment, unknown, warnings: Vec::new() };
+        // Containers always set it, so it must not override a name in the file.
+        merged.merge(&variables.remove_entry("HOSTNAME").into_iter().collect(), None)?;
+        if let Some(path) = &flags.config {
+            let values =
+                file::settings(path).with_context(|| format!("--config {}", path.display()))?;
+            merged.merge(&values, Some(&path.display().to_string()))?;
+        }
+        merged.merge(&variables, None)?;
+        for (flag, name, value) in [
+            ("--port", "PORT", flags.port.map(|port| port.to_string())),
+            ("--data-dir", "QUEEN_RAFT_DIR", flags.data_dir.clone()),
+        ] {
+            merged.merge(
+                &value.map(|value| (name.to_owned(), value)).into_iter().collect(),
+                Some(flag),
+            )?;
+        }
+        Ok(merged)
+    }
+
+    /// Adds one source. Without an `origin`, each value is attributed to its variable.
+    fn merge(
+        &mut self,
+        values: &BTreeMap<String, String>,
+        origin: Option<&str>,
+    ) -> anyhow::Result<()> {
+        for row in TABLE {
+            if let Some((name, text)) = self.find(row, values)? {
+                let name = origin.map_or(name, str::to_owned);
+                let values = Dict::from([(row.name().to_owned(), text.into())]);
+                self.figment = std::mem::take(&mut self.figment).merge(Source { name, values });
+            }
+        }
+        Ok(())
+    }
+
+    /// The name under which one source has a setting, and its value.
+    fn find(
+        &mut self,
+        row: &Setting,
+        values: &BTreeMap<String, String>,
+    ) -> anyhow::Result<Option<(String, String)>> {
+        let direct = row.names.iter().find_map(|name| {
+            let text = normalize::value(name, values.get(*name)?, &mut self.warnings);
+            (row.takes_empty || !text.is_empty()).then(|| ((*name).to_owned(), text.to_owned()))
+        });
+        let file_name = format!("{}_FILE", row.name());
+        let path = values.get(&file_name).map(|path| normalize::bare(path));
+        let Some(path) = path.filter(|path| row.is_secret && !path.is_empty()) else {
+            return Ok(direct);
         };
-        // Others are everybody's; only what is nearly a setting is meant as one.
-        let is_meant = |name: &str| {
-            let is_like = || nearest(name, LIKENESS_OF_OTHERS_MIN).is_some();
-            name.starts_with("QUEEN_") || (name.len() >= MEANT_LEN_MIN && is_like())
-        };
-        let unknown = pairs.keys().filter(|name| !is_known(name) && is_meant(name));
-        let unknown = unknown.cloned().collect();
-        Self { figment: Figment::from(Raw(pairs)), unknown }
+        // Container entry points often export a secret from its file and leave both set.
+        if direct.as_ref().is_some_and(|(_, text)| !text.is_empty()) {
+            self.warnings.push(format!("{file_name} is ignored, because {} is set", row.name()));
+            return Ok(direct);
+        }
+        let secret =
+            file::secret(Path::new(path)).with_context(|| format!("{file_name}={path:?}"))?;
+        let secret = normalize::value(row.name(), &secret, &mut self.warnings).to_owned();
+        Ok(Some((file_name, secret)))
+    }
+
+    /// Everything that is ignored, clamped or suspicious, one message each.
+    pub fn warnings(&self) -> Vec<String> {
+        let clamped = TABLE.iter().filter_map(|row| {
+            let asked: u128 =
+                units::convert(&self.text(row.name()), row.unit).ok()?.parse().ok()?;
+            let (min, max) = row.range;
+            let used = asked.clamp(min.into(), max.into());
+            (row.is_number() && used != asked).then(|| {
+                format!(
+                    "{} is outside the range {min} to {max}: using {used} {}",
+                    self.describe(row),
+                    row.unit
+                )
+                .trim_end()
+                .to_owned()
+            })
+        });
+        self.unknown().into_iter().chain(self.warnings.iter().cloned()).chain(clamped).collect()
     }
 
     /// Says which settings are set that this build does not know, and what may be meant by each.
-    pub fn unknown(&self) -> Option<String> {
+    fn unknown(&self) -> Option<String> {
         let named = |name: &String| match nearest(name, LIKENESS_MIN) {
-            Some(meant) => format!("{name} (is {meant} meant?)"),
-            None => name.clone(),
+            Some(meant) => format!("{} (is {meant} meant?)", name.escape_debug()),
+            None => name.escape_debug().to_string(),
         };
         let names: Vec<_> = self.unknown.iter().map(named).collect();
         let text = "settings that this build does not know are set and have no effect";
         (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
     }
 
-    /// The variable that gives a row its value; `None` while the default counts.
-    pub(super) fn source(&self, row: &Setting) -> Option<(&'static str, String)> {
-        let mut set = row.names.iter().filter_map(|name| Some((*name, self.text(name)?)));
-        set.find(|(_, text)| row.takes_empty || !text.trim().is_empty())
+    /// `default`, a file, a variable or a flag.
+    pub(crate) fn source(&self, name: &str) -> &str {
+        self.figment.find_metadata(name).map_or(DEFAULT, |metadata| &metadata.name)
     }
 
-    /// Whether a variable is set, be it to nothing.
-    pub(super) fn is_set(&self, name: &str) -> bool {
-        self.text(name).is_some()
+    /// Whether a variable that is no setting is set, even to an empty value.
+    pub(crate) fn has_unknown(&self, name: &str) -> bool {
+        self.unknown.iter().any(|unknown| unknown == name)
     }
 
-    /// Whether a variable is set to something.
+    /// Whether a setting was given a value.
     pub fn is_filled(&self, name: &str) -> bool {
-        self.text(name).is_some_and(|text| !text.is_empty())
+        self.source(name) != DEFAULT && !self.text(name).is_empty()
     }
 
-    fn text(&self, name: &str) -> Option<String> {
-        self.figment.find_value(name).ok()?.into_string()
+    fn text(&self, name: &str) -> String {
+        // Every setting has a default.
+        self.figment.extract_inner(name).unwrap_or_default()
     }
 
-    /// The value of a row of the table.
-    ///
-    /// # Errors
-    /// Names the variable and quotes its value.
-    pub(super) fn value<T: Parse>(&self, row: Option<&Setting>) -> anyhow::Result<T> {
+    /// A setting and its value as they were given. Not for secrets.
+    fn describe(&self, row: &Setting) -> String {
+        let (source, text) = (self.source(row.name()), self.text(row.name()));
+        if row.names.contains(&source) {
+            format!("{source}={text:?}")
+        } else {
+            format!("{}={text:?} (from {source})", row.name())
+        }
+    }
+
+    /// Parses a setting. The error names it and quotes its value.
+    pub(crate) fn value<T: Parse>(&self, row: Option<&Setting>) -> anyhow::Result<T> {
         let row = row.ok_or_else(|| anyhow!("the table of settings ended early"))?;
-        let first = row.names.first().copied().unwrap_or_default();
-        let (name, text) = self.source(row).unwrap_or_else(|| (first, row.default.to_owned()));
-        T::parse(&text, row.range).map_err(|reason| anyhow!("{name}={text:?}: {reason}"))
+        let parsed = units::convert(&self.text(row.name()), row.unit)
+            .and_then(|text| T::parse(&text, row.range));
+        parsed.map_err(|reason| anyhow!("{}: {reason}", self.describe(row)))
     }
 }
 
-/// The setting whose name is so like this one that it may be meant.
-fn nearest(name: &str, likeness_min: f64) -> Option<&'static str> {
-    let known = TABLE.iter().flat_map(|row| row.names).copied();
-    let ranked = known.map(|known| (strsim::normalized_damerau_levenshtein(name, known), known));
-    let best = ranked.max_by(|(a, _), (b, _)| a.total_cmp(b));
-    best.filter(|(likeness, _)| *likeness >= likeness_min).map(|(_, known)| known)
+struct Source {
+    name: String,
+    values: Dict,
 }
 
-/// Variables as figment sees them: one flat dictionary of texts.
-struct Raw(BTreeMap<String, String>);
-
-impl Provider for Raw {
+impl Provider for Source {
     fn metadata(&self) -> Metadata {
-        Metadata::named("environment variable")
+        Metadata::named(self.name.clone())
     }
 
     fn data(&self) -> Result<Map<Profile, Dict>, figment::Error> {
-        let values = self.0.iter().map(|(name, text)| (name.clone(), Value::from(text.as_str())));
-        Ok(Profile::Default.collect(values.collect()))
+        Ok(Profile::Default.collect(self.values.clone()))
     }
 }
 
@@ -137,14 +233,15 @@ mod tests {
             "QUEEN_TOKEN",
         ];
         let pairs = pairs.map(|name| (name.to_owned(), "1".to_owned()));
-        let environment = Environment::new(pairs);
+        let environment = Environment::new(pairs).unwrap();
         assert_eq!(environment.unknown, ["QUEEN_RAFT_GROUPS", "QUEEN_TYPO"]);
         assert!(environment.is_filled("PORT"));
     }
 
     #[test]
     fn what_may_be_meant_is_named() {
-        let unknown = |name: &str| Environment::new([(name.to_owned(), "1".to_owned())]).unknown();
+        let unknown =
+            |name: &str| Environment::new([(name.to_owned(), "1".to_owned())]).unwrap().unknown();
         let text = unknown("QUEEN_QLOG_SCRUB_KB_PERS").unwrap();
         assert!(text.ends_with(": QUEEN_QLOG_SCRUB_KB_PERS (is QUEEN_QLOG_SCRUB_KB_PER_S meant?)"));
         assert!(unknown("QUEEN_TYPO").unwrap().ends_with(": QUEEN_TYPO"));

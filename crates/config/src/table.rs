@@ -20,8 +20,21 @@ pub(crate) struct Setting {
     pub(crate) accepts: &'static str,
     /// Whether an empty text is a value; otherwise it is the default.
     pub(crate) takes_empty: bool,
+    /// Whether `NAME_FILE` may name a file that holds it.
+    pub(crate) is_secret: bool,
     pub(crate) unit: &'static str,
     pub(crate) meaning: &'static str,
+}
+
+impl Setting {
+    /// Its first name.
+    pub(crate) fn name(&self) -> &'static str {
+        self.names.first().copied().unwrap_or_default()
+    }
+
+    pub(crate) fn is_number(&self) -> bool {
+        self.range != ANY || !self.unit.is_empty()
+    }
 }
 
 /// The range of a value that is no number.
@@ -44,6 +57,7 @@ macro_rules! settings {
             range: $range,
             accepts: <$type as Parse>::ACCEPTS,
             takes_empty: <$type as Parse>::TAKES_EMPTY,
+            is_secret: <$type as Parse>::IS_SECRET,
             unit: $unit,
             meaning: $meaning,
         }, )*)* ];

@@ -17,6 +17,8 @@ pub(crate) trait Parse: Sized + fmt::Display {
     const ACCEPTS: &'static str;
     /// Whether an empty text is a value; otherwise it is the default.
     const TAKES_EMPTY: bool = false;
+    /// Whether it may be read from a file.
+    const IS_SECRET: bool = false;
 
     /// Reads the text; the error says what is wrong with it, without the variable's name.
     fn parse(text: &str, range: (u64, u64)) -> Result<Self, String>;
@@ -459,7 +461,8 @@ impl Secret {
 }
 
 impl Parse for Secret {
-    const ACCEPTS: &'static str = "text";
+    const ACCEPTS: &'static str = "text, or a file with `_FILE`";
+    const IS_SECRET: bool = true;
     // Empty is unset; blanks alone are a mistake that must not pass for that.
     const TAKES_EMPTY: bool = true;
 

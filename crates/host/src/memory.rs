@@ -142,7 +142,8 @@ mod tests {
     fn defaults_fit_the_lower_limit_and_explicit_values_stay() {
         let pairs =
             [("QUEEN_MEMORY_LIMIT_BYTES", "999999999999"), ("QUEEN_RAFT_ADMIT_MAX_MB", "99")];
-        let environment = Environment::new(pairs.map(|(name, value)| (name.into(), value.into())));
+        let environment =
+            Environment::new(pairs.map(|(name, value)| (name.into(), value.into()))).unwrap();
         let mut settings = Settings::read(&environment).unwrap();
         fit(&mut settings, &environment, None);
         assert_eq!(settings.log_cache_mb, 512);

@@ -21,6 +21,7 @@ mod program;
 mod reads;
 mod relayout;
 mod security;
+mod settings;
 mod store_scrub;
 mod streams;
 mod switches;

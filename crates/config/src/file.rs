@@ -1,0 +1,121 @@
+//! Reads the TOML file and the files of secrets.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use figment::providers::{Format, Toml};
+use figment::value::{Dict, Value};
+
+use crate::TABLE;
+use crate::names::{LIKENESS_MIN, is_setting, nearest};
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The content of a file without its final line ending.
+pub(crate) fn secret(path: &Path) -> anyhow::Result<String> {
+    let text = read(path)?;
+    ensure!(!text.trim().is_empty(), "the file is empty");
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// The settings of a TOML file, by the names of their environment variables.
+pub(crate) fn settings(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+    let text = read(path)?;
+    let table: Dict = Toml::from_str(&text).map_err(|error| {
+        // The library's own message quotes the line, which may hold a secret.
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        anyhow!(
+            "invalid TOML in line {}: {}. Text, sizes and durations need quotes",
+            before.split('\n').count(),
+            error.message().replace('\n', ", ")
+        )
+    })?;
+    let mut found = BTreeMap::new();
+    collect("", &table, &mut found)?;
+    for (name, value) in &mut found {
+        if (name == "QUEEN_RAFT_DIR" || name.ends_with("_FILE")) && !value.trim().is_empty() {
+            ensure!(!value.starts_with('~'), "{name}: `~` is not expanded; write the whole path");
+            let joined = path.with_file_name("").join(value.trim());
+            joined.to_str().context("the path is not UTF-8")?.clone_into(value);
+        }
+    }
+    for row in TABLE {
+        let given = row.names.iter().filter(|name| found.contains_key(**name));
+        ensure!(given.count() < 2, "{} are the same setting", row.names.join(" and "));
+    }
+    Ok(found)
+}
+
+fn collect(
+    section: &str,
+    table: &Dict,
+    found: &mut BTreeMap<String, String>,
+) -> anyhow::Result<()> {
+    for (key, value) in table {
+        let path = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
+        if let Value::Dict(_, table) = value {
+            collect(&path, table, found)?;
+            continue;
+        }
+        // A section is a prefix of its keys, or only a heading from the reference page.
+        let is_heading = TABLE.iter().any(|row| {
+            row.area == section
+                && spellings(key)
+                    .iter()
+                    .any(|name| row.names.contains(&name.trim_end_matches("_FILE")))
+        });
+        let spellings =
+            [spellings(&path), spellings(if is_heading { key } else { &path })].concat();
+        let Some(name) = spellings.iter().find(|name| is_setting(name)) else {
+            let meant = spellings.iter().find_map(|name| nearest(name, LIKENESS_MIN));
+            let hint = meant.map(|name| {
+                format!("; did you mean {}?", name.trim_start_matches("QUEEN_").to_lowercase())
+            });
+            bail!("unknown setting {path:?}{}", hint.unwrap_or_default());
+        };
+        let text = text_of(value).with_context(|| {
+            format!("{path} must be a string, an integer, a boolean or a list of them")
+        })?;
+        ensure!(found.insert(name.clone(), text).is_none(), "{name} is set twice");
+    }
+    Ok(())
+}
+
+/// The variables that a key may stand for.
+fn spellings(key: &str) -> [String; 2] {
+    let name = key.to_ascii_uppercase().replace(['.', '-'], "_");
+    let name = if name == "DATA_DIR" { "RAFT_DIR".to_owned() } else { name };
+    [format!("QUEEN_{name}"), name]
+}
+
+fn text_of(value: &Value) -> Option<String> {
+    match value {
+        Value::String(_, text) => Some(text.clone()),
+        Value::Bool(_, value) => Some(value.to_string()),
+        Value::Num(_, number) => number.to_i128().map(|number| number.to_string()),
+        Value::Array(_, items) => {
+            Some(items.iter().map(text_of).collect::<Option<Vec<_>>>()?.join(","))
+        }
+        _ => None,
+    }
+}
+
+/// Reads UTF-8, or UTF-16 with a byte-order mark as Windows PowerShell writes it.
+fn read(path: &Path) -> anyhow::Result<String> {
+    let mut bytes = Vec::new();
+    let len = File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    ensure!(len as u64 <= FILE_BYTES_MAX, "the file is larger than 1 MiB");
+    let text = match bytes.as_chunks() {
+        ([mark @ ([0xff, 0xfe] | [0xfe, 0xff]), pairs @ ..], []) => {
+            let units = pairs.iter().copied().map(u16::from_le_bytes);
+            let units = units.map(|unit| if mark[0] == 0xfe { unit.swap_bytes() } else { unit });
+            char::decode_utf16(units).collect::<Result<String, _>>().ok()
+        }
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.filter(|text| !text.contains('\0')).context("the file is not UTF-8 text")?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}

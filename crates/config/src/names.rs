@@ -1,0 +1,39 @@
+//! Finds misspelt names of settings.
+
+use crate::TABLE;
+
+/// Variables of the same form that the command line reads and a node does not.
+const OF_CLIENT: [&str; 2] = ["QUEEN_URL", "QUEEN_TOKEN"];
+
+/// Letters of a name without our prefix that may be a misspelt setting: short ones are like many.
+const MEANT_LEN_MIN: usize = 8;
+/// Of 1: about one letter in five may differ.
+pub(crate) const LIKENESS_MIN: f64 = 0.8;
+/// The same of a name without our prefix, which may be somebody else's.
+const LIKENESS_OF_OTHERS_MIN: f64 = 0.9;
+
+/// Whether a name is a setting, or names the file of a secret.
+pub(crate) fn is_setting(name: &str) -> bool {
+    let of_file = name.strip_suffix("_FILE");
+    TABLE
+        .iter()
+        .any(|row| row.names.contains(&name) || row.is_secret && of_file == Some(row.name()))
+}
+
+/// Whether an environment variable looks like a setting but is none.
+pub(crate) fn is_misspelt(name: &str) -> bool {
+    // Some readers of environment files leave these in the name.
+    let bare = name.trim_start_matches('\u{feff}').trim_start_matches("export ").trim();
+    let is_like = || bare.len() >= MEANT_LEN_MIN && nearest(bare, LIKENESS_OF_OTHERS_MIN).is_some();
+    !is_setting(name)
+        && !OF_CLIENT.contains(&name)
+        && (bare.starts_with("QUEEN_") || is_setting(bare) || is_like())
+}
+
+/// The setting whose name is so like this one that it may be meant.
+pub(crate) fn nearest(name: &str, likeness_min: f64) -> Option<&'static str> {
+    let known = TABLE.iter().flat_map(|row| row.names).copied();
+    let ranked = known.map(|known| (strsim::normalized_damerau_levenshtein(name, known), known));
+    let best = ranked.max_by(|(a, _), (b, _)| a.total_cmp(b));
+    best.filter(|(likeness, _)| *likeness >= likeness_min).map(|(_, known)| known)
+}
