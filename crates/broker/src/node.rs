@@ -33,7 +33,7 @@ use crate::machine::Machine;
 use crate::memory::Memory;
 use crate::metrics::{BrokerMetrics, EphemeralMetrics};
 use crate::options::{NodeOptions, NodeParts};
-use crate::prepare::{ClockIds, MintIds};
+use crate::prepare::ClockIds;
 use crate::readiness::Moved;
 use crate::recover::Kind;
 use crate::service::Broker;

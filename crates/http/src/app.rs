@@ -7,23 +7,22 @@ use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use hyper::body::Body;
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Request, StatusCode};
-use queen_api::{Admission, Api, CallError, Health, Place, RequestId};
+use hyper::{Request, StatusCode};
+use queen_api::{Admission, Api, CallError, Health, Place};
 use queen_auth::{Denied, Level};
 use queen_record::ids::Tenant;
 use tracing::debug;
 
 use crate::attempt::{self, Attempt};
-use crate::binary::GroupReader;
 use crate::body::{self, BodyBudget, BodyLimit};
-use crate::budget::{AnswerBudget, FREE_BYTES, MIRROR_BYTES_MAX, Room, Taker};
+use crate::budget::{AnswerBudget, Taker};
+use crate::call::Call;
 use crate::error::{Answer, ApiError};
 use crate::forward::{Forwarder, NotForwarded};
 use crate::gate::Gate;
@@ -33,11 +32,8 @@ use crate::origin;
 use crate::query::Query;
 use crate::routes::{self, Op, Route, ephemeral, kv, members, pop, switches, timers};
 use crate::server::overflow::Overflowed;
-use crate::stats::{self, HttpStats};
+use crate::stats::{self};
 use crate::{parameters, tenancy, warning};
-
-/// The longest deadline of any call.
-const DEADLINE_MAX: Duration = Duration::from_mins(1);
 
 /// How long a call waits for a leader: longer than an election takes, shorter than clients do.
 const LEADER_WAIT: Duration = Duration::from_secs(8);
@@ -98,84 +94,6 @@ struct Admitted {
     /// Whether it has had room, which it may have given back.
     has_room: bool,
     room: Option<Admission>,
-}
-
-/// What every handler works with.
-pub(crate) struct Call<'a, A> {
-    pub(crate) gate: &'a Gate<A>,
-    pub(crate) options: &'a AppOptions,
-    pub(crate) guard: &'a Guard,
-    /// False on a connection beyond the limit.
-    pub(crate) may_wait: bool,
-    pub(crate) query: Query<'a>,
-    pub(crate) tenant: Tenant,
-    pub(crate) bodies: &'a BodyBudget,
-    /// For what is asked of other members, with the caller's own right.
-    pub(crate) forwarder: &'a Forwarder,
-    pub(crate) headers: &'a HeaderMap,
-    /// How long it has waited for the answer of leaders that did not give one.
-    pub(crate) waited: Duration,
-    /// The call, for whoever remembers what came of it.
-    pub(crate) request: RequestId,
-    answers: &'a AnswerBudget,
-    taker: &'a Arc<Taker>,
-    /// The subject of the caller's token, stamped on what is pushed; never taken from a body.
-    pub(crate) sub: Option<&'a str>,
-}
-
-impl<A> Call<'_, A> {
-    /// The broker, once it is open.
-    pub(crate) fn api(&self) -> Result<&A, ApiError> {
-        Ok(self.gate.api()?)
-    }
-
-    /// Reads the groups of a binary body within the limits of this request.
-    pub(crate) fn group_reader(&self) -> GroupReader<'_> {
-        GroupReader::new(self.options.body_bytes_max, self.bodies)
-    }
-
-    /// Counts a call about keys, or one that sets timers, in the tenant's rate.
-    pub(crate) fn count_keys(&self, is_write: bool) -> Result<(), ApiError> {
-        let rates = self.options.kv_rates.as_deref();
-        rates.map_or(Ok(()), |rates| rates.take(self.tenant, is_write))
-    }
-
-    /// Deadline of writes other than a push.
-    pub(crate) fn deadline(&self) -> Duration {
-        self.options.statement_timeout.min(DEADLINE_MAX)
-    }
-
-    /// Deadline of a push.
-    pub(crate) fn push_deadline(&self) -> Duration {
-        self.options.default_timeout.min(DEADLINE_MAX)
-    }
-
-    /// Room for an answer of at most this many bytes, before it is rendered.
-    pub(crate) async fn room(&self, bytes: u64) -> Result<Option<Room>, ApiError> {
-        self.answers.reserve(self.taker, bytes).await
-    }
-
-    /// Waits until there is room for some answer, before anything is taken for it.
-    pub(crate) async fn some_room(&self) -> Result<(), ApiError> {
-        self.room(FREE_BYTES + 1).await.map(drop)
-    }
-
-    /// Room for the answer to what is done already.
-    pub(crate) async fn room_for_done(&self, bytes: u64) -> Option<Room> {
-        self.answers.insist(self.taker, bytes).await
-    }
-
-    /// Room for an answer with an element for each of the request, before any of it is done.
-    pub(crate) async fn mirror_room(&self, bytes: u64) -> Result<Option<Room>, ApiError> {
-        if bytes > MIRROR_BYTES_MAX {
-            return Err(ApiError::answer_too_large(bytes, MIRROR_BYTES_MAX));
-        }
-        self.room(bytes).await
-    }
-
-    pub(crate) fn count(&self, counter: impl FnOnce(&HttpStats) -> &AtomicU64, count: usize) {
-        stats::add(counter(&self.options.stats), count);
-    }
 }
 
 impl<A: Api> App<A> {

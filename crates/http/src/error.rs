@@ -459,6 +459,14 @@ impl ApiError {
     }
 }
 
+/// A response could not be serialized.
+impl From<serde_json::Error> for ApiError {
+    fn from(error: serde_json::Error) -> Self {
+        tracing::error!("cannot serialize a response: {error}");
+        Self::panicked()
+    }
+}
+
 impl From<BadQuery> for ApiError {
     fn from(error: BadQuery) -> Self {
         Self::bad_request(error.0)

@@ -42,7 +42,7 @@ pub fn push<T>(
     take: impl FnOnce(Pushed<'_>) -> T,
 ) -> Result<T, Refused> {
     if !BinaryPush::is(body) {
-        return Ok(take(Pushed::Items(&push::Body::read(body)?.items())));
+        return Ok(take(Pushed::Items(&push::PushRequest::read(body)?.items())));
     }
     let budget = BodyBudget::new(body_bytes_max);
     let mut limits = GroupReader::new(body_bytes_max, &budget);

@@ -1,7 +1,11 @@
 //! Answers written into one byte buffer, without a tree.
 
+use std::io;
+
 use bytes::Bytes;
 use queen_record::ids::{Micros, Uuid};
+use serde::Serialize;
+use serde_json::ser::{Formatter, Serializer};
 
 use crate::time;
 
@@ -11,7 +15,37 @@ use crate::time;
 /// with `{`, `[` or `:`. Brackets are the caller's.
 pub(crate) struct Json(Vec<u8>);
 
+/// Writes byte strings as they are: they hold stored JSON.
+struct Verbatim;
+
+impl Formatter for Verbatim {
+    fn write_byte_array<W: ?Sized + io::Write>(
+        &mut self,
+        out: &mut W,
+        json: &[u8],
+    ) -> io::Result<()> {
+        out.write_all(if json.is_empty() { b"null" } else { json })
+    }
+}
+
 impl Json {
+    /// Serializes a value.
+    pub(crate) fn of(value: &impl Serialize) -> serde_json::Result<Self> {
+        let mut json = Self::new();
+        value.serialize(&mut Serializer::with_formatter(&mut json.0, Verbatim))?;
+        // The response budget counts the length, not the capacity.
+        json.0.shrink_to(4096);
+        Ok(json)
+    }
+
+    /// Appends the fields of a struct to the open object.
+    pub(crate) fn fields(&mut self, value: &impl Serialize) {
+        match Self::of(value).as_ref().map(Self::as_slice) {
+            Ok([b'{', fields @ .., b'}']) => self.next().0.extend_from_slice(fields),
+            _ => unreachable!("a response struct serializes to an object"),
+        }
+    }
+
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         Self(Vec::with_capacity(bytes))
     }
@@ -70,13 +104,6 @@ impl Json {
         self
     }
 
-    pub(crate) fn i64(&mut self, value: i64) -> &mut Self {
-        if value < 0 {
-            self.0.push(b'-');
-        }
-        self.u64(value.unsigned_abs())
-    }
-
     pub(crate) fn string(&mut self, text: &str) -> &mut Self {
         self.0.push(b'"');
         self.escaped(text);
@@ -99,41 +126,10 @@ impl Json {
         self
     }
 
-    /// A time with whole seconds.
-    pub(crate) fn iso0(&mut self, time: Micros) -> &mut Self {
-        self.0.push(b'"');
-        time::iso0(&mut self.0, time);
-        self.0.push(b'"');
-        self
-    }
-
-    /// A number of parts of a whole, to two digits behind the point; without a whole 0.
-    pub(crate) fn ratio(&mut self, part: u64, whole: u64) -> &mut Self {
-        let hundredths = u128::from(part) * 100 / u128::from(whole.max(1));
-        let hundredths = u64::try_from(hundredths).unwrap_or(u64::MAX);
-        self.u64(hundredths / 100);
-        let (tenths, rest) = (hundredths / 10 % 10, hundredths % 10);
-        if tenths + rest > 0 {
-            self.raw(".").u64(tenths);
-            if rest > 0 {
-                self.u64(rest);
-            }
-        }
-        self
-    }
-
     /// A time with milliseconds.
     pub(crate) fn iso3(&mut self, at: Micros) -> &mut Self {
         self.0.push(b'"');
         time::iso3(&mut self.0, at);
-        self.0.push(b'"');
-        self
-    }
-
-    /// A time with microseconds.
-    pub(crate) fn iso6(&mut self, at: Micros) -> &mut Self {
-        self.0.push(b'"');
-        time::iso6(&mut self.0, at);
         self.0.push(b'"');
         self
     }
@@ -210,9 +206,9 @@ mod tests {
     fn fields_and_elements_get_their_commas() {
         let mut json = Json::new();
         json.raw("{").field("a").u64(0).field("b").raw("[");
-        json.next().i64(i64::MIN).next().null().raw("]").field("c").verbatim(b"").raw("}");
+        json.next().u64(u64::MAX).next().null().raw("]").field("c").verbatim(b"").raw("}");
         let text = String::from_utf8(json.bytes().to_vec()).unwrap();
-        assert_eq!(text, r#"{"a":0,"b":[-9223372036854775808,null],"c":null}"#);
+        assert_eq!(text, r#"{"a":0,"b":[18446744073709551615,null],"c":null}"#);
     }
 
     #[test]
@@ -225,8 +221,7 @@ mod tests {
             (7, 100, "0.07"),
             (10, 4, "2.5"),
         ] {
-            let mut json = Json::new();
-            json.ratio(part, whole);
+            let json = Json::of(&crate::wire::Decimal::ratio(part, whole)).unwrap();
             assert_eq!(json.as_slice(), text.as_bytes());
         }
     }
@@ -241,9 +236,9 @@ mod tests {
         }
 
         #[test]
-        fn a_number_reads_back(number in proptest::prelude::any::<i64>()) {
+        fn a_number_reads_back(number in proptest::prelude::any::<u64>()) {
             let mut json = Json::new();
-            json.i64(number);
+            json.u64(number);
             let expected = number.to_string();
             proptest::prop_assert_eq!(json.as_slice(), expected.as_bytes());
         }

@@ -19,8 +19,10 @@
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
+mod call;
 pub mod fuzzing;
 pub mod time;
+mod wire;
 
 mod activity;
 mod answer;

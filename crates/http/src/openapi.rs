@@ -1,23 +1,20 @@
-//! The description of the API, made of the table of routes: as an OpenAPI document and as a page for people.
+//! The OpenAPI document. utoipa derives it from the handlers and their types; the route table adds paths and access levels.
 
-mod components;
-mod describe;
-mod notation;
-mod notes;
 mod page;
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use queen_auth::Level;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
+use utoipa::OpenApi;
+use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::{
+    Content, HttpMethod, ObjectBuilder, Paths, Ref, Required, ResponseBuilder, Type,
+};
 
-use crate::routes::{RouteSpec, TABLE};
-use components::COMPONENTS;
-pub(crate) use describe::describe;
-use describe::{Body, Described};
-use notation::schema;
-use notes::notes;
+use crate::routes::{Handlers, Op, RouteSpec, TABLE};
 pub use page::markdown;
 
 /// Failures that every route may answer, and what they mean.
@@ -49,57 +46,6 @@ pub fn document_text() -> String {
     format!("{:#}\n", document())
 }
 
-/// The OpenAPI document.
-fn document() -> Value {
-    let mut paths = Map::new();
-    for spec in TABLE {
-        let methods = paths.entry(spec.path).or_insert_with(|| json!({}));
-        if let Some(methods) = methods.as_object_mut() {
-            methods.insert(spec.method.to_ascii_lowercase(), operation(spec));
-        }
-    }
-    let components: Map<String, Value> =
-        COMPONENTS.iter().map(|(name, shape)| ((*name).to_owned(), shape_of(shape))).collect();
-    json!({
-        "openapi": "3.1.0",
-        "info": {
-            "title": "Queen",
-            "version": env!("CARGO_PKG_VERSION"),
-            "description": "A partitioned, transactional message broker.",
-        },
-        "paths": paths,
-        "components": {
-            "schemas": components,
-            "securitySchemes": {"bearer": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"}},
-        },
-    })
-}
-
-/// The tests hold that every shape follows the notation.
-fn shape_of(text: &str) -> Value {
-    schema(text).unwrap_or_else(|malformed| json!({"description": format!("{malformed:?}")}))
-}
-
-fn operation(spec: &RouteSpec) -> Value {
-    let described = describe(spec.op);
-    let mut operation = json!({
-        "operationId": operation_id(spec),
-        "tags": [described.tag],
-        "summary": described.summary,
-        "description": notes(spec.op),
-        "parameters": parameters(spec, &described),
-        "responses": responses(spec, &described),
-    });
-    let Some(fields) = operation.as_object_mut() else { return operation };
-    if let Some(body) = described.body {
-        fields.insert("requestBody".to_owned(), request_body(body));
-    }
-    if spec.level != Level::Public {
-        fields.insert("security".to_owned(), json!([{}, {"bearer": []}]));
-    }
-    operation
-}
-
 /// The operation's name; a path that shares it with another gets its own.
 fn operation_id(spec: &RouteSpec) -> String {
     let first = TABLE.iter().find(|other| other.op == spec.op);
@@ -107,61 +53,88 @@ fn operation_id(spec: &RouteSpec) -> String {
     if first.is_some_and(|first| first.path == spec.path) { name } else { format!("{name}Batch") }
 }
 
-fn parameters(spec: &RouteSpec, described: &Described) -> Vec<Value> {
-    let names = spec.path.split('/').filter_map(|segment| {
-        let name = segment.strip_prefix('{')?.strip_suffix('}')?;
-        let text = json!({"type": "string", "minLength": 1});
-        Some(json!({"name": name, "in": "path", "required": true, "schema": text}))
-    });
-    let query = described.query.iter().map(|(name, shape, meaning)| {
-        json!({"name": name, "in": "query", "required": false,
-            "description": meaning, "schema": shape_of(shape)})
-    });
-    names.chain(query).collect()
-}
-
-fn request_body(Body { shape, optional, binary }: Body) -> Value {
-    let mut content = json!({"application/json": {"schema": shape_of(shape)}});
-    if binary && let Some(content) = content.as_object_mut() {
-        content.insert("application/x-queen-push".to_owned(), json!({}));
-    }
-    json!({"required": !optional, "content": content})
-}
-
-fn responses(spec: &RouteSpec, described: &Described) -> Value {
-    let mut responses = Map::new();
-    for (status, shape, meaning) in described.answers {
-        let answer = match *shape {
-            "" => json!({"description": meaning}),
-            "tar" => json!({"description": meaning, "content": {"application/x-tar": {}}}),
-            "text" => json!({"description": meaning, "content": {"text/plain": {}}}),
-            shape => {
-                let mut content = json!({"application/json": {"schema": shape_of(shape)}});
-                if shape == "Popped"
-                    && let Some(content) = content.as_object_mut()
-                {
-                    content.insert("application/x-queen-pop".to_owned(), json!({}));
-                }
-                json!({"description": meaning, "content": content})
-            }
-        };
-        responses.insert(status.to_string(), answer);
-    }
-    for (status, meaning) in FAILURES {
-        if spec.level == Level::Public && matches!(status, 401 | 403) {
-            continue;
+fn document() -> Value {
+    let mut document = Handlers::openapi();
+    let derived = std::mem::take(&mut document.paths);
+    for spec in TABLE {
+        if let Some(operation) = described(&derived, spec) {
+            document.paths.add_path_operation(
+                spec.path,
+                vec![method(spec)],
+                completed(operation.clone(), spec),
+            );
         }
-        responses.entry(status.to_string()).or_insert_with(|| {
-            let mut content = json!({"application/json": {"schema": shape_of("Error")}});
-            if *status == 413
-                && let Some(content) = content.as_object_mut()
-            {
-                content.insert("text/plain".to_owned(), json!({}));
-            }
-            json!({"description": meaning, "content": content})
-        });
     }
-    Value::Object(responses)
+    let bearer = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).bearer_format("JWT").build();
+    document
+        .components
+        .get_or_insert_default()
+        .add_security_scheme("bearer", SecurityScheme::Http(bearer));
+    json!(document)
+}
+
+fn method(spec: &RouteSpec) -> HttpMethod {
+    match spec.method {
+        "POST" => HttpMethod::Post,
+        "PUT" => HttpMethod::Put,
+        "DELETE" => HttpMethod::Delete,
+        _ => HttpMethod::Get,
+    }
+}
+
+/// For a route that shares the handler of another: that route, and its own summary.
+fn variant_of(op: Op) -> Option<(Op, &'static str)> {
+    Some(match op {
+        Op::PopPartition => (Op::PopQueue, "Takes messages of one partition."),
+        Op::RetryMessage => (Op::ReplayLetter, "Replays the dead letter of a message."),
+        Op::SeekPartition => (Op::Seek, "Moves a group's cursor on one partition."),
+        Op::DeleteGroupOnQueue => (Op::DeleteGroup, "Removes a group's cursors on one queue."),
+        Op::StatusQueues => (Op::Queues, "The same as `/api/v1/resources/queues`."),
+        Op::Page => (Op::PageFile, "The dashboard."),
+        _ => return None,
+    })
+}
+
+/// The description of a route's handler.
+pub(crate) fn described<'a>(derived: &'a Paths, spec: &RouteSpec) -> Option<&'a Operation> {
+    let op = variant_of(spec.op).map_or(spec.op, |(op, _)| op);
+    let first = TABLE.iter().find(|other| other.op == op)?;
+    derived.get_path_operation(first.path, method(first))
+}
+
+/// Adds what follows from the route table.
+fn completed(mut operation: Operation, spec: &RouteSpec) -> Operation {
+    operation.operation_id = Some(operation_id(spec));
+    if let Some((_, summary)) = variant_of(spec.op) {
+        operation.summary = Some(summary.to_owned());
+    }
+    let names = spec.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let names = names.map(|name| {
+        let text = ObjectBuilder::new().schema_type(Type::String).min_length(Some(1));
+        ParameterBuilder::new()
+            .name(name)
+            .parameter_in(ParameterIn::Path)
+            .required(Required::True)
+            .schema(Some(text))
+            .build()
+            .into()
+    });
+    operation.parameters.get_or_insert_default().splice(..0, names);
+    let is_public = spec.level == Level::Public;
+    operation.security = (!is_public)
+        .then(|| vec![SecurityRequirement::default(), SecurityRequirement::new("bearer", [""; 0])]);
+    for (status, meaning) in
+        FAILURES.iter().filter(|(status, _)| !(is_public && matches!(status, 401 | 403)))
+    {
+        let error = Content::new(Some(Ref::from_schema_name("ErrorResponse")));
+        let mut response =
+            ResponseBuilder::new().description(*meaning).content("application/json", error);
+        if *status == 413 {
+            response = response.content("text/plain", Content::default());
+        }
+        operation.responses.responses.entry(status.to_string()).or_insert(response.into());
+    }
+    operation
 }
 
 #[cfg(test)]
@@ -171,27 +144,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_shape_follows_the_notation_and_names_what_is_there() {
-        let known: BTreeSet<&str> = COMPONENTS.iter().map(|(name, _)| *name).collect();
-        let check = |shape: &str| {
-            let schema = schema(shape).unwrap_or_else(|malformed| panic!("{malformed:?}"));
-            for part in schema.to_string().split("#/components/schemas/").skip(1) {
-                let name = part.split('"').next().unwrap();
-                assert!(known.contains(name), "{name} in {shape}");
-            }
-        };
-        for (_, shape) in COMPONENTS {
-            check(shape);
-        }
-        for spec in TABLE {
-            let described = describe(spec.op);
-            described.query.iter().for_each(|(_, shape, _)| check(shape));
-            described.body.iter().for_each(|body| check(body.shape));
-            for (_, shape, _) in described.answers {
-                if !matches!(*shape, "" | "text" | "tar") {
-                    check(shape);
-                }
-            }
+    fn every_reference_names_a_schema() {
+        let document = document();
+        for rest in document.to_string().split("#/components/schemas/").skip(1) {
+            let name = rest.split('"').next().unwrap();
+            assert!(document["components"]["schemas"][name].is_object(), "{name}");
         }
     }
 

@@ -1,15 +1,43 @@
 //! Checks a request against the description of its route, so that no parameter or body is ignored silently.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use utoipa::OpenApi;
+use utoipa::openapi::RefOr;
+
 use crate::error::ApiError;
-use crate::openapi::describe;
+use crate::openapi::described;
 use crate::query::Query;
-use crate::routes::{Op, RouteSpec};
+use crate::routes::{Handlers, Op, RouteSpec, TABLE};
 use crate::warning::{ignored, with_suggestion};
 
 /// Parameters that are checked. No route takes as many.
 const PARAMETERS_MAX: usize = 64;
 /// What browser libraries add to bypass caches.
 const CACHE_BUSTER: &str = "_";
+
+/// What a route takes.
+struct Accepted {
+    query: Vec<String>,
+    has_body: bool,
+}
+
+static ACCEPTED: LazyLock<BTreeMap<Op, Accepted>> = LazyLock::new(|| {
+    let derived = Handlers::openapi().paths;
+    let of = |spec: &RouteSpec| {
+        let operation = described(&derived, spec)?;
+        let query = operation.parameters.iter().flatten().filter_map(|parameter| match parameter {
+            RefOr::T(parameter) => Some(parameter.name.clone()),
+            RefOr::Ref(_) => None,
+        });
+        Some((
+            spec.op,
+            Accepted { query: query.collect(), has_body: operation.request_body.is_some() },
+        ))
+    };
+    TABLE.iter().filter_map(of).collect()
+});
 
 /// Whether a route deletes or moves data, or skips messages.
 pub(crate) fn is_destructive(spec: &RouteSpec) -> bool {
@@ -36,8 +64,8 @@ pub(crate) fn check(op: Op, query: &Query<'_>, body: &[u8]) -> Result<(), ApiErr
     if matches!(op, Op::KvGet | Op::KvPut | Op::KvDelete | Op::Page | Op::PageFile) {
         return Ok(());
     }
-    let described = describe(op);
-    let known = || described.query.iter().map(|(name, ..)| *name);
+    let Some(accepted) = ACCEPTED.get(&op) else { return Ok(()) };
+    let known = || accepted.query.iter().map(String::as_str);
     for (at, (name, value)) in query.pairs().enumerate() {
         if at == PARAMETERS_MAX {
             return ignored("excess query parameters").map_err(ApiError::bad_request);
@@ -51,7 +79,7 @@ pub(crate) fn check(op: Op, query: &Query<'_>, body: &[u8]) -> Result<(), ApiErr
                 .map_err(ApiError::bad_request)?;
         }
     }
-    if described.body.is_none() && !matches!(body.trim_ascii(), b"" | b"{}" | b"null") {
+    if !accepted.has_body && !matches!(body.trim_ascii(), b"" | b"{}" | b"null") {
         ignored("request body on a route that takes only query parameters")
             .map_err(ApiError::bad_request)?;
     }

@@ -7,6 +7,8 @@
 //! payload is delivered three levels down (`{"messages":[{"data":…}]}`), and clients parse answers with the
 //! limit of 128 levels, which refuses the 128th: so a payload may have 124 levels.
 
+mod lenient;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
@@ -15,9 +17,11 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use crate::error::ApiError;
 use crate::warning;
+pub(crate) use lenient::Lenient;
 
 /// Levels of nesting that a raw value may have.
 pub(crate) const RAW_DEPTH_MAX: usize = 124;
@@ -58,10 +62,11 @@ pub(crate) fn is_empty(bytes: &[u8]) -> bool {
 }
 
 /// A string, borrowed from the body unless it has escapes.
-#[derive(Debug)]
+#[derive(Debug, ToSchema)]
+#[schema(value_type = String, description = "A string.")]
 pub(crate) struct Text<'a>(pub(crate) Cow<'a, str>);
 
-impl<'de> Deserialize<'de> for Text<'de> {
+impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(TextVisitor).map(Text)
     }
@@ -86,10 +91,11 @@ impl<'de> Visitor<'de> for TextVisitor {
 }
 
 /// Any value as its bytes, with the depth limit; `null` is a value.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, ToSchema)]
+#[schema(value_type = Value, description = "Any JSON value.")]
 pub(crate) struct Raw<'a>(pub(crate) &'a str);
 
-impl<'de> Deserialize<'de> for Raw<'de> {
+impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let raw = <&'de RawValue>::deserialize(deserializer)?.get();
         if is_too_deep(raw.as_bytes()) {
@@ -100,10 +106,11 @@ impl<'de> Deserialize<'de> for Raw<'de> {
 }
 
 /// A string, or a number read as its decimal text.
-#[derive(Debug)]
+#[derive(Debug, ToSchema)]
+#[schema(value_type = Value, description = "A string or a number.")]
 pub(crate) struct Name<'a>(pub(crate) Cow<'a, str>);
 
-impl<'de> Deserialize<'de> for Name<'de> {
+impl<'de: 'a, 'a> Deserialize<'de> for Name<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let raw = Raw::deserialize(deserializer)?.0;
         match raw.as_bytes().first() {
@@ -118,7 +125,8 @@ impl<'de> Deserialize<'de> for Name<'de> {
 }
 
 /// An integer; one beyond 64 bits saturates, so that it is clamped like any other large one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ToSchema)]
+#[schema(value_type = i64, description = "An integer.")]
 pub(crate) struct Integer(pub(crate) i64);
 
 impl<'de> Deserialize<'de> for Integer {

@@ -2,6 +2,12 @@
 //!
 //! Paths are split at `/` first and each name is percent-decoded once afterwards, so a name may hold any
 //! character. An empty segment is no name: `//` and a slash at the end lead nowhere.
+#![expect(
+    clippy::struct_field_names,
+    clippy::struct_excessive_bools,
+    reason = "the API fixes the fields of its types"
+)]
+#![expect(clippy::option_option, reason = "a field can be absent, null or a value")]
 
 pub(crate) mod ack;
 mod analytics;
@@ -11,6 +17,7 @@ mod changed;
 pub(crate) mod configure;
 mod dead_letters;
 mod depth;
+mod document;
 pub(crate) mod ephemeral;
 pub(crate) mod fetch;
 mod group_reads;
@@ -31,6 +38,7 @@ pub(crate) mod push;
 mod queues;
 mod raft;
 mod retries;
+mod schemas;
 mod shared;
 mod status;
 mod streams;
@@ -44,14 +52,14 @@ mod truncation;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use percent_encoding::percent_decode_str;
-use queen_api::{Api, Label, LetterRef, PopTarget};
+use queen_api::{Api, LetterRef, PopTarget};
 use queen_record::ids::Uuid;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::openapi;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+pub(crate) use document::Handlers;
 pub(crate) use push::PARTITION_DEFAULT;
 pub(crate) use shared::wide;
 use table::Effect;
@@ -234,11 +242,11 @@ async fn dispatch_other<A: Api>(
         Op::Depth => depth::depth(call, name()).await,
         Op::BusyPartitions => depth::busy(call).await,
         Op::StuckPartitions => retries::stuck(call),
-        Op::Namespaces => overview::labels(call, Label::Namespace).await,
-        Op::Tasks => overview::labels(call, Label::Task).await,
+        Op::Namespaces => overview::namespaces(call).await,
+        Op::Tasks => overview::tasks(call).await,
         Op::Overview => overview::overview(call).await,
         Op::Backup => backup::take(call).await,
-        Op::RefreshStats => Ok(metrics::refresh()),
+        Op::RefreshStats => metrics::refresh(),
         Op::DeadLetters => dead_letters::list(call).await,
         Op::Messages => browse::list(call).await,
         Op::Groups => group_reads::list(call).await,
@@ -302,13 +310,13 @@ async fn dispatch_other<A: Api>(
         Op::Removals => analytics::queues::retention(call).await,
         Op::Signatures => analytics::findings::signatures(call).await,
         Op::Liveness => analytics::findings::liveness(call).await,
-        Op::OpenApi => Ok(error::answer(StatusCode::OK, error::JSON, openapi::text())),
+        Op::OpenApi => Ok(page::openapi()),
         Op::Page => page::file(call, "/"),
         Op::PageFile => page::file(call, &format!("/assets/{}", name())),
-        Op::Health => Ok(health::health(call)),
-        Op::Metrics => Ok(metrics::json(call)),
+        Op::Health => health::health(call),
+        Op::Metrics => metrics::json(call),
         Op::Prometheus => Ok(metrics::prometheus(call).await),
-        Op::Status => Ok(metrics::status()),
+        Op::Status => metrics::status(),
     }
 }
 

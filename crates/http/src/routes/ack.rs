@@ -4,13 +4,16 @@ use queen_api::offload::offload;
 use queen_api::{AckAnswer, AckDone, AckItem, AckStatus, Api, escaped_len};
 use queen_record::ids::PartitionId;
 use serde::de::{Error, MapAccess};
+use utoipa::ToSchema;
 
-use crate::app::Call;
+use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
+use crate::routes::schemas::{AckRequest, AckResponse};
 use crate::routes::shared::{self, ITEMS_MAX, wide};
 use crate::warning::{quoted, warn};
+use crate::wire::PartitionNumber;
 
 /// Bytes of an answer's element, the transactionId aside.
 const ELEMENT_BYTES: usize = 130;
@@ -21,6 +24,20 @@ const ELEMENT_JSON_MAX: u64 = 400;
 const STATUS_CHARS_MAX: usize = 32;
 
 /// Settles messages.
+///
+/// `status` is `completed`, `failed`, `retry` or `dlq`, in any case. `nack` and `error` mean `failed`; an unknown word gets
+/// a [warning](input.md#ack-status). `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack.
+/// `"answer":"counts"` returns three counts and the first error instead of the list. An acknowledgment is a commit:
+/// everything before it in the batch is done. `failed` brings the message and all above it back, and after `retryLimit` of
+/// them files it as a dead letter; `retry` brings it back without charge; `dlq` files it at once. Of an `error` the first 8
+/// KiB are kept with a dead letter. **Without `leaseId` nothing is checked against a lease**: it settles whatever lease is
+/// there. Look at `success` of every element: a refused one is answered 200 as well, and `error` says why. At most 131,072
+/// in a call: more are refused with 413 before any is settled.
+#[utoipa::path(
+    post, path = "/api/v1/ack", tag = "messages",
+    request_body = AckRequest<'static>,
+    responses((status = 200, body = AckResponse, description = "one element per acknowledgment in order, or counts")),
+)]
 pub(crate) async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.ack_requests, 1);
     let Request { group, items, delays, wants_counts } = offload(body.len(), || request(body))?;
@@ -86,7 +103,7 @@ pub(crate) fn request(body: &[u8]) -> Result<Request, ApiError> {
     let delays = delays(items.iter().map(|item| item.delay));
     Ok(Request {
         group,
-        items: items.into_iter().map(Item::into_item).collect(),
+        items: items.into_iter().map(Acknowledgment::into_item).collect(),
         delays,
         wants_counts,
     })
@@ -148,8 +165,8 @@ fn render(ids: &[String], answers: &[AckAnswer]) -> Json {
 #[derive(Debug, Default)]
 struct Body<'a> {
     /// A list, also an empty one, makes a body without a single acknowledgment complete.
-    list: Option<List<Object<Item<'a>>, ITEMS_MAX>>,
-    single: Item<'a>,
+    list: Option<List<Object<Acknowledgment<'a>>, ITEMS_MAX>>,
+    single: Acknowledgment<'a>,
     answer: Option<Raw<'a>>,
 }
 
@@ -167,12 +184,19 @@ impl<'de> Fields<'de> for Body<'de> {
 }
 
 impl<'a> Body<'a> {
-    fn items(self) -> Result<Vec<Item<'a>>, ApiError> {
+    fn items(self) -> Result<Vec<Acknowledgment<'a>>, ApiError> {
         match self.list {
             Some(list) if list.is_too_long => Err(ApiError::too_many("acknowledgments", ITEMS_MAX)),
             Some(list) if !list.items.is_empty() || self.single.transaction_id.is_none() => {
-                let Item { transaction_id, partition_id, lease, status, error, delay, .. } =
-                    &self.single;
+                let Acknowledgment {
+                    transaction_id,
+                    partition_id,
+                    lease,
+                    status,
+                    error,
+                    delay,
+                    ..
+                } = &self.single;
                 if transaction_id.is_some()
                     || partition_id.is_some()
                     || lease.is_some()
@@ -183,7 +207,7 @@ impl<'a> Body<'a> {
                     );
                 }
                 // A status for the whole batch must not be read as "completed".
-                let with_defaults = |Object(item): Object<Item<'a>>| Item {
+                let with_defaults = |Object(item): Object<Acknowledgment<'a>>| Acknowledgment {
                     status: item.status.or_else(|| {
                         status
                             .as_ref()
@@ -201,18 +225,26 @@ impl<'a> Body<'a> {
 }
 
 /// An acknowledgment as a request gives it.
-#[derive(Debug, Default)]
-pub(super) struct Item<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct Acknowledgment<'a> {
+    #[serde(rename = "transactionId")]
+    #[schema(value_type = String)]
     pub(super) transaction_id: Option<Text<'a>>,
+    #[serde(rename = "partitionId")]
+    #[schema(value_type = PartitionNumber)]
     pub(super) partition_id: Option<Raw<'a>>,
+    #[serde(rename = "leaseId")]
     pub(super) lease: Option<Text<'a>>,
     pub(super) status: Option<Text<'a>>,
     pub(super) error: Option<Raw<'a>>,
+    #[serde(rename = "consumerGroup")]
     pub(super) group: Option<Text<'a>>,
+    #[serde(rename = "delayMs")]
+    #[schema(value_type = Option<f64>)]
     pub(super) delay: Option<Delay>,
 }
 
-impl<'de> Fields<'de> for Item<'de> {
+impl<'de> Fields<'de> for Acknowledgment<'de> {
     const NAME: &'static str = "an acknowledgment";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -234,7 +266,7 @@ impl<'de> Fields<'de> for Item<'de> {
     }
 }
 
-impl Item<'_> {
+impl Acknowledgment<'_> {
     pub(super) fn into_item(self) -> AckItem {
         let owned = |text: Text<'_>| text.0.into_owned();
         let error = self.error.and_then(|raw| reason(raw.0));

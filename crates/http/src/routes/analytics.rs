@@ -8,16 +8,19 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use queen_api::Api;
-use queen_history::queues::{QueueCount, QueueRow};
+use queen_history::queues::QueueRow;
 use queen_history::{Count, Gauge, Level, Row};
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::history::{self, Range, Told};
-use crate::routes::status::{loop_lag, merged, sum, workers};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::analytics::queues::QueueDelivery;
+use crate::routes::history::{self, Period, Range, Told};
+use crate::routes::schemas::ErrorResponse;
+use crate::routes::status::{LoopLag, Worker, loop_lag, merged, sum, workers};
 use crate::routes::truncation::Gaps;
-use crate::routes::wide;
+use crate::wire::{Decimal, Null, TimeSeconds};
 
 /// What rows of nodes are asked for.
 async fn told<A: Api>(call: &Call<'_, A>, range: Range) -> Result<(Vec<Told>, Gaps), ApiError> {
@@ -29,75 +32,189 @@ async fn told<A: Api>(call: &Call<'_, A>, range: Range) -> Result<(Vec<Told>, Ga
     Ok((told, gaps))
 }
 
-/// Processor, memory and log of each node.
+/// Processor, memory and log of each node over a time.
+///
+/// Each node keeps a row a minute of what it did and was like, in `local.db`, and who is asked asks the others, which have
+/// 1.5 seconds. Steps are 1, 5, 15, 60 or 360 minutes wide for a time of up to an hour, 6 hours, a day, a week, or more.
+/// What this version does not measure is `null`.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/system-metrics", tag = "node",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("hostname" = Option<String>, Query, description = "only the node of this name"),
+        ("workerId" = Option<i64>, Query, description = "a node has one worker, 0"),
+    ),
+    responses(
+        (status = 200, body = SystemMetricsResponse<'static>, description = "a series for each node"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+    ),
+)]
 pub(crate) async fn system<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let (told, gaps) = told(call, range).await?;
     let points = told.iter().map(|told| told.rows.len()).sum();
-    let mut json = Json::with_capacity(512 + points * 1024);
-    json.raw("{");
-    range.show(&mut json, points);
-    gaps.show(&mut json);
-    json.field("replicaCount").u64(wide(told.len())).field("replicas").raw("[");
-    for Told { server, port, rows } in &told {
-        json.next().raw("{").field("hostname").string(server).field("port").u64((*port).into());
-        json.field("workerId").u64(0).field("timeSeries").raw("[");
-        for (minute, row) in rows {
-            json.next().raw("{").field("timestamp").iso0(history::at(*minute));
-            json.field("sampleCount").u64(row.samples());
-            let used_us = row.count(Count::CpuUserUs) + row.count(Count::CpuSystemUs);
-            let sampled_us = row.count(Count::SampledMs).saturating_mul(1000);
-            json.field("cpuPct").ratio(used_us.saturating_mul(100), sampled_us);
-            metrics(json.field("metrics"), row);
-            json.raw("}");
-        }
-        json.raw("]}");
-    }
-    json.raw("]}");
-    let room = call.room(wide(json.as_slice().len())).await?;
-    Ok(error::ok_in(room, json))
-}
-
-fn metrics(json: &mut Json, row: &Row) {
-    let gauge = |json: &mut Json, name: &str, gauge: Gauge| {
-        leaf(json.field(name), row.gauge(gauge), row.samples());
+    let sample = |(minute, row): &(u32, Row)| SystemSample {
+        timestamp: TimeSeconds(history::at(*minute)),
+        sample_count: row.samples(),
+        cpu_pct: super::status::cpu_percent(
+            row,
+            row.count(Count::CpuUserUs) + row.count(Count::CpuSystemUs),
+        ),
+        metrics: metrics(row),
     };
-    json.raw("{").field("cpu").raw("{");
-    for (name, count) in [("user_us", Count::CpuUserUs), ("system_us", Count::CpuSystemUs)] {
-        // What a sample took on average: it is a sum, of which no parts are kept.
-        let mean = row.count(count) / row.samples();
-        let level = Level { least: mean, most: mean, last: mean, total: row.count(count) };
-        leaf(json.field(name), level, row.samples());
-    }
-    json.raw("}").field("memory").raw("{");
-    gauge(json, "rss_bytes", Gauge::ResidentBytes);
-    gauge(json, "virtual_bytes", Gauge::VirtualBytes);
-    if let Some(disk) = row.disk() {
-        json.raw("}").field("disk").raw("{");
-        leaf(json.field("used_bytes"), disk.used, disk.samples);
-        let size = disk.total_bytes;
-        leaf(
-            json.field("total_bytes"),
-            Level { least: size, most: size, last: size, total: size },
-            1,
-        );
-    }
-    json.raw("}").field("registries").raw("{");
-    gauge(json, "response", Gauge::Parked);
-    json.raw("}").field("raft").raw("{");
-    gauge(json, "inflight", Gauge::InFlight);
-    gauge(json, "applied_lag", Gauge::ApplyLag);
-    gauge(json, "log_bytes", Gauge::LogBytes);
-    gauge(json, "log_files", Gauge::LogFiles);
-    json.raw("}}");
+    let response = SystemMetricsResponse {
+        period: range.show(points),
+        gaps,
+        replica_count: told.len(),
+        replicas: told
+            .iter()
+            .map(|node| SystemSeries {
+                hostname: &node.server,
+                port: node.port,
+                worker_id: 0,
+                time_series: node.rows.iter().map(sample).collect(),
+            })
+            .collect(),
+    };
+    call.respond(&response).await
 }
 
-fn leaf(json: &mut Json, level: Level, samples: u64) {
-    json.raw("{").field("avg").ratio(level.total, samples).field("min").u64(level.least);
-    json.field("max").u64(level.most).field("last").u64(level.last).raw("}");
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SystemSample {
+    timestamp: TimeSeconds,
+    sample_count: u64,
+    cpu_pct: Decimal,
+    metrics: SystemLevels,
 }
 
-/// What the nodes did, all together.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SystemMetricsResponse<'a> {
+    #[serde(flatten)]
+    period: Period,
+    #[serde(flatten)]
+    gaps: Gaps,
+    replica_count: usize,
+    replicas: Vec<SystemSeries<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SystemSeries<'a> {
+    hostname: &'a str,
+    port: u16,
+    worker_id: u64,
+    time_series: Vec<SystemSample>,
+}
+
+fn metrics(row: &Row) -> SystemLevels {
+    let gauge = |gauge| leaf(row.gauge(gauge), row.samples());
+    // What a sample took on average: it is a sum, of which no parts are kept.
+    let mean = |total: u64, samples: u64| {
+        let mean = total / samples;
+        leaf(Level { least: mean, most: mean, last: mean, total }, samples)
+    };
+    SystemLevels {
+        cpu: CpuLevels {
+            user_us: mean(row.count(Count::CpuUserUs), row.samples()),
+            system_us: mean(row.count(Count::CpuSystemUs), row.samples()),
+        },
+        memory: MemoryLevels {
+            rss_bytes: gauge(Gauge::ResidentBytes),
+            virtual_bytes: gauge(Gauge::VirtualBytes),
+        },
+        disk: row.disk().map(|disk| DiskLevels {
+            used_bytes: leaf(disk.used, disk.samples),
+            total_bytes: mean(disk.total_bytes, 1),
+        }),
+        registries: ParkedLevels { response: gauge(Gauge::Parked) },
+        raft: RaftLevels {
+            inflight: gauge(Gauge::InFlight),
+            applied_lag: gauge(Gauge::ApplyLag),
+            log_bytes: gauge(Gauge::LogBytes),
+            log_files: gauge(Gauge::LogFiles),
+        },
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct SystemLevels {
+    cpu: CpuLevels,
+    memory: MemoryLevels,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disk: Option<DiskLevels>,
+    registries: ParkedLevels,
+    raft: RaftLevels,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct CpuLevels {
+    user_us: LevelSummary,
+    system_us: LevelSummary,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MemoryLevels {
+    rss_bytes: LevelSummary,
+    virtual_bytes: LevelSummary,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DiskLevels {
+    used_bytes: LevelSummary,
+    total_bytes: LevelSummary,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ParkedLevels {
+    response: LevelSummary,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RaftLevels {
+    inflight: LevelSummary,
+    applied_lag: LevelSummary,
+    log_bytes: LevelSummary,
+    log_files: LevelSummary,
+}
+
+fn leaf(level: Level, samples: u64) -> LevelSummary {
+    LevelSummary {
+        avg: Decimal::ratio(level.total, samples),
+        min: level.least,
+        max: level.most,
+        last: level.last,
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LevelSummary {
+    avg: Decimal,
+    min: u64,
+    max: u64,
+    last: u64,
+}
+
+/// What the nodes did over a time, all together.
+///
+/// Each node keeps a row a minute of what it did and was like, in `local.db`, and who is asked asks the others, which have
+/// 1.5 seconds. Steps are 1, 5, 15, 60 or 360 minutes wide for a time of up to an hour, 6 hours, a day, a week, or more.
+/// What this version does not measure is `null`.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/worker-metrics", tag = "node",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("hostname" = Option<String>, Query, description = "only the node of this name"),
+        ("workerId" = Option<i64>, Query, description = "a node has one worker, 0"),
+    ),
+    responses(
+        (status = 200, body = WorkerMetricsResponse<'static>, description = "the newest step first"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+    ),
+)]
 pub(crate) async fn worker<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     // Both ask the other nodes.
@@ -105,73 +222,116 @@ pub(crate) async fn worker<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
     let ((told, of_nodes), (steps, mut gaps)) = (told?, steps?);
     gaps.nodes.extend(of_nodes.nodes);
     let rows = merged(&told);
-    let mut json = Json::with_capacity(1024 + rows.len() * 768);
-    json.raw("{");
-    range.show(&mut json, rows.len());
-    gaps.show(&mut json);
-    json.field("timeSeries").raw("[");
-    for (minute, row) in &rows {
-        step(&mut json, &range, *minute, row);
-    }
-    json.raw("]");
-    workers(&mut json, range, &told);
-    json.field("queues").raw("[");
+
     let mut by_queue = BTreeMap::<&str, QueueRow>::new();
     for (queue, row) in steps.iter().flat_map(|(_, rows)| rows) {
         by_queue.entry(queue).or_default().add(row);
     }
-    for (queue, row) in &by_queue {
-        let delivered = row.count(QueueCount::PopMessages);
-        if delivered > 0 {
-            json.next().raw("{").field("queueName").string(queue).field("popCount").u64(delivered);
-            queues::lag(&mut json, row);
-            json.raw("}");
-        }
-    }
-    json.raw("]").field("summary").raw("{");
-    for (name, count) in [
-        ("totalPushMessages", Count::PushMessages),
-        ("totalPopMessages", Count::PopMessages),
-        ("totalAckMessages", Count::AckMessages),
-        ("totalPushRequests", Count::PushRequests),
-        ("totalPopRequests", Count::PopRequests),
-        ("totalAckRequests", Count::AckRequests),
-        ("totalAckFailed", Count::AckFailed),
-        ("totalDlq", Count::DeadLettered),
-    ] {
-        json.field(name).u64(sum(&rows, count));
-    }
     let counts = call.api()?.overview(call.tenant).await?.counts;
-    json.field("totalDbErrors").u64(0);
-    json.field("pendingMessages").u64(counts.pending.saturating_sub(counts.processing)).raw("}}");
-    let room = call.room(wide(json.as_slice().len())).await?;
-    Ok(error::ok_in(room, json))
+    let response = WorkerMetricsResponse {
+        period: range.show(rows.len()),
+        gaps,
+        time_series: rows.iter().map(|(minute, row)| step(&range, *minute, row)).collect(),
+        workers: workers(range, &told),
+        queues: by_queue.iter().filter_map(|(queue, row)| queues::delivery(queue, row)).collect(),
+        summary: WorkerTotals {
+            total_push_messages: sum(&rows, Count::PushMessages),
+            total_pop_messages: sum(&rows, Count::PopMessages),
+            total_ack_messages: sum(&rows, Count::AckMessages),
+            total_push_requests: sum(&rows, Count::PushRequests),
+            total_pop_requests: sum(&rows, Count::PopRequests),
+            total_ack_requests: sum(&rows, Count::AckRequests),
+            total_ack_failed: sum(&rows, Count::AckFailed),
+            total_dlq: sum(&rows, Count::DeadLettered),
+            total_db_errors: 0,
+            pending_messages: counts.pending.saturating_sub(counts.processing),
+        },
+    };
+    call.respond(&response).await
 }
 
-fn step(json: &mut Json, range: &Range, minute: u32, row: &Row) {
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct WorkerMetricsResponse<'a> {
+    #[serde(flatten)]
+    period: Period,
+    #[serde(flatten)]
+    gaps: Gaps,
+    time_series: Vec<WorkerSample>,
+    workers: Vec<Worker<'a>>,
+    queues: Vec<QueueDelivery<'a>>,
+    summary: WorkerTotals,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct WorkerTotals {
+    total_push_messages: u64,
+    total_pop_messages: u64,
+    total_ack_messages: u64,
+    total_push_requests: u64,
+    total_pop_requests: u64,
+    total_ack_requests: u64,
+    total_ack_failed: u64,
+    total_dlq: u64,
+    total_db_errors: u64,
+    pending_messages: u64,
+}
+
+fn step(range: &Range, minute: u32, row: &Row) -> WorkerSample {
     let (seconds, delivered) = (range.seconds(), row.count(Count::PopMessages));
-    json.next().raw("{").field("timestamp").iso0(history::at(minute));
-    let verbs = [
-        ("push", Count::PushMessages, Count::PushRequests),
-        ("pop", Count::PopMessages, Count::PopRequests),
-        ("ack", Count::AckMessages, Count::AckRequests),
-    ];
-    for (verb, messages, requests) in verbs {
-        json.field(&format!("{verb}Messages")).u64(row.count(messages));
-        json.field(&format!("{verb}Requests")).u64(row.count(requests));
-        json.field(&format!("{verb}PerSecond")).ratio(row.count(messages), seconds);
+    WorkerSample {
+        timestamp: TimeSeconds(history::at(minute)),
+        push_messages: row.count(Count::PushMessages),
+        push_requests: row.count(Count::PushRequests),
+        push_per_second: Decimal::ratio(row.count(Count::PushMessages), seconds),
+        pop_messages: row.count(Count::PopMessages),
+        pop_requests: row.count(Count::PopRequests),
+        pop_per_second: Decimal::ratio(row.count(Count::PopMessages), seconds),
+        ack_messages: row.count(Count::AckMessages),
+        ack_requests: row.count(Count::AckRequests),
+        ack_per_second: Decimal::ratio(row.count(Count::AckMessages), seconds),
+        jobs_done: row.count(Count::PushRequests)
+            + row.count(Count::PopRequests)
+            + row.count(Count::AckRequests),
+        loop_lag: loop_lag(row),
+        avg_lag_ms: row.count(Count::PopLagMs) / delivered.max(1),
+        max_lag_ms: row.gauge(Gauge::PopLagMs).most,
+        lag_count: delivered,
+        db_errors: 0,
+        ack_success: row.count(Count::AckMessages).saturating_sub(row.count(Count::AckFailed)),
+        ack_failed: row.count(Count::AckFailed),
+        dlq_count: row.count(Count::DeadLettered),
+        free_slots: Null,
+        db_connections: Null,
+        job_queue_size: Null,
     }
-    let done: u64 = verbs.iter().map(|(_, _, requests)| row.count(*requests)).sum();
-    json.field("jobsDone").u64(done);
-    loop_lag(json, row);
-    json.field("avgLagMs").u64(row.count(Count::PopLagMs) / delivered.max(1));
-    json.field("maxLagMs").u64(row.gauge(Gauge::PopLagMs).most).field("lagCount").u64(delivered);
-    json.field("dbErrors").u64(0);
-    let failed = row.count(Count::AckFailed);
-    json.field("ackSuccess").u64(row.count(Count::AckMessages).saturating_sub(failed));
-    json.field("ackFailed").u64(failed).field("dlqCount").u64(row.count(Count::DeadLettered));
-    for name in ["freeSlots", "dbConnections", "jobQueueSize"] {
-        json.field(name).null();
-    }
-    json.raw("}");
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct WorkerSample {
+    timestamp: TimeSeconds,
+    push_messages: u64,
+    push_requests: u64,
+    push_per_second: Decimal,
+    pop_messages: u64,
+    pop_requests: u64,
+    pop_per_second: Decimal,
+    ack_messages: u64,
+    ack_requests: u64,
+    ack_per_second: Decimal,
+    jobs_done: u64,
+    #[serde(flatten)]
+    loop_lag: LoopLag,
+    avg_lag_ms: u64,
+    max_lag_ms: u64,
+    lag_count: u64,
+    db_errors: u64,
+    ack_success: u64,
+    ack_failed: u64,
+    dlq_count: u64,
+    free_slots: Null,
+    db_connections: Null,
+    job_queue_size: Null,
 }

@@ -4,10 +4,18 @@ use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
 use queen_api::{Api, Backup};
 
 use crate::answer::AnswerBody;
-use crate::app::Call;
+use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
+use crate::routes::schemas::ErrorResponse;
 
-/// Answers the archive. A client that leaves ends the backup.
+/// Streams a backup of everything that was answered before, as a tar whose last member holds the sums; `queen backup` takes it.
+#[utoipa::path(
+    post, path = "/api/v1/backup", tag = "node",
+    responses(
+        (status = 200, content_type = "application/x-tar", description = "all of it; cut short, it is none"),
+        (status = 409, body = ErrorResponse, description = "`backup_running`: one at a time"),
+    ),
+)]
 pub(crate) async fn take<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let Backup { index, bytes, pieces } = call.api()?.backup().await?;
     let mut answer = error::streamed("application/x-tar", AnswerBody::pieces(bytes, pieces));

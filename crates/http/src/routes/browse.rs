@@ -1,21 +1,44 @@
 //! `GET /api/v1/messages`.
 
 use std::borrow::Cow;
+use std::ops::Not;
 
 use queen_api::{
     Api, DamagedMessages, Limited, MessageQuery, MessageRow, MessageStatus, escaped_len,
 };
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::shared::{self, count, wide};
-use crate::routes::truncation;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::shared::{self, MessageState, Mode, Pagination, count, wide};
+use crate::wire::{self, Id, Payload, TimeMicros, TimeMillis};
 
 const LIMIT_DEFAULT: usize = 200;
 const LIMIT_MAX: usize = 1000;
 
 /// A page of messages, newest first.
+///
+/// A page is shorter than `limit` when its messages are large (16 MiB as JSON): go on at `offset` plus the messages that
+/// came.
+///
+/// `damaged` is there when stored messages cannot be read: offsets `from` to `to` of a partition, how many of them are left
+/// out of this page, and the place on the disk. Go on at `offset` plus those as well.
+#[utoipa::path(
+    get, path = "/api/v1/messages", tag = "messages",
+    params(
+        ("queue" = Option<String>, Query, description = "only of this queue"),
+        ("partition" = Option<String>, Query, description = "only of this partition"),
+        ("namespace" = Option<String>, Query, description = "only of queues with this label"),
+        ("task" = Option<String>, Query, description = "only of queues with this label"),
+        ("status" = Option<MessageState>, Query, description = "only these"),
+        ("from" = Option<String>, Query, description = "at or after this time; one hour ago by default"),
+        ("to" = Option<String>, Query, description = "before this time; now by default"),
+        ("limit" = Option<i64>, Query, description = "rows at most, 1 to 1000, 200 by default"),
+        ("offset" = Option<i64>, Query, description = "rows to skip"),
+    ),
+    responses((status = 200, body = MessagesResponse<'static>, description = "a page")),
+)]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let query = &call.query;
     let owned = |name| query.filled(name).map(|text| text.map(Cow::into_owned));
@@ -40,29 +63,48 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
     let damaged = page.damaged.iter().map(damaged_len).sum::<u64>();
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + damaged + 256;
     let room = call.room(bytes).await?;
-    let mut json = Json::with_capacity(usize::try_from(bytes).unwrap_or(0));
-    json.raw("{").field("messages").raw("[");
-    for row in &page.rows {
-        render(&mut json, row);
-    }
-    json.raw("]").field("total").u64(wide(page.rows.len()));
-    truncation::flag(&mut json, "truncated", truncated);
-    json.field("pagination").raw("{").field("limit").u64(wide(limit));
-    json.field("offset").u64(wide(offset)).raw("}");
-    if !page.damaged.is_empty() {
-        json.field("damaged").raw("[");
-        for part in &page.damaged {
-            json.next().raw("{").field("queue").string(&part.queue);
-            json.field("partition").string(&part.partition);
-            json.field("partitionId").uuid(&part.partition_uuid);
-            json.field("from").u64(part.offsets.start).field("to").u64(part.offsets.end - 1);
-            json.field("leftOut").u64(wide(part.left_out));
-            json.field("error").string(&part.reason).raw("}");
-        }
-        json.raw("]");
-    }
-    shared::mode(json.field("mode"), page.mode).raw("}");
-    Ok(error::ok_in(room, json))
+    let damaged = page.damaged.iter().map(|part| DamagedRange {
+        queue: &part.queue,
+        partition: &part.partition,
+        partition_id: Id(part.partition_uuid),
+        from: part.offsets.start,
+        to: part.offsets.end - 1,
+        left_out: part.left_out,
+        error: &part.reason,
+    });
+    let response = MessagesResponse {
+        messages: page.rows.iter().map(render).collect(),
+        total: page.rows.len(),
+        truncated,
+        pagination: shared::pagination(limit, offset),
+        damaged: (!page.damaged.is_empty()).then(|| damaged.collect()),
+        mode: shared::mode(page.mode),
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DamagedRange<'a> {
+    queue: &'a str,
+    partition: &'a str,
+    partition_id: Id,
+    from: u64,
+    to: u64,
+    left_out: usize,
+    error: &'a str,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MessagesResponse<'a> {
+    messages: Vec<ListedMessage<'a>>,
+    total: usize,
+    #[serde(skip_serializing_if = "Not::not")]
+    truncated: bool,
+    pagination: Pagination,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    damaged: Option<Vec<DamagedRange<'a>>>,
+    mode: Mode,
 }
 
 /// Bytes of a row in the answer at most.
@@ -79,33 +121,88 @@ fn damaged_len(part: &DamagedMessages) -> u64 {
 
 fn status(text: &str) -> Result<MessageStatus, ApiError> {
     use MessageStatus::{Completed, DeadLetter, Pending, Processing};
-    let found = [Pending, Processing, Completed, DeadLetter].into_iter();
-    let mut found = found.filter(|status| shared::status(*status) == text);
-    found.next().ok_or_else(|| {
-        ApiError::bad_request("status must be pending, processing, completed or dead_letter")
-    })
+    match text {
+        "pending" => Ok(Pending),
+        "processing" => Ok(Processing),
+        "completed" => Ok(Completed),
+        "dead_letter" => Ok(DeadLetter),
+        _ => Err(ApiError::bad_request(
+            "status must be pending, processing, completed or dead_letter",
+        )),
+    }
 }
 
-fn render(json: &mut Json, row: &MessageRow) {
+fn render(row: &MessageRow) -> ListedMessage<'_> {
     let message = &row.message;
-    json.next().raw("{").field("id").uuid(&message.id);
-    json.field("transactionId").text(&message.transaction_id);
-    json.field("txnHash").string(&row.hash.to_string());
-    json.field("data").verbatim(&message.data).field("payload").verbatim(&message.data);
-    json.field("traceId").option(message.trace_id.as_ref(), Json::uuid);
-    json.field("producerSub").option(message.producer_sub.as_deref(), Json::text);
-    json.field("createdAt").iso3(message.created).field("offset").u64(message.offset.0);
-    json.field("queue").string(&row.queue).field("partition").string(&row.partition);
-    json.field("partitionId").uuid(&row.partition_uuid);
-    json.field("status").string(shared::status(row.status));
-    json.field("queueStatus").option(row.queue_status.map(shared::status), Json::string);
-    json.field("busStatus").raw("{").field("consumedBy").u64(wide(row.consumed_by));
-    json.field("totalGroups").u64(wide(row.groups)).raw("}");
-    json.field("queuePath").string(&format!("{}/{}", row.queue, row.partition));
-    json.field("namespace").string(&row.labels.0).field("task").string(&row.labels.1);
-    json.field("queuePriority").i64(row.priority.into()).field("payloadAvailable").bool(true);
-    json.field("leaseExpiresAt").option(row.lease_expires, Json::iso6);
-    json.field("segment").raw("{").field("seq").u64(row.entry.0);
-    json.field("frameIdx").u64(row.frame).raw("}");
-    json.field("isEncrypted").bool(row.encrypted).raw("}");
+    ListedMessage {
+        id: Id(message.id),
+        transaction_id: String::from_utf8_lossy(&message.transaction_id),
+        txn_hash: row.hash.to_string(),
+        data: Payload(&message.data),
+        payload: Payload(&message.data),
+        trace_id: message.trace_id.map(Id),
+        producer_sub: message.producer_sub.as_deref().map(String::from_utf8_lossy),
+        created_at: TimeMillis(message.created),
+        offset: message.offset.0,
+        queue: &row.queue,
+        partition: &row.partition,
+        partition_id: Id(row.partition_uuid),
+        status: shared::status(row.status),
+        queue_status: row.queue_status.map(shared::status),
+        bus_status: BusStatus { consumed_by: row.consumed_by, total_groups: row.groups },
+        queue_path: format!("{}/{}", row.queue, row.partition),
+        namespace: &row.labels.0,
+        task: &row.labels.1,
+        queue_priority: row.priority,
+        payload_available: true,
+        lease_expires_at: row.lease_expires.map(TimeMicros),
+        segment: MessageSegment { seq: row.entry.0, frame_idx: row.frame },
+        is_encrypted: row.encrypted,
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ListedMessage<'a> {
+    id: Id,
+    transaction_id: Cow<'a, str>,
+    txn_hash: String,
+    data: Payload<'a>,
+    payload: Payload<'a>,
+    #[schema(required)]
+    trace_id: Option<Id>,
+    #[schema(required)]
+    producer_sub: Option<Cow<'a, str>>,
+    created_at: TimeMillis,
+    offset: u64,
+    queue: &'a str,
+    partition: &'a str,
+    partition_id: Id,
+    status: MessageState,
+    #[schema(required)]
+    queue_status: Option<MessageState>,
+    bus_status: BusStatus,
+    queue_path: String,
+    namespace: &'a str,
+    task: &'a str,
+    queue_priority: i32,
+    payload_available: bool,
+    #[schema(required)]
+    lease_expires_at: Option<TimeMicros>,
+    segment: MessageSegment,
+    is_encrypted: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BusStatus {
+    consumed_by: usize,
+    total_groups: usize,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MessageSegment {
+    seq: u64,
+    frame_idx: u64,
 }

@@ -1,94 +1,130 @@
 //! `POST /api/v1/partitions/changed`.
 
 use queen_api::{Api, CHANGED_LIMIT_MAX, ChangedError, ChangedPage, ChangedQuery, escaped_len};
-use serde::de::MapAccess;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, Integer, Object, Text, unknown};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::read::{self, Integer, Lenient, Text};
 use crate::routes::shared::{Entries, UNKNOWN_QUEUE, count, entries};
 use crate::time;
+use crate::wire::{self, Id, TimeMicros};
 
-/// Partitions that were written lately, page by page.
+/// Partitions that were written lately.
+///
+/// Partitions in the order they were made; `next` goes on where a page ended. `safeTime` is read before anything else:
+/// every message at or below it is in what this node can show, so the next pass may begin with it as `since`. A page may be
+/// shorter than `limit` and have a `next` all the same: the rows of an answer have 8 MiB.
+#[utoipa::path(
+    post, path = "/api/v1/partitions/changed", tag = "reads by offset",
+    request_body = ChangedRequest<'static>,
+    responses((status = 200, body = ChangedResponse<'static>, description = "one page per entry")),
+)]
 pub(crate) async fn changed<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let body = read::body::<Object<Body<'_>>>(body)?.0;
+    let body = read::body::<Lenient<ChangedRequest<'_>>>(body)?.0;
     let entries = entries(body.entries)?;
-    let queries = entries.into_iter().map(Entry::into_query).collect::<Result<Vec<_>, _>>()?;
+    let queries =
+        entries.into_iter().map(ChangedEntry::into_query).collect::<Result<Vec<_>, _>>()?;
     let changed = call.api()?.changed(call.tenant, queries.clone()).await?;
     let rows = changed.pages.iter().flatten().flat_map(|page| &page.partitions);
     let rows: u64 = rows.map(|row| 200 + escaped_len(&row.name)).sum();
     let names: u64 = queries.iter().map(|query| 192 + escaped_len(&query.queue)).sum();
     let bytes = 128 + names + rows;
     let room = call.room(bytes).await?;
-    let mut json = Json::with_capacity(usize::try_from(bytes).unwrap_or(0));
-    // The same spelling as `lastWriteAt`: clients compare the two as texts.
-    json.raw("{").field("safeTime").iso6(changed.safe_time);
-    json.field("safeTimeDegraded").bool(false).field("entries").raw("[");
-    for (query, answer) in queries.iter().zip(&changed.pages) {
-        json.next().raw("{").field("queue").string(&query.queue);
-        match answer {
-            Ok(found) => page(&mut json, found),
-            Err(ChangedError::UnknownQueue) => json.field("error").string(UNKNOWN_QUEUE),
-            Err(ChangedError::BadCursor) => json.field("error").string("BAD_CURSOR"),
-        };
-        json.raw("}");
+    // `safeTime` has the same spelling as `lastWriteAt`: clients compare the two as texts.
+    let response = ChangedResponse {
+        safe_time: TimeMicros(changed.safe_time),
+        safe_time_degraded: false,
+        entries: queries
+            .iter()
+            .zip(&changed.pages)
+            .map(|(query, result)| ChangedResult {
+                queue: &query.queue,
+                page: result.as_ref().ok().map(page),
+                error: result.as_ref().err().map(|error| match error {
+                    ChangedError::UnknownQueue => UNKNOWN_QUEUE,
+                    ChangedError::BadCursor => "BAD_CURSOR",
+                }),
+            })
+            .collect(),
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ChangedResponse<'a> {
+    safe_time: TimeMicros,
+    safe_time_degraded: bool,
+    entries: Vec<ChangedResult<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ChangedResult<'a> {
+    queue: &'a str,
+    #[serde(flatten)]
+    page: Option<ChangedPartitions<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'static str>,
+}
+
+fn page(page: &ChangedPage) -> ChangedPartitions<'_> {
+    ChangedPartitions {
+        partitions: page
+            .partitions
+            .iter()
+            .map(|row| ChangedRow {
+                name: &row.name,
+                id: Id(row.uuid),
+                last_offset: row.last_offset,
+                log_start: row.log_start,
+                last_write_at: TimeMicros(row.last_write),
+            })
+            .collect(),
+        next: page.next.as_deref(),
     }
-    json.raw("]}");
-    Ok(error::ok_in(room, json))
 }
 
-fn page<'j>(json: &'j mut Json, page: &ChangedPage) -> &'j mut Json {
-    json.field("partitions").raw("[");
-    for row in &page.partitions {
-        json.next().raw("{").field("name").string(&row.name).field("id").uuid(&row.uuid);
-        json.field("lastOffset").i64(row.last_offset).field("logStart").u64(row.log_start);
-        json.field("lastWriteAt").iso6(row.last_write).raw("}");
-    }
-    json.raw("]").field("next").option(page.next.as_deref(), Json::string)
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ChangedPartitions<'a> {
+    partitions: Vec<ChangedRow<'a>>,
+    #[schema(required)]
+    next: Option<&'a str>,
 }
 
-#[derive(Debug, Default)]
-struct Body<'a> {
-    entries: Option<Entries<Entry<'a>>>,
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ChangedRow<'a> {
+    name: &'a str,
+    id: Id,
+    last_offset: i64,
+    log_start: u64,
+    last_write_at: TimeMicros,
 }
 
-impl<'de> Fields<'de> for Body<'de> {
-    const NAME: &'static str = "an object with \"entries\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "entries" => self.entries = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"entries\"")]
+pub(crate) struct ChangedRequest<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = Vec<ChangedEntry<'static>>)]
+    entries: Option<Entries<ChangedEntry<'a>>>,
 }
 
-#[derive(Debug, Default)]
-struct Entry<'a> {
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an entry with \"queue\"")]
+pub(crate) struct ChangedEntry<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = String)]
     queue: Option<Text<'a>>,
+    #[serde(borrow)]
     since: Option<Text<'a>>,
+    #[serde(borrow)]
     after: Option<Text<'a>>,
     limit: Option<Integer>,
 }
 
-impl<'de> Fields<'de> for Entry<'de> {
-    const NAME: &'static str = "an entry with \"queue\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "queue" => self.queue = map.next_value()?,
-            "since" => self.since = map.next_value()?,
-            "after" => self.after = map.next_value()?,
-            "limit" => self.limit = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
-
-impl Entry<'_> {
+impl ChangedEntry<'_> {
     fn into_query(self) -> Result<ChangedQuery, ApiError> {
         let queue = self.queue.map(|queue| queue.0).filter(|queue| !queue.is_empty());
         let queue = queue.ok_or_else(|| ApiError::bad_request("every entry needs a queue"))?;

@@ -4,14 +4,18 @@ pub(super) mod advice;
 
 use queen_api::Api;
 use queen_model::{DelaySource, OptionsPatch, Patch, RetryPatch};
+use serde::Serialize;
 use serde::de::MapAccess;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::read::{self, Fields, Object, Raw, Text, skip};
+use crate::routes::retries::QueueConfig;
+use crate::routes::schemas::ConfigureRequest;
 use crate::routes::{retries, shared};
 use crate::warning::{warn, with_suggestion};
+use crate::wire::{self, Id, Null};
 
 /// Bytes of a `retentionSinkHold` name at most.
 const SINK_HOLD_BYTES_MAX: usize = 64;
@@ -55,7 +59,33 @@ const NAMES: &[&str] = &[
     "retentionSinkHoldMaxSeconds",
 ];
 
-/// Makes a queue or changes one.
+/// Makes a queue or changes its options.
+///
+/// `merge` (the default) keeps every option that is not named, `replace` puts it back to its default; `null` does so in
+/// both. An option that is unknown or has no effect gets a [warning](input.md#warnings).
+///
+/// | option | default | meaning |
+/// | --- | --- | --- |
+/// | `leaseTime` | 300 s (60 for a queue born from its first use) | how long a pop holds messages |
+/// | `retryLimit` | 3 | `failed` acknowledgments that bring a message back before the next one files it |
+/// | `retryDelay`, `retryBackoff`, `retryDelayMax`, `retryJitter`, `maxDeliveries` | | see [Retries](retries.md) |
+/// | `deadLetterQueue`, `dlqAfterMaxRetries` | true | file what is exhausted when either is true; else it is dropped |
+/// | `dedupWindowSeconds` | 3600 | how long a `transactionId` is remembered; 0 is off |
+/// | `delayedProcessing` | 0 s | a message can be popped this long after its push |
+/// | `windowBuffer` | 0 s | a partition accumulates messages this long, counted from its oldest undelivered one |
+/// | `encryptionEnabled` | false | payloads are encrypted on the disk, on a node that has a key |
+/// | `namespace`, `task` | the first two dotted parts of the name, or none | labels for pops by labels |
+/// | `retentionEnabled` | false | switch for the next two |
+/// | `retentionSeconds` | 0 (off) | messages older than this are removed, consumed or not |
+/// | `completedRetentionSeconds` | 0 (off) | messages older than this are removed once every group has passed them; a group that is subscribed and has not read a partition holds it, and without any group none goes |
+/// | `maxWaitTimeSeconds` | 0 (off) | messages older than this are removed, whatever `retentionEnabled` says |
+/// | `retentionSinkHold`, `retentionSinkHoldMaxSeconds` | none, one week | with a name, the two retentions remove nothing that is younger than the maximum |
+/// | `priority`, `ttl`, `maxSize`, `minPopWaitTime` | | stored and shown only |
+#[utoipa::path(
+    post, path = "/api/v1/configure", tag = "queues",
+    request_body = ConfigureRequest,
+    responses((status = 200, body = ConfigureResponse<'static>, description = "as it is now")),
+)]
 pub(crate) async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let Request { queue, patch, retry, replace, named } = request(body)?;
     let sets_delay = matches!(patch.retry_delay, Patch::Set(_));
@@ -75,14 +105,30 @@ pub(crate) async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result
     if sets_delay && policy.is_some_and(|policy| policy.source != DelaySource::Queue) {
         warn("retryDelay 1000 has no effect during a rolling upgrade: set it again afterwards");
     }
-    let mut json = Json::new();
-    json.raw("{").field("configured").bool(true).field("queueId").uuid(&done.queue_id);
-    json.field("partitionId").null().field("queue").string(&queue);
-    json.field("namespace").string(&done.options.namespace);
-    json.field("task").string(&done.options.task).field("storage").string("segments");
-    retries::option_fields(&mut json, &done.options, policy);
-    json.raw("}");
-    Ok(error::ok(json))
+    wire::ok(&ConfigureResponse {
+        configured: true,
+        queue_id: Id(done.queue_id),
+        partition_id: Null,
+        queue: &queue,
+        namespace: &done.options.namespace,
+        task: &done.options.task,
+        storage: "segments",
+        queue_config: retries::option_fields(&done.options, policy),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ConfigureResponse<'a> {
+    configured: bool,
+    queue_id: Id,
+    partition_id: Null,
+    queue: &'a str,
+    namespace: &'a str,
+    task: &'a str,
+    storage: &'static str,
+    #[serde(flatten)]
+    queue_config: QueueConfig<'a>,
 }
 
 /// What a body asks for.

@@ -7,35 +7,57 @@ use queen_api::{
     Api, DeadLetter, DeadLetterQuery, LetterRef, LetterSelect, PushStatus, Replay, ReplayEnd,
     ReplayTo, escaped_len,
 };
-use serde::de::MapAccess;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, Object, Text, unknown};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::read::{self, Lenient, Text};
 use crate::routes::messages::partition_ref;
-use crate::routes::shared::{count, wide};
+use crate::routes::schemas::ErrorResponse;
+use crate::routes::shared::{Pagination, count, wide};
 use crate::warning::clamp;
+use crate::wire::{self, Digits, Id, Payload, TimeMicros};
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
 /// A page of dead letters, newest failure first.
+///
+/// A page is shorter than `limit` when its letters are large (16 MiB as JSON): go on at `offset` plus the letters that
+/// came.
+#[utoipa::path(
+    get, path = "/api/v1/dlq", tag = "dead letters",
+    params(
+        ("queue" = Option<String>, Query, description = "only of this queue"),
+        ("consumerGroup" = Option<String>, Query, description = "only of this group"),
+        ("partition" = Option<String>, Query, description = "only of this partition"),
+        ("from" = Option<String>, Query, description = "only failed at or after this time"),
+        ("to" = Option<String>, Query, description = "only failed before this time"),
+        ("limit" = Option<i64>, Query, description = "rows of a page, 1 to 1000, 100 by default"),
+        ("offset" = Option<i64>, Query, description = "rows to skip"),
+    ),
+    responses((status = 200, body = DeadLettersResponse<'static>, description = "a page")),
+)]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let query = page_query(call)?;
     let (limit, offset) = (query.limit, query.offset);
     let page = call.api()?.dead_letters(query).await?;
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + 128;
     let room = call.room(bytes).await?;
-    let mut json = Json::with_capacity(usize::try_from(bytes).unwrap_or(0));
-    json.raw("{").field("messages").raw("[");
-    for letter in &page.rows {
-        row(&mut json, letter);
-    }
-    json.raw("]").field("total").u64(wide(page.total));
-    json.field("pagination").raw("{").field("limit").u64(wide(limit));
-    json.field("offset").u64(wide(offset)).raw("}}");
-    Ok(error::ok_in(room, json))
+    let response = DeadLettersResponse {
+        messages: page.rows.iter().map(row).collect(),
+        total: page.total,
+        pagination: super::shared::pagination(limit, offset),
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DeadLettersResponse<'a> {
+    messages: Vec<DeadLetterRow<'a>>,
+    total: usize,
+    pagination: Pagination,
 }
 
 /// The filters and the page of a query string. Listing, deleting and replaying all use this.
@@ -68,32 +90,74 @@ fn json_len(letter: &DeadLetter) -> u64 {
     600 + texts.iter().sum::<u64>() + 2 * wide(payload.len())
 }
 
-fn row(json: &mut Json, letter: &DeadLetter) {
-    json.next().raw("{").field("id").uuid(&letter.id).field("queue").string(&letter.queue);
-    json.field("partition").string(&letter.partition);
-    json.field("partitionId").raw("\"").u64(letter.partition_id.0).raw("\"");
-    json.field("createdAt").option(letter.created, Json::iso6);
-    json.field("failedAt").iso6(letter.failed).field("consumerGroup").string(&letter.group);
-    json.field("offset").i64(letter.offset);
-    json.field("messageId").option(letter.message_id.as_ref(), Json::uuid);
-    json.field("transactionId").string(&letter.transaction_id);
-    json.field("data").verbatim(&letter.payload).field("payload").verbatim(&letter.payload);
-    json.field("errorMessage").string(&letter.error);
-    json.field("retryCount").u64(letter.retries.into()).raw("}");
+fn row(letter: &DeadLetter) -> DeadLetterRow<'_> {
+    DeadLetterRow {
+        id: Id(letter.id),
+        queue: &letter.queue,
+        partition: &letter.partition,
+        partition_id: Digits(letter.partition_id.0),
+        created_at: letter.created.map(TimeMicros),
+        failed_at: TimeMicros(letter.failed),
+        consumer_group: &letter.group,
+        offset: letter.offset,
+        message_id: letter.message_id.map(Id),
+        transaction_id: &letter.transaction_id,
+        data: Payload(&letter.payload),
+        payload: Payload(&letter.payload),
+        error_message: &letter.error,
+        retry_count: letter.retries,
+    }
 }
 
-/// Pushes a copy of a dead letter and removes the letter.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DeadLetterRow<'a> {
+    id: Id,
+    queue: &'a str,
+    partition: &'a str,
+    partition_id: Digits,
+    #[schema(required)]
+    created_at: Option<TimeMicros>,
+    failed_at: TimeMicros,
+    consumer_group: &'a str,
+    offset: i64,
+    #[schema(required)]
+    message_id: Option<Id>,
+    transaction_id: &'a str,
+    data: Payload<'a>,
+    payload: Payload<'a>,
+    error_message: &'a str,
+    retry_count: u32,
+}
+
+/// Pushes a copy of a dead letter and removes the letter, in one step.
+///
+/// The copy goes to the end of its partition, or of the queue and partition that the body names, with the `transactionId`
+/// `dlq:<dead letter id>`. `duplicate` means that such a copy is there already: nothing was written and the letter stays.
+#[utoipa::path(
+    post, path = "/api/v1/dlq/{id}/replay", tag = "dead letters",
+    request_body = Option<ReplayRequest<'static>>,
+    responses(
+        (status = 200, body = ReplayResponse<'static>, description = "moved, or found there already"),
+        (status = 400, body = ErrorResponse, description = "an empty name"),
+        (status = 404, body = ReplayGone, description = "no such dead letter"),
+        (status = 409, body = ReplayRefused<'static>, description = "refused"),
+    ),
+)]
 pub(crate) async fn replay<A: Api>(
     call: &Call<'_, A>,
     letter: Option<LetterRef>,
     body: &[u8],
 ) -> Result<Answer, ApiError> {
-    let to =
-        if read::is_empty(body) { To::default() } else { read::body::<Object<To<'_>>>(body)?.0 };
+    let to = if read::is_empty(body) {
+        ReplayRequest::default()
+    } else {
+        read::body::<Lenient<ReplayRequest<'_>>>(body)?.0
+    };
     let is_group_only = to.is_group_only == Some(true);
     let to = ReplayTo {
-        queue: To::half("queue", to.queue.as_ref())?,
-        partition: To::half("partition", to.partition.as_ref())?,
+        queue: ReplayRequest::half("queue", to.queue.as_ref())?,
+        partition: ReplayRequest::half("partition", to.partition.as_ref())?,
     };
     let found = match letter {
         Some(letter) if is_group_only => {
@@ -103,65 +167,111 @@ pub(crate) async fn replay<A: Api>(
         None => None,
     };
     let Some(replay) = found else {
-        let mut json = Json::new();
-        json.raw("{").field("success").bool(false).field("result").string("gone");
-        json.field("error").string("Message not found").raw("}");
-        return Ok(error::json(StatusCode::NOT_FOUND, json));
+        let gone = ReplayGone { success: false, result: "gone", error: "Message not found" };
+        return wire::with_status(StatusCode::NOT_FOUND, &gone);
     };
-    Ok(render_replay(&replay))
+    render_replay(&replay)
 }
 
-fn render_replay(replay: &Replay) -> Answer {
-    let (result, status, answer) = match &replay.end {
-        ReplayEnd::Moved(answer) => ("moved", "queued", answer),
-        ReplayEnd::Duplicate(answer) => ("duplicate", "duplicate", answer),
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ReplayGone {
+    success: bool,
+    result: &'static str,
+    error: &'static str,
+}
+
+fn render_replay(replay: &Replay) -> Result<Answer, ApiError> {
+    let (is_moved, answer) = match &replay.end {
+        ReplayEnd::Moved(answer) => (true, answer),
+        ReplayEnd::Duplicate(answer) => (false, answer),
         ReplayEnd::Refused(rollback) => {
-            let mut json = Json::new();
-            json.raw("{").field("success").bool(false).field("error").string(&rollback.error);
-            json.field("reason").string(rollback.reason.code());
-            json.field("dlqRowRemoved").bool(false).raw("}");
-            return error::json(StatusCode::CONFLICT, json);
+            let refused = ReplayRefused {
+                success: false,
+                error: &rollback.error,
+                reason: rollback.reason.code(),
+                dlq_row_removed: false,
+            };
+            return wire::with_status(StatusCode::CONFLICT, &refused);
         }
     };
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("result").string(result);
-    json.field("queue").string(&replay.queue).field("partition").string(&replay.partition);
-    json.field("consumerGroup").string(&replay.group).field("dlqId").uuid(&replay.id);
-    json.field("originalTransactionId").string(&replay.transaction_id);
-    json.field("replayedAs").raw("{").field("index").u64(0);
-    json.field("message_id").uuid(&answer.message_id);
-    json.field("transaction_id").string(&replay.copy_id);
-    json.field("queueName").string(&replay.queue).field("status").string(status);
-    if let PushStatus::Queued(offset) | PushStatus::Duplicate(offset) = &answer.status {
-        json.field("offset").u64(offset.0);
-    }
-    json.raw("}").field("dlqRowRemoved").bool(result == "moved").raw("}");
-    error::ok(json)
+    wire::ok(&ReplayResponse {
+        success: true,
+        result: if is_moved { ReplayResult::Moved } else { ReplayResult::Duplicate },
+        queue: &replay.queue,
+        partition: &replay.partition,
+        consumer_group: &replay.group,
+        dlq_id: Id(replay.id),
+        original_transaction_id: &replay.transaction_id,
+        replayed_as: ReplayedCopy {
+            index: 0,
+            message_id: Id(answer.message_id),
+            transaction_id: &replay.copy_id,
+            queue_name: &replay.queue,
+            status: if is_moved { "queued" } else { "duplicate" },
+            offset: match &answer.status {
+                PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => Some(offset.0),
+                PushStatus::Refused(_) => None,
+            },
+        },
+        dlq_row_removed: is_moved,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReplayRefused<'a> {
+    success: bool,
+    error: &'a str,
+    reason: &'static str,
+    dlq_row_removed: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReplayResponse<'a> {
+    success: bool,
+    result: ReplayResult,
+    queue: &'a str,
+    partition: &'a str,
+    consumer_group: &'a str,
+    dlq_id: Id,
+    original_transaction_id: &'a str,
+    replayed_as: ReplayedCopy<'a>,
+    dlq_row_removed: bool,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ReplayResult {
+    Moved,
+    Duplicate,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ReplayedCopy<'a> {
+    index: u64,
+    message_id: Id,
+    transaction_id: &'a str,
+    #[serde(rename = "queueName")]
+    queue_name: &'a str,
+    status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset: Option<u64>,
 }
 
 /// Where a replay goes.
-#[derive(Debug, Default)]
-struct To<'a> {
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"queue\" and \"partition\", or nothing")]
+pub(crate) struct ReplayRequest<'a> {
+    #[serde(borrow)]
     queue: Option<Text<'a>>,
+    #[serde(borrow)]
     partition: Option<Text<'a>>,
+    #[serde(rename = "failedGroupOnly")]
     is_group_only: Option<bool>,
 }
 
-impl<'de> Fields<'de> for To<'de> {
-    const NAME: &'static str = "an object with \"queue\" and \"partition\", or nothing";
-
-    fn field<M: MapAccess<'de>>(&mut self, name: &str, map: &mut M) -> Result<(), M::Error> {
-        match name {
-            "queue" => self.queue = map.next_value()?,
-            "partition" => self.partition = map.next_value()?,
-            "failedGroupOnly" => self.is_group_only = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
-
-impl To<'_> {
+impl ReplayRequest<'_> {
     fn half(name: &str, text: Option<&Text<'_>>) -> Result<Option<String>, ApiError> {
         match text.map(|text| &*text.0) {
             Some("") => Err(ApiError::unsuccessful(format!("{name} must not be empty"))),
@@ -170,30 +280,43 @@ impl To<'_> {
     }
 }
 
-/// Removes the dead letters that the same query lists: those of all pages, unless it names a page.
+/// Deletes the dead letters of a queue that the same GET lists; without `limit` and `offset`, those of all pages.
+#[utoipa::path(
+    delete, path = "/api/v1/dlq", tag = "dead letters",
+    params(
+        ("queue" = Option<String>, Query, description = "only of this queue"),
+        ("consumerGroup" = Option<String>, Query, description = "only of this group"),
+        ("partition" = Option<String>, Query, description = "only of this partition"),
+        ("from" = Option<String>, Query, description = "only failed at or after this time"),
+        ("to" = Option<String>, Query, description = "only failed before this time"),
+        ("limit" = Option<i64>, Query, description = "rows of a page, 1 to 1000, 100 by default"),
+        ("offset" = Option<i64>, Query, description = "rows to skip"),
+    ),
+    responses(
+        (status = 200, body = PurgeResponse<'static>, description = "gone"),
+        (status = 400, body = ErrorResponse, description = "no queue is named, or a filter is empty"),
+    ),
+)]
 pub(crate) async fn purge<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let mut filter = page_query(call)?;
     let refused = |error: &str, message: &str| {
-        let mut json = Json::new();
-        json.raw("{").field("success").bool(false).field("error").string(error);
-        json.field("message").string(message).raw("}");
-        error::json(StatusCode::BAD_REQUEST, json)
+        wire::with_status(StatusCode::BAD_REQUEST, &PurgeRefused { success: false, error, message })
     };
     let (queue, group) = (filter.queue.clone(), filter.group.clone());
     let Some(queue) = queue else {
         let message = "name the queue whose dead letters are to be deleted";
-        return Ok(refused("queue is required", message));
+        return refused("queue is required", message);
     };
     if let Some(name) = empty_filter(call) {
-        return Ok(refused(
+        return refused(
             &format!("{name} must not be empty"),
             &format!("omit {name} to delete without that filter"),
-        ));
+        );
     }
     match (call.query.integer("limit")?, call.query.integer("offset")?) {
         (None, None) => filter.limit = usize::MAX,
         (Some(..1), _) | (_, Some(..0)) => {
-            return Ok(refused("invalid page", "limit must be at least 1, and offset at least 0"));
+            return refused("invalid page", "limit must be at least 1, and offset at least 0");
         }
         _ => {}
     }
@@ -207,14 +330,39 @@ pub(crate) async fn purge<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError
         } else {
             call.api()?.delete_listed_letters(filter, call.deadline()).await?
         };
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("queue").string(&queue);
-    json.field("consumerGroup").option(group.as_deref(), Json::string);
-    json.field("deleted").u64(deleted).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&PurgeResponse {
+        success: true,
+        queue: &queue,
+        consumer_group: group.as_deref(),
+        deleted,
+    })
 }
 
-/// Removes the dead letters of one message; a live message cannot be deleted.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PurgeResponse<'a> {
+    success: bool,
+    queue: &'a str,
+    #[schema(required)]
+    consumer_group: Option<&'a str>,
+    deleted: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct PurgeRefused<'a> {
+    success: bool,
+    error: &'a str,
+    message: &'a str,
+}
+
+/// Removes the dead letters of one message; a live message stays.
+#[utoipa::path(
+    delete, path = "/api/v1/messages/{partition}/{transactionId}", tag = "dead letters",
+    responses(
+        (status = 200, body = DeleteMessageResponse<'static>, description = "gone"),
+        (status = 404, body = ErrorResponse, description = "no dead letter of such a message"),
+    ),
+)]
 pub(crate) async fn delete_of_message<A: Api>(
     call: &Call<'_, A>,
     partition: &str,
@@ -228,8 +376,19 @@ pub(crate) async fn delete_of_message<A: Api>(
     if deleted == 0 {
         return Err(missing());
     }
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("partitionId").string(partition);
-    json.field("transactionId").string(&id).field("deleted").u64(deleted).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&DeleteMessageResponse {
+        success: true,
+        partition_id: partition,
+        transaction_id: &id,
+        deleted,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DeleteMessageResponse<'a> {
+    success: bool,
+    partition_id: &'a str,
+    transaction_id: &'a str,
+    deleted: u64,
 }

@@ -1,19 +1,37 @@
 //! `GET /api/v1/resources/queues/:queue/depth` and `GET /api/v1/resources/partitions`: what is left to do.
 
 use std::borrow::Cow;
+use std::ops::Not;
 
 use queen_api::{Api, Backlog};
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::schemas::ErrorResponse;
 use crate::routes::shared::{self, count};
 use crate::routes::truncation;
+use crate::wire::{self, Id};
 
 const BUSY_DEFAULT: usize = 610;
 const BUSY_MAX: usize = 5000;
 
-/// The backlog of one queue, for one group or for the slowest of each partition.
+/// What is left to do on a queue.
+///
+/// With `group`: what that group has left, partitions it has never read included. Without: the most that any named group
+/// has left in each partition; queue mode counts where no named group takes any.
+#[utoipa::path(
+    get, path = "/api/v1/resources/queues/{queue}/depth", tag = "queues",
+    params(
+        ("group" = Option<String>, Query, description = "for this group; without it for the slowest of each partition"),
+        ("limit" = Option<i64>, Query, description = "partitions to list, 1 to 10,000; by default as many as fit in 16 MiB. Totals cover all partitions"),
+    ),
+    responses(
+        (status = 200, body = DepthResponse<'static>, description = "the backlog"),
+        (status = 404, body = ErrorResponse, description = "not there"),
+    ),
+)]
 pub(crate) async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     let group = call.query.filled("group")?.map(Cow::into_owned);
     let most = truncation::limit(call, call.options.partitions_max)?;
@@ -21,40 +39,81 @@ pub(crate) async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<A
     let Some(depth) = found else { return Err(ApiError::not_found("Queue not found")) };
     let bytes = 512 + depth.partitions.len() * 96;
     let room = call.room(shared::wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("{").field("queue").string(&queue);
-    json.field("group").option(group.as_deref(), Json::string);
-    backlog(&mut json, depth.total);
-    json.field("partitionsPending").u64(depth.partitions_pending);
-    json.field("partitionsReady").u64(depth.partitions_ready);
-    json.field("conflation").bool(depth.conflation);
+
     // A group that takes only the newest message of a partition has one message per partition to do.
     let (pending, ready) = if depth.conflation {
         (depth.partitions_pending, depth.partitions_ready)
     } else {
         (depth.total.pending, depth.total.ready())
     };
-    json.field("effectivePending").u64(pending).field("effectiveReady").u64(ready);
-    json.field("partitions").raw("[");
-    for (name, left) in &depth.partitions {
-        json.next().raw("{").field("partition").string(name);
-        backlog(&mut json, *left);
-        json.raw("}");
-    }
-    json.raw("]");
-    if depth.truncated {
-        json.field("partitionsTruncated").bool(true);
-    }
-    json.raw("}");
-    Ok(error::ok_in(room, json))
+    let response = DepthResponse {
+        queue: &queue,
+        group: group.as_deref(),
+        backlog_counts: backlog(depth.total),
+        partitions_pending: depth.partitions_pending,
+        partitions_ready: depth.partitions_ready,
+        conflation: depth.conflation,
+        effective_pending: pending,
+        effective_ready: ready,
+        partitions: depth
+            .partitions
+            .iter()
+            .map(|(name, left)| PartitionDepth { partition: name, backlog_counts: backlog(*left) })
+            .collect(),
+        partitions_truncated: depth.truncated,
+    };
+    wire::ok_in(room, &response)
 }
 
-fn backlog(json: &mut Json, backlog: Backlog) {
-    json.field("pending").u64(backlog.pending).field("processing").u64(backlog.processing);
-    json.field("ready").u64(backlog.ready());
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DepthResponse<'a> {
+    queue: &'a str,
+    #[schema(required)]
+    group: Option<&'a str>,
+    #[serde(flatten)]
+    backlog_counts: BacklogCounts,
+    partitions_pending: u64,
+    partitions_ready: u64,
+    conflation: bool,
+    effective_pending: u64,
+    effective_ready: u64,
+    partitions: Vec<PartitionDepth<'a>>,
+    #[serde(skip_serializing_if = "Not::not")]
+    partitions_truncated: bool,
 }
 
-/// The partitions with the most pending messages; `pending` is without what is leased, as in every list.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct PartitionDepth<'a> {
+    partition: &'a str,
+    #[serde(flatten)]
+    backlog_counts: BacklogCounts,
+}
+
+fn backlog(backlog: Backlog) -> BacklogCounts {
+    BacklogCounts {
+        pending: backlog.pending,
+        processing: backlog.processing,
+        ready: backlog.ready(),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct BacklogCounts {
+    pending: u64,
+    processing: u64,
+    ready: u64,
+}
+
+/// The partitions with the most pending messages.
+#[utoipa::path(
+    get, path = "/api/v1/resources/partitions", tag = "queues",
+    params(
+        ("queue" = Option<String>, Query, description = "only of this queue"),
+        ("limit" = Option<i64>, Query, description = "rows at most"),
+    ),
+    responses((status = 200, body = BusyResponse<'static>, description = "most pending first")),
+)]
 pub(crate) async fn busy<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let queue = call.query.filled("queue")?.map(Cow::into_owned);
     let limit = call.query.integer("limit")?.map_or(BUSY_DEFAULT, count);
@@ -62,18 +121,44 @@ pub(crate) async fn busy<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
     let busy = call.api()?.busy_partitions(call.tenant, queue, limit).await?;
     let bytes = 64 + busy.rows.len() * 192;
     let room = call.room(shared::wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("{").field("partitions").raw("[");
-    for row in &busy.rows {
-        json.next().raw("{").field("queue").string(&row.queue);
-        json.field("partition").string(&row.partition).field("id").uuid(&row.uuid);
-        json.field("pending").u64(row.backlog.ready());
-        json.field("processing").u64(row.backlog.processing);
-        json.field("lagSeconds").option(row.lag_seconds, Json::u64).raw("}");
-    }
-    json.raw("]").field("walked").u64(busy.walked);
-    let is_cut = busy.rows.len() == limit && busy.walked > shared::wide(limit);
-    truncation::flag(&mut json, "partitionsTruncated", is_cut);
-    json.field("truncated").bool(busy.truncated).raw("}");
-    Ok(error::ok_in(room, json))
+    let response = BusyResponse {
+        partitions: busy
+            .rows
+            .iter()
+            .map(|row| BusyRow {
+                queue: &row.queue,
+                partition: &row.partition,
+                id: Id(row.uuid),
+                pending: row.backlog.ready(),
+                processing: row.backlog.processing,
+                lag_seconds: row.lag_seconds,
+            })
+            .collect(),
+        walked: busy.walked,
+        partitions_truncated: busy.rows.len() == limit && busy.walked > shared::wide(limit),
+        truncated: busy.truncated,
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BusyResponse<'a> {
+    partitions: Vec<BusyRow<'a>>,
+    walked: u64,
+    #[serde(skip_serializing_if = "Not::not")]
+    partitions_truncated: bool,
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BusyRow<'a> {
+    queue: &'a str,
+    partition: &'a str,
+    id: Id,
+    pending: u64,
+    processing: u64,
+    #[schema(required)]
+    lag_seconds: Option<u64>,
 }

@@ -1,6 +1,6 @@
 //! `/api/v1/ephemeral/…`: queues whose messages are in memory only.
 
-mod read;
+pub(super) mod read;
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -11,15 +11,18 @@ use queen_api::ephemeral::{Delivered, Depth, EphemeralPush, Outcome, Pop, QueueF
 use queen_api::offload::offload;
 use queen_api::{Api, QUEUE_MODE, escaped_len};
 use queen_model::{EphemeralOptions, FullPolicy};
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use self::read::{Acks, Named, Push, check_name};
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use self::read::{EphemeralAckRequest, EphemeralPushRequest, EphemeralQueueRequest, check_name};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::query::Query;
 use crate::read::{Object, Text, body as read_body};
+use crate::routes::schemas::ErrorResponse;
 use crate::routes::shared::wide;
 use crate::routes::{Op, PARTITION_DEFAULT};
+use crate::wire::{self, Payload};
 
 const BATCH_MAX: i64 = 10_000;
 /// Milliseconds that a pop waits: when it does not say, and at most.
@@ -51,9 +54,28 @@ fn group(name: Option<&str>) -> Result<&str, ApiError> {
     Ok(name)
 }
 
-/// Adds messages, all or none.
+/// Adds messages to a partition, all or none.
+///
+/// What an ephemeral queue holds is in the memory of one node: no disk, no copy, no duplicates known, no dead letters. It
+/// is gone with a stop, a crash and a change of the leader, which serves these queues in a cluster. Only what `configure`
+/// declares is kept. A queue is made by its first use, and goes when it was empty and unused for
+/// `QUEEN_EPHEMERAL_IMPLICIT_IDLE_S`. At most 10,000 messages in one push.
+///
+/// ```json
+/// {"queue":"presence","partition":"room-7","messages":[{"payload":{"user":"a","typing":true}}]}
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/ephemeral/push", tag = "ephemeral",
+    request_body = EphemeralPushRequest<'static>,
+    responses(
+        (status = 201, body = EphemeralPushed, description = "added"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
+        (status = 429, body = ErrorResponse, description = "`queue_full`: more than the queue may hold; `rate_limited`: more messages a second than may be pushed"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+    ),
+)]
 pub(crate) fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
-    let read = offload(body.len(), || Push::read(body))?;
+    let read = offload(body.len(), || EphemeralPushRequest::read(body))?;
     let queue = queue(read.queue.as_ref())?;
     let partition = read.partition.as_ref().map_or(PARTITION_DEFAULT, |name| &*name.0);
     check_name("partition", partition)?;
@@ -62,12 +84,38 @@ pub(crate) fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, A
         let push = EphemeralPush { tenant: call.tenant, queue, partition, payloads: &payloads };
         call.api()?.ephemeral_push(push)?;
     }
-    let mut json = Json::new();
-    json.raw("{").field("pushed").u64(wide(payloads.len())).raw("}");
-    Ok(error::json(StatusCode::CREATED, json))
+    wire::with_status(StatusCode::CREATED, &EphemeralPushed { pushed: payloads.len() })
 }
 
-/// Takes messages; parked until there are some with `wait=true`.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralPushed {
+    pushed: usize,
+}
+
+/// Takes messages.
+///
+/// Each group gets every message; the pops of one group share them. A new group begins at the oldest message that is still
+/// there, and a message goes once every group that has ever taken from the queue is done with it; without any group nothing
+/// goes but by the queue's bounds and its `ttlSeconds`. What is not acknowledged within `leaseSeconds` comes again with
+/// `attempts` one higher, until `retryLimit` of them. An answer has at most 8 MiB of payloads, and one message beyond.
+#[utoipa::path(
+    get, path = "/api/v1/ephemeral/pop", tag = "ephemeral",
+    params(
+        ("queue" = Option<String>, Query, description = "the queue; it is made when it is not there"),
+        ("partition" = Option<String>, Query, description = "only from this one; without, from all in the order of their names"),
+        ("group" = Option<String>, Query, description = "who consumes; without it queue mode"),
+        ("batch" = Option<i64>, Query, description = "messages at most, 1 to 10000, 1 by default"),
+        ("wait" = Option<bool>, Query, description = "stay open until there is a message"),
+        ("timeout" = Option<i64>, Query, description = "milliseconds of that wait, at most 300000, 30000 by default"),
+        ("autoAck" = Option<bool>, Query, description = "nothing to acknowledge: delivered is done"),
+        ("commitOnDelivery" = Option<bool>, Query, description = "the same"),
+    ),
+    responses(
+        (status = 200, body = EphemeralPopped<'static>, description = "messages, or none"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+    ),
+)]
 pub(crate) async fn pop<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let query = &call.query;
     let name = |name| Ok::<_, ApiError>(query.text(name)?.map(Cow::into_owned));
@@ -103,30 +151,59 @@ pub(crate) async fn pop<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> 
     };
     let bytes = ROW_JSON_MAX + escaped_len(&queue) + messages.iter().map(message_len).sum::<u64>();
     let room = call.room_for_done(bytes).await;
-    Ok(error::ok_in(room, offload(bytes, || popped(&queue, &messages))))
+    offload(bytes, || wire::ok_in(room, &popped(&queue, &messages)))
 }
 
 /// The answer that there is nothing.
 pub(crate) fn nothing(query: &Query<'_>) -> Result<Answer, ApiError> {
-    Ok(error::ok(popped(&query.text("queue")?.unwrap_or_default(), &[])))
+    wire::ok(&popped(&query.text("queue")?.unwrap_or_default(), &[]))
 }
 
-fn popped(queue: &str, messages: &[Delivered]) -> Json {
-    let mut json = Json::new();
-    json.raw("{").field("queue").string(queue).field("messages").raw("[");
-    for message in messages {
-        json.next().raw("{").field("id").string(&message.id().to_string());
-        json.field("partition").string(&message.partition);
-        json.field("attempts").u64(message.attempts.into());
-        json.field("payload").verbatim(&message.payload).raw("}");
+fn popped<'a>(queue: &'a str, messages: &'a [Delivered]) -> EphemeralPopped<'a> {
+    EphemeralPopped {
+        queue,
+        messages: messages
+            .iter()
+            .map(|message| EphemeralMessage {
+                id: message.id().to_string(),
+                partition: &message.partition,
+                attempts: message.attempts.into(),
+                payload: Payload(&message.payload),
+            })
+            .collect(),
     }
-    json.raw("]}");
-    json
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralPopped<'a> {
+    queue: &'a str,
+    messages: Vec<EphemeralMessage<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralMessage<'a> {
+    id: String,
+    partition: &'a str,
+    attempts: u64,
+    payload: Payload<'a>,
 }
 
 /// Settles messages.
+///
+/// `failed` and `retry` bring a message back, unless it was delivered `retryLimit` times: then it is dropped, and the
+/// outcome is `acked`. `stale` is an id from before a stop or another leader, `unknown` one that the group does not hold.
+/// No outcome is a failure of the call.
+#[utoipa::path(
+    post, path = "/api/v1/ephemeral/ack", tag = "ephemeral",
+    request_body = EphemeralAckRequest<'static>,
+    responses(
+        (status = 200, body = EphemeralAcked<'static>, description = "one element per acknowledgment in order"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+    ),
+)]
 pub(crate) async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let read = offload(body.len(), || Acks::read(body))?;
+    let read = offload(body.len(), || EphemeralAckRequest::read(body))?;
     let queue = queue(read.queue.as_ref())?;
     let group = group(read.group.as_ref().map(|name| &*name.0))?;
     let verdicts = read.verdicts();
@@ -134,102 +211,258 @@ pub(crate) async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answe
     let room = call.mirror_room(bytes).await?;
     let settle = Settle { tenant: call.tenant, queue, group, verdicts: &verdicts };
     let outcomes = offload(bytes, || Ok::<_, ApiError>(call.api()?.ephemeral_settle(settle)?))?;
-    let mut json = Json::new();
-    json.raw("{").field("results").raw("[");
-    for ((id, _), outcome) in verdicts.iter().zip(outcomes) {
-        json.next().raw("{").field("id").string(id).field("outcome").string(match outcome {
-            Outcome::Acked => "acked",
-            Outcome::Redelivered => "redelivered",
-            Outcome::Stale => "stale",
-            Outcome::Unknown => "unknown",
-        });
-        json.raw("}");
-    }
-    json.raw("]}");
-    Ok(error::ok_in(room, json))
+    let response = EphemeralAcked {
+        results: verdicts
+            .iter()
+            .zip(outcomes)
+            .map(|((id, _), outcome)| EphemeralAckResult {
+                id,
+                outcome: match outcome {
+                    Outcome::Acked => AckOutcome::Acked,
+                    Outcome::Redelivered => AckOutcome::Redelivered,
+                    Outcome::Stale => AckOutcome::Stale,
+                    Outcome::Unknown => AckOutcome::Unknown,
+                },
+            })
+            .collect(),
+    };
+    wire::ok_in(room, &response)
 }
 
-/// Declares a queue.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralAcked<'a> {
+    results: Vec<EphemeralAckResult<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralAckResult<'a> {
+    id: &'a str,
+    outcome: AckOutcome,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum AckOutcome {
+    Acked,
+    Redelivered,
+    Stale,
+    Unknown,
+}
+
+/// Declares a queue with its options.
+///
+/// Sets all options: one that is left out has its default again. A number outside its range is moved to the nearer end; an
+/// unknown option refuses the call.
+///
+/// | option | default | at most | meaning |
+/// | --- | --- | --- | --- |
+/// | `maxBytes` | `QUEEN_EPHEMERAL_QUEUE_MAX_BYTES` | the same | bytes of payloads that the queue holds |
+/// | `maxLength` | `QUEEN_EPHEMERAL_QUEUE_MAX_LENGTH` | the same | messages that it holds |
+/// | `policy` | `reject` | | `reject` refuses a push beyond that; with `dropOldest` the oldest messages of its partition go |
+/// | `ttlSeconds` | none | | older messages go, consumed or not; 0 is none |
+/// | `leaseSeconds` | `QUEEN_EPHEMERAL_LEASE_S` | 86400 | how long a pop holds messages |
+/// | `retryLimit` | `QUEEN_EPHEMERAL_RETRY_LIMIT` | 1000 | deliveries of a message to a group |
+/// | `windowBuffer` | none | 60000 `ms`, 10000 `count` | a waiting pop that finds fewer than `count` messages waits `ms` longer |
+#[utoipa::path(
+    post, path = "/api/v1/ephemeral/configure", tag = "ephemeral",
+    request_body = EphemeralQueueRequest<'static>,
+    responses(
+        (status = 201, body = EphemeralConfigured<'static>, description = "with all its options"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+    ),
+)]
 pub(crate) async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let named = read_body::<Object<Named<'_>>>(body)?.0;
+    let named = read_body::<Object<EphemeralQueueRequest<'_>>>(body)?.0;
     let queue = queue(named.queue.as_ref())?;
     let (tenant, name, given) = (call.tenant, queue.to_owned(), named.given());
     let done = call.api()?.ephemeral_configure(tenant, name, given, call.deadline()).await?;
-    let mut json = Json::new();
-    json.raw("{").field("queue").string(queue);
-    options(json.field("options"), &done).field("declared").bool(true).raw("}");
-    Ok(error::json(StatusCode::CREATED, json))
+    wire::with_status(
+        StatusCode::CREATED,
+        &EphemeralConfigured { queue, options: options(&done), declared: true },
+    )
 }
 
-fn options<'j>(json: &'j mut Json, options: &EphemeralOptions) -> &'j mut Json {
-    let number = |json: &mut Json, name: &str, value: u64| {
-        json.field(name).u64(value);
-    };
-    json.raw("{");
-    number(json, "maxBytes", options.bytes_max);
-    number(json, "maxLength", options.length_max.into());
-    json.field("policy").string(match options.policy {
-        FullPolicy::Reject => "reject",
-        FullPolicy::DropOldest => "dropOldest",
-    });
-    json.field("ttlSeconds").option(options.ttl_s, |json, ttl| json.u64(ttl.into()));
-    number(json, "leaseSeconds", options.lease_s.into());
-    number(json, "retryLimit", options.retry_limit.into());
-    json.field("windowBuffer").option(options.window, |json, window| {
-        json.raw("{").field("ms").u64(window.ms.into());
-        json.field("count").u64(window.count.into()).raw("}")
-    });
-    json.raw("}")
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralConfigured<'a> {
+    queue: &'a str,
+    options: EphemeralConfig,
+    declared: bool,
 }
 
-/// Drops all that a queue holds.
+fn options(options: &EphemeralOptions) -> EphemeralConfig {
+    EphemeralConfig {
+        max_bytes: options.bytes_max,
+        max_length: options.length_max,
+        policy: match options.policy {
+            FullPolicy::Reject => OverflowPolicy::Reject,
+            FullPolicy::DropOldest => OverflowPolicy::DropOldest,
+        },
+        ttl_seconds: options.ttl_s,
+        lease_seconds: options.lease_s,
+        retry_limit: options.retry_limit,
+        window_buffer: options
+            .window
+            .map(|window| WindowBuffer { ms: window.ms, count: window.count }),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EphemeralConfig {
+    max_bytes: u64,
+    max_length: u32,
+    policy: OverflowPolicy,
+    #[schema(required)]
+    ttl_seconds: Option<u32>,
+    lease_seconds: u32,
+    retry_limit: u32,
+    #[schema(required)]
+    window_buffer: Option<WindowBuffer>,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum OverflowPolicy {
+    Reject,
+    DropOldest,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct WindowBuffer {
+    ms: u32,
+    count: u32,
+}
+
+/// Drops all that a queue holds; its declaration stays.
+#[utoipa::path(
+    post, path = "/api/v1/ephemeral/reset", tag = "ephemeral",
+    request_body = EphemeralQueueRequest<'static>,
+    responses(
+        (status = 200, body = EphemeralReset<'static>, description = "so many messages are gone"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+    ),
+)]
 pub(crate) fn reset<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let named = read_body::<Object<Named<'_>>>(body)?.0;
+    let named = read_body::<Object<EphemeralQueueRequest<'_>>>(body)?.0;
     let queue = queue(named.queue.as_ref())?;
     let dropped = call.api()?.ephemeral_reset(call.tenant, queue)?;
-    let mut json = Json::new();
-    json.raw("{").field("queue").string(queue).field("dropped").u64(dropped).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&EphemeralReset { queue, dropped })
 }
 
-/// Removes a queue with its declaration.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralReset<'a> {
+    queue: &'a str,
+    dropped: u64,
+}
+
+/// Removes a queue with its messages and its declaration.
+#[utoipa::path(
+    delete, path = "/api/v1/ephemeral/queue/{queue}", tag = "ephemeral",
+    responses(
+        (status = 200, body = EphemeralDeleted, description = "whether it was there, and whether it had been declared"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+    ),
+)]
 pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     check_name("queue", &queue)?;
     let (tenant, name) = (call.tenant, queue.clone());
     let removed = call.api()?.ephemeral_delete(tenant, name, call.deadline()).await?;
-    let mut json = Json::new();
-    json.raw("{").field("queue").string(&queue).field("deleted").bool(removed.existed);
-    json.field("declared").bool(removed.was_declared).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&EphemeralDeleted { queue, deleted: removed.existed, declared: removed.was_declared })
 }
 
-/// The queues, with how much they hold.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralDeleted {
+    queue: String,
+    deleted: bool,
+    declared: bool,
+}
+
+/// The ephemeral queues.
+#[utoipa::path(
+    get, path = "/api/v1/ephemeral/queues", tag = "ephemeral",
+    responses(
+        (status = 200, body = EphemeralQueueList<'static>, description = "in the order of their names; `cellBytes` is the memory of all queues of the node"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+    ),
+)]
 pub(crate) async fn queues<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let list = call.api()?.ephemeral_queues(call.tenant).await?;
     let row_len = |row: &QueueFigures| 2 * ROW_JSON_MAX + escaped_len(&*row.queue);
     let bytes = ROW_JSON_MAX + list.queues.iter().map(row_len).sum::<u64>();
     let room = call.room(bytes).await?;
-    let mut json = Json::new();
-    json.raw("{").field("queues").raw("[");
-    for row in &list.queues {
-        json.next().raw("{").field("queue").string(&row.queue);
-        json.field("tier").string(tier(row.is_declared));
-        json.field("depth").u64(row.length).field("bytes").u64(row.bytes);
-        json.field("partitions").u64(row.partitions).field("groups").u64(row.groups);
-        json.field("drops").raw("{").field("bounds").u64(row.drops.bounds);
-        json.field("ttl").u64(row.drops.ttl).field("retry").u64(row.drops.retry).raw("}");
-        options(json.field("options"), &row.options).raw("}");
-    }
-    json.raw("]").field("count").u64(wide(list.queues.len()));
-    json.field("cellBytes").u64(list.node_bytes).raw("}");
-    Ok(error::ok_in(room, json))
+    let response = EphemeralQueueList {
+        queues: list
+            .queues
+            .iter()
+            .map(|row| EphemeralQueue {
+                queue: &row.queue,
+                tier: tier(row.is_declared),
+                depth: row.length,
+                bytes: row.bytes,
+                partitions: row.partitions,
+                groups: row.groups,
+                drops: DropCounts {
+                    bounds: row.drops.bounds,
+                    ttl: row.drops.ttl,
+                    retry: row.drops.retry,
+                },
+                options: options(&row.options),
+            })
+            .collect(),
+        count: list.queues.len(),
+        cell_bytes: list.node_bytes,
+    };
+    wire::ok_in(room, &response)
 }
 
-fn tier(is_declared: bool) -> &'static str {
-    if is_declared { "declared" } else { "implicit" }
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EphemeralQueueList<'a> {
+    queues: Vec<EphemeralQueue<'a>>,
+    count: usize,
+    cell_bytes: u64,
 }
 
-/// What is left in a queue, for one group or for all.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralQueue<'a> {
+    queue: &'a str,
+    tier: Tier,
+    depth: u64,
+    bytes: u64,
+    partitions: u64,
+    groups: u64,
+    drops: DropCounts,
+    options: EphemeralConfig,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DropCounts {
+    bounds: u64,
+    ttl: u64,
+    retry: u64,
+}
+
+fn tier(is_declared: bool) -> Tier {
+    if is_declared { Tier::Declared } else { Tier::Implicit }
+}
+
+/// What is left in a queue.
+///
+/// No other operation on ephemeral queues answers 404. `skipped` are messages that were dropped before the group reached
+/// them.
+#[utoipa::path(
+    get, path = "/api/v1/ephemeral/queues/{queue}/depth", tag = "ephemeral",
+    params(("group" = Option<String>, Query, description = "for this group; without, everything that the queue holds")),
+    responses(
+        (status = 200, body = EphemeralDepth<'static>, description = "partitions that hold a message, and every group that has taken some"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
+        (status = 404, body = ErrorResponse, description = "`ephemeral_queue_not_found`"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+    ),
+)]
 pub(crate) async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     check_name("queue", &queue)?;
     let group = call.query.filled("group")?.map(Cow::into_owned);
@@ -239,26 +472,69 @@ pub(crate) async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<A
     let names = names.chain(depth.groups.iter().map(|row| &row.group));
     let bytes = names.map(|name| ROW_JSON_MAX + escaped_len(&**name)).sum::<u64>();
     let room = call.room(2 * ROW_JSON_MAX + escaped_len(&queue) + bytes).await?;
-    let json = offload(bytes, || shown(&queue, group.as_deref(), &depth));
-    Ok(error::ok_in(room, json))
+    offload(bytes, || wire::ok_in(room, &shown(&queue, group.as_deref(), &depth)))
 }
 
-fn shown(queue: &str, group: Option<&str>, depth: &Depth) -> Json {
-    let mut json = Json::new();
-    json.raw("{").field("queue").string(queue).field("group").option(group, Json::string);
-    json.field("tier").string(tier(depth.is_declared)).field("pending").u64(depth.pending);
-    let with_some = depth.partitions.iter().filter(|row| row.pending > 0).count();
-    json.field("partitionsPending").u64(wide(with_some)).field("bytes").u64(depth.bytes);
-    json.field("partitions").raw("[");
-    for row in &depth.partitions {
-        json.next().raw("{").field("partition").string(&row.partition);
-        json.field("pending").u64(row.pending).field("bytes").u64(row.bytes).raw("}");
+fn shown<'a>(queue: &'a str, group: Option<&'a str>, depth: &'a Depth) -> EphemeralDepth<'a> {
+    EphemeralDepth {
+        queue,
+        group,
+        tier: tier(depth.is_declared),
+        pending: depth.pending,
+        partitions_pending: depth.partitions.iter().filter(|row| row.pending > 0).count(),
+        bytes: depth.bytes,
+        partitions: depth
+            .partitions
+            .iter()
+            .map(|row| EphemeralPartition {
+                partition: &row.partition,
+                pending: row.pending,
+                bytes: row.bytes,
+            })
+            .collect(),
+        groups: depth
+            .groups
+            .iter()
+            .map(|row| EphemeralGroup {
+                group: &row.group,
+                pending: row.pending,
+                skipped: row.skipped,
+            })
+            .collect(),
     }
-    json.raw("]").field("groups").raw("[");
-    for row in &depth.groups {
-        json.next().raw("{").field("group").string(&row.group);
-        json.field("pending").u64(row.pending).field("skipped").u64(row.skipped).raw("}");
-    }
-    json.raw("]}");
-    json
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EphemeralDepth<'a> {
+    queue: &'a str,
+    #[schema(required)]
+    group: Option<&'a str>,
+    tier: Tier,
+    pending: u64,
+    partitions_pending: usize,
+    bytes: u64,
+    partitions: Vec<EphemeralPartition<'a>>,
+    groups: Vec<EphemeralGroup<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralPartition<'a> {
+    partition: &'a str,
+    pending: u64,
+    bytes: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct EphemeralGroup<'a> {
+    group: &'a str,
+    pending: u64,
+    skipped: u64,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Tier {
+    Declared,
+    Implicit,
 }

@@ -1,26 +1,38 @@
 //! `POST /api/v1/fetch` and `POST /api/v1/fetch/offsets`.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use queen_api::offload::offload;
 use queen_api::{
-    Api, Bounds, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
-    Fetched, OffsetFound, OffsetQuery, escaped_len,
+    Api, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest, Fetched,
+    OffsetFound, OffsetQuery, escaped_len,
 };
 use queen_record::ids::{Micros, Tenant};
-use serde::de::MapAccess;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, Integer, Object, Raw, Text, unknown};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::read::{self, Integer, Lenient, Name, Raw, Text};
 use crate::routes::shared::{Entries, Place, UNKNOWN_QUEUE, entries, message_json_len, wide};
 use crate::time;
+use crate::wire::{self, Payload, TimeMicros};
 
 /// Payload bytes of an entry that names no bound.
 const ENTRY_BYTES_DEFAULT: i64 = 1024 * 1024;
 
-/// Reads messages by offset.
+/// Reads messages by offset, without lease or cursor.
+///
+/// Takes no lease and moves no cursor. `maxWaitMs` (up to 30000) waits until `minBytes` can be read. A partition that
+/// nobody wrote to has no records; a queue that is not there is `UNKNOWN_TOPIC_OR_PARTITION`, an offset outside the bounds
+/// `OFFSET_OUT_OF_RANGE`. Records before a damaged one come as they are, and whoever goes on from there gets
+/// `CORRUPT_MESSAGE`.
+#[utoipa::path(
+    post, path = "/api/v1/fetch", tag = "reads by offset",
+    request_body = FetchBody<'static>,
+    responses((status = 200, body = FetchResponse<'static>, description = "one result per entry")),
+)]
 pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let mut request = request(call.tenant, body)?;
     if !call.may_wait {
@@ -33,7 +45,7 @@ pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Ans
     let fetched = call.api()?.fetch(request).await?;
     let bytes = json_len(&names, &fetched);
     let room = call.room(bytes).await?;
-    Ok(error::ok_in(room, offload(bytes, || render(&names, &fetched))))
+    offload(bytes, || wire::ok_in(room, &render(&names, &fetched)))
 }
 
 /// Bytes of the answer at most.
@@ -49,12 +61,13 @@ fn json_len(names: &[(String, String)], fetched: &[Fetched]) -> u64 {
 
 /// What a body asks for.
 pub(crate) fn request(tenant: Tenant, body: &[u8]) -> Result<FetchRequest, ApiError> {
-    let body = read::body::<Object<Body<Entry<'_>>>>(body)?.0;
+    let body = read::body::<Lenient<FetchBody<'_>>>(body)?.0;
     let wait = body.wait_ms.map_or(0, |wait| u64::try_from(wait.0).unwrap_or(0));
     let bytes_max = body.bytes_max.map_or(u64::MAX, |bytes| positive(bytes.0));
     let bytes_min = body.bytes_min.map_or(1, |bytes| u64::try_from(bytes.0).unwrap_or(0));
     let entries = entries(body.entries)?;
-    let entries = entries.into_iter().map(Entry::into_entry).collect::<Result<Vec<_>, _>>()?;
+    let entries =
+        entries.into_iter().map(FetchPartition::into_entry).collect::<Result<Vec<_>, _>>()?;
     Ok(FetchRequest {
         tenant,
         entries,
@@ -64,43 +77,60 @@ pub(crate) fn request(tenant: Tenant, body: &[u8]) -> Result<FetchRequest, ApiEr
     })
 }
 
-fn render(names: &[(String, String)], fetched: &[Fetched]) -> Json {
-    let messages = fetched.iter().flat_map(|entry| &entry.messages);
-    let bytes: usize = messages.map(|message| message.data.len() + 160).sum();
-    let mut json = Json::with_capacity(64 + fetched.len() * 160 + bytes);
-    json.raw("{").field("entries").raw("[");
-    for ((queue, partition), entry) in names.iter().zip(fetched) {
-        json.next().raw("{").field("queue").string(queue).field("partition").string(partition);
-        json.field("records").raw("[");
-        for message in &entry.messages {
-            json.next().raw("{").field("offset").u64(message.offset.0);
-            json.field("transactionId").text(&message.transaction_id);
-            json.field("payload").verbatim(&message.data);
-            json.field("ts").iso6(message.created).raw("}");
-        }
-        json.raw("]");
-        bounds(&mut json, entry.bounds);
-        match entry.error {
-            None => {}
-            Some(FetchError::UnknownQueue) => {
-                json.field("error").string(UNKNOWN_QUEUE);
-            }
-            Some(FetchError::OffsetOutOfRange) => {
-                json.field("error").string("OFFSET_OUT_OF_RANGE");
-            }
-            Some(FetchError::Damaged) => {
-                json.field("error").string("CORRUPT_MESSAGE");
-            }
-        }
-        json.raw("}");
+fn render<'a>(names: &'a [(String, String)], fetched: &'a [Fetched]) -> FetchResponse<'a> {
+    FetchResponse {
+        entries: names
+            .iter()
+            .zip(fetched)
+            .map(|((queue, partition), entry)| FetchResult {
+                queue,
+                partition,
+                records: entry
+                    .messages
+                    .iter()
+                    .map(|message| FetchRecord {
+                        offset: message.offset.0,
+                        transaction_id: String::from_utf8_lossy(&message.transaction_id),
+                        payload: Payload(&message.data),
+                        ts: TimeMicros(message.created),
+                    })
+                    .collect(),
+                high_watermark: entry.bounds.high_watermark,
+                log_start_offset: entry.bounds.log_start,
+                error: entry.error.map(|error| match error {
+                    FetchError::UnknownQueue => UNKNOWN_QUEUE,
+                    FetchError::OffsetOutOfRange => "OFFSET_OUT_OF_RANGE",
+                    FetchError::Damaged => "CORRUPT_MESSAGE",
+                }),
+            })
+            .collect(),
     }
-    json.raw("]}");
-    json
 }
 
-fn bounds(json: &mut Json, bounds: Bounds) {
-    json.field("highWatermark").u64(bounds.high_watermark);
-    json.field("logStartOffset").u64(bounds.log_start);
+#[derive(Serialize, ToSchema)]
+pub(crate) struct FetchResponse<'a> {
+    entries: Vec<FetchResult<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct FetchResult<'a> {
+    queue: &'a str,
+    partition: &'a str,
+    records: Vec<FetchRecord<'a>>,
+    high_watermark: u64,
+    log_start_offset: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'static str>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct FetchRecord<'a> {
+    offset: u64,
+    transaction_id: Cow<'a, str>,
+    payload: Payload<'a>,
+    ts: TimeMicros,
 }
 
 fn positive(number: i64) -> u64 {
@@ -111,89 +141,87 @@ fn positive(number: i64) -> u64 {
 const EARLIEST: Micros = Micros(i64::MIN + 1);
 const LATEST: Micros = Micros(i64::MAX - 1);
 
-/// The first offsets at or after given times.
+/// The first offset at or after a time.
+#[utoipa::path(
+    post, path = "/api/v1/fetch/offsets", tag = "reads by offset",
+    request_body = OffsetsRequest<'static>,
+    responses((status = 200, body = OffsetsResponse<'static>, description = "one result per entry")),
+)]
 pub(crate) async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let body = read::body::<Object<Body<TimeEntry<'_>>>>(body)?.0;
+    let body = read::body::<Lenient<OffsetsRequest<'_>>>(body)?.0;
     let entries = entries(body.entries)?;
-    let queries = entries.into_iter().map(TimeEntry::into_query).collect::<Result<Vec<_>, _>>()?;
+    let queries =
+        entries.into_iter().map(OffsetLookup::into_query).collect::<Result<Vec<_>, _>>()?;
     let found = call.api()?.offsets(call.tenant, queries.clone()).await?;
-    let mut json = Json::with_capacity(64 + found.len() * 200);
-    json.raw("{").field("entries").raw("[");
-    for (query, found) in queries.iter().zip(&found) {
-        offset(&mut json, query, found);
-    }
-    json.raw("]}");
-    Ok(error::ok(json))
+    wire::ok(&OffsetsResponse {
+        entries: queries.iter().zip(&found).map(|(query, found)| offset(query, found)).collect(),
+    })
 }
 
-fn offset(json: &mut Json, query: &OffsetQuery, answer: &OffsetFound) {
-    json.next().raw("{").field("queue").string(&query.queue);
-    json.field("partition").string(&query.partition);
-    let end = [EARLIEST, LATEST]
-        .contains(&query.at)
-        .then_some(answer.bounds.high_watermark)
-        .filter(|_| !answer.unknown);
-    json.field("offset").option(answer.found.map(|(offset, _)| offset).or(end), Json::u64);
-    json.field("ts").option(answer.found.map(|(_, created)| created), Json::iso6);
-    bounds(json, answer.bounds);
-    if answer.unknown {
-        json.field("error").string(UNKNOWN_QUEUE);
-    }
-    json.raw("}");
+#[derive(Serialize, ToSchema)]
+pub(crate) struct OffsetsResponse<'a> {
+    entries: Vec<OffsetResult<'a>>,
 }
 
-#[derive(Debug)]
-struct Body<T> {
-    entries: Option<Entries<T>>,
+fn offset<'a>(query: &'a OffsetQuery, answer: &OffsetFound) -> OffsetResult<'a> {
+    let is_end = [EARLIEST, LATEST].contains(&query.at) && !answer.unknown;
+    let end = is_end.then_some(answer.bounds.high_watermark);
+    OffsetResult {
+        queue: &query.queue,
+        partition: &query.partition,
+        offset: answer.found.map(|(offset, _)| offset).or(end),
+        ts: answer.found.map(|(_, created)| created).map(TimeMicros),
+        high_watermark: answer.bounds.high_watermark,
+        log_start_offset: answer.bounds.log_start,
+        error: answer.unknown.then_some(UNKNOWN_QUEUE),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct OffsetResult<'a> {
+    queue: &'a str,
+    partition: &'a str,
+    #[schema(required)]
+    offset: Option<u64>,
+    #[schema(required)]
+    ts: Option<TimeMicros>,
+    high_watermark: u64,
+    log_start_offset: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'static str>,
+}
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"entries\"")]
+pub(crate) struct FetchBody<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = Vec<FetchPartition<'static>>)]
+    entries: Option<Entries<FetchPartition<'a>>>,
+    #[serde(rename = "maxBytes")]
     bytes_max: Option<Integer>,
+    #[serde(rename = "maxWaitMs")]
     wait_ms: Option<Integer>,
+    #[serde(rename = "minBytes")]
     bytes_min: Option<Integer>,
 }
 
-impl<T> Default for Body<T> {
-    fn default() -> Self {
-        Self { entries: None, bytes_max: None, wait_ms: None, bytes_min: None }
-    }
-}
-
-impl<'de, T: Fields<'de>> Fields<'de> for Body<T> {
-    const NAME: &'static str = "an object with \"entries\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "entries" => self.entries = map.next_value()?,
-            "maxBytes" => self.bytes_max = map.next_value()?,
-            "maxWaitMs" => self.wait_ms = map.next_value()?,
-            "minBytes" => self.bytes_min = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
-
-#[derive(Debug, Default)]
-struct Entry<'a> {
-    place: Place<'a>,
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an entry with \"queue\"")]
+pub(crate) struct FetchPartition<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = String)]
+    queue: Option<Text<'a>>,
+    #[serde(borrow)]
+    partition: Option<Name<'a>>,
     offset: Option<Integer>,
+    #[serde(rename = "maxBytes")]
     bytes_max: Option<Integer>,
 }
 
-impl<'de> Fields<'de> for Entry<'de> {
-    const NAME: &'static str = "an entry with \"queue\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "offset" => self.offset = map.next_value()?,
-            "maxBytes" => self.bytes_max = map.next_value()?,
-            _ => self.place.field(name, map)?,
-        }
-        Ok(())
-    }
-}
-
-impl Entry<'_> {
+impl FetchPartition<'_> {
     fn into_entry(self) -> Result<FetchEntry, ApiError> {
-        let (queue, partition) = self.place.names()?;
+        let (queue, partition) = Place { queue: self.queue, partition: self.partition }.names()?;
         let offset = u64::try_from(self.offset.map_or(0, |offset| offset.0));
         let offset =
             offset.map_err(|_| ApiError::bare_bad_request("offset must be non-negative"))?;
@@ -203,27 +231,22 @@ impl Entry<'_> {
     }
 }
 
-#[derive(Debug, Default)]
-struct TimeEntry<'a> {
-    place: Place<'a>,
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an entry with \"queue\" and \"timestamp\"")]
+pub(crate) struct OffsetLookup<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = String)]
+    queue: Option<Text<'a>>,
+    #[serde(borrow)]
+    partition: Option<Name<'a>>,
+    #[serde(rename = "timestamp", borrow)]
+    #[schema(value_type = Name<'static>)]
     at: Option<Raw<'a>>,
 }
 
-impl<'de> Fields<'de> for TimeEntry<'de> {
-    const NAME: &'static str = "an entry with \"queue\" and \"timestamp\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "timestamp" => self.at = map.next_value()?,
-            _ => self.place.field(name, map)?,
-        }
-        Ok(())
-    }
-}
-
-impl TimeEntry<'_> {
+impl OffsetLookup<'_> {
     fn into_query(self) -> Result<OffsetQuery, ApiError> {
-        let (queue, partition) = self.place.names()?;
+        let (queue, partition) = Place { queue: self.queue, partition: self.partition }.names()?;
         let at = self.at.ok_or_else(|| ApiError::bad_request("timestamp is required"))?;
         let at = timestamp(at.0).ok_or_else(|| {
             ApiError::bad_request("timestamp must be milliseconds since 1970 or a time")
@@ -249,6 +272,14 @@ fn timestamp(raw: &str) -> Option<Micros> {
             None => time::parse(&text),
         }
     }
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"entries\"")]
+pub(crate) struct OffsetsRequest<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = Vec<OffsetLookup<'static>>)]
+    entries: Option<Entries<OffsetLookup<'a>>>,
 }
 
 #[cfg(test)]

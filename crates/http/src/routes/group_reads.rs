@@ -1,14 +1,19 @@
 //! `GET /api/v1/consumer-groups`, `/:group` and `/lagging`.
 
+use std::collections::BTreeMap;
+use std::ops::Not;
+
 use queen_api::{Api, GroupSummary, LAGGING_DEFAULT, Limited};
 use queen_model::SubscriptionMode;
-use queen_record::ids::Uuid;
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::schemas::ErrorResponse;
 use crate::routes::shared;
 use crate::routes::truncation;
+use crate::wire::{self, Decimal, Id, Null, TimeMicros};
 
 /// A group that lags longer is shown as lagging.
 const LAGGING_SECONDS: u64 = 300;
@@ -16,47 +21,93 @@ const LAGGING_SECONDS: u64 = 300;
 const LAG_SECONDS_DEFAULT: i64 = 3600;
 const KIND: &str = "queen";
 
-/// Every group on every queue that it consumes: a bare array.
+/// Every group on every queue.
+///
+/// One row for each group that has subscribed to the queue or has a cursor on it. `partitions` are those that it takes
+/// messages of, `partitionCursors` those that it has been to; `totalLag` and `partitionsWithLag` count the former.
+/// `Lagging` is more than 300 seconds behind, `Stable` has consumed something, `Dead` has not yet.
+#[utoipa::path(
+    get, path = "/api/v1/consumer-groups", tag = "consumer groups",
+    responses((status = 200, body = Vec<GroupRow<'static>>, description = "one row per group and queue")),
+)]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let groups = call.api()?.groups(call.tenant).await?;
     let bytes = 2 + groups.len() * 512;
     let room = call.room(shared::wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("[");
-    for group in &groups {
-        row(&mut json, group);
-    }
-    json.raw("]");
-    Ok(error::ok_in(room, json))
+    wire::ok_in(room, &groups.iter().map(row).collect::<Vec<_>>())
 }
 
-fn row(json: &mut Json, group: &GroupSummary) {
-    let state = if group.lag_seconds > LAGGING_SECONDS {
-        "Lagging"
-    } else if group.consumed > 0 {
-        "Stable"
-    } else {
-        "Dead"
-    };
+fn row(group: &GroupSummary) -> GroupRow<'_> {
     let stored = group.subscription.as_ref();
     let starts_all = |mode| mode == SubscriptionMode::All;
-    json.next().raw("{").field("name").string(&group.group);
-    json.field("topics").raw("[").next().string(&group.queue).raw("]");
-    json.field("queueName").string(&group.queue).field("members").u64(group.cursors);
-    json.field("partitionCursors").u64(group.cursors).field("partitions").u64(group.partitions);
-    json.field("partitionsWithLag").u64(group.with_lag).field("totalLag").u64(group.lag);
-    json.field("maxTimeLag").u64(group.lag_seconds).field("state").string(state);
-    json.field("storage").string("segments").field("kind").string(KIND);
-    let mode = stored.map(|stored| if starts_all(stored.mode) { "all" } else { "new" });
-    json.field("subscriptionMode").option(mode, Json::string);
-    let at = stored.filter(|stored| !starts_all(stored.mode)).map(|stored| stored.at);
-    json.field("subscriptionTimestamp").option(at, Json::iso6);
-    let registered = stored.map(|stored| stored.registered);
-    json.field("subscriptionCreatedAt").option(registered, Json::iso6);
-    json.field("conflation").bool(stored.is_some_and(|stored| stored.conflation)).raw("}");
+    GroupRow {
+        name: &group.group,
+        topics: vec![&group.queue],
+        queue_name: &group.queue,
+        members: group.cursors,
+        partition_cursors: group.cursors,
+        partitions: group.partitions,
+        partitions_with_lag: group.with_lag,
+        total_lag: group.lag,
+        max_time_lag: group.lag_seconds,
+        state: if group.lag_seconds > LAGGING_SECONDS {
+            GroupState::Lagging
+        } else if group.consumed > 0 {
+            GroupState::Stable
+        } else {
+            GroupState::Dead
+        },
+        storage: "segments",
+        kind: KIND,
+        subscription_mode: stored.map(|stored| if starts_all(stored.mode) { "all" } else { "new" }),
+        subscription_timestamp: stored
+            .filter(|stored| !starts_all(stored.mode))
+            .map(|stored| stored.at)
+            .map(TimeMicros),
+        subscription_created_at: stored.map(|stored| stored.registered).map(TimeMicros),
+        conflation: stored.is_some_and(|stored| stored.conflation),
+    }
 }
 
-/// One group's cursors under the names of their queues.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupRow<'a> {
+    name: &'a str,
+    topics: Vec<&'a str>,
+    queue_name: &'a str,
+    members: u64,
+    partition_cursors: u64,
+    partitions: u64,
+    partitions_with_lag: u64,
+    total_lag: u64,
+    max_time_lag: u64,
+    state: GroupState,
+    storage: &'static str,
+    kind: &'static str,
+    #[schema(required)]
+    subscription_mode: Option<&'static str>,
+    #[schema(required)]
+    subscription_timestamp: Option<TimeMicros>,
+    #[schema(required)]
+    subscription_created_at: Option<TimeMicros>,
+    conflation: bool,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+pub(crate) enum GroupState {
+    Lagging,
+    Stable,
+    Dead,
+}
+
+/// One group's cursors.
+#[utoipa::path(
+    get, path = "/api/v1/consumer-groups/{group}", tag = "consumer groups",
+    responses(
+        (status = 200, body = BTreeMap<String, GroupCursors<'static>>, description = "by queue"),
+        (status = 404, body = ErrorResponse, description = "not there"),
+    ),
+)]
 pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Result<Answer, ApiError> {
     let queues = call.api()?.group_limited(call.tenant, group, call.options.partitions_max).await?;
     if queues.is_empty() {
@@ -65,25 +116,62 @@ pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Result<
     let partitions: usize = queues.iter().map(|queue| queue.value.partitions.len()).sum();
     let bytes = queues.len() * 128 + partitions * 192;
     let room = call.room(shared::wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("{");
-    for Limited { value: queue, truncated } in &queues {
-        json.next().string(&queue.queue).raw(":{").field("conflation").bool(queue.conflation);
-        json.field("kind").string(KIND).field("partitions").raw("[");
-        for row in &queue.partitions {
-            json.next().raw("{").field("partition").string(&row.partition);
-            worker(json.field("workerId"), row.lease.as_ref());
-            json.field("lastConsumedAt").null().field("totalConsumed").u64(row.consumed);
-            json.field("offsetLag").u64(row.lag).field("timeLagSeconds").u64(row.lag_seconds);
-            json.field("leaseActive").bool(row.lease.is_some()).raw("}");
-        }
-        truncation::flag(json.raw("]"), "partitionsTruncated", *truncated).raw("}");
-    }
-    json.raw("}");
-    Ok(error::ok_in(room, json))
+    let by_queue = queues.iter().map(|Limited { value: queue, truncated }| {
+        let cursors = GroupCursors {
+            conflation: queue.conflation,
+            kind: KIND,
+            partitions: queue
+                .partitions
+                .iter()
+                .map(|row| GroupCursor {
+                    partition: &row.partition,
+                    worker_id: row.lease.map(Id),
+                    last_consumed_at: Null,
+                    total_consumed: row.consumed,
+                    offset_lag: row.lag,
+                    time_lag_seconds: row.lag_seconds,
+                    lease_active: row.lease.is_some(),
+                })
+                .collect(),
+            partitions_truncated: *truncated,
+        };
+        (&*queue.queue, cursors)
+    });
+    wire::ok_in(room, &by_queue.collect::<BTreeMap<_, _>>())
 }
 
-/// Cursors that are further behind than `minLagSeconds`: a bare array.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupCursors<'a> {
+    conflation: bool,
+    kind: &'static str,
+    partitions: Vec<GroupCursor<'a>>,
+    #[serde(skip_serializing_if = "Not::not")]
+    partitions_truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupCursor<'a> {
+    partition: &'a str,
+    #[schema(required)]
+    worker_id: Option<Id>,
+    last_consumed_at: Null,
+    total_consumed: u64,
+    offset_lag: u64,
+    time_lag_seconds: u64,
+    lease_active: bool,
+}
+
+/// Cursors that are far behind.
+#[utoipa::path(
+    get, path = "/api/v1/consumer-groups/lagging", tag = "consumer groups",
+    params(
+        ("minLagSeconds" = Option<i64>, Query, description = "how far, 3600 by default"),
+        ("limit" = Option<i64>, Query, description = "rows, 1 to 10,000; 1,000 by default"),
+    ),
+    responses((status = 200, body = Vec<LaggingRow<'static>>, description = "oldest first; a cut list starts with one row for each lagging group and queue, and has the header `Queen-Truncated: true`")),
+)]
 pub(crate) async fn lagging<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let seconds = call.query.integer("minLagSeconds")?.unwrap_or(LAG_SECONDS_DEFAULT).max(0);
     let limit = truncation::limit(call, LAGGING_DEFAULT)?;
@@ -91,34 +179,44 @@ pub(crate) async fn lagging<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErr
         call.api()?.lagging_limited(call.tenant, seconds, limit).await?;
     let bytes = 2 + rows.len() * 384;
     let room = call.room(shared::wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("[");
-    for row in &rows {
-        json.next().raw("{").field("consumer_group").string(&row.group);
-        json.field("queue_name").string(&row.queue);
-        json.field("partition_name").string(&row.partition);
-        json.field("partition_id").uuid(&row.partition_uuid);
-        worker(json.field("worker_id"), row.lease.as_ref());
-        json.field("kind").string(KIND).field("offset_lag").u64(row.lag);
-        json.field("time_lag_seconds").u64(row.lag_seconds);
-        hours(json.field("lag_hours"), row.lag_seconds);
-        json.field("oldest_unconsumed_at").iso6(row.oldest);
-        json.field("last_consumed_at").null();
-        truncation::flag(&mut json, "partitionsTruncated", truncated).raw("}");
-    }
-    json.raw("]");
-    Ok(truncation::with_header(error::ok_in(room, json), truncated))
+    let rows = rows.iter().map(|row| LaggingRow {
+        consumer_group: &row.group,
+        queue_name: &row.queue,
+        partition_name: &row.partition,
+        partition_id: Id(row.partition_uuid),
+        worker_id: row.lease.map(Id),
+        kind: KIND,
+        offset_lag: row.lag,
+        time_lag_seconds: row.lag_seconds,
+        lag_hours: hours(row.lag_seconds),
+        oldest_unconsumed_at: TimeMicros(row.oldest),
+        last_consumed_at: Null,
+        partitions_truncated: truncated,
+    });
+    Ok(truncation::with_header(wire::ok_in(room, &rows.collect::<Vec<_>>())?, truncated))
 }
 
-fn worker<'j>(json: &'j mut Json, lease: Option<&Uuid>) -> &'j mut Json {
-    json.option(lease, Json::uuid)
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LaggingRow<'a> {
+    consumer_group: &'a str,
+    queue_name: &'a str,
+    partition_name: &'a str,
+    partition_id: Id,
+    #[schema(required)]
+    worker_id: Option<Id>,
+    kind: &'static str,
+    offset_lag: u64,
+    time_lag_seconds: u64,
+    lag_hours: Decimal,
+    oldest_unconsumed_at: TimeMicros,
+    last_consumed_at: Null,
+    #[serde(skip_serializing_if = "Not::not", rename = "partitionsTruncated")]
+    partitions_truncated: bool,
 }
 
 /// Hours with two digits behind the point.
-fn hours(json: &mut Json, seconds: u64) -> &mut Json {
-    let hundredths = seconds / 36;
-    json.u64(hundredths / 100).raw(".");
-    json.u64(hundredths / 10 % 10).u64(hundredths % 10)
+fn hours(seconds: u64) -> Decimal {
+    Decimal::hundredths((seconds / 36).into())
 }
 
 #[cfg(test)]
@@ -130,8 +228,7 @@ mod tests {
         for (seconds, expected) in
             [(0, "0.00"), (35, "0.00"), (36, "0.01"), (5400, "1.50"), (359_964, "99.99")]
         {
-            let mut json = Json::new();
-            hours(&mut json, seconds);
+            let json = crate::json::Json::of(&hours(seconds)).unwrap();
             assert_eq!(json.as_slice(), expected.as_bytes());
         }
     }

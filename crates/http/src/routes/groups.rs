@@ -4,17 +4,25 @@ use std::time::UNIX_EPOCH;
 
 use queen_api::{Api, Seek, SeekTo};
 use queen_record::ids::Micros;
+use serde::Serialize;
 use serde::de::MapAccess;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::options::SubscribeDefault;
 use crate::query::Query;
-use crate::read::{self, Fields, Object, Raw, Text};
+use crate::read::{self, Fields, Name, Object, Raw, Text};
+use crate::routes::schemas::ErrorResponse;
+use crate::wire;
 use crate::{time, warning};
 
-/// Removes a group's cursors, and its subscription unless `deleteMetadata=false`; an unknown group is done.
+/// Removes a group's cursors on every queue, and its subscription.
+#[utoipa::path(
+    delete, path = "/api/v1/consumer-groups/{group}", tag = "consumer groups",
+    params(("deleteMetadata" = Option<bool>, Query, description = "false keeps the subscription")),
+    responses((status = 200, body = DeleteGroupResponse, description = "gone; a group that is not there is gone too")),
+)]
 pub(crate) async fn delete<A: Api>(
     call: &Call<'_, A>,
     group: String,
@@ -23,25 +31,40 @@ pub(crate) async fn delete<A: Api>(
     let metadata = call.query.boolean("deleteMetadata")?.unwrap_or(true);
     let (name, on) = (group.clone(), queue.clone());
     let done = call.api()?.delete_group(call.tenant, name, on, metadata, call.deadline()).await?;
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("consumerGroup").string(&group);
-    json.field("queueName").option(queue.as_deref(), Json::string);
-    json.field("deletedPartitions").u64(done.partitions);
-    json.field("metadataDeleted").bool(done.metadata).field("queues").raw("[");
-    for queue in &done.queues {
-        json.next().string(queue);
-    }
-    json.raw("]}");
-    Ok(error::ok(json))
+    wire::ok(&DeleteGroupResponse {
+        success: true,
+        consumer_group: group,
+        queue_name: queue,
+        deleted_partitions: done.partitions,
+        metadata_deleted: done.metadata,
+        queues: done.queues,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DeleteGroupResponse {
+    success: bool,
+    consumer_group: String,
+    #[schema(required)]
+    queue_name: Option<String>,
+    deleted_partitions: u64,
+    metadata_deleted: bool,
+    queues: Vec<String>,
 }
 
 /// Sets where a registered group starts, on every queue.
+#[utoipa::path(
+    post, path = "/api/v1/consumer-groups/{group}/subscription", tag = "consumer groups",
+    request_body = PositionRequest<'static>,
+    responses((status = 200, body = SubscriptionResponse, description = "set")),
+)]
 pub(crate) async fn resubscribe<A: Api>(
     call: &Call<'_, A>,
     group: String,
     body: &[u8],
 ) -> Result<Answer, ApiError> {
-    let wanted = read::body::<Object<Wanted<'_>>>(body)?.0;
+    let wanted = read::body::<Object<PositionRequest<'_>>>(body)?.0;
     for (name, field) in [("toEnd", wanted.to_end), ("timestamp", wanted.timestamp)] {
         refuse_field(name, field)?;
     }
@@ -57,13 +80,45 @@ pub(crate) async fn resubscribe<A: Api>(
     };
     let name = group.clone();
     let updated = call.api()?.resubscribe(call.tenant, name, at, call.deadline()).await?;
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("consumerGroup").string(&group);
-    json.field("newTimestamp").string(&text).field("rowsUpdated").u64(updated).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&SubscriptionResponse {
+        success: true,
+        consumer_group: group,
+        new_timestamp: text,
+        rows_updated: updated,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SubscriptionResponse {
+    success: bool,
+    consumer_group: String,
+    new_timestamp: String,
+    rows_updated: u64,
 }
 
 /// Moves a group's cursors to the end or to a time.
+///
+/// The target is in the body or in the query string. **Without either, the group goes to the end and everything unread is
+/// passed over**; `{}` is refused. A time goes before the first message at or after it, never below what is retained. Live
+/// leases end, and waiting pops look again.
+///
+/// ```json
+/// {"timestamp":"2026-10-02T09:14:03.512887Z"}
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/consumer-groups/{group}/queues/{queue}/seek", tag = "consumer groups",
+    params(
+        ("timestamp" = Option<String>, Query, description = "a time, earliest or latest"),
+        ("toEnd" = Option<bool>, Query, description = "skip all messages"),
+    ),
+    request_body = Option<PositionRequest<'static>>,
+    responses(
+        (status = 200, body = SeekResponse, description = "moved"),
+        (status = 400, body = ErrorResponse, description = "neither the end nor a time"),
+        (status = 404, body = ErrorResponse, description = "no such queue or partition"),
+    ),
+)]
 pub(crate) async fn seek<A: Api>(
     call: &Call<'_, A>,
     (group, queue, partition): (String, String, Option<String>),
@@ -80,14 +135,31 @@ pub(crate) async fn seek<A: Api>(
     let moved = call.api()?.seek(seek, call.deadline()).await?;
     let missing = || ApiError::unsuccessful_missing("Queue or partition not found");
     let moved = moved.ok_or_else(missing)?;
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("consumerGroup").string(&group);
-    json.field("queueName").string(&queue);
-    json.field("partitionName").option(partition.as_deref(), Json::string);
-    json.field("seekToEnd").bool(to == SeekTo::End);
-    json.field("targetTimestamp").option(text.as_deref(), Json::string);
-    json.field("partitionsUpdated").u64(moved).field("updated").bool(true).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&SeekResponse {
+        success: true,
+        consumer_group: group,
+        queue_name: queue,
+        partition_name: partition,
+        seek_to_end: to == SeekTo::End,
+        target_timestamp: text,
+        partitions_updated: moved,
+        updated: true,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SeekResponse {
+    success: bool,
+    consumer_group: String,
+    queue_name: String,
+    #[schema(required)]
+    partition_name: Option<String>,
+    seek_to_end: bool,
+    #[schema(required)]
+    target_timestamp: Option<String>,
+    partitions_updated: u64,
+    updated: bool,
 }
 
 /// Where a seek goes, and the time as it was sent.
@@ -95,7 +167,7 @@ fn seek_to(query: &Query<'_>, body: &[u8]) -> Result<(SeekTo, Option<String>), A
     let (mut time, mut to_end) =
         (query.text("timestamp")?.map(String::from), query.boolean("toEnd")?);
     if !read::is_empty(body) {
-        let wanted = read::body::<Object<Wanted<'_>>>(body)?.0;
+        let wanted = read::body::<Object<PositionRequest<'_>>>(body)?.0;
         refuse_field("subscriptionTimestamp", wanted.subscription)?;
         let body_time = wanted.timestamp.map(text_of).filter(|text| !text.is_empty());
         time = agreed("timestamp", time, body_time)?;
@@ -158,15 +230,23 @@ fn refuse_unknown(quoted_name: Option<String>) -> Result<(), ApiError> {
     quoted_name.map_or(Ok(()), refuse).map_err(ApiError::bad_request)
 }
 
-#[derive(Debug, Default)]
-struct Wanted<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct PositionRequest<'a> {
+    /// For a subscription only, where it is required.
+    #[serde(rename = "subscriptionTimestamp")]
+    #[schema(value_type = Option<Name<'static>>)]
     subscription: Option<Raw<'a>>,
+    /// For a seek only, which needs this or `timestamp`.
+    #[serde(rename = "toEnd")]
+    #[schema(value_type = Option<bool>)]
     to_end: Option<Raw<'a>>,
+    #[schema(value_type = Option<Name<'static>>)]
     timestamp: Option<Raw<'a>>,
+    #[serde(skip)]
     unknown: Option<String>,
 }
 
-impl<'de> Fields<'de> for Wanted<'de> {
+impl<'de> Fields<'de> for PositionRequest<'de> {
     const NAME: &'static str = "an object that says where to";
 
     fn field<M: MapAccess<'de>>(&mut self, name: &str, map: &mut M) -> Result<(), M::Error> {

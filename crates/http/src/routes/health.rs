@@ -1,71 +1,154 @@
 //! `GET /health`: from memory only; the body is there whatever the status.
 
-use std::time::Duration;
-
 use hyper::StatusCode;
 use queen_api::{Api, Health};
 use queen_model::KINDS_VERSION;
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer};
-use crate::json::Json;
+use super::members::millis;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::wire;
 
-/// 200 when the node serves, else 503 with the reason.
-pub(crate) fn health<A: Api>(call: &Call<'_, A>) -> Answer {
+/// Whether the node serves.
+///
+/// `leader` says whether the node knows one, `role` whether it is it. `applied` and `commit` count entries. `lag` is how
+/// old what the node shows is, in ms, once it is more than 1,000 entries behind; above 2,000 ms it does not serve (both are
+/// settings). `quorumAckMs` is the time since a majority of the voters was heard of; a node alone has no such field. A
+/// leader whose entries have stopped committing responds 503, even while a majority answers its heartbeats. `damage` is
+/// what a read of the logs met last; it is the `reason` too, unless `QUEEN_DAMAGE_ACCEPTED` names the file.
+#[utoipa::path(
+    get, path = "/health", tag = "node",
+    responses(
+        (status = 200, body = HealthResponse<'static>, description = "it does"),
+        (status = 503, body = HealthResponse<'static>, description = "it does not; reason says why"),
+    ),
+)]
+pub(crate) fn health<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let health = call.gate.health();
-    let (status, word) = if health.serving {
-        (StatusCode::OK, "healthy")
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "settling")
+    let status = if health.serving { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let response = HealthResponse {
+        status: if health.serving { HealthStatus::Healthy } else { HealthStatus::Settling },
+        engine: "raft",
+        version: call.options.version,
+        reason: health.reason.as_deref(),
+        damage: health.damage.as_deref(),
+        raft: RaftHealth {
+            node_state: node(&health),
+            cluster_version: health.catalogue,
+            kinds: KINDS_VERSION,
+            apply: apply(&health),
+        },
     };
-    let mut json = Json::new();
-    json.raw("{").field("status").string(word).field("engine").string("raft");
-    json.field("version").string(call.options.version);
-    if let Some(reason) = &health.reason {
-        json.field("reason").string(reason);
-    }
-    if let Some(damage) = &health.damage {
-        json.field("damage").string(damage);
-    }
-    node(json.field("raft").raw("{"), &health);
-    // What entries may hold, and the newest that this build reads.
-    json.field("clusterVersion").u64(health.catalogue.into());
-    json.field("kinds").u64(KINDS_VERSION.into());
-    apply(json.field("apply"), &health);
-    json.raw("}}");
-    error::json(status, json)
+    wire::with_status(status, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct HealthResponse<'a> {
+    status: HealthStatus,
+    engine: &'static str,
+    version: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    damage: Option<&'a str>,
+    raft: RaftHealth<'a>,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum HealthStatus {
+    Healthy,
+    Settling,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RaftHealth<'a> {
+    #[serde(flatten)]
+    node_state: NodeState,
+    cluster_version: u32,
+    kinds: u32,
+    apply: ApplyState<'a>,
 }
 
 /// The entry that stopped the node, and those that were left out.
-fn apply(json: &mut Json, health: &Health) {
-    json.raw("{").field("failure");
-    match &health.refused {
-        None => json.null(),
-        Some(refused) => {
-            // The state refuses an entry for what it says: every node does.
-            json.raw("{").field("class").string("deterministic");
-            json.field("command").string(&refused.command).field("digest").string(&refused.digest);
-            json.field("effect").string(&refused.effect).field("error").string(&refused.error);
-            json.field("index").u64(refused.index.0).field("term").u64(refused.term).raw("}")
-        }
-    };
-    json.field("skipped").raw("[");
-    for skipped in &health.skipped {
-        json.next().raw("{").field("index").u64(skipped.index).field("term").u64(skipped.term);
-        json.field("digest").string(&skipped.digest);
-        json.field("atMs").i64(skipped.at_ms).raw("}");
+fn apply(health: &Health) -> ApplyState<'_> {
+    ApplyState {
+        failure: health.refused.as_ref().map(|refused| ApplyFailure {
+            class: "deterministic",
+            command: &refused.command,
+            digest: &refused.digest,
+            effect: &refused.effect,
+            error: &refused.error,
+            index: refused.index.0,
+            term: refused.term,
+        }),
+        skipped: health
+            .skipped
+            .iter()
+            .map(|skipped| SkippedEntry {
+                index: skipped.index,
+                term: skipped.term,
+                digest: &skipped.digest,
+                at_ms: skipped.at_ms,
+            })
+            .collect(),
     }
-    json.raw("]}");
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ApplyState<'a> {
+    #[schema(required)]
+    failure: Option<ApplyFailure<'a>>,
+    skipped: Vec<SkippedEntry<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ApplyFailure<'a> {
+    class: &'static str,
+    command: &'a str,
+    digest: &'a str,
+    effect: &'a str,
+    error: &'a str,
+    index: u64,
+    term: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SkippedEntry<'a> {
+    index: u64,
+    term: u64,
+    digest: &'a str,
+    at_ms: i64,
 }
 
 /// The fields that `/metrics` shows too.
-pub(crate) fn node(json: &mut Json, health: &Health) {
-    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    json.field("role").string(health.role).field("leader").bool(health.has_leader);
-    json.field("term").u64(health.term).field("applied").u64(health.applied);
-    json.field("commit").u64(health.committed).field("lag").u64(ms(health.lag));
-    if health.is_clustered {
-        json.field("quorumAckMs").option(health.quorum_ack.map(ms), Json::u64);
+pub(crate) fn node(health: &Health) -> NodeState {
+    NodeState {
+        role: health.role,
+        leader: health.has_leader,
+        term: health.term,
+        applied: health.applied,
+        commit: health.committed,
+        lag: millis(health.lag),
+        quorum_ack_ms: health.is_clustered.then(|| health.quorum_ack.map(millis)),
+        storage_ready: health.storage_ready,
     }
-    json.field("storageReady").bool(health.storage_ready);
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NodeState {
+    role: &'static str,
+    leader: bool,
+    term: u64,
+    applied: u64,
+    commit: u64,
+    lag: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quorum_ack_ms: Option<Option<u64>>,
+    storage_ready: bool,
 }

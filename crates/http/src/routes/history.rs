@@ -2,6 +2,7 @@
 //! asked of every member.
 
 use std::collections::BTreeMap;
+use std::ops::Not;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,16 +10,17 @@ use queen_api::{Api, Member};
 use queen_history::queues::{QueueHistory, QueueRow};
 use queen_history::{DiskUsage, History, Row};
 use queen_record::ids::Micros;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tracing::debug;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::truncation::{self, Gaps};
-use crate::routes::wide;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::schemas::ErrorResponse;
+use crate::routes::truncation::Gaps;
 use crate::time;
+use crate::wire::TimeMicros;
 
 /// The largest response of a member: some hundred rows, or those of many queues.
 const ROWS_BYTES_MAX: usize = 4 << 20;
@@ -76,11 +78,27 @@ impl Range {
     }
 
     /// Its fields, for an answer.
-    pub(super) fn show(&self, json: &mut Json, points: usize) {
-        json.field("timeRange").raw("{").field("from").iso6(self.from);
-        json.field("to").iso6(self.to).raw("}");
-        json.field("bucketMinutes").u64(self.width.into()).field("pointCount").u64(wide(points));
+    pub(super) fn show(&self, points: usize) -> Period {
+        Period {
+            time_range: TimeRange { from: TimeMicros(self.from), to: TimeMicros(self.to) },
+            bucket_minutes: self.width,
+            point_count: points,
+        }
     }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Period {
+    time_range: TimeRange,
+    bucket_minutes: u32,
+    point_count: usize,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TimeRange {
+    from: TimeMicros,
+    to: TimeMicros,
 }
 
 /// Minutes of a step, by how long the whole is.
@@ -163,32 +181,43 @@ async fn own<A>(call: &Call<'_, A>, range: Range) -> Result<Told, ApiError> {
     Ok(Told { server, port, rows: rows.unwrap_or_default() })
 }
 
-/// The rows of this node.
+/// What the node that is asked remembers of itself.
+#[utoipa::path(
+    get, path = "/api/v1/raft/history", tag = "node",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+    ),
+    responses(
+        (status = 200, body = NodeHistoryResponse, description = "rows that only another node of the same build understands"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+    ),
+)]
 pub(crate) async fn rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let Told { server, port, rows } = own(call, range).await?;
-    let mut json = Json::new();
-    json.raw("{").field("server").string(&server).field("port").u64(port.into());
-    range.show(&mut json, rows.len());
-    json.field("disk").raw("[");
-    for (_, row) in &rows {
-        json.next().raw("[");
-        for value in row.disk().into_iter().flat_map(DiskUsage::values) {
-            json.next().u64(value);
-        }
-        json.raw("]");
-    }
-    json.raw("]").field("rows").raw("[");
-    for (minute, row) in &rows {
-        json.next().raw("[").u64((*minute).into()).next().raw("[");
-        for value in row.values() {
-            json.next().u64(value);
-        }
-        json.raw("]]");
-    }
-    json.raw("]}");
-    let room = call.room(wide(json.as_slice().len())).await?;
-    Ok(error::ok_in(room, json))
+    let response = NodeHistoryResponse {
+        server,
+        port,
+        period: range.show(rows.len()),
+        disk: rows
+            .iter()
+            .map(|(_, row)| row.disk().into_iter().flat_map(DiskUsage::values).collect())
+            .collect(),
+        rows: rows.iter().map(|(minute, row)| (*minute, row.values())).collect(),
+    };
+    call.respond(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct NodeHistoryResponse {
+    server: String,
+    port: u16,
+    #[serde(flatten)]
+    period: Period,
+    disk: Vec<Vec<u64>>,
+    #[schema(value_type = Vec<Value>)]
+    rows: Vec<(u32, Vec<u64>)>,
 }
 
 async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, ApiError> {
@@ -212,28 +241,40 @@ async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, A
     Ok(QueuesTold { server, steps, truncated })
 }
 
-/// The rows of queues of this node.
+/// What this node remembers of the queues, as other nodes ask for it.
+#[utoipa::path(
+    get, path = "/api/v1/raft/history/queues", tag = "node",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+    ),
+    responses((status = 200, body = QueueHistoryResponse, description = "per step its first minute and the queues with their numbers; they differ between versions")),
+)]
 pub(crate) async fn queue_rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let QueuesTold { server, steps, truncated } = own_queues(call, range).await?;
-    let mut json = Json::new();
-    json.raw("{").field("server").string(&server);
-    range.show(&mut json, steps.len());
-    truncation::flag(&mut json, "truncated", truncated).field("steps").raw("[");
-    for (minute, rows) in &steps {
-        json.next().raw("[").u64((*minute).into()).next().raw("[");
-        for (queue, row) in rows {
-            json.next().raw("[").string(queue).next().raw("[");
-            for value in row.values() {
-                json.next().u64(value);
-            }
-            json.raw("]]");
-        }
-        json.raw("]]");
-    }
-    json.raw("]}");
-    let room = call.room(wide(json.as_slice().len())).await?;
-    Ok(error::ok_in(room, json))
+    let values = |(queue, row): (String, QueueRow)| (queue, row.values());
+    let response = QueueHistoryResponse {
+        server,
+        period: range.show(steps.len()),
+        truncated,
+        steps: steps
+            .into_iter()
+            .map(|(minute, rows)| (minute, rows.into_iter().map(values).collect()))
+            .collect(),
+    };
+    call.respond(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct QueueHistoryResponse {
+    server: String,
+    #[serde(flatten)]
+    period: Period,
+    #[serde(skip_serializing_if = "Not::not")]
+    truncated: bool,
+    #[schema(value_type = Vec<Value>)]
+    steps: Vec<(u32, Vec<QueueWritten>)>,
 }
 
 /// The rows of all members that answer soon, this one first.

@@ -2,21 +2,25 @@
 //!
 //! The status says how the call went, never what an operation came to: a lost condition and a missing key are 200.
 
-mod browse;
+pub(super) mod browse;
 pub(crate) mod read;
-mod show;
+pub(super) mod show;
 
 use std::time::Instant;
 
-use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderValue};
 use queen_api::{Api, KvAction, KvOp, KvOutcome, KvResult};
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
+use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::Op;
+use crate::routes::kv::show::{KvOperationResult, KvPrecondition};
+use crate::routes::schemas::{ErrorResponse, KvCondition, KvPutRequest, KvRequest};
 use crate::routes::shared::wide;
+use crate::wire;
 pub(crate) use browse::{list, namespaces};
 pub(crate) use read::{KvOps, check_key, check_namespace, riders};
 pub(crate) use show::{ops_json_max, precondition, result_fields};
@@ -27,13 +31,29 @@ pub(crate) fn is_about(op: Op) -> bool {
     matches!(op, Op::Kv | Op::KvGet | Op::KvPut | Op::KvDelete | Op::Locks) || is_browse
 }
 
-/// Carries out the operations of a body.
+/// Reads and writes keys under conditions, all in one step.
+///
+/// Every `put`, `putIfAbsent` and `incr` says how long its key lives: `ttlSeconds`, or `forever: true`; a write that says
+/// neither is refused with `kv_expiry_not_specified`, so that no key is forgotten by accident. `expect` is the version that
+/// a key must have, 0 for none: where it has another, the operation does nothing and says what is there; with `required`
+/// nothing of the whole call is done. `incr` adds whole numbers and decimals exactly.
+///
+/// ```json
+/// [{"op":"put","ns":"carts","key":"customer-42","value":{"items":2},"ttlSeconds":3600},
+///  {"op":"incr","ns":"totals","key":"orders","delta":1,"forever":true}]
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/kv", tag = "keys",
+    request_body = KvRequest<'static>,
+    responses(
+        (status = 200, body = KvResponse<'static>, description = "one element per operation in order; or a required condition is lost and nothing was done"),
+        (status = 400, body = ErrorResponse, description = "an operation that cannot be meant: `reason` says which way"),
+    ),
+)]
 pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let KvOps { ops, names } = read::call(body, call.options.kv)?;
     if ops.is_empty() {
-        let mut json = Json::new();
-        json.raw("{").field("results").raw("[]}");
-        return Ok(error::ok(json));
+        return wire::ok(&KvResults { results: Vec::new() });
     }
     call.count_keys(ops.iter().any(KvOp::is_write))?;
     call.some_room().await?;
@@ -46,11 +66,7 @@ pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answ
             let name = names.get(refused.at).copied().unwrap_or_default();
             metrics.key_refused(name, asked.elapsed());
             let room = call.room_for_done(show::refused_json_len(&refused)).await;
-            let mut json = Json::new();
-            json.raw("{");
-            precondition(&mut json, &refused, refused.at);
-            json.raw("}");
-            return Ok(error::ok_in(room, json));
+            return wire::ok_in(room, &KvResponse::Refused(precondition(&refused, refused.at)));
         }
     };
     let bytes = show::results_json_len(&results);
@@ -58,22 +74,37 @@ pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answ
         results.iter().any(|result| matches!(result, KvResult::Judged { done: Ok(()), .. }));
     // What changed nothing can still be refused.
     let room = if is_changed { call.room_for_done(bytes).await } else { call.room(bytes).await? };
-    let mut json = Json::new();
-    json.raw("{").field("results").raw("[");
-    for (at, found) in results.iter().enumerate() {
-        let name = names.get(at).copied().unwrap_or_default();
-        metrics.key(name, found, asked.elapsed());
-        let key = keys.get(at).map_or("", String::as_str);
-        json.next().raw("{").field("index").u64(wide(at));
-        result_fields(&mut json, name, key, found);
-        json.raw("}");
-    }
-    json.raw("]}");
+    let results = results.iter().zip(names.iter().zip(&keys)).enumerate().map(
+        |(index, (found, (name, key)))| {
+            metrics.key(name, found, asked.elapsed());
+            KvIndexedResult { index, result: result_fields(name, key, found) }
+        },
+    );
+    let json = Json::of(&KvResponse::Done(KvResults { results: results.collect() }))?;
     metrics.key_bytes(body.len(), json.as_slice().len());
     Ok(error::ok_in(room, json))
 }
 
-/// Reads one key; its version is the entity tag.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KvIndexedResult<'a> {
+    index: usize,
+    #[serde(flatten)]
+    result: KvOperationResult<'a>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KvResults<'a> {
+    results: Vec<KvIndexedResult<'a>>,
+}
+
+/// Reads a key.
+#[utoipa::path(
+    get, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
+    responses(
+        (status = 200, body = KeyResponse<'static>, description = "what it came to"),
+        (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
+    ),
+)]
 pub(crate) async fn get<A: Api>(
     call: &Call<'_, A>,
     namespace: String,
@@ -89,7 +120,21 @@ pub(crate) async fn get<A: Api>(
     Ok(answer)
 }
 
-/// Writes one key.
+/// Writes a key.
+///
+/// `ttlSeconds` or `forever: true` is needed.
+///
+/// ```json
+/// {"value":{"items":2},"ttlSeconds":3600}
+/// ```
+#[utoipa::path(
+    put, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
+    request_body = KvPutRequest,
+    responses(
+        (status = 200, body = KeyResponse<'static>, description = "what it came to"),
+        (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
+    ),
+)]
 pub(crate) async fn put<A: Api>(
     call: &Call<'_, A>,
     namespace: String,
@@ -101,7 +146,15 @@ pub(crate) async fn put<A: Api>(
     Ok(one(call, op, "put").await?.1)
 }
 
-/// Removes one key.
+/// Removes a key.
+#[utoipa::path(
+    delete, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
+    request_body = Option<KvCondition>,
+    responses(
+        (status = 200, body = KeyResponse<'static>, description = "what it came to"),
+        (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
+    ),
+)]
 pub(crate) async fn delete<A: Api>(
     call: &Call<'_, A>,
     namespace: String,
@@ -143,24 +196,33 @@ async fn one<A: Api>(
     let key = op.key().to_owned();
     let (ops, asked) = (vec![op], Instant::now());
     let outcome = call.api()?.kv(call.tenant, ops, call.request, call.deadline()).await?;
-    let mut json = Json::new();
-    json.raw("{");
-    let (result, bytes) = match outcome {
+    let (result, json) = match outcome {
         KvOutcome::Refused(refused) => {
             call.options.metrics.key_refused(name, asked.elapsed());
-            precondition(&mut json, &refused, 0);
-            (KvResult::Got(None), show::refused_json_len(&refused))
+            (KvResult::Got(None), Json::of(&KeyResponse::Refused(precondition(&refused, 0)))?)
         }
         KvOutcome::Done(results) => {
-            let bytes = show::results_json_len(&results);
             let result = results.into_iter().next().ok_or_else(ApiError::panicked)?;
             call.options.metrics.key(name, &result, asked.elapsed());
-            json.field("index").u64(0);
-            result_fields(&mut json, name, &key, &result);
-            (result, bytes)
+            let done = KvIndexedResult { index: 0, result: result_fields(name, &key, &result) };
+            let json = Json::of(&KeyResponse::Done(done))?;
+            (result, json)
         }
     };
-    json.raw("}");
-    let room = call.room_for_done(bytes).await;
-    Ok((result, error::json_in(StatusCode::OK, room, json)))
+    let room = call.room_for_done(wide(json.as_slice().len())).await;
+    Ok((result, error::ok_in(room, json)))
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum KvResponse<'a> {
+    Done(KvResults<'a>),
+    Refused(KvPrecondition<'a>),
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum KeyResponse<'a> {
+    Done(KvIndexedResult<'a>),
+    Refused(KvPrecondition<'a>),
 }

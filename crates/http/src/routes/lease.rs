@@ -1,16 +1,24 @@
 //! `POST /api/v1/lease/:leaseId/extend`.
 
 use queen_api::Api;
-use serde::de::MapAccess;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, Object, unknown};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::read::{self, Lenient};
+use crate::wire::{self, TimeMillis};
 
 const SECONDS_DEFAULT: i64 = 60;
 
-/// Moves the expiry of every partition lease with this id.
+/// Extends every partition lease of a pop.
+///
+/// An empty body means 60 seconds. Nothing extended (expired, settled, unknown) is `success:false`.
+#[utoipa::path(
+    post, path = "/api/v1/lease/{lease}/extend", tag = "messages",
+    request_body = Option<ExtendRequest>,
+    responses((status = 200, body = ExtendResponse, description = "extended, or success false")),
+)]
 pub(crate) async fn extend<A: Api>(
     call: &Call<'_, A>,
     lease: String,
@@ -19,35 +27,39 @@ pub(crate) async fn extend<A: Api>(
     let seconds = if read::is_empty(body) {
         SECONDS_DEFAULT
     } else {
-        read::body::<Object<Body>>(body)?.0.seconds.unwrap_or(SECONDS_DEFAULT)
+        read::body::<Lenient<ExtendRequest>>(body)?.0.seconds.unwrap_or(SECONDS_DEFAULT)
     };
     // A lease's length is an i32 everywhere else.
     let seconds = crate::warning::clamp("seconds", seconds, 1, i64::from(i32::MAX));
     let extended = call.api()?.extend(call.tenant, lease.clone(), seconds, call.deadline()).await?;
     let expires = extended.expires.filter(|_| extended.renewed > 0);
-    let mut json = Json::new();
-    json.raw("{").field("leaseId").string(&lease).field("success").bool(extended.renewed > 0);
-    json.field("renewed").u64(extended.renewed.into());
-    for name in ["newExpiresAt", "expiresAt", "lease_expires_at"] {
-        json.field(name).option(expires, Json::iso3);
-    }
-    json.raw("}");
-    Ok(error::ok(json))
+    wire::ok(&ExtendResponse {
+        lease_id: lease,
+        success: extended.renewed > 0,
+        renewed: extended.renewed.into(),
+        new_expires_at: expires.map(TimeMillis),
+        expires_at: expires.map(TimeMillis),
+        lease_expires_at: expires.map(TimeMillis),
+    })
 }
 
-#[derive(Debug, Default)]
-struct Body {
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ExtendResponse {
+    lease_id: String,
+    success: bool,
+    renewed: u64,
+    #[schema(required)]
+    new_expires_at: Option<TimeMillis>,
+    #[schema(required)]
+    expires_at: Option<TimeMillis>,
+    #[serde(rename = "lease_expires_at")]
+    #[schema(required)]
+    lease_expires_at: Option<TimeMillis>,
+}
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"seconds\"")]
+pub(crate) struct ExtendRequest {
     seconds: Option<i64>,
-}
-
-impl<'de> Fields<'de> for Body {
-    const NAME: &'static str = "an object with \"seconds\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "seconds" => self.seconds = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
 }

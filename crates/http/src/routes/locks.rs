@@ -4,46 +4,77 @@
 //! version**, so whoever holds a permit can fence anything that writes keys or rides in a transaction: the answer has that
 //! condition ready. The operations of one call are independent of each other.
 
-mod read;
+pub(super) mod read;
 
+use std::ops::Not;
 use std::time::Instant;
 
 use bytes::Bytes;
 use queen_api::{Api, Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvResult, RequestId};
 use queen_record::hash::checksum;
+use serde::Serialize;
 use serde_json::Value;
+use utoipa::ToSchema;
 
 use self::read::{LockAction, LockOp, SLOTS_MAX};
-use crate::app::Call;
 use crate::attempt;
-use crate::error::{self, Answer, ApiError};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::json::Json;
+use crate::routes::schemas::{ErrorResponse, LockRequest};
 use crate::routes::shared::wide;
+use crate::wire::{Payload, TimeOffset};
 
 /// Where permits are.
 const NAMESPACE: &str = queen_model::LOCK_NAMESPACE;
 /// How often a free slot is tried that somebody else takes first.
 const TRIES: usize = 4;
 
-/// Carries out the operations of a body, one after the other.
+/// Acquires, renews, releases and shows locks and semaphores.
+///
+/// A lock is a semaphore with a `limit` of one. Each operation is carried out by itself, and a caller that asks again with
+/// the same `owner` gets the same permit. `token` rises with each grant and renewal; `guard` is the condition that the
+/// permit still holds, to be sent in the `kv` of a transaction or of a call about keys. Nobody is queued: ask again.
+///
+/// ```json
+/// [{"op":"acquire","name":"nightly","ttlSeconds":30,"owner":"worker-7"}]
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/locks", tag = "keys",
+    request_body = LockRequest<'static>,
+    responses(
+        (status = 200, body = LocksResponse<'static>, description = "one element per operation in order"),
+        (status = 400, body = ErrorResponse, description = "an operation that cannot be meant: `reason` says which way"),
+    ),
+)]
 pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let ops = read::call(body)?;
     if !ops.is_empty() {
         call.count_keys(ops.iter().any(|op| !matches!(op.action, LockAction::Get)))?;
     }
     call.some_room().await?;
-    let mut json = Json::new();
-    json.raw("{").field("results").raw("[");
-    for (at, op) in ops.iter().enumerate() {
+    let mut outcomes = Vec::new();
+    for op in &ops {
         let asked = Instant::now();
         let done = Keeper { call, name: &op.name }.carry_out(&op.action).await?;
         let is_refused = matches!(done, Done::Refused(..));
-        call.options.metrics.lock(words(&op.action).0, is_refused, asked.elapsed());
-        render(json.next(), at, op, &done);
+        call.options.metrics.lock(operation_name(&op.action), is_refused, asked.elapsed());
+        outcomes.push(done);
     }
-    json.raw("]}");
-    let room = call.room_for_done(wide(json.as_slice().len())).await;
-    Ok(error::ok_in(room, json))
+    let response = LocksResponse {
+        results: ops
+            .iter()
+            .zip(&outcomes)
+            .enumerate()
+            .map(|(at, (op, done))| render(at, op, done))
+            .collect(),
+    };
+    call.respond_done(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LocksResponse<'a> {
+    results: Vec<LockResult<'a>>,
 }
 
 /// A slot that somebody holds.
@@ -250,71 +281,129 @@ fn holder(slot: u16, row: KvRead) -> Holder {
     Holder { slot, owner, since, row }
 }
 
-/// An operation's name, and what it says of itself when it is done.
-fn words(action: &LockAction) -> (&'static str, &'static str) {
+fn operation_name(action: &LockAction) -> &'static str {
     match action {
-        LockAction::Acquire { .. } => ("acquire", "acquired"),
-        LockAction::Renew { .. } => ("renew", "renewed"),
-        LockAction::Release { .. } => ("release", "released"),
-        LockAction::Get => ("get", "held"),
+        LockAction::Acquire { .. } => "acquire",
+        LockAction::Renew { .. } => "renew",
+        LockAction::Release { .. } => "release",
+        LockAction::Get => "get",
     }
 }
 
-fn render(json: &mut Json, at: usize, op: &LockOp, done: &Done) {
-    let (name, said) = words(&op.action);
-    json.raw("{").field("index").u64(wide(at)).field("op").string(name);
-    json.field("name").string(&op.name);
-    json.field(said).bool(match done {
+fn render<'a>(index: usize, op: &'a LockOp, done: &'a Done) -> LockResult<'a> {
+    let mut result = LockResult {
+        index,
+        op: operation_name(&op.action),
+        name: &op.name,
+        ..LockResult::default()
+    };
+    let (verdict, named_slot) = match op.action {
+        LockAction::Acquire { .. } => (&mut result.acquired, None),
+        LockAction::Renew { slot, .. } => (&mut result.renewed, Some(slot)),
+        LockAction::Release { slot, .. } => (&mut result.released, Some(slot)),
+        LockAction::Get => (&mut result.held, None),
+    };
+    *verdict = Some(match done {
         Done::Refused(..) => false,
         Done::Held(holders) => !holders.is_empty(),
         Done::Granted { .. } | Done::Renewed { .. } | Done::Released { .. } => true,
     });
+    if let Done::Granted { slot, token, .. } | Done::Renewed { slot, token } = *done {
+        (result.slot, result.token) = (Some(slot), Some(token));
+        result.guard = Some(LockGuard {
+            op: "check",
+            ns: NAMESPACE,
+            key: format!("{}#{slot}", op.name),
+            expect: token,
+            required: true,
+        });
+    }
     match done {
-        Done::Granted { slot, token, owner, is_again } => {
-            json.field("slot").u64((*slot).into()).field("token").u64(*token);
-            json.field("owner").option(owner.as_deref(), |json, owner| json.string(owner));
-            if *is_again {
-                json.field("already").bool(true);
-            }
-            guard(json, &op.name, *slot, *token);
+        Done::Granted { owner, is_again, .. } => {
+            LockResult { owner: Some(owner.as_deref()), already: *is_again, ..result }
         }
-        Done::Renewed { slot, token } => {
-            json.field("slot").u64((*slot).into()).field("token").u64(*token);
-            guard(json, &op.name, *slot, *token);
-        }
-        Done::Released { slot } => {
-            json.field("slot").u64((*slot).into());
-        }
-        Done::Refused(reason, found) => {
-            json.field("reason").string(reason);
-            if let LockAction::Renew { slot, .. } | LockAction::Release { slot, .. } = op.action {
-                json.field("slot").u64(slot.into());
-            }
-            holders(json, found, false);
-        }
-        Done::Held(found) => holders(json, found, true),
+        Done::Renewed { .. } => result,
+        Done::Released { slot } => LockResult { slot: Some(*slot), ..result },
+        Done::Refused(reason, found) => LockResult {
+            reason: Some(reason),
+            slot: named_slot,
+            holders: Some(holders(found, false)),
+            ..result
+        },
+        Done::Held(found) => LockResult { holders: Some(holders(found, true)), ..result },
     }
-    json.raw("}");
 }
 
-/// The condition that holds as long as the permit does: to ride in a transaction, or in a call about keys.
-fn guard(json: &mut Json, name: &str, slot: u16, token: u64) {
-    json.field("guard").raw("{").field("op").string("check").field("ns").string(NAMESPACE);
-    json.field("key").string(&format!("{name}#{slot}")).field("expect").u64(token);
-    json.field("required").bool(true).raw("}");
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LockGuard {
+    op: &'static str,
+    ns: &'static str,
+    key: String,
+    expect: u64,
+    required: bool,
 }
 
-fn holders(json: &mut Json, holders: &[Holder], is_whole: bool) {
-    json.field("holders").raw("[");
-    for holder in holders {
-        json.next().raw("{").field("slot").u64(holder.slot.into());
-        json.field("owner").option(holder.owner.as_deref(), |json, owner| json.string(owner));
-        if is_whole {
-            json.field("token").u64(holder.row.version).field("since").verbatim(&holder.since);
-            json.field("expiresAt").option(holder.row.expires, Json::iso_offset);
-            json.field("renewedAt").iso_offset(holder.row.updated);
-        }
-        json.raw("}");
-    }
-    json.raw("]");
+/// `reason` is `held`, `contended` or `lost`.
+#[derive(Default, Serialize, ToSchema)]
+pub(crate) struct LockResult<'a> {
+    index: usize,
+    op: &'static str,
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acquired: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    renewed: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    released: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    held: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owner: Option<Option<&'a str>>,
+    #[serde(skip_serializing_if = "Not::not")]
+    already: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    guard: Option<LockGuard>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holders: Option<Vec<LockHolder<'a>>>,
+}
+
+fn holders(holders: &[Holder], is_whole: bool) -> Vec<LockHolder<'_>> {
+    holders
+        .iter()
+        .map(|holder| LockHolder {
+            slot: holder.slot,
+            owner: holder.owner.as_deref(),
+            lock_lease: is_whole.then(|| LockLease {
+                token: holder.row.version,
+                since: Payload(&holder.since),
+                expires_at: holder.row.expires.map(TimeOffset),
+                renewed_at: TimeOffset(holder.row.updated),
+            }),
+        })
+        .collect()
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LockHolder<'a> {
+    slot: u16,
+    #[schema(required)]
+    owner: Option<&'a str>,
+    #[serde(flatten)]
+    lock_lease: Option<LockLease<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LockLease<'a> {
+    token: u64,
+    since: Payload<'a>,
+    #[schema(required)]
+    expires_at: Option<TimeOffset>,
+    renewed_at: TimeOffset,
 }

@@ -9,14 +9,17 @@ use std::time::Duration;
 use hyper::StatusCode;
 use queen_api::{Api, Member, Members, MembersChange, MembersError};
 use queen_record::ids::Tenant;
+use serde::Serialize;
 use serde::de::MapAccess;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::query::Query;
 use crate::read::{self, Fields, List, Object, Text, unknown};
 use crate::routes::Op;
+use crate::routes::schemas::ErrorResponse;
+use crate::wire;
 
 /// Members of one call at most.
 const IDS_MAX: usize = 64;
@@ -25,14 +28,31 @@ const HOST_BYTES_MAX: usize = 255;
 const CHANGE_DEFAULT: i64 = 30_000;
 const CHANGE_MAX: i64 = 120_000;
 
-/// What the node knows of its cluster.
+/// Who belongs to the cluster, as the leader knows it.
+///
+/// Any node answers: one that does not lead asks the leader. When that cannot be done the node answers what it knows
+/// itself, `source` is `follower`, nobody is `live` and `viewAgeMs` is the time since a leader called: the sign of a lost
+/// majority. `matched` is the last entry that the leader knows a member to hold, `lag` how many it is behind, `live`
+/// whether it answered the leader within `liveWithinMs`. `joint` is null, or the sets of voters that must agree while they
+/// change.
+#[utoipa::path(
+    get, path = "/api/v1/system/raft/membership", tag = "cluster",
+    responses(
+        (status = 200, body = MembershipResponse<'static>, description = "the leader's view, or this node's own"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+    ),
+)]
 pub(super) async fn view<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let members = known(call)?;
-    let mut json = Json::new();
-    json.raw("{").field("engine").string("raft");
-    membership(json.field("membership"), &members);
-    json.raw("}");
-    Ok(error::ok_in(call.room(json.as_slice().len() as u64).await?, json))
+    let response = MembershipResponse { engine: "raft", membership: membership(&members) };
+    call.respond(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MembershipResponse<'a> {
+    engine: &'static str,
+    membership: Membership<'a>,
 }
 
 /// The view, on a node that is a member of a cluster.
@@ -46,9 +66,30 @@ pub(super) fn known<A: Api>(call: &Call<'_, A>) -> Result<Members, ApiError> {
     })
 }
 
-/// Adds a learner.
+/// Adds a node that gets the log and does not vote.
+///
+/// One change at a time, decided by the leader; what is so already is answered 200 and changes nothing. The codes of a
+/// refusal are in `docs/cluster.md`.
+///
+/// ```json
+/// {"id":3,"raft":"10.0.0.13:7400","http":"10.0.0.13:6632"}
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/system/raft/membership/learners", tag = "cluster",
+    params(("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default")),
+    request_body = MembershipRequest<'static>,
+    responses(
+        (status = 200, body = MembershipChanged<'static>, description = "changed, or so already"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 409, body = ErrorResponse, description = "refused for what the membership is: the code says why"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still be made"),
+    ),
+)]
 pub(super) async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let body: Body<'_> = read(body)?;
+    let body: MembershipRequest<'_> = read(body)?;
     let node = body.id.ok_or_else(|| bad("\"id\" is missing: the number of the node"))?;
     let raft = address("raft", body.raft)?;
     let http = address("http", body.http)?;
@@ -56,8 +97,32 @@ pub(super) async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answe
 }
 
 /// Makes learners voters.
+///
+/// A learner that is more than `promoteMaxLag` entries behind, holds nothing or does not answer is refused,
+/// `learner_behind`; `force` passes over this check and no other.
+///
+/// ```json
+/// {"ids":[3]}
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/system/raft/membership/promote", tag = "cluster",
+    params(
+        ("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default"),
+        ("force" = Option<bool>, Query, description = "the same as in the body"),
+    ),
+    request_body = MembershipRequest<'static>,
+    responses(
+        (status = 200, body = MembershipChanged<'static>, description = "changed, or so already"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 409, body = ErrorResponse, description = "refused for what the membership is: the code says why"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still be made"),
+    ),
+)]
 pub(super) async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let body: Body<'_> = read(body)?;
+    let body: MembershipRequest<'_> = read(body)?;
     let mut nodes = numbers("ids", body.ids)?;
     if let Some(id) = body.id {
         nodes.insert(number(id)?);
@@ -69,9 +134,28 @@ pub(super) async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<A
     change(call, MembersChange::Promote { nodes, force }).await
 }
 
-/// Sets who votes.
+/// Sets who votes; whoever did and is not named leaves.
+///
+/// Also finishes a change that was left half done (`joint` is set): name the voters that the refusal names.
+#[utoipa::path(
+    put, path = "/api/v1/system/raft/membership/voters", tag = "cluster",
+    params(
+        ("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default"),
+        ("force" = Option<bool>, Query, description = "the same as in the body"),
+    ),
+    request_body = MembershipRequest<'static>,
+    responses(
+        (status = 200, body = MembershipChanged<'static>, description = "changed, or so already"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 409, body = ErrorResponse, description = "refused for what the membership is: the code says why"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still be made"),
+    ),
+)]
 pub(super) async fn set<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let body: Body<'_> = read(body)?;
+    let body: MembershipRequest<'_> = read(body)?;
     if body.voters.is_none() {
         return Err(bad("\"voters\" is missing: the numbers of all that are to vote"));
     }
@@ -80,7 +164,20 @@ pub(super) async fn set<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answe
     change(call, MembersChange::SetVoters { nodes, force }).await
 }
 
-/// Removes a member.
+/// Removes a voter or a learner.
+#[utoipa::path(
+    delete, path = "/api/v1/system/raft/membership/members/{id}", tag = "cluster",
+    params(("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default")),
+    responses(
+        (status = 200, body = MembershipChanged<'static>, description = "changed, or so already"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 409, body = ErrorResponse, description = "refused for what the membership is: the code says why"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still be made"),
+    ),
+)]
 pub(super) async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Result<Answer, ApiError> {
     let node = id.parse().map_err(|_| bad("the member's number in the path is none"))?;
     change(call, MembersChange::Remove { node: number(node)? }).await
@@ -90,31 +187,61 @@ async fn change<A: Api>(call: &Call<'_, A>, change: MembersChange) -> Result<Ans
     let limit = limit(&call.query)?;
     call.api()?.change_members(change, limit).await.map_err(refused)?;
     let members = known(call)?;
-    let mut json = Json::new();
-    json.raw("{").field("ok").bool(true);
-    membership(json.field("membership"), &members);
-    json.raw("}");
-    Ok(error::ok(json))
+    wire::ok(&MembershipChanged { ok: true, membership: membership(&members) })
 }
 
-/// Compares the rows of all members.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MembershipChanged<'a> {
+    ok: bool,
+    membership: Membership<'a>,
+}
+
+/// Compares the states of all members after one entry.
+///
+/// Every member counts its rows after the same entry, while it goes on. `ok` says whether all have answered and have the
+/// same; `digest` is null for one that did not answer within `timeoutMs`. A member whose rows are not those of a majority
+/// stops by itself. Members of different versions are not held against each other.
+#[utoipa::path(
+    post, path = "/api/v1/system/raft/digest", tag = "cluster",
+    params(("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default")),
+    responses(
+        (status = 200, body = DigestResponse, description = "what each member has after the entry `index`"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the leader has not counted its rows in time"),
+    ),
+)]
 pub(super) async fn compare<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let limit = limit(&call.query)?;
     let compared = call.api()?.compare_members(limit).await.map_err(refused)?;
-    let mut json = Json::new();
-    let is_ok = compared.is_complete() && compared.agree();
-    json.raw("{").field("ok").bool(is_ok).field("index").u64(compared.index.0);
-    json.field("members").raw("[");
-    for (node, found) in &compared.members {
-        json.next().raw("{").field("nodeId").u64(*node);
-        match found {
-            Some(found) => json.field("digest").string(&found.text()),
-            None => json.field("digest").null(),
-        };
-        json.raw("}");
-    }
-    json.raw("]}");
-    Ok(error::ok(json))
+    wire::ok(&DigestResponse {
+        ok: compared.is_complete() && compared.agree(),
+        index: compared.index.0,
+        members: compared
+            .members
+            .iter()
+            .map(|(node, found)| MemberDigest {
+                node_id: *node,
+                digest: found.as_ref().map(queen_api::Digested::text),
+            })
+            .collect(),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DigestResponse {
+    ok: bool,
+    index: u64,
+    members: Vec<MemberDigest>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberDigest {
+    node_id: u64,
+    #[schema(required)]
+    digest: Option<String>,
 }
 
 /// How long a change may take.
@@ -185,9 +312,9 @@ fn bad(text: impl Into<String>) -> ApiError {
     ApiError::not_ok(StatusCode::BAD_REQUEST, "bad_request", text)
 }
 
-fn read(body: &[u8]) -> Result<Body<'_>, ApiError> {
+fn read(body: &[u8]) -> Result<MembershipRequest<'_>, ApiError> {
     if read::is_empty(body) {
-        return Ok(Body::default());
+        return Ok(MembershipRequest::default());
     }
     Ok(read::body::<Object<_>>(body)?.0)
 }
@@ -221,18 +348,20 @@ fn address(name: &str, given: Option<Text<'_>>) -> Result<String, ApiError> {
     if is_address { Ok(given) } else { Err(bad(format!("\"{name}\" must be host:port"))) }
 }
 
-/// The body of any change.
-#[derive(Debug, Default)]
-struct Body<'a> {
+/// Adding takes `id` (or `nodeId`), `raft` and `http`. Promoting takes `ids` or `id`. Setting the voters takes `voters`.
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct MembershipRequest<'a> {
     id: Option<u64>,
     raft: Option<Text<'a>>,
     http: Option<Text<'a>>,
+    #[schema(value_type = Option<Vec<u64>>)]
     ids: Option<List<u64, IDS_MAX>>,
+    #[schema(value_type = Option<Vec<u64>>)]
     voters: Option<List<u64, IDS_MAX>>,
     force: Option<bool>,
 }
 
-impl<'de> Fields<'de> for Body<'de> {
+impl<'de> Fields<'de> for MembershipRequest<'de> {
     const NAME: &'static str = "an object";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -250,39 +379,87 @@ impl<'de> Fields<'de> for Body<'de> {
 }
 
 /// The membership as the leader knows it, or as a node without one remembers it.
-fn membership(json: &mut Json, members: &Members) {
-    let source = if members.leads { "leader" } else { "follower" };
-    json.raw("{").field("nodeId").u64(members.node).field("source").string(source);
-    json.field("viewAgeMs").option(view_age(members), Json::u64);
-    json.field("leader").option(members.leader, Json::u64);
-    json.field("term").u64(members.term);
+fn membership(members: &Members) -> Membership<'_> {
     let joint = members.voters.len() > 1;
-    let of = |voter| members.members.iter().filter(move |member| member.is_voter == voter);
-    list(json.field("voters"), of(true).map(|member| member.node));
-    list(json.field("learners"), of(false).map(|member| member.node));
-    json.field("joint").option(joint.then_some(&members.voters), sets);
-    json.field("membershipIndex").option(members.membership, Json::u64);
-    json.field("membershipCommitted").bool(members.is_committed);
-    let in_flight = members.is_changing || joint || !members.is_committed;
-    json.field("changeInFlight").bool(in_flight);
-    json.field("lastLogIndex").u64(members.last).field("committedIndex").u64(members.committed);
-    json.field("liveWithinMs").u64(millis(members.live_within));
-    json.field("promoteMaxLag").u64(members.promote_lag_max);
-    json.field("members").raw("[");
-    for member in &members.members {
-        row(json, members, member);
+    Membership {
+        node_id: members.node,
+        source: if members.leads { ViewSource::Leader } else { ViewSource::Follower },
+        view_age_ms: view_age(members),
+        leader: members.leader,
+        term: members.term,
+        voters: list(members, true),
+        learners: list(members, false),
+        joint: joint.then(|| members.voters.clone()),
+        membership_index: members.membership,
+        membership_committed: members.is_committed,
+        change_in_flight: members.is_changing || joint || !members.is_committed,
+        last_log_index: members.last,
+        committed_index: members.committed,
+        live_within_ms: millis(members.live_within),
+        promote_max_lag: members.promote_lag_max,
+        members: members
+            .members
+            .iter()
+            .map(|member| MemberRow {
+                node_id: member.node,
+                voter: member.is_voter,
+                raft: &member.raft,
+                http: &member.http,
+                matched: member.matched,
+                lag: member.matched.map(|matched| members.last.saturating_sub(matched)),
+                last_ack_ms: member.answered.map(millis),
+                live: is_live(members, member),
+            })
+            .collect(),
     }
-    json.raw("]}");
 }
 
-fn row(json: &mut Json, members: &Members, member: &Member) {
-    let lag = member.matched.map(|matched| members.last.saturating_sub(matched));
-    json.next().raw("{").field("nodeId").u64(member.node).field("voter").bool(member.is_voter);
-    json.field("raft").string(&member.raft).field("http").string(&member.http);
-    json.field("matched").option(member.matched, Json::u64);
-    json.field("lag").option(lag, Json::u64);
-    json.field("lastAckMs").option(member.answered.map(millis), Json::u64);
-    json.field("live").bool(is_live(members, member)).raw("}");
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Membership<'a> {
+    node_id: u64,
+    source: ViewSource,
+    #[schema(required)]
+    view_age_ms: Option<u64>,
+    #[schema(required)]
+    leader: Option<u64>,
+    term: u64,
+    voters: Vec<u64>,
+    learners: Vec<u64>,
+    #[schema(required)]
+    joint: Option<Vec<Vec<u64>>>,
+    #[schema(required)]
+    membership_index: Option<u64>,
+    membership_committed: bool,
+    change_in_flight: bool,
+    last_log_index: u64,
+    committed_index: u64,
+    live_within_ms: u64,
+    promote_max_lag: u64,
+    members: Vec<MemberRow<'a>>,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ViewSource {
+    Leader,
+    Follower,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberRow<'a> {
+    node_id: u64,
+    voter: bool,
+    raft: &'a str,
+    http: &'a str,
+    #[schema(required)]
+    matched: Option<u64>,
+    #[schema(required)]
+    lag: Option<u64>,
+    #[schema(required)]
+    last_ack_ms: Option<u64>,
+    live: bool,
 }
 
 /// Whether a member answered the leader lately.
@@ -299,20 +476,13 @@ pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(super) fn list(json: &mut Json, numbers: impl Iterator<Item = u64>) -> &mut Json {
-    json.raw("[");
-    for number in numbers {
-        json.next().u64(number);
-    }
-    json.raw("]")
-}
-
-fn sets<'a>(json: &'a mut Json, sets: &Vec<Vec<u64>>) -> &'a mut Json {
-    json.raw("[");
-    for set in sets {
-        list(json.next(), set.iter().copied());
-    }
-    json.raw("]")
+pub(super) fn list(members: &Members, is_voter: bool) -> Vec<u64> {
+    members
+        .members
+        .iter()
+        .filter(|member| member.is_voter == is_voter)
+        .map(|member| member.node)
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,14 +1,26 @@
 //! `GET /api/v1/messages/:partitionId/:transactionId`.
 
+use std::borrow::Cow;
+
 use queen_api::{Api, ConsumeMode, MessageDetail, PartitionRef, QUEUE_MODE};
 use queen_record::ids::{PartitionId, Uuid};
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::shared::{self, options};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::schemas::ErrorResponse;
+use crate::routes::shared::{self, MessageState, Mode, Options, options};
+use crate::wire::{self, Id, Payload, TimeMicros};
 
-/// One message with its groups; the partition is named by number or by UUID.
+/// One message with everything around it.
+#[utoipa::path(
+    get, path = "/api/v1/messages/{partition}/{transactionId}", tag = "messages",
+    responses(
+        (status = 200, body = MessageResponse<'static>, description = "the message"),
+        (status = 404, body = ErrorResponse, description = "not there"),
+    ),
+)]
 pub(crate) async fn detail<A: Api>(
     call: &Call<'_, A>,
     partition: &str,
@@ -17,7 +29,7 @@ pub(crate) async fn detail<A: Api>(
     let missing = || ApiError::not_found("Message not found");
     let partition = partition_ref(partition).ok_or_else(missing)?;
     let found = call.api()?.message(call.tenant, partition, transaction_id).await?;
-    Ok(error::ok(render(&found.ok_or_else(missing)?)))
+    wire::ok(&render(&found.ok_or_else(missing)?))
 }
 
 pub(super) fn partition_ref(text: &str) -> Option<PartitionRef> {
@@ -28,36 +40,78 @@ pub(super) fn partition_ref(text: &str) -> Option<PartitionRef> {
     if is_number { text.parse().ok().map(|id| PartitionRef::Number(PartitionId(id))) } else { None }
 }
 
-fn render(detail: &MessageDetail) -> Json {
+fn render(detail: &MessageDetail) -> MessageResponse<'_> {
     let message = &detail.message;
-    let mut json = Json::with_capacity(1536 + message.data.len() * 2);
-    json.raw("{").field("id").uuid(&message.id);
-    json.field("transactionId").text(&message.transaction_id);
-    json.field("data").verbatim(&message.data).field("payload").verbatim(&message.data);
-    json.field("traceId").option(message.trace_id.as_ref(), Json::uuid);
-    json.field("producerSub").option(message.producer_sub.as_deref(), Json::text);
-    json.field("createdAt").iso6(message.created);
-    json.field("partitionId").uuid(&detail.partition_uuid);
-    json.field("partition").string(&detail.partition).field("queue").string(&detail.queue);
-    json.field("queuePath").string(&format!("{}/{}", detail.queue, detail.partition));
-    json.field("namespace").string(&detail.options.namespace);
-    json.field("task").string(&detail.options.task);
-    json.field("status").string(shared::status(detail.status));
-    json.field("errorMessage").option(detail.error.as_deref(), Json::string);
-    json.field("retryCount").u64(detail.retries.into());
-    json.field("isEncrypted").bool(detail.encrypted);
-    options(json.field("queueConfig"), &detail.options);
     let named = detail.groups.iter().filter(|group| group.name != QUEUE_MODE).count();
-    let mode = ConsumeMode { queue_mode: named < detail.groups.len(), groups: named };
-    shared::mode(json.field("mode"), mode);
-    json.field("consumerGroups").raw("[");
-    for group in &detail.groups {
-        json.next().raw("{").field("name").string(&group.name);
-        json.field("committed").i64(group.committed).field("consumed").bool(group.consumed);
-        json.field("leaseExpiresAt").option(group.lease_expires, Json::iso6).raw("}");
+    MessageResponse {
+        id: Id(message.id),
+        transaction_id: String::from_utf8_lossy(&message.transaction_id),
+        data: Payload(&message.data),
+        payload: Payload(&message.data),
+        trace_id: message.trace_id.map(Id),
+        producer_sub: message.producer_sub.as_deref().map(String::from_utf8_lossy),
+        created_at: TimeMicros(message.created),
+        partition_id: Id(detail.partition_uuid),
+        partition: &detail.partition,
+        queue: &detail.queue,
+        queue_path: format!("{}/{}", detail.queue, detail.partition),
+        namespace: &detail.options.namespace,
+        task: &detail.options.task,
+        status: shared::status(detail.status),
+        error_message: detail.error.as_deref(),
+        retry_count: detail.retries,
+        is_encrypted: detail.encrypted,
+        queue_config: options(&detail.options),
+        mode: shared::mode(ConsumeMode { queue_mode: named < detail.groups.len(), groups: named }),
+        consumer_groups: detail
+            .groups
+            .iter()
+            .map(|group| MessageGroupRow {
+                name: &group.name,
+                committed: group.committed,
+                consumed: group.consumed,
+                lease_expires_at: group.lease_expires.map(TimeMicros),
+            })
+            .collect(),
     }
-    json.raw("]}");
-    json
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MessageResponse<'a> {
+    id: Id,
+    transaction_id: Cow<'a, str>,
+    data: Payload<'a>,
+    payload: Payload<'a>,
+    #[schema(required)]
+    trace_id: Option<Id>,
+    #[schema(required)]
+    producer_sub: Option<Cow<'a, str>>,
+    created_at: TimeMicros,
+    partition_id: Id,
+    partition: &'a str,
+    queue: &'a str,
+    queue_path: String,
+    namespace: &'a str,
+    task: &'a str,
+    status: MessageState,
+    #[schema(required)]
+    error_message: Option<&'a str>,
+    retry_count: u32,
+    is_encrypted: bool,
+    queue_config: Options<'a>,
+    mode: Mode,
+    consumer_groups: Vec<MessageGroupRow<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MessageGroupRow<'a> {
+    name: &'a str,
+    committed: i64,
+    consumed: bool,
+    #[schema(required)]
+    lease_expires_at: Option<TimeMicros>,
 }
 
 #[cfg(test)]

@@ -9,33 +9,78 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::Api;
 use queen_history::queues::QueueCount;
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{self, Answer, ApiError};
 use crate::routes::health;
+use crate::routes::health::NodeState;
+use crate::wire;
 use queues::Series;
 
-/// Counts since the process started; the fields without a source here are 0 by contract.
-pub(crate) fn json<A: Api>(call: &Call<'_, A>) -> Answer {
+/// Counts for people.
+#[utoipa::path(
+    get, path = "/metrics", tag = "node",
+    responses((status = 200, body = MetricsResponse, description = "counts")),
+)]
+pub(crate) fn json<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let stats = &call.options.stats;
-    let mut json = Json::new();
-    json.raw("{").field("uptime").u64(stats.uptime().as_secs());
-    for (name, total) in [("requests", stats.requests()), ("messages", stats.messages())] {
-        json.field(name).raw("{").field("total").u64(total).field("rate").u64(0).raw("}");
-    }
-    json.field("memory").raw("{").field("rss").u64((call.options.resident_bytes)());
-    for name in ["heapTotal", "heapUsed", "external", "arrayBuffers"] {
-        json.field(name).u64(0);
-    }
-    json.raw("}").field("cpu").raw("{").field("user").u64(0).field("system").u64(0).raw("}");
-    json.field("engine").string("raft").field("raft").raw("{");
-    health::node(&mut json, &call.gate.health());
-    json.raw("}}");
-    error::ok(json)
+    wire::ok(&MetricsResponse {
+        uptime: stats.uptime().as_secs(),
+        requests: MetricTotal { total: stats.requests(), rate: 0 },
+        messages: MetricTotal { total: stats.messages(), rate: 0 },
+        memory: ProcessMemory {
+            rss: (call.options.resident_bytes)(),
+            heap_total: 0,
+            heap_used: 0,
+            external: 0,
+            array_buffers: 0,
+        },
+        cpu: ProcessCpu { user: 0, system: 0 },
+        engine: "raft",
+        raft: health::node(&call.gate.health()),
+    })
 }
 
-/// The text that the program makes of its recorder, and series of single queues.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MetricsResponse {
+    uptime: u64,
+    requests: MetricTotal,
+    messages: MetricTotal,
+    memory: ProcessMemory,
+    cpu: ProcessCpu,
+    engine: &'static str,
+    raft: NodeState,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MetricTotal {
+    total: u64,
+    rate: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ProcessMemory {
+    rss: u64,
+    heap_total: u64,
+    heap_used: u64,
+    external: u64,
+    array_buffers: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ProcessCpu {
+    user: u64,
+    system: u64,
+}
+
+/// Metrics in the Prometheus text format.
+#[utoipa::path(
+    get, path = "/metrics/prometheus", tag = "node",
+    responses((status = 200, content_type = "text/plain", description = "metrics")),
+)]
 pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
     let mut text = (call.options.prometheus)();
     let mut series = Series::default();
@@ -83,17 +128,34 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
     error::answer(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(text))
 }
 
-/// The process runs.
-pub(crate) fn status() -> Answer {
-    let mut json = Json::new();
-    json.raw("{").field("status").string("ok").field("engine").string("raft").raw("}");
-    error::ok(json)
+/// Whether the process runs.
+#[utoipa::path(
+    get, path = "/status", tag = "node",
+    responses((status = 200, body = ProcessStatus, description = "it runs")),
+)]
+pub(crate) fn status() -> Result<Answer, ApiError> {
+    wire::ok(&ProcessStatus { status: "ok", engine: "raft" })
 }
 
-/// Statistics are always fresh here; client libraries call this route.
-pub(crate) fn refresh() -> Answer {
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("refreshed").bool(false);
-    json.field("engine").string("raft").raw("}");
-    error::ok(json)
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ProcessStatus {
+    status: &'static str,
+    engine: &'static str,
+}
+
+/// Does nothing: figures are always fresh.
+#[utoipa::path(
+    post, path = "/api/v1/stats/refresh", tag = "queues",
+    request_body = Option<serde_json::Value>,
+    responses((status = 200, body = RefreshResponse, description = "done")),
+)]
+pub(crate) fn refresh() -> Result<Answer, ApiError> {
+    wire::ok(&RefreshResponse { success: true, refreshed: false, engine: "raft" })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RefreshResponse {
+    success: bool,
+    refreshed: bool,
+    engine: &'static str,
 }

@@ -1,54 +1,145 @@
 //! `GET /api/v1/resources/namespaces`, `/tasks` and `/overview`.
 
 use queen_api::{Api, Label, Spread};
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::routes::shared;
-
-/// Sums by namespace or task.
-pub(crate) async fn labels<A: Api>(call: &Call<'_, A>, label: Label) -> Result<Answer, ApiError> {
-    let rows = call.api()?.labels(call.tenant, label).await?;
-    let (list, name) = match label {
-        Label::Namespace => ("namespaces", "namespace"),
-        Label::Task => ("tasks", "task"),
-    };
-    let bytes = 64 + rows.len() * 128;
-    let room = call.room(shared::wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("{").field(list).raw("[");
-    for row in &rows {
-        json.next().raw("{").field(name).string(&row.label).field("queues").u64(row.queues);
-        json.field("partitions").u64(row.partitions);
-        json.field("messages").raw("{").field("total").u64(row.counts.total);
-        json.field("pending").u64(row.counts.pending.saturating_sub(row.counts.processing));
-        json.raw("}}");
-    }
-    json.raw("]}");
-    Ok(error::ok_in(room, json))
-}
+use crate::routes::shared::TotalCounts;
+use crate::wire::{self, TimeMillis};
 
 /// Everything in one view.
+#[utoipa::path(
+    get, path = "/api/v1/resources/overview", tag = "queues",
+    responses((status = 200, body = OverviewResponse, description = "sums")),
+)]
 pub(crate) async fn overview<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let view = call.api()?.overview(call.tenant).await?;
     let counts = &view.counts;
-    let mut json = Json::new();
-    json.raw("{").field("queues").u64(view.queues).field("partitions").u64(view.partitions);
-    json.field("namespaces").u64(view.namespaces).field("tasks").u64(view.tasks);
-    json.field("messages").raw("{").field("total").u64(counts.total);
-    json.field("pending").u64(counts.pending.saturating_sub(counts.processing));
-    json.field("processing").u64(counts.processing).field("completed").u64(counts.completed);
-    json.field("failed").u64(0).field("deadLetter").u64(counts.dead_letter).raw("}");
-    json.field("lag").raw("{");
-    spread(json.field("time"), view.lag_seconds);
-    spread(json.field("offset"), view.lag_messages).raw("}");
-    json.field("timestamp").iso3(view.now).field("statsAge").u64(view.age_seconds).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&OverviewResponse {
+        queues: view.queues,
+        partitions: view.partitions,
+        namespaces: view.namespaces,
+        tasks: view.tasks,
+        messages: shared::counts_total(counts),
+        lag: OverviewLag { time: spread(view.lag_seconds), offset: spread(view.lag_messages) },
+        timestamp: TimeMillis(view.now),
+        stats_age: view.age_seconds,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct OverviewResponse {
+    queues: u64,
+    partitions: u64,
+    namespaces: u64,
+    tasks: u64,
+    messages: TotalCounts,
+    lag: OverviewLag,
+    timestamp: TimeMillis,
+    stats_age: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct OverviewLag {
+    time: LagSpread,
+    offset: LagSpread,
 }
 
 /// Median and minimum are 0 by contract.
-fn spread(json: &mut Json, spread: Spread) -> &mut Json {
-    json.raw("{").field("avg").u64(spread.mean).field("median").u64(0);
-    json.field("min").u64(0).field("max").u64(spread.max).raw("}")
+fn spread(spread: Spread) -> LagSpread {
+    LagSpread { avg: spread.mean, median: 0, min: 0, max: spread.max }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LagSpread {
+    avg: u64,
+    median: u64,
+    min: u64,
+    max: u64,
+}
+
+/// Sums by namespace.
+#[utoipa::path(
+    get, path = "/api/v1/resources/namespaces", tag = "queues",
+    responses((status = 200, body = NamespacesResponse<'static>, description = "sums")),
+)]
+pub(crate) async fn namespaces<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let rows = call.api()?.labels(call.tenant, Label::Namespace).await?;
+    let room = call.room(shared::wide(64 + rows.len() * 128)).await?;
+    let response = NamespacesResponse {
+        namespaces: rows
+            .iter()
+            .map(|row| NamespaceRow { namespace: &row.label, label_totals: label_totals(row) })
+            .collect(),
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct NamespacesResponse<'a> {
+    namespaces: Vec<NamespaceRow<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct NamespaceRow<'a> {
+    namespace: &'a str,
+    #[serde(flatten)]
+    label_totals: LabelTotals,
+}
+
+/// Sums by task.
+#[utoipa::path(
+    get, path = "/api/v1/resources/tasks", tag = "queues",
+    responses((status = 200, body = TasksResponse<'static>, description = "sums")),
+)]
+pub(crate) async fn tasks<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let rows = call.api()?.labels(call.tenant, Label::Task).await?;
+    let room = call.room(shared::wide(64 + rows.len() * 128)).await?;
+    let response = TasksResponse {
+        tasks: rows
+            .iter()
+            .map(|row| TaskRow { task: &row.label, label_totals: label_totals(row) })
+            .collect(),
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TasksResponse<'a> {
+    tasks: Vec<TaskRow<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TaskRow<'a> {
+    task: &'a str,
+    #[serde(flatten)]
+    label_totals: LabelTotals,
+}
+
+fn label_totals(row: &queen_api::LabelSummary) -> LabelTotals {
+    LabelTotals {
+        queues: row.queues,
+        partitions: row.partitions,
+        messages: LabelCounts {
+            total: row.counts.total,
+            pending: row.counts.pending.saturating_sub(row.counts.processing),
+        },
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LabelTotals {
+    queues: u64,
+    partitions: u64,
+    messages: LabelCounts,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LabelCounts {
+    total: u64,
+    pending: u64,
 }

@@ -8,10 +8,19 @@ use hyper::header::{
 use hyper::{Response, StatusCode};
 
 use crate::answer::AnswerBody;
-use crate::app::Call;
+use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
+use crate::routes::schemas::ErrorResponse;
 
-/// A file of the page, or 304 for a browser that has it.
+/// What the dashboard is made of.
+#[utoipa::path(
+    get, path = "/assets/{*file}", tag = "node",
+    responses(
+        (status = 200, description = "the file"),
+        (status = 304, description = "`If-None-Match` names it"),
+        (status = 404, body = ErrorResponse, description = "not there"),
+    ),
+)]
 pub(crate) fn file<A>(call: &Call<'_, A>, path: &str) -> Result<Answer, ApiError> {
     let file = queen_dash::file(path).ok_or_else(|| ApiError::no_such_route(path))?;
     let mut answer = if is_known(call.headers, &file.etag) {
@@ -37,6 +46,15 @@ fn is_known(headers: &HeaderMap, etag: &str) -> bool {
     let lists = headers.get_all(IF_NONE_MATCH).iter().filter_map(|list| list.to_str().ok());
     let mut tags = lists.flat_map(|list| list.split(',')).map(str::trim);
     tags.any(|tag| tag == "*" || tag.strip_prefix("W/").unwrap_or(tag) == etag)
+}
+
+/// This description.
+#[utoipa::path(
+    get, path = "/api/v1/openapi.json", tag = "node",
+    responses((status = 200, body = serde_json::Value, description = "an OpenAPI 3.1 document")),
+)]
+pub(crate) fn openapi() -> Answer {
+    error::answer(StatusCode::OK, error::JSON, crate::openapi::text())
 }
 
 #[cfg(test)]

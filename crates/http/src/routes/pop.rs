@@ -9,12 +9,13 @@ use queen_api::{
 };
 use queen_record::ids::Uuid;
 
-use crate::app::Call;
 use crate::binary::framed_answer;
+use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::options::SubscribeDefault;
 use crate::query::{BadQuery, Query};
+use crate::routes::schemas::{ErrorResponse, Popped};
 use crate::routes::shared::{self, wide};
 use crate::routes::{Op, ephemeral};
 use crate::{time, warning};
@@ -35,7 +36,37 @@ pub(crate) fn nothing(op: Op, query: &Query<'_>) -> Result<Answer, ApiError> {
     if op == Op::EphemeralPop { ephemeral::nothing(query) } else { Ok(error::no_content()) }
 }
 
-/// Takes messages; parked until there are some with `wait=true`.
+/// Takes messages of a queue.
+///
+/// The messages are held for `leaseSeconds` (the queue's `leaseTime` without it) and come again when nobody acknowledges
+/// them. A pop of a queue that is not there makes it, so that a named group can register and wait. The first pop of a group
+/// stores where it starts (`subscriptionMode`, `subscriptionFrom`: from now on without either) and whether it delivers only
+/// the newest message of a partition (`conflation`); later pops change neither. An answer has at most 8 MiB, escapes and
+/// names counted, and one message beyond: the rest is there for the next pop. Parameters beyond their range are moved to
+/// the nearer end, with a warning; one that is no number, or neither true nor false, is refused.
+#[utoipa::path(
+    get, path = "/api/v1/pop/queue/{queue}", tag = "messages",
+    params(
+        ("consumerGroup" = Option<String>, Query, description = "who consumes; without it queue mode, one shared cursor"),
+        ("batch" = Option<i64>, Query, description = "messages at most, 1 to 10000, 200 by default"),
+        ("partitions" = Option<i64>, Query, description = "partitions at most, 1 to 64, 1 by default"),
+        ("wait" = Option<bool>, Query, description = "stay open until there is a message"),
+        ("timeout" = Option<i64>, Query, description = "milliseconds of that wait, 1 to 60000"),
+        ("leaseSeconds" = Option<i64>, Query, description = "how long the messages are held; the queue's leaseTime by default"),
+        ("commitOnDelivery" = Option<bool>, Query, description = "nothing to acknowledge: delivered is done"),
+        ("autoAck" = Option<bool>, Query, description = "an older name of commitOnDelivery"),
+        ("subscriptionMode" = Option<String>, Query, description = "start position of a new group: new or latest, all or earliest"),
+        ("subscriptionFrom" = Option<String>, Query, description = "start position of a new group: a time, earliest, latest or now"),
+        ("conflation" = Option<bool>, Query, description = "deliver only the newest message of a partition"),
+        ("autopilot" = Option<bool>, Query, description = "let the broker choose batch and partitions where they are left out"),
+        ("frames" = Option<bool>, Query, description = "answer with stored records, application/x-queen-pop"),
+    ),
+    responses(
+        (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "messages, held under one lease; or none where the group's policy is shown"),
+        (status = 204, description = "nothing there"),
+        (status = 400, body = ErrorResponse, description = "a parameter that cannot be meant"),
+    ),
+)]
 pub(crate) async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.pop_requests, 1);
     let request = request(call, target).map_err(|error| ApiError::bad_pop(error.0))?;
@@ -113,7 +144,32 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
     json
 }
 
-/// Takes messages of every queue with the labels of the query.
+/// Takes messages of every queue with these labels.
+#[utoipa::path(
+    get, path = "/api/v1/pop", tag = "messages",
+    params(
+        ("namespace" = Option<String>, Query, description = "only queues of this namespace"),
+        ("task" = Option<String>, Query, description = "only queues of this task"),
+        ("consumerGroup" = Option<String>, Query, description = "who consumes"),
+        ("batch" = Option<i64>, Query, description = "messages at most, 1 to 10000"),
+        ("partitions" = Option<i64>, Query, description = "partitions at most, 1 to 64"),
+        ("wait" = Option<bool>, Query, description = "accepted for client libraries; this route does not wait"),
+        ("timeout" = Option<i64>, Query, description = "timeout of the request in milliseconds, up to 60000"),
+        ("leaseSeconds" = Option<i64>, Query, description = "how long the messages are held, 60 by default"),
+        ("commitOnDelivery" = Option<bool>, Query, description = "nothing to acknowledge"),
+        ("autoAck" = Option<bool>, Query, description = "an older name of commitOnDelivery"),
+        ("subscriptionMode" = Option<String>, Query, description = "where a new group starts"),
+        ("subscriptionFrom" = Option<String>, Query, description = "start position of a new group: a time, earliest, latest or now"),
+        ("conflation" = Option<bool>, Query, description = "deliver only the newest message of a partition"),
+        ("autopilot" = Option<bool>, Query, description = "let the broker choose batch and partitions where they are left out"),
+        ("frames" = Option<bool>, Query, description = "answer with stored records, application/x-queen-pop"),
+    ),
+    responses(
+        (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "messages, held under one lease; or none where the group's policy is shown"),
+        (status = 204, description = "nothing there"),
+        (status = 400, body = ErrorResponse, description = "a parameter that cannot be meant"),
+    ),
+)]
 pub(crate) async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let label = |name| {
         let text = call.query.filled(name).map_err(|error| ApiError::bad_pop(error.0))?;

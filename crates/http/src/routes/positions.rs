@@ -2,21 +2,33 @@
 
 use queen_api::offload::offload;
 use queen_api::{Api, Position, escaped_len};
-use serde::de::MapAccess;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::read::{self, Lenient, List, Raw, Text};
 use crate::routes::shared::{Place, wide};
+use crate::wire;
 
 /// Entries of one call at most.
 const ENTRIES_MAX: usize = 65_536;
 
-/// One answer per entry in order; without entries every position that the group has.
+/// Where a group reads next.
+///
+/// An answer has at most 65,536 positions and 16 MiB: what would be more is refused, and fewer `entries` are to be asked
+/// for at a time.
+#[utoipa::path(
+    post, path = "/api/v1/consumer-groups/positions", tag = "consumer groups",
+    request_body = PositionsRequest<'static>,
+    responses((status = 200, body = PositionsResponse<'static>, description = "one entry per entry; all positions without entries")),
+)]
 pub(crate) async fn positions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let body =
-        if read::is_empty(body) { Body::default() } else { read::body::<Object<_>>(body)?.0 };
+    let body = if read::is_empty(body) {
+        PositionsRequest::default()
+    } else {
+        read::body::<Lenient<_>>(body)?.0
+    };
     let group = body.group.map(|group| group.0).filter(|group| !group.is_empty());
     let group =
         group.ok_or_else(|| ApiError::bad_request("consumerGroup is required"))?.into_owned();
@@ -24,7 +36,7 @@ pub(crate) async fn positions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result
     let found = call.api()?.positions(call.tenant, group.clone(), entries).await?;
     let bytes = found.iter().map(json_len).sum::<u64>() + escaped_len(&group) + 64;
     let room = call.room(bytes).await?;
-    Ok(error::ok_in(room, offload(bytes, || render(&group, &found))))
+    offload(bytes, || wire::ok_in(room, &render(&group, &found)))
 }
 
 /// Bytes of a position in the answer at most.
@@ -33,32 +45,42 @@ fn json_len(position: &Position) -> u64 {
     wide(80) + escaped_len(&position.queue) + escaped_len(&position.partition) + note
 }
 
-fn render(group: &str, positions: &[Position]) -> Json {
-    let mut json = Json::with_capacity(64 + positions.len() * 96);
-    json.raw("{").field("consumerGroup").string(group).field("entries").raw("[");
-    for position in positions {
-        row(&mut json, position);
+fn render<'a>(group: &'a str, positions: &'a [Position]) -> PositionsResponse<'a> {
+    PositionsResponse {
+        consumer_group: group,
+        entries: positions
+            .iter()
+            .map(|position| PositionRow {
+                queue: &position.queue,
+                partition: &position.partition,
+                offset: position.next.as_ref().map(|(offset, _)| *offset),
+                metadata: position.next.as_ref().map(|(_, metadata)| &**metadata),
+            })
+            .collect(),
     }
-    json.raw("]}");
-    json
 }
 
-fn row(json: &mut Json, position: &Position) {
-    json.next().raw("{").field("queue").string(&position.queue);
-    json.field("partition").string(&position.partition);
-    match &position.next {
-        Some((offset, metadata)) => {
-            json.field("offset").u64(*offset).field("metadata").string(metadata)
-        }
-        None => json.field("offset").null(),
-    };
-    json.raw("}");
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PositionsResponse<'a> {
+    consumer_group: &'a str,
+    entries: Vec<PositionRow<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct PositionRow<'a> {
+    queue: &'a str,
+    partition: &'a str,
+    #[schema(required)]
+    offset: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<&'a str>,
 }
 
 /// Queue and partition of each entry.
 fn entries(raw: &str) -> Result<Vec<(String, String)>, ApiError> {
     let bad = |what: String| ApiError::bad_request(format!("entries: {what}"));
-    let list: List<Object<Place<'_>>, ENTRIES_MAX> =
+    let list: List<Lenient<Place<'_>>, ENTRIES_MAX> =
         serde_json::from_str(raw).map_err(|error| bad(error.to_string()))?;
     if list.is_too_long {
         return Err(bad(format!("at most {ENTRIES_MAX}")));
@@ -66,21 +88,13 @@ fn entries(raw: &str) -> Result<Vec<(String, String)>, ApiError> {
     list.items.into_iter().map(|place| place.0.names()).collect()
 }
 
-#[derive(Debug, Default)]
-struct Body<'a> {
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"consumerGroup\"")]
+pub(crate) struct PositionsRequest<'a> {
+    #[serde(rename = "consumerGroup", borrow)]
+    #[schema(value_type = String)]
     group: Option<Text<'a>>,
+    #[serde(borrow)]
+    #[schema(value_type = Option<Vec<Place<'static>>>)]
     entries: Option<Raw<'a>>,
-}
-
-impl<'de> Fields<'de> for Body<'de> {
-    const NAME: &'static str = "an object with \"consumerGroup\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "consumerGroup" => self.group = map.next_value()?,
-            "entries" => self.entries = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
 }

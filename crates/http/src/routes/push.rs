@@ -14,13 +14,15 @@ use queen_model::TRANSACTION_ID_BYTES_MAX;
 use queen_record::frame::Frames;
 use queen_record::ids::Uuid;
 use serde::de::{Error, MapAccess};
+use utoipa::ToSchema;
 
-use crate::app::Call;
 use crate::binary::{Binary, BinaryPush};
 use crate::budget::Room;
+use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
+use crate::routes::schemas::PushResponse;
 use crate::routes::shared::{ITEMS_MAX, wide};
 
 /// The partition of an item that names none.
@@ -30,13 +32,31 @@ const ELEMENT_BYTES: usize = 220;
 /// Bytes of an answer's element at most, the names of its message aside.
 const ELEMENT_JSON_MAX: u64 = 400;
 
-/// Stores messages.
+/// Stores messages; each item has its own verdict.
+///
+/// A queue and a partition are made by the first push that names them; an item without `partition` goes to `Default`. An
+/// item whose `transactionId` its partition has seen within the queue's `dedupWindowSeconds` is answered `duplicate` with
+/// the first one's id and offset, and not stored again. A payload is any JSON value of at most 124 levels. A `traceId` of
+/// an item is not kept: pushes inside a transaction carry one. Items of one partition are stored together, those of
+/// different partitions each on their own. At most 131,072 items and an answer of 64 MiB: more is refused with 413 before
+/// any is stored.
+///
+/// The binary form begins with `QPB1`, has the content type `application/x-queen-push`, and may be compressed.
+///
+/// ```json
+/// {"items":[{"queue":"orders","partition":"customer-42","transactionId":"order-9137-paid","payload":{"orderId":9137}}]}
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/push", tag = "messages",
+    request_body(content((PushRequest<'static> = "application/json"), ("application/x-queen-push"))),
+    responses((status = 201, body = PushResponse, description = "one element per item in order, or counts")),
+)]
 pub(crate) async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.push_requests, 1);
     if BinaryPush::is(body) {
         return binary(call, body).await;
     }
-    let read = offload(body.len(), || Body::read(body))?;
+    let read = offload(body.len(), || PushRequest::read(body))?;
     store(call, read.items(), false).await
 }
 
@@ -156,12 +176,13 @@ fn render<'a>(
 }
 
 /// A push as its request gives it.
-#[derive(Debug, Default)]
-pub(crate) struct Body<'a> {
-    items: Option<List<Object<Item<'a>>, ITEMS_MAX>>,
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct PushRequest<'a> {
+    #[schema(value_type = Vec<PushRequestItem<'static>>)]
+    items: Option<List<Object<PushRequestItem<'a>>, ITEMS_MAX>>,
 }
 
-impl<'a> Body<'a> {
+impl<'a> PushRequest<'a> {
     /// Reads a body.
     ///
     /// # Errors
@@ -181,7 +202,7 @@ impl<'a> Body<'a> {
     }
 }
 
-impl<'de> Fields<'de> for Body<'de> {
+impl<'de> Fields<'de> for PushRequest<'de> {
     const NAME: &'static str = "an object with \"items\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -198,19 +219,24 @@ impl<'de> Fields<'de> for Body<'de> {
 }
 
 /// A message as a request gives it.
-#[derive(Debug, Default)]
-pub(super) struct Item<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct PushRequestItem<'a> {
+    #[schema(value_type = String)]
     queue: Option<Text<'a>>,
     partition: Option<Text<'a>>,
+    #[serde(rename = "transactionId")]
     pub(super) transaction_id: Option<Text<'a>>,
     /// `null` is a payload, so this is not read as an option.
+    #[schema(value_type = serde_json::Value)]
     payload: Option<Raw<'a>>,
     /// An older name of the payload, in transactions.
+    #[serde(skip)]
     data: Option<Raw<'a>>,
+    #[serde(rename = "traceId")]
     trace_id: Option<Raw<'a>>,
 }
 
-impl<'de> Fields<'de> for Item<'de> {
+impl<'de> Fields<'de> for PushRequestItem<'de> {
     const NAME: &'static str = "an item with \"queue\" and \"payload\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -247,7 +273,7 @@ pub(super) fn check_id<E: Error>(id: Option<&Text<'_>>) -> Result<(), E> {
     }
 }
 
-impl Item<'_> {
+impl PushRequestItem<'_> {
     /// The message of a push, by nobody: a trace id is taken and dropped.
     fn borrow(&self) -> PushItem<'_> {
         PushItem {
@@ -289,7 +315,7 @@ mod tests {
     use super::*;
 
     fn item(body: &str) -> Option<(String, String, Option<String>, String)> {
-        let body = Body::read(body.as_bytes()).ok()?;
+        let body = PushRequest::read(body.as_bytes()).ok()?;
         let item = *body.items().first()?;
         let payload = String::from_utf8(item.payload.to_vec()).unwrap();
         let id = item.transaction_id.map(str::to_owned);
@@ -340,14 +366,14 @@ mod tests {
             r#"{"items":[{"queue":"q","payload":1}]} x"#,
             "\u{feff}{\"items\":[]}",
         ] {
-            assert!(Body::read(body.as_bytes()).is_err(), "{body}");
+            assert!(PushRequest::read(body.as_bytes()).is_err(), "{body}");
         }
     }
 
     proptest::proptest! {
         #[test]
         fn any_bytes_are_read_without_a_panic(bytes in proptest::collection::vec(0_u8.., 0..200)) {
-            proptest::prop_assert!(Body::read(&bytes).is_err());
+            proptest::prop_assert!(PushRequest::read(&bytes).is_err());
         }
     }
 }

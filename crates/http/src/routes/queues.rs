@@ -1,72 +1,140 @@
 //! `/api/v1/resources/queues`: list, detail, delete.
 
+use std::ops::Not;
+
 use queen_api::{Api, PartitionSummary, QueueSummary};
+use queen_model::RetryPolicy;
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::retries::option_fields;
-use crate::routes::shared::{self, counts_gross, counts_net};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::retries::{QueueConfig, option_fields};
+use crate::routes::schemas::ErrorResponse;
+use crate::routes::shared::{self, PartitionCounts, QueueCounts, counts_gross, counts_net};
 use crate::routes::truncation;
+use crate::wire::{self, Id, TimeMicros};
 
-/// All queues, newest first; names and sizes only with `stats=lanes`.
+/// All queues, newest first.
+#[utoipa::path(
+    get, path = "/api/v1/resources/queues", tag = "queues",
+    params(("stats" = Option<String>, Query, description = "lanes: names and sizes only")),
+    responses((status = 200, body = QueuesResponse<'static>, description = "the whole set")),
+)]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let is_lanes = call.query.text("stats")?.as_deref() == Some("lanes");
     let queues = call.api()?.queues(call.tenant, !is_lanes).await?;
     let bytes = 64 + queues.len() * if is_lanes { 160 } else { 1024 };
     let room = call.room(shared::wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("{").field("queues").raw("[");
-    for queue in &queues {
-        json.next().raw("{");
-        if is_lanes {
-            lane(&mut json, queue);
-        } else {
-            row(&mut json, queue);
-            option_fields(
-                &mut json,
-                &queue.options,
-                call.api()?.retry_policy(call.tenant, &queue.name),
-            );
-        }
-        json.field("createdAt").iso6(queue.created).raw("}");
-    }
-    json.raw("]");
     if is_lanes {
-        json.field("stats").string("lanes");
-    } else {
-        let stored = call.api()?.stored(call.tenant);
-        json.field("kvRows").u64(stored.keys).field("kvBytes").u64(stored.key_bytes);
-        json.field("timerRows").u64(stored.timers).field("timerBytes").u64(stored.timer_bytes);
+        let lanes = QueueNames {
+            queues: queues
+                .iter()
+                .map(|queue| QueueName {
+                    id: Id(queue.id),
+                    name: &queue.name,
+                    queue: &queue.name,
+                    partitions: queue.partitions,
+                    created_at: TimeMicros(queue.created),
+                })
+                .collect(),
+            stats: "lanes",
+        };
+        return wire::ok_in(room, &QueuesResponse::Lanes(lanes));
     }
-    json.raw("}");
-    Ok(error::ok_in(room, json))
+    let api = call.api()?;
+    let stored = api.stored(call.tenant);
+    let list = QueueList {
+        queues: queues
+            .iter()
+            .map(|queue| row(queue, api.retry_policy(call.tenant, &queue.name)))
+            .collect(),
+        kv_rows: stored.keys,
+        kv_bytes: stored.key_bytes,
+        timer_rows: stored.timers,
+        timer_bytes: stored.timer_bytes,
+    };
+    let response = QueuesResponse::Full(list);
+    wire::ok_in(room, &response)
 }
 
-fn lane(json: &mut Json, queue: &QueueSummary) {
-    json.field("id").uuid(&queue.id).field("name").string(&queue.name);
-    json.field("queue").string(&queue.name).field("partitions").u64(queue.partitions);
+#[derive(Serialize, ToSchema)]
+pub(crate) struct QueueNames<'a> {
+    queues: Vec<QueueName<'a>>,
+    stats: &'static str,
 }
 
-fn row(json: &mut Json, queue: &QueueSummary) {
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueName<'a> {
+    id: Id,
+    name: &'a str,
+    queue: &'a str,
+    partitions: u64,
+    created_at: TimeMicros,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueList<'a> {
+    queues: Vec<QueueListRow<'a>>,
+    kv_rows: u64,
+    kv_bytes: u64,
+    timer_rows: u64,
+    timer_bytes: u64,
+}
+
+fn row(queue: &QueueSummary, policy: Option<RetryPolicy>) -> QueueListRow<'_> {
     let counts = queue.counts.unwrap_or_default();
-    json.field("id").uuid(&queue.id).field("name").string(&queue.name);
-    json.field("queue").string(&queue.name);
-    json.field("namespace").string(&queue.options.namespace);
-    json.field("task").string(&queue.options.task).field("storage").string("segments");
-    json.field("partitions").u64(queue.partitions);
-    segments(json, queue.log_files, counts.total);
-    counts_net(json.field("messages"), &counts);
-    json.field("retainedBytes").i64(queue.retained_bytes);
+    QueueListRow {
+        id: Id(queue.id),
+        name: &queue.name,
+        queue: &queue.name,
+        namespace: &queue.options.namespace,
+        task: &queue.options.task,
+        storage: "segments",
+        partitions: queue.partitions,
+        segments: Segments { segments: queue.log_files, messages: counts.total },
+        messages: counts_net(&counts),
+        retained_bytes: queue.retained_bytes,
+        queue_config: option_fields(&queue.options, policy),
+        created_at: TimeMicros(queue.created),
+    }
 }
 
-/// The queue's log files; 0 when its messages lie in logs that it shares.
-fn segments(json: &mut Json, log_files: u64, messages: u64) {
-    json.field("segments").raw("{").field("segments").u64(log_files);
-    json.field("messages").u64(messages).raw("}");
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueListRow<'a> {
+    id: Id,
+    name: &'a str,
+    queue: &'a str,
+    namespace: &'a str,
+    task: &'a str,
+    storage: &'static str,
+    partitions: u64,
+    segments: Segments,
+    messages: QueueCounts,
+    retained_bytes: i64,
+    #[serde(flatten)]
+    queue_config: QueueConfig<'a>,
+    created_at: TimeMicros,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Segments {
+    segments: u64,
+    messages: u64,
 }
 
 /// One queue with its partitions.
+#[utoipa::path(
+    get, path = "/api/v1/resources/queues/{queue}", tag = "queues",
+    params(("limit" = Option<i64>, Query, description = "partitions to list, 1 to 10,000; by default as many as fit in 16 MiB. Totals cover all partitions")),
+    responses(
+        (status = 200, body = QueueResponse<'static>, description = "the queue"),
+        (status = 404, body = ErrorResponse, description = "not there"),
+    ),
+)]
 pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     let limit = truncation::limit(call, call.options.partitions_max)?;
     let found = call.api()?.queue(call.tenant, queue, limit).await?;
@@ -75,48 +143,108 @@ pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<
     let counts = queue.counts.unwrap_or_default();
     let bytes = 1024 + detail.partitions.len() * 640;
     let room = call.room(shared::wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("{").field("id").uuid(&queue.id).field("name").string(&queue.name);
-    json.field("namespace").string(&queue.options.namespace);
-    json.field("task").string(&queue.options.task).field("createdAt").iso6(queue.created);
-    option_fields(&mut json, &queue.options, call.api()?.retry_policy(call.tenant, &queue.name));
-    json.field("partitions").raw("[");
-    for row in &detail.partitions {
-        partition(&mut json, row);
-    }
-    json.raw("]");
-    segments(&mut json, queue.log_files, counts.total);
-    counts_gross(json.field("totals"), &counts);
-    json.field("retainedBytes").i64(queue.retained_bytes);
-    if detail.truncated {
-        json.field("partitionsTruncated").bool(true);
-    }
-    json.raw("}");
-    Ok(error::ok_in(room, json))
+    let policy = call.api()?.retry_policy(call.tenant, &queue.name);
+    let response = QueueResponse {
+        id: Id(queue.id),
+        name: &queue.name,
+        namespace: &queue.options.namespace,
+        task: &queue.options.task,
+        created_at: TimeMicros(queue.created),
+        queue_config: option_fields(&queue.options, policy),
+        partitions: detail.partitions.iter().map(partition).collect(),
+        segments: Segments { segments: queue.log_files, messages: counts.total },
+        totals: counts_gross(&counts),
+        retained_bytes: queue.retained_bytes,
+        partitions_truncated: detail.truncated,
+    };
+    wire::ok_in(room, &response)
 }
 
-pub(super) fn partition(json: &mut Json, row: &PartitionSummary) {
-    json.next().raw("{").field("id").uuid(&row.uuid).field("name").string(&row.name);
-    json.field("createdAt").iso6(row.created);
-    counts_gross(json.field("messages"), &row.counts);
-    counts_gross(json.field("stats"), &row.counts);
-    json.field("cursor").raw("{").field("totalConsumed").u64(row.total_consumed);
-    json.field("batchesConsumed").u64(0).raw("}");
-    json.field("lastActivity").option(row.newest, Json::iso6);
-    json.field("oldestMessage").option(row.oldest, Json::iso6);
-    json.field("newestMessage").option(row.newest, Json::iso6);
-    json.field("retainedBytes").i64(row.retained_bytes).raw("}");
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueResponse<'a> {
+    id: Id,
+    name: &'a str,
+    namespace: &'a str,
+    task: &'a str,
+    created_at: TimeMicros,
+    #[serde(flatten)]
+    queue_config: QueueConfig<'a>,
+    partitions: Vec<PartitionRow<'a>>,
+    segments: Segments,
+    totals: PartitionCounts,
+    retained_bytes: i64,
+    #[serde(skip_serializing_if = "Not::not")]
+    partitions_truncated: bool,
 }
 
-/// Removes a queue; one that does not exist is no failure.
+pub(super) fn partition(row: &PartitionSummary) -> PartitionRow<'_> {
+    PartitionRow {
+        id: Id(row.uuid),
+        name: &row.name,
+        created_at: TimeMicros(row.created),
+        messages: counts_gross(&row.counts),
+        stats: counts_gross(&row.counts),
+        cursor: CursorTotals { total_consumed: row.total_consumed, batches_consumed: 0 },
+        last_activity: row.newest.map(TimeMicros),
+        oldest_message: row.oldest.map(TimeMicros),
+        newest_message: row.newest.map(TimeMicros),
+        retained_bytes: row.retained_bytes,
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PartitionRow<'a> {
+    id: Id,
+    name: &'a str,
+    created_at: TimeMicros,
+    messages: PartitionCounts,
+    stats: PartitionCounts,
+    cursor: CursorTotals,
+    #[schema(required)]
+    last_activity: Option<TimeMicros>,
+    #[schema(required)]
+    oldest_message: Option<TimeMicros>,
+    #[schema(required)]
+    newest_message: Option<TimeMicros>,
+    retained_bytes: i64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CursorTotals {
+    total_consumed: u64,
+    batches_consumed: u64,
+}
+
+/// Removes a queue with everything in it.
+#[utoipa::path(
+    delete, path = "/api/v1/resources/queues/{queue}", tag = "queues",
+    responses((status = 200, body = DeleteQueueResponse<'static>, description = "gone")),
+)]
 pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     let existed = call.api()?.delete_queue(call.tenant, queue.clone(), call.deadline()).await?;
-    let mut json = Json::new();
-    json.raw("{").field("deleted").bool(existed).field("existed").bool(existed);
-    json.field("queue").string(&queue);
-    if !existed {
-        json.field("message").string("Queue not found, nothing was deleted");
-    }
-    json.raw("}");
-    Ok(error::ok(json))
+    wire::ok(&DeleteQueueResponse {
+        deleted: existed,
+        existed,
+        queue: &queue,
+        message: (!existed).then_some("Queue not found, nothing was deleted"),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DeleteQueueResponse<'a> {
+    deleted: bool,
+    existed: bool,
+    queue: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<&'static str>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum QueuesResponse<'a> {
+    Full(QueueList<'a>),
+    Lanes(QueueNames<'a>),
 }

@@ -4,34 +4,66 @@ use std::collections::BTreeMap;
 use std::thread::available_parallelism;
 
 use queen_api::{Api, Member, Members};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::routes::members::{is_live, known, list, millis, view_age};
+use crate::routes::schemas::ErrorResponse;
+use crate::wire::{self, Null};
 
 /// The largest status response of a member.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
 const STATUS: &str = "/api/v1/raft/status";
 const LIVENESS: &str = "/api/v1/raft/liveness";
 
-/// This node.
+/// The node that is asked.
+///
+/// `state` is `leader`, `follower`, `candidate`, `learner` or `shutdown`. What this version does not measure is `null`.
+#[utoipa::path(
+    get, path = "/api/v1/raft/status", tag = "cluster",
+    responses(
+        (status = 200, body = RaftStatusResponse<'static>, description = "its MemberStatus, and engine, clusterId, self, voters, singleNode"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+    ),
+)]
 pub(super) fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let members = known(call)?;
-    let mut json = Json::new();
-    json.raw("{");
-    block(&mut json, call, &members);
-    head(&mut json, &members);
-    json.field("singleNode").bool(members.members.len() < 2).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&RaftStatusResponse {
+        member_status: block(call, &members),
+        cluster_identity: head(&members),
+        single_node: members.members.len() < 2,
+    })
 }
 
-/// Every member as it tells of itself, asked now and at once.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RaftStatusResponse<'a> {
+    #[serde(flatten)]
+    member_status: MemberStatus<'a>,
+    #[serde(flatten)]
+    cluster_identity: ClusterIdentity<'a>,
+    single_node: bool,
+}
+
+/// Every member as it tells of itself, asked at once.
+///
+/// Answered by the node that is asked, leader or not. A member that does not answer has the `state` `unreachable`, and
+/// `error` says why. `matchIndex`, `heartbeatAgeMs` and `lagEntries` are the leader's, `null` without one.
+#[utoipa::path(
+    get, path = "/api/v1/raft/members", tag = "cluster",
+    responses(
+        (status = 200, body = RaftMembersResponse<'static>, description = "by number; one that does not answer within 1.5 s is unreachable"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+    ),
+)]
 pub(super) async fn members<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let members = known(call)?;
-    let mut blocks = BTreeMap::from([(members.node, own(call, &members))]);
+    let own = serde_json::to_value(block(call, &members)).and_then(serde_json::from_value);
+    let mut blocks = BTreeMap::from([(members.node, own?)]);
     let mut asked = JoinSet::new();
     for member in members.members.iter().filter(|member| member.node != members.node) {
         let (forwarder, headers, member) =
@@ -47,44 +79,97 @@ pub(super) async fn members<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErr
         blocks.insert(node, block);
     }
     add_progress(&mut blocks);
-    let mut json = Json::new();
-    json.raw("{");
-    head(&mut json, &members);
-    json.field("leaderId").option(members.leader, Json::u64).field("term").u64(members.term);
-    json.field("members").raw("[");
-    for block in blocks.into_values() {
-        json.next().raw(&Value::Object(block).to_string());
-    }
-    json.raw("]}");
-    Ok(error::ok_in(call.room(json.as_slice().len() as u64).await?, json))
+    let response = RaftMembersResponse {
+        cluster_identity: head(&members),
+        leader_id: members.leader,
+        term: members.term,
+        members: blocks.into_values().map(Value::Object).collect(),
+    };
+    call.respond(&response).await
 }
 
-/// Who answered the leader when, from memory; with `askLeader`, from the leader's memory if it responds.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RaftMembersResponse<'a> {
+    #[serde(flatten)]
+    cluster_identity: ClusterIdentity<'a>,
+    #[schema(required)]
+    leader_id: Option<u64>,
+    term: u64,
+    /// The status that each member reports, with `matchIndex`, `heartbeatAgeMs` and `lagEntries`. An unreachable one has `error`.
+    members: Vec<Value>,
+}
+
+/// Who answered the leader when.
+#[utoipa::path(
+    get, path = "/api/v1/raft/liveness", tag = "cluster",
+    params(("askLeader" = Option<bool>, Query, description = "return the leader's view if it responds; viewLeaderId is null if it does not")),
+    responses(
+        (status = 200, body = RaftLivenessResponse<'static>, description = "from memory; null is what this node does not know"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+    ),
+)]
 pub(super) async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let members = known(call)?;
-    let mut json = Json::new();
     if call.query.boolean("askLeader")? == Some(true)
         && let Some(view) = leader_liveness(call, &members).await
     {
-        json.raw(&view.to_string());
-        return Ok(error::ok(json));
+        return wire::ok(&view);
     }
-    json.raw("{").field("engine").string("raft").field("nodeId").u64(members.node);
-    json.field("leaderId").option(members.leader, Json::u64).field("term").u64(members.term);
-    json.field("viewAgeMs").option(view_age(&members), Json::u64);
     // Only the leader observes the others.
-    json.field("viewLeaderId").option(members.leads.then_some(members.node), Json::u64);
-    json.field("members").raw("[");
-    for member in &members.members {
-        json.next().raw("{").field("nodeId").u64(member.node).field("role").string(role(member));
-        json.field("state").option(state_of(&members, member), Json::string);
-        json.field("http").string(&member.http).field("raft").string(&member.raft);
-        json.field("lastAckMs").option(member.answered.map(millis), Json::u64);
-        json.field("matchIndex").option(member.matched, Json::u64);
-        json.field("local").bool(member.node == members.node).raw("}");
-    }
-    json.raw("]}");
-    Ok(error::ok(json))
+    wire::ok(&RaftLivenessResponse {
+        engine: "raft",
+        node_id: members.node,
+        leader_id: members.leader,
+        term: members.term,
+        view_age_ms: view_age(&members),
+        view_leader_id: members.leads.then_some(members.node),
+        members: members
+            .members
+            .iter()
+            .map(|member| MemberLiveness {
+                node_id: member.node,
+                role: role(member),
+                state: state_of(&members, member),
+                http: &member.http,
+                raft: &member.raft,
+                last_ack_ms: member.answered.map(millis),
+                match_index: member.matched,
+                local: member.node == members.node,
+            })
+            .collect(),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RaftLivenessResponse<'a> {
+    engine: &'static str,
+    node_id: u64,
+    #[schema(required)]
+    leader_id: Option<u64>,
+    term: u64,
+    #[schema(required)]
+    view_age_ms: Option<u64>,
+    #[schema(required)]
+    view_leader_id: Option<u64>,
+    members: Vec<MemberLiveness<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberLiveness<'a> {
+    node_id: u64,
+    role: MemberRole,
+    #[schema(required)]
+    state: Option<&'static str>,
+    http: &'a str,
+    raft: &'a str,
+    #[schema(required)]
+    last_ack_ms: Option<u64>,
+    #[schema(required)]
+    match_index: Option<u64>,
+    local: bool,
 }
 
 /// The leader's liveness view, with this node marked as the local one. `None` if no other node responds as the leader.
@@ -105,8 +190,8 @@ async fn leader_liveness<A: Api>(call: &Call<'_, A>, members: &Members) -> Optio
     Some(view)
 }
 
-fn role(member: &Member) -> &'static str {
-    if member.is_voter { "voter" } else { "learner" }
+fn role(member: &Member) -> MemberRole {
+    if member.is_voter { MemberRole::Voter } else { MemberRole::Learner }
 }
 
 /// What a node does, in the words of these views.
@@ -130,63 +215,150 @@ fn state_of(members: &Members, member: &Member) -> Option<&'static str> {
 }
 
 /// The fields that every view begins with.
-fn head(json: &mut Json, members: &Members) {
-    json.field("engine").string("raft").field("clusterId").string(&members.cluster_id);
-    json.field("self").u64(members.node);
-    let voters = members.members.iter().filter(|member| member.is_voter);
-    list(json.field("voters"), voters.map(|member| member.node));
+fn head(members: &Members) -> ClusterIdentity<'_> {
+    ClusterIdentity {
+        engine: "raft",
+        cluster_id: &members.cluster_id,
+        own_id: members.node,
+        voters: list(members, true),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClusterIdentity<'a> {
+    engine: &'static str,
+    cluster_id: &'a str,
+    #[serde(rename = "self")]
+    own_id: u64,
+    voters: Vec<u64>,
 }
 
 /// This node's own fields, without the braces; `null` is what this version does not measure.
-fn block<A: Api>(json: &mut Json, call: &Call<'_, A>, members: &Members) {
+fn block<'a, A: Api>(call: &Call<'_, A>, members: &'a Members) -> MemberStatus<'a> {
     let own = members.members.iter().find(|member| member.node == members.node);
-    json.field("nodeId").u64(members.node).field("hostname").null();
-    json.field("raftAddr").option(own.map(|own| &*own.raft), Json::string);
-    json.field("httpAddr").option(own.map(|own| &*own.http), Json::string);
-    json.field("role").string(own.map_or("learner", role)).field("state").string(state(members));
-    json.field("local").bool(true).field("reachable").bool(true);
-    json.field("leaderId").option(members.leader, Json::u64).field("term").u64(members.term);
-    json.field("lastLogIndex").u64(members.last).field("committedIndex").u64(members.committed);
-    json.field("appliedIndex").u64(members.applied).field("durableIndex").u64(members.durable);
-    json.field("inflight").null().field("proposals").null();
-    let (files, bytes) = members.logs;
-    json.field("log").raw("{").field("files").u64(files).field("bytes").u64(bytes).raw("}");
-    json.field("store").raw("{");
-    for name in ["mapBytes", "usedBytes", "mapUsedPct", "readersInUse", "maxReaders"] {
-        json.field(name).null();
+    MemberStatus {
+        node_id: members.node,
+        hostname: Null,
+        raft_addr: own.map(|own| &*own.raft),
+        http_addr: own.map(|own| &*own.http),
+        role: own.map_or(MemberRole::Learner, role),
+        state: state(members),
+        local: true,
+        reachable: true,
+        leader_id: members.leader,
+        term: members.term,
+        last_log_index: members.last,
+        committed_index: members.committed,
+        applied_index: members.applied,
+        durable_index: members.durable,
+        inflight: Null,
+        proposals: Null,
+        log: LogSize { files: members.logs.0, bytes: members.logs.1 },
+        store: StoreUsage {
+            map_bytes: Null,
+            used_bytes: Null,
+            map_used_pct: Null,
+            readers_in_use: Null,
+            max_readers: Null,
+        },
+        version: call.options.version,
+        uptime_seconds: call.options.stats.uptime().as_secs(),
+        replication: members.leads.then(|| replication(members)),
+        error: Null,
+        host: HostUsage {
+            cpu_pct: Null,
+            cpu_window_seconds: Null,
+            cpus: available_parallelism().ok().map(usize::from),
+            rss_bytes: (call.options.resident_bytes)(),
+            anon_bytes: Null,
+            mem_limit_bytes: Null,
+            disk: Null,
+        },
     }
-    json.raw("}").field("version").string(call.options.version);
-    json.field("uptimeSeconds").u64(call.options.stats.uptime().as_secs());
-    json.field("replication").option(members.leads.then_some(members), replication);
-    json.field("error").null();
-    host((call.options.resident_bytes)(), json.field("host"));
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberStatus<'a> {
+    node_id: u64,
+    hostname: Null,
+    #[schema(required)]
+    raft_addr: Option<&'a str>,
+    #[schema(required)]
+    http_addr: Option<&'a str>,
+    role: MemberRole,
+    state: &'static str,
+    local: bool,
+    reachable: bool,
+    #[schema(required)]
+    leader_id: Option<u64>,
+    term: u64,
+    last_log_index: u64,
+    committed_index: u64,
+    applied_index: u64,
+    durable_index: u64,
+    inflight: Null,
+    proposals: Null,
+    log: LogSize,
+    store: StoreUsage,
+    version: &'static str,
+    uptime_seconds: u64,
+    #[schema(required)]
+    replication: Option<Vec<Replication>>,
+    error: Null,
+    host: HostUsage,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LogSize {
+    files: u64,
+    bytes: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StoreUsage {
+    map_bytes: Null,
+    used_bytes: Null,
+    map_used_pct: Null,
+    readers_in_use: Null,
+    max_readers: Null,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct HostUsage {
+    cpu_pct: Null,
+    cpu_window_seconds: Null,
+    #[schema(required)]
+    cpus: Option<usize>,
+    rss_bytes: u64,
+    anon_bytes: Null,
+    mem_limit_bytes: Null,
+    disk: Null,
 }
 
 /// How far the leader has brought the others.
-fn replication<'a>(json: &'a mut Json, members: &Members) -> &'a mut Json {
-    json.raw("[");
-    for member in members.members.iter().filter(|member| member.node != members.node) {
-        json.next().raw("{").field("nodeId").u64(member.node);
-        json.field("matchIndex").option(member.matched, Json::u64);
-        json.field("heartbeatAgeMs").option(member.answered.map(millis), Json::u64).raw("}");
-    }
-    json.raw("]")
+fn replication(members: &Members) -> Vec<Replication> {
+    let others = members.members.iter().filter(|member| member.node != members.node);
+    others
+        .map(|member| Replication {
+            node_id: member.node,
+            match_index: member.matched,
+            heartbeat_age_ms: member.answered.map(millis),
+        })
+        .collect()
 }
 
-fn host(resident_bytes: u64, json: &mut Json) {
-    let cpus = available_parallelism().ok().and_then(|count| u64::try_from(count.get()).ok());
-    json.raw("{").field("cpuPct").null().field("cpuWindowSeconds").null();
-    json.field("cpus").option(cpus, Json::u64).field("rssBytes").u64(resident_bytes);
-    json.field("anonBytes").null().field("memLimitBytes").null().field("disk").null().raw("}");
-}
-
-/// This node's fields as a tree: they stand among those of others, which came as text.
-fn own<A: Api>(call: &Call<'_, A>, members: &Members) -> Map<String, Value> {
-    let mut json = Json::new();
-    json.raw("{");
-    block(&mut json, call, members);
-    json.raw("}");
-    serde_json::from_slice(json.as_slice()).unwrap_or_default()
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Replication {
+    node_id: u64,
+    #[schema(required)]
+    match_index: Option<u64>,
+    #[schema(required)]
+    heartbeat_age_ms: Option<u64>,
 }
 
 /// What a member tells of itself.
@@ -250,4 +422,11 @@ fn add_progress(blocks: &mut BTreeMap<u64, Map<String, Value>>) {
 
 fn number(block: &Map<String, Value>, name: &str) -> Option<u64> {
     block.get(name).and_then(Value::as_u64)
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum MemberRole {
+    Voter,
+    Learner,
 }

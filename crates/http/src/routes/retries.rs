@@ -2,62 +2,137 @@
 
 use queen_api::Api;
 use queen_model::{DelaySource, QueueOptions, RetryPolicy};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::configure::advice;
-use super::shared::{self, wide};
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use super::shared::{self};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::shared::Options;
+use crate::wire::{self, Decimal};
 
 /// Rows of a list of stuck partitions.
 const STUCK_MAX: usize = 1000;
 
 /// Writes the fields `options`, `retryPolicy` and `warnings` of a queue.
-pub(super) fn option_fields(json: &mut Json, options: &QueueOptions, policy: Option<RetryPolicy>) {
-    let Some(policy) = policy else {
-        shared::options(json.field("options"), options);
-        return;
-    };
-    let [backoff, jitter] = [policy.options.backoff, policy.options.jitter]
-        .map(|factor| (f64::from(factor) / 1000.0).to_string());
-    shared::option_fields(json.field("options").raw("{"), options);
-    json.field("retryBackoff").raw(&backoff).field("retryJitter").raw(&jitter);
-    json.field("retryDelayMax").u64(policy.options.delay_max_ms.into());
-    json.field("maxDeliveries").u64(policy.options.max_deliveries.into()).raw("}");
-
-    json.field("retryPolicy").raw("{").field("delayMs").u64(policy.delay_ms.into());
-    json.field("source").string(match policy.source {
-        DelaySource::Queue => "queue",
-        DelaySource::Node => "node",
-        DelaySource::None => "none",
-    });
-    json.field("backoff").raw(&backoff).field("delayMaxMs").u64(policy.delay_max_ms.into());
-    json.field("jitter").raw(&jitter).field("retryLimit").i64(options.retry_limit.max(0).into());
-    json.field("maxDeliveries").u64(policy.options.max_deliveries.into()).raw("}");
-
-    json.field("warnings").raw("[");
-    for (name, problem) in advice::problems(options, Some(policy)) {
-        json.next().string(&format!("{name} {problem}"));
+pub(super) fn option_fields(
+    options: &QueueOptions,
+    policy: Option<RetryPolicy>,
+) -> QueueConfig<'_> {
+    let describe = |(name, problem)| format!("{name} {problem}");
+    let warnings = || advice::problems(options, policy).map(describe).collect();
+    QueueConfig {
+        options: AllOptions {
+            options: shared::options(options),
+            retry_options: policy.map(|policy| RetryOptions {
+                retry_backoff: Decimal::thousandths(policy.options.backoff),
+                retry_jitter: Decimal::thousandths(policy.options.jitter),
+                retry_delay_max: policy.options.delay_max_ms,
+                max_deliveries: policy.options.max_deliveries,
+            }),
+        },
+        retry_policy: policy.map(|policy| EffectiveRetryPolicy {
+            delay_ms: policy.delay_ms,
+            source: match policy.source {
+                DelaySource::Queue => RetrySource::Queue,
+                DelaySource::Node => RetrySource::Node,
+                DelaySource::None => RetrySource::None,
+            },
+            backoff: Decimal::thousandths(policy.options.backoff),
+            delay_max_ms: policy.delay_max_ms,
+            jitter: Decimal::thousandths(policy.options.jitter),
+            retry_limit: options.retry_limit.max(0),
+            max_deliveries: policy.options.max_deliveries,
+        }),
+        warnings: policy.is_some().then(warnings),
     }
-    json.raw("]");
 }
 
-/// Lists the partitions whose leases keep expiring.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueConfig<'a> {
+    options: AllOptions<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_policy: Option<EffectiveRetryPolicy>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Vec<String>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct AllOptions<'a> {
+    #[serde(flatten)]
+    options: Options<'a>,
+    #[serde(flatten)]
+    retry_options: Option<RetryOptions>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RetryOptions {
+    retry_backoff: Decimal,
+    retry_jitter: Decimal,
+    retry_delay_max: u32,
+    max_deliveries: u32,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EffectiveRetryPolicy {
+    delay_ms: u32,
+    source: RetrySource,
+    backoff: Decimal,
+    delay_max_ms: u32,
+    jitter: Decimal,
+    retry_limit: i32,
+    max_deliveries: u32,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum RetrySource {
+    Queue,
+    Node,
+    None,
+}
+
+/// Lists partitions whose leases keep expiring without an ack.
+#[utoipa::path(
+    get, path = "/api/v1/resources/stuck-partitions", tag = "queues",
+    responses((status = 200, body = StuckResponse<'static>, description = "up to 1,000 partitions; every queue and group has a row before any has a second")),
+)]
 pub(super) fn stuck<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let stuck = call.api()?.stuck_partitions(Some(call.tenant), STUCK_MAX);
-    let mut json = Json::new();
-    json.raw("{").field("partitions").raw("[");
-    for row in &stuck.rows {
-        json.next()
-            .raw("{")
-            .field("queue")
-            .string(&row.queue)
-            .field("partition")
-            .string(&row.partition);
-        json.field("consumerGroup").string(&row.group).field("offset").u64(row.offset.0);
-        json.field("expiredLeases").u64(row.expired_leases.into()).raw("}");
-    }
-    json.raw("]").field("total").u64(wide(stuck.total));
-    json.field("truncated").bool(stuck.total > stuck.rows.len()).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&StuckResponse {
+        partitions: stuck
+            .rows
+            .iter()
+            .map(|row| StuckRow {
+                queue: &row.queue,
+                partition: &row.partition,
+                consumer_group: &row.group,
+                offset: row.offset.0,
+                expired_leases: row.expired_leases.into(),
+            })
+            .collect(),
+        total: stuck.total,
+        truncated: stuck.total > stuck.rows.len(),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct StuckResponse<'a> {
+    partitions: Vec<StuckRow<'a>>,
+    total: usize,
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StuckRow<'a> {
+    queue: &'a str,
+    partition: &'a str,
+    consumer_group: &'a str,
+    offset: u64,
+    expired_leases: u64,
 }

@@ -6,12 +6,13 @@ use queen_api::{
     ConsumeMode, Counts, FETCH_ENTRIES_MAX, Message, MessageStatus, QUEUE_MODE, escaped_len,
 };
 use queen_model::{QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT};
-use serde::de::MapAccess;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::error::ApiError;
-use crate::json::Json;
-use crate::read::{Fields, List, Name, Object, Text, unknown};
+use crate::read::{Lenient, List, Name, Text};
 use crate::routes::PARTITION_DEFAULT;
+use crate::wire::Null;
 
 /// Messages, acknowledgments or operations of one call at most.
 pub(crate) const ITEMS_MAX: usize = 131_072;
@@ -20,7 +21,7 @@ pub(crate) const ITEMS_MAX: usize = 131_072;
 pub(crate) const UNKNOWN_QUEUE: &str = "UNKNOWN_TOPIC_OR_PARTITION";
 
 /// The entries of a read by offset.
-pub(crate) type Entries<T> = List<Object<T>, FETCH_ENTRIES_MAX>;
+pub(crate) type Entries<T> = List<Lenient<T>, FETCH_ENTRIES_MAX>;
 
 /// The entries of a body that must have some, though there may be none among them.
 pub(crate) fn entries<T>(entries: Option<Entries<T>>) -> Result<Vec<T>, ApiError> {
@@ -32,23 +33,14 @@ pub(crate) fn entries<T>(entries: Option<Entries<T>>) -> Result<Vec<T>, ApiError
 }
 
 /// A partition named in a body.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an entry with \"queue\"")]
 pub(crate) struct Place<'a> {
-    queue: Option<Text<'a>>,
-    partition: Option<Name<'a>>,
-}
-
-impl<'de> Fields<'de> for Place<'de> {
-    const NAME: &'static str = "an entry with \"queue\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "queue" => self.queue = map.next_value()?,
-            "partition" => self.partition = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
+    #[serde(borrow)]
+    #[schema(value_type = String)]
+    pub(crate) queue: Option<Text<'a>>,
+    #[serde(borrow)]
+    pub(crate) partition: Option<Name<'a>>,
 }
 
 impl Place<'_> {
@@ -65,79 +57,142 @@ impl Place<'_> {
 }
 
 /// A queue's options under the names that `configure` reads.
-pub(crate) fn options<'j>(json: &'j mut Json, options: &QueueOptions) -> &'j mut Json {
-    option_fields(json.raw("{"), options).raw("}")
+pub(crate) fn options(options: &QueueOptions) -> Options<'_> {
+    Options {
+        priority: options.priority,
+        lease_time: options.lease_time,
+        retry_limit: options.retry_limit,
+        retry_delay: options.retry_delay,
+        max_size: options.max_queue_size,
+        max_queue_size: options.max_queue_size,
+        ttl: options.ttl,
+        dead_letter_queue: options.dead_letter_queue,
+        dlq_after_max_retries: options.dlq_after_max_retries,
+        delayed_processing: options.delayed_processing,
+        window_buffer: options.window_buffer,
+        retention_seconds: options.retention_seconds,
+        completed_retention_seconds: options.completed_retention_seconds,
+        retention_enabled: options.retention_enabled,
+        encryption_enabled: options.encryption_enabled,
+        max_wait_time_seconds: options.max_wait_time_seconds,
+        min_pop_wait_time: options.min_pop_wait_time,
+        dedup_window_seconds: options.dedup_window_seconds,
+        retention_sink_hold: &options.retention_sink_hold,
+        retention_sink_hold_max_seconds: match options.retention_sink_hold_max_seconds {
+            0 => SINK_HOLD_MAX_SECONDS_DEFAULT,
+            seconds => seconds,
+        },
+    }
 }
 
-/// The same without the braces.
-pub(crate) fn option_fields<'j>(json: &'j mut Json, options: &QueueOptions) -> &'j mut Json {
-    let number = |json: &mut Json, name: &str, value: i32| {
-        json.field(name).i64(i64::from(value));
-    };
-    number(json, "priority", options.priority);
-    number(json, "leaseTime", options.lease_time);
-    number(json, "retryLimit", options.retry_limit);
-    number(json, "retryDelay", options.retry_delay);
-    number(json, "maxSize", options.max_queue_size);
-    number(json, "maxQueueSize", options.max_queue_size);
-    number(json, "ttl", options.ttl);
-    json.field("deadLetterQueue").bool(options.dead_letter_queue);
-    json.field("dlqAfterMaxRetries").bool(options.dlq_after_max_retries);
-    number(json, "delayedProcessing", options.delayed_processing);
-    number(json, "windowBuffer", options.window_buffer);
-    number(json, "retentionSeconds", options.retention_seconds);
-    number(json, "completedRetentionSeconds", options.completed_retention_seconds);
-    json.field("retentionEnabled").bool(options.retention_enabled);
-    json.field("encryptionEnabled").bool(options.encryption_enabled);
-    number(json, "maxWaitTimeSeconds", options.max_wait_time_seconds);
-    number(json, "minPopWaitTime", options.min_pop_wait_time);
-    number(json, "dedupWindowSeconds", options.dedup_window_seconds);
-    json.field("retentionSinkHold").string(&options.retention_sink_hold);
-    let hold = match options.retention_sink_hold_max_seconds {
-        0 => SINK_HOLD_MAX_SECONDS_DEFAULT,
-        seconds => seconds,
-    };
-    number(json, "retentionSinkHoldMaxSeconds", hold);
-    json
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Options<'a> {
+    priority: i32,
+    lease_time: i32,
+    retry_limit: i32,
+    retry_delay: i32,
+    max_size: i32,
+    max_queue_size: i32,
+    ttl: i32,
+    dead_letter_queue: bool,
+    dlq_after_max_retries: bool,
+    delayed_processing: i32,
+    window_buffer: i32,
+    retention_seconds: i32,
+    completed_retention_seconds: i32,
+    retention_enabled: bool,
+    encryption_enabled: bool,
+    max_wait_time_seconds: i32,
+    min_pop_wait_time: i32,
+    dedup_window_seconds: i32,
+    retention_sink_hold: &'a str,
+    retention_sink_hold_max_seconds: i32,
 }
 
 /// Counts as lists show them: `pending` without what is leased.
-pub(crate) fn counts_net<'j>(json: &'j mut Json, counts: &Counts) -> &'j mut Json {
-    json.raw("{").field("total").u64(counts.total);
-    json.field("pending").u64(counts.pending.saturating_sub(counts.processing));
-    json.field("processing").u64(counts.processing);
-    json.field("completed").u64(counts.completed);
-    json.field("deadLetter").u64(counts.dead_letter).raw("}")
+pub(crate) fn counts_net(counts: &Counts) -> QueueCounts {
+    QueueCounts {
+        total: counts.total,
+        pending: counts.pending.saturating_sub(counts.processing),
+        processing: counts.processing,
+        completed: counts.completed,
+        dead_letter: counts.dead_letter,
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueCounts {
+    total: u64,
+    pending: u64,
+    processing: u64,
+    completed: u64,
+    dead_letter: u64,
 }
 
 /// Counts as a queue's detail shows them: `pending` with what is leased.
-pub(crate) fn counts_gross<'j>(json: &'j mut Json, counts: &Counts) -> &'j mut Json {
-    json.raw("{").field("total").u64(counts.total);
-    json.field("pending").u64(counts.pending).field("processing").u64(counts.processing);
-    json.field("completed").u64(counts.completed).field("failed").null();
-    json.field("deadLetter").u64(counts.dead_letter).raw("}")
+pub(crate) fn counts_gross(counts: &Counts) -> PartitionCounts {
+    PartitionCounts {
+        total: counts.total,
+        pending: counts.pending,
+        processing: counts.processing,
+        completed: counts.completed,
+        failed: Null,
+        dead_letter: counts.dead_letter,
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PartitionCounts {
+    total: u64,
+    pending: u64,
+    processing: u64,
+    completed: u64,
+    failed: Null,
+    dead_letter: u64,
 }
 
 /// How queues are consumed: by queue mode, by named groups, by both or by nobody.
-pub(crate) fn mode(json: &mut Json, mode: ConsumeMode) -> &mut Json {
-    json.raw("{").field("hasQueueMode").bool(mode.queue_mode);
-    json.field("busGroupsCount").u64(wide(mode.groups));
-    json.field("type").string(match (mode.queue_mode, mode.groups) {
-        (false, 0) => "none",
-        (true, 0) => "queue",
-        (false, _) => "bus",
-        (true, _) => "hybrid",
-    });
-    json.raw("}")
+pub(crate) fn mode(mode: ConsumeMode) -> Mode {
+    Mode {
+        has_queue_mode: mode.queue_mode,
+        bus_groups_count: mode.groups,
+        kind: match (mode.queue_mode, mode.groups) {
+            (false, 0) => ModeKind::None,
+            (true, 0) => ModeKind::Queue,
+            (false, _) => ModeKind::Bus,
+            (true, _) => ModeKind::Hybrid,
+        },
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Mode {
+    has_queue_mode: bool,
+    bus_groups_count: usize,
+    #[serde(rename = "type")]
+    kind: ModeKind,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ModeKind {
+    None,
+    Queue,
+    Bus,
+    Hybrid,
 }
 
 /// A message's status by its name.
-pub(crate) fn status(status: MessageStatus) -> &'static str {
+pub(crate) fn status(status: MessageStatus) -> MessageState {
     match status {
-        MessageStatus::Pending => "pending",
-        MessageStatus::Processing => "processing",
-        MessageStatus::Completed => "completed",
-        MessageStatus::DeadLetter => "dead_letter",
+        MessageStatus::Pending => MessageState::Pending,
+        MessageStatus::Processing => MessageState::Processing,
+        MessageStatus::Completed => MessageState::Completed,
+        MessageStatus::DeadLetter => MessageState::DeadLetter,
     }
 }
 
@@ -166,4 +221,46 @@ pub(crate) fn message_json_len(message: &Message) -> u64 {
 /// A number of rows or bytes as JSON has it.
 pub(crate) fn wide(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
+}
+
+/// Like [`counts_net`], for the routes that sum several queues.
+pub(crate) fn counts_total(counts: &Counts) -> TotalCounts {
+    TotalCounts {
+        total: counts.total,
+        pending: counts.pending.saturating_sub(counts.processing),
+        processing: counts.processing,
+        completed: counts.completed,
+        failed: 0,
+        dead_letter: counts.dead_letter,
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TotalCounts {
+    total: u64,
+    pending: u64,
+    processing: u64,
+    completed: u64,
+    failed: u64,
+    dead_letter: u64,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MessageState {
+    Pending,
+    Processing,
+    Completed,
+    DeadLetter,
+}
+
+pub(crate) fn pagination(limit: usize, offset: usize) -> Pagination {
+    Pagination { limit, offset }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Pagination {
+    limit: usize,
+    offset: usize,
 }

@@ -1,18 +1,24 @@
 //! `GET /api/v1/status` and what is below it: the broker in figures, now and over a time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Not;
 
 use queen_api::{Api, Counts, DeadLetterQuery, QueueSummary};
 use queen_history::{Count, Gauge, Row};
 use queen_record::ids::Micros;
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::history::{self, Range, Told};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::history::{self, Period, Range, Told};
 use crate::routes::queues;
-use crate::routes::shared::{counts_net, options, wide};
+use crate::routes::queues::PartitionRow;
+use crate::routes::schemas::ErrorResponse;
+use crate::routes::shared::{Options, QueueCounts, TotalCounts, counts_net, options, wide};
 use crate::routes::truncation;
+use crate::routes::truncation::Gaps;
+use crate::wire::{self, Decimal, Id, Null, TimeMicros, TimeSeconds};
 
 /// Dead letters that are looked at for their reasons, the newest ones.
 const LETTERS_MAX: usize = 1000;
@@ -37,7 +43,25 @@ pub(super) fn sum(rows: &[(u32, Row)], count: Count) -> u64 {
     rows.iter().map(|(_, row)| row.count(count)).sum()
 }
 
-/// Everything in one view.
+/// Everything at a glance: throughput over a time, what waits, what failed.
+///
+/// Each node keeps a row a minute of what it did and was like, in `local.db`, and who is asked asks the others, which have
+/// 1.5 seconds. Steps are 1, 5, 15, 60 or 360 minutes wide for a time of up to an hour, 6 hours, a day, a week, or more.
+/// What this version does not measure is `null`.
+#[utoipa::path(
+    get, path = "/api/v1/status", tag = "queues",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("queue" = Option<String>, Query, description = "only this queue"),
+        ("namespace" = Option<String>, Query, description = "only queues of this namespace"),
+        ("task" = Option<String>, Query, description = "only queues of this task"),
+    ),
+    responses(
+        (status = 200, body = StatusResponse<'static>, description = "figures, the newest step first"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+    ),
+)]
 pub(crate) async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let filters = ["queue", "namespace", "task"].map(|name| call.query.filled(name));
@@ -55,92 +79,161 @@ pub(crate) async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
     });
     let (told, gaps) = history::gather(call, range).await?;
     let rows = merged(&told);
-    let mut json = Json::with_capacity(2048 + queues.len() * 256 + rows.len() * 512);
-    json.raw("{");
-    range.show(&mut json, rows.len());
-    gaps.show(&mut json);
-    json.field("throughput").raw("[");
-    for (minute, row) in &rows {
-        throughput(&mut json, &range, *minute, row);
-    }
-    json.raw("]");
-    consumed(call, &mut json, &queues).await?;
-    messages(&mut json, &queues, &rows);
-    leases(call, &mut json).await?;
-    letters(call, &mut json, queue.as_deref(), &queues).await?;
-    workers(&mut json, range, &told);
-    json.field("errors").raw("{").field("dbErrors").u64(0);
-    json.field("ackFailed").u64(sum(&rows, Count::AckFailed));
-    json.field("dlqMessages").u64(sum(&rows, Count::DeadLettered)).raw("}");
-    json.field("statsAge").u64(api.overview(call.tenant).await?.age_seconds).raw("}");
-    let room = call.room(wide(json.as_slice().len())).await?;
-    Ok(error::ok_in(room, json))
+    let (leases, leases_truncated) = leases(call).await?;
+    let response = StatusResponse {
+        period: range.show(rows.len()),
+        gaps,
+        throughput: rows.iter().map(|(minute, row)| throughput(&range, *minute, row)).collect(),
+        queues: consumed(call, &queues).await?,
+        messages: messages(&queues, &rows),
+        leases,
+        leases_truncated,
+        dead_letter_queue: letters(call, queue.as_deref(), &queues).await?,
+        workers: workers(range, &told),
+        errors: ErrorTotals {
+            db_errors: 0,
+            ack_failed: sum(&rows, Count::AckFailed),
+            dlq_messages: sum(&rows, Count::DeadLettered),
+        },
+        stats_age: api.overview(call.tenant).await?.age_seconds,
+    };
+    call.respond(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StatusResponse<'a> {
+    #[serde(flatten)]
+    period: Period,
+    #[serde(flatten)]
+    gaps: Gaps,
+    throughput: Vec<Throughput>,
+    queues: Vec<QueueConsumption<'a>>,
+    messages: MessageTotals,
+    leases: LeaseTotals,
+    #[serde(skip_serializing_if = "Not::not")]
+    leases_truncated: bool,
+    dead_letter_queue: DeadLetterTotals,
+    workers: Vec<Worker<'a>>,
+    errors: ErrorTotals,
+    stats_age: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ErrorTotals {
+    db_errors: u64,
+    ack_failed: u64,
+    dlq_messages: u64,
 }
 
 /// One step of the time.
-fn throughput(json: &mut Json, range: &Range, minute: u32, row: &Row) {
+fn throughput(range: &Range, minute: u32, row: &Row) -> Throughput {
     let (seconds, delivered) = (range.seconds(), row.count(Count::PopMessages));
-    json.next().raw("{").field("timestamp").iso0(history::at(minute));
-    for (name, rate, count) in [
-        ("ingested", "ingestedPerSecond", Count::PushMessages),
-        ("processed", "processedPerSecond", Count::AckMessages),
-        ("popMessages", "popPerSecond", Count::PopMessages),
-    ] {
-        let count = row.count(count);
-        json.field(name).u64(count).field(rate).ratio(count, seconds);
+    Throughput {
+        timestamp: TimeSeconds(history::at(minute)),
+        ingested: row.count(Count::PushMessages),
+        ingested_per_second: Decimal::ratio(row.count(Count::PushMessages), seconds),
+        processed: row.count(Count::AckMessages),
+        processed_per_second: Decimal::ratio(row.count(Count::AckMessages), seconds),
+        pop_messages: row.count(Count::PopMessages),
+        pop_per_second: Decimal::ratio(row.count(Count::PopMessages), seconds),
+        avg_lag_ms: row.count(Count::PopLagMs) / delivered.max(1),
+        max_lag_ms: row.gauge(Gauge::PopLagMs).most,
+        loop_lag: loop_lag(row),
+        min_free_slots: Null,
+        db_errors: 0,
+        ack_failed: row.count(Count::AckFailed),
+        dlq_count: row.count(Count::DeadLettered),
+        queen_cpu_user_pct: cpu_percent(row, row.count(Count::CpuUserUs)),
+        queen_cpu_sys_pct: cpu_percent(row, row.count(Count::CpuSystemUs)),
+        queen_rss_mb: Decimal::ratio(
+            row.gauge(Gauge::ResidentBytes).total / row.samples(),
+            1 << 20,
+        ),
+        db_pool_active: Null,
+        db_pool_idle: Null,
+        db_pool_size: Null,
     }
-    json.field("avgLagMs").u64(row.count(Count::PopLagMs) / delivered.max(1));
-    json.field("maxLagMs").u64(row.gauge(Gauge::PopLagMs).most);
-    loop_lag(json, row);
-    json.field("minFreeSlots").null().field("dbErrors").u64(0);
-    json.field("ackFailed").u64(row.count(Count::AckFailed));
-    json.field("dlqCount").u64(row.count(Count::DeadLettered));
-    let sampled_us = row.count(Count::SampledMs).saturating_mul(1000);
-    for (name, count) in
-        [("queenCpuUserPct", Count::CpuUserUs), ("queenCpuSysPct", Count::CpuSystemUs)]
-    {
-        json.field(name).ratio(row.count(count).saturating_mul(100), sampled_us);
-    }
-    let resident = row.gauge(Gauge::ResidentBytes);
-    json.field("queenRssMb").ratio(resident.total / row.samples(), 1 << 20);
-    for name in ["dbPoolActive", "dbPoolIdle", "dbPoolSize"] {
-        json.field(name).null();
-    }
-    json.raw("}");
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Throughput {
+    timestamp: TimeSeconds,
+    ingested: u64,
+    ingested_per_second: Decimal,
+    processed: u64,
+    processed_per_second: Decimal,
+    pop_messages: u64,
+    pop_per_second: Decimal,
+    avg_lag_ms: u64,
+    max_lag_ms: u64,
+    #[serde(flatten)]
+    loop_lag: LoopLag,
+    min_free_slots: Null,
+    db_errors: u64,
+    ack_failed: u64,
+    dlq_count: u64,
+    queen_cpu_user_pct: Decimal,
+    queen_cpu_sys_pct: Decimal,
+    queen_rss_mb: Decimal,
+    db_pool_active: Null,
+    db_pool_idle: Null,
+    db_pool_size: Null,
 }
 
 /// How late timers were, ms.
-pub(super) fn loop_lag(json: &mut Json, row: &Row) {
-    let mean = row.gauge(Gauge::LoopLagUs).total / row.samples();
-    json.field("avgEventLoopLagMs").ratio(mean, 1000);
-    json.field("maxEventLoopLagMs").ratio(row.gauge(Gauge::LoopLagMostUs).most, 1000);
+pub(super) fn loop_lag(row: &Row) -> LoopLag {
+    LoopLag {
+        avg_event_loop_lag_ms: Decimal::ratio(
+            row.gauge(Gauge::LoopLagUs).total / row.samples(),
+            1000,
+        ),
+        max_event_loop_lag_ms: Decimal::ratio(row.gauge(Gauge::LoopLagMostUs).most, 1000),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LoopLag {
+    avg_event_loop_lag_ms: Decimal,
+    max_event_loop_lag_ms: Decimal,
 }
 
 /// Queues that hold messages, with what their groups have consumed.
-async fn consumed<A: Api>(
+async fn consumed<'a, A: Api>(
     call: &Call<'_, A>,
-    json: &mut Json,
-    queues: &[QueueSummary],
-) -> Result<(), ApiError> {
+    queues: &'a [QueueSummary],
+) -> Result<Vec<QueueConsumption<'a>>, ApiError> {
     let mut consumed: BTreeMap<String, u64> = BTreeMap::new();
     for group in call.api()?.groups(call.tenant).await? {
         *consumed.entry(group.queue.to_string()).or_default() += group.consumed;
     }
     let holds = |queue: &&QueueSummary| queue.counts.is_some_and(|counts| counts.total > 0);
-    json.field("queues").raw("[");
-    for queue in queues.iter().filter(holds) {
-        json.next().raw("{").field("id").uuid(&queue.id).field("name").string(&queue.name);
-        json.field("namespace").string(&queue.options.namespace);
-        json.field("task").string(&queue.options.task);
-        json.field("partitions").u64(queue.partitions);
-        let done = consumed.get(&queue.name).copied().unwrap_or(0);
-        json.field("totalConsumed").u64(done).raw("}");
-    }
-    json.raw("]");
-    Ok(())
+    let rows = queues.iter().filter(holds).map(|queue| QueueConsumption {
+        id: Id(queue.id),
+        name: &queue.name,
+        namespace: &queue.options.namespace,
+        task: &queue.options.task,
+        partitions: queue.partitions,
+        total_consumed: consumed.get(&queue.name).copied().unwrap_or(0),
+    });
+    Ok(rows.collect())
 }
 
-fn messages(json: &mut Json, queues: &[QueueSummary], rows: &[(u32, Row)]) {
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueConsumption<'a> {
+    id: Id,
+    name: &'a str,
+    namespace: &'a str,
+    task: &'a str,
+    partitions: u64,
+    total_consumed: u64,
+}
+
+fn messages(queues: &[QueueSummary], rows: &[(u32, Row)]) -> MessageTotals {
     let mut all = Counts::default();
     for counts in queues.iter().filter_map(|queue| queue.counts) {
         all.total += counts.total;
@@ -149,44 +242,72 @@ fn messages(json: &mut Json, queues: &[QueueSummary], rows: &[(u32, Row)]) {
         all.completed += counts.completed;
         all.dead_letter += counts.dead_letter;
     }
-    json.field("messages").raw("{").field("total").u64(all.total);
-    json.field("pending").u64(all.pending.saturating_sub(all.processing));
-    json.field("processing").u64(all.processing).field("completed").u64(all.completed);
-    json.field("failed").u64(0).field("deadLetter").u64(all.dead_letter);
-    let verbs = [
-        ("push", Count::PushRequests, Count::PushMessages),
-        ("pop", Count::PopRequests, Count::PopMessages),
-        ("ack", Count::AckRequests, Count::AckMessages),
-    ];
-    json.field("requests").raw("{");
-    for (name, requests, _) in verbs {
-        json.field(name).u64(sum(rows, requests));
+    MessageTotals {
+        total_counts: super::shared::counts_total(&all),
+        requests: RequestTotals {
+            push: sum(rows, Count::PushRequests),
+            pop: sum(rows, Count::PopRequests),
+            ack: sum(rows, Count::AckRequests),
+        },
+        batch_efficiency: BatchSizes {
+            push: Decimal::ratio(sum(rows, Count::PushMessages), sum(rows, Count::PushRequests)),
+            pop: Decimal::ratio(sum(rows, Count::PopMessages), sum(rows, Count::PopRequests)),
+            ack: Decimal::ratio(sum(rows, Count::AckMessages), sum(rows, Count::AckRequests)),
+        },
     }
-    json.raw("}").field("batchEfficiency").raw("{");
-    for (name, requests, messages) in verbs {
-        json.field(name).ratio(sum(rows, messages), sum(rows, requests));
-    }
-    json.raw("}}");
 }
 
-async fn leases<A: Api>(call: &Call<'_, A>, json: &mut Json) -> Result<(), ApiError> {
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MessageTotals {
+    #[serde(flatten)]
+    total_counts: TotalCounts,
+    requests: RequestTotals,
+    batch_efficiency: BatchSizes,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RequestTotals {
+    push: u64,
+    pop: u64,
+    ack: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct BatchSizes {
+    push: Decimal,
+    pop: Decimal,
+    ack: Decimal,
+}
+
+async fn leases<A: Api>(call: &Call<'_, A>) -> Result<(LeaseTotals, bool), ApiError> {
     let busy = call.api()?.busy_partitions(call.tenant, None, LEASED_MAX).await?;
     let leased = busy.rows.iter().map(|row| row.backlog.processing).filter(|count| *count > 0);
     let (partitions, messages) = leased.fold((0, 0), |(n, sum), count| (n + 1, sum + count));
-    json.field("leases").raw("{").field("active").u64(partitions);
-    json.field("partitionsWithLeases").u64(partitions).field("totalBatchSize").u64(messages);
-    json.field("totalAcked").u64(0).raw("}");
-    truncation::flag(json, "leasesTruncated", busy.truncated || busy.walked > wide(LEASED_MAX));
-    Ok(())
+    let totals = LeaseTotals {
+        active: partitions,
+        partitions_with_leases: partitions,
+        total_batch_size: messages,
+        total_acked: 0,
+    };
+    Ok((totals, busy.truncated || busy.walked > wide(LEASED_MAX)))
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LeaseTotals {
+    active: u64,
+    partitions_with_leases: u64,
+    total_batch_size: u64,
+    total_acked: u64,
 }
 
 /// Dead letters, and what most of the newest died of.
 async fn letters<A: Api>(
     call: &Call<'_, A>,
-    json: &mut Json,
     queue: Option<&str>,
     queues: &[QueueSummary],
-) -> Result<(), ApiError> {
+) -> Result<DeadLetterTotals, ApiError> {
     let query = DeadLetterQuery {
         tenant: call.tenant,
         queue: queue.map(str::to_owned),
@@ -204,42 +325,81 @@ async fn letters<A: Api>(
     reasons.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let counts = queues.iter().filter_map(|queue| queue.counts);
     let all: u64 = counts.map(|counts| counts.dead_letter).sum();
-    json.field("deadLetterQueue").raw("{").field("totalMessages").u64(all);
-    json.field("currentMessages").u64(all);
-    truncation::flag(
-        json,
-        "truncated",
-        page.total > page.rows.len() || reasons.len() > REASONS_MAX,
-    );
-    json.field("affectedPartitions").u64(wide(partitions.len())).field("topErrors").raw("[");
-    for (reason, count) in reasons.into_iter().take(REASONS_MAX) {
-        json.next().raw("{").field("error").string(reason).field("count").u64(count).raw("}");
-    }
-    json.raw("]}");
-    Ok(())
+    Ok(DeadLetterTotals {
+        total_messages: all,
+        current_messages: all,
+        truncated: page.total > page.rows.len() || reasons.len() > REASONS_MAX,
+        affected_partitions: partitions.len(),
+        top_errors: reasons
+            .into_iter()
+            .take(REASONS_MAX)
+            .map(|(error, count)| ErrorCount { error: error.to_owned(), count })
+            .collect(),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DeadLetterTotals {
+    total_messages: u64,
+    current_messages: u64,
+    #[serde(skip_serializing_if = "Not::not")]
+    truncated: bool,
+    affected_partitions: usize,
+    top_errors: Vec<ErrorCount>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ErrorCount {
+    error: String,
+    count: u64,
 }
 
 /// Nodes that have written a row a short time ago.
-pub(super) fn workers(json: &mut Json, range: Range, told: &[Told]) {
+pub(super) fn workers(range: Range, told: &[Told]) -> Vec<Worker<'_>> {
     let since = Micros(range.to.0 - i64::from(RECENT_MINUTES.max(range.width)) * 60_000_000);
-    json.field("workers").raw("[");
-    for Told { server, rows, .. } in told {
-        let Some((_, row)) = rows.last().filter(|(minute, _)| history::at(*minute) >= since) else {
-            continue;
-        };
-        json.next().raw("{").field("hostname").string(server).field("workerId").u64(0);
-        loop_lag(json, row);
-        for name in ["freeSlots", "dbConnections", "jobQueueSize"] {
-            json.field(name).null();
-        }
-        let messages = [Count::PushMessages, Count::PopMessages, Count::AckMessages];
-        let messages = messages.map(|count| row.count(count)).into_iter().sum();
-        json.field("messagesProcessed").u64(messages).raw("}");
-    }
-    json.raw("]");
+    let workers = told.iter().filter_map(|Told { server, rows, .. }| {
+        let (_, row) = rows.last().filter(|(minute, _)| history::at(*minute) >= since)?;
+        Some(Worker {
+            hostname: server,
+            worker_id: 0,
+            loop_lag: loop_lag(row),
+            free_slots: Null,
+            db_connections: Null,
+            job_queue_size: Null,
+            messages_processed: row.count(Count::PushMessages)
+                + row.count(Count::PopMessages)
+                + row.count(Count::AckMessages),
+        })
+    });
+    workers.collect()
 }
 
-/// One queue with its partitions.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Worker<'a> {
+    hostname: &'a str,
+    worker_id: u64,
+    #[serde(flatten)]
+    loop_lag: LoopLag,
+    free_slots: Null,
+    db_connections: Null,
+    job_queue_size: Null,
+    messages_processed: u64,
+}
+
+/// One queue with its partitions, in the words of older clients.
+#[utoipa::path(
+    get, path = "/api/v1/status/queues/{queue}", tag = "queues",
+    params(
+        ("limit" = Option<i64>, Query, description = "partitions to list, 1 to 10,000; by default as many as fit in 16 MiB. Totals cover all partitions"),
+        ("includePartitions" = Option<bool>, Query, description = "false returns only the totals"),
+    ),
+    responses(
+        (status = 200, body = QueueStatusResponse<'static>, description = "the queue"),
+        (status = 404, body = ErrorResponse, description = "not there"),
+    ),
+)]
 pub(crate) async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     let is_listed = call.query.boolean("includePartitions")?.unwrap_or(true);
     let limit = if is_listed { truncation::limit(call, call.options.partitions_max)? } else { 0 };
@@ -248,32 +408,97 @@ pub(crate) async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Result<A
     let queue = &detail.summary;
     let bytes = 1024 + detail.partitions.len() * 640;
     let room = call.room(wide(bytes)).await?;
-    let mut json = Json::with_capacity(bytes);
-    json.raw("{").field("queue").raw("{").field("id").uuid(&queue.id);
-    json.field("name").string(&queue.name).field("namespace").string(&queue.options.namespace);
-    json.field("task").string(&queue.options.task);
-    json.field("priority")
-        .i64(queue.options.priority.into())
-        .field("createdAt")
-        .iso6(queue.created);
-    options(json.field("config"), &queue.options).raw("}").field("partitions").raw("[");
-    for row in &detail.partitions {
-        queues::partition(&mut json, row);
-    }
-    truncation::flag(json.raw("]"), "partitionsTruncated", is_listed && detail.truncated);
-    json.field("statsAge").u64(totals.age_seconds).field("totals").raw("{");
-    json.field("partitions").u64(queue.partitions).field("consumed").u64(totals.consumed);
-    counts_net(json.field("messages"), &queue.counts.unwrap_or_default()).raw("}}");
-    Ok(error::ok_in(room, json))
+    let response = QueueStatusResponse {
+        queue: QueueIdentity {
+            id: Id(queue.id),
+            name: &queue.name,
+            namespace: &queue.options.namespace,
+            task: &queue.options.task,
+            priority: queue.options.priority,
+            created_at: TimeMicros(queue.created),
+            config: options(&queue.options),
+        },
+        partitions: detail.partitions.iter().map(queues::partition).collect(),
+        partitions_truncated: is_listed && detail.truncated,
+        stats_age: totals.age_seconds,
+        totals: QueueStatusTotals {
+            partitions: queue.partitions,
+            consumed: totals.consumed,
+            messages: counts_net(&queue.counts.unwrap_or_default()),
+        },
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueStatusResponse<'a> {
+    queue: QueueIdentity<'a>,
+    partitions: Vec<PartitionRow<'a>>,
+    #[serde(skip_serializing_if = "Not::not")]
+    partitions_truncated: bool,
+    stats_age: u64,
+    totals: QueueStatusTotals,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueIdentity<'a> {
+    id: Id,
+    name: &'a str,
+    namespace: &'a str,
+    task: &'a str,
+    priority: i32,
+    created_at: TimeMicros,
+    config: Options<'a>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct QueueStatusTotals {
+    partitions: u64,
+    consumed: u64,
+    messages: QueueCounts,
 }
 
 /// How many messages there are, as a series of one point.
+#[utoipa::path(
+    get, path = "/api/v1/status/analytics", tag = "queues",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+    ),
+    responses((status = 200, body = StatusAnalyticsResponse, description = "now")),
+)]
 pub(crate) async fn analytics<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let view = call.api()?.overview(call.tenant).await?;
-    let mut json = Json::new();
-    json.raw("{").field("dataPoints").raw("[{").field("timestamp").iso6(view.now);
-    json.field("messages").u64(view.counts.total).raw("}]").field("interval").string("hour");
-    json.field("from").iso6(range.from).field("to").iso6(range.to).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&StatusAnalyticsResponse {
+        data_points: vec![DataPoint {
+            timestamp: TimeMicros(view.now),
+            messages: view.counts.total,
+        }],
+        interval: "hour",
+        from: TimeMicros(range.from),
+        to: TimeMicros(range.to),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StatusAnalyticsResponse {
+    data_points: Vec<DataPoint>,
+    interval: &'static str,
+    from: TimeMicros,
+    to: TimeMicros,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DataPoint {
+    timestamp: TimeMicros,
+    messages: u64,
+}
+
+/// CPU time as a percentage of the time that a row covers.
+pub(super) fn cpu_percent(row: &Row, used_us: u64) -> Decimal {
+    Decimal::ratio(used_us.saturating_mul(100), row.count(Count::SampledMs).saturating_mul(1000))
 }

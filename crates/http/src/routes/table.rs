@@ -11,7 +11,7 @@ use Effect::{Changes, Reads};
 use Level::{Admin, Public, ReadOnly, ReadWrite, WriteOnly};
 
 /// What a route does; the names of its path come beside it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Op {
     Push,
     PopQueue,

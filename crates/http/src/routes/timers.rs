@@ -7,13 +7,15 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use queen_api::{Api, CallError, TimerAction, TimerOp, TimerQuery, TimerResult, TimerRow};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use self::read::TimerOps;
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::routes::Op;
-use crate::routes::shared::wide;
+use crate::routes::schemas::{ErrorResponse, TimerRequest};
+use crate::wire::{self, Id, Null, TimeMicros};
 
 const PAGE_ROWS: i64 = 100;
 const PAGE_ROWS_MAX: i64 = 1000;
@@ -25,7 +27,28 @@ pub(crate) fn is_about(op: Op) -> bool {
     matches!(op, Op::Timers | Op::TimerDelete | Op::Timer | Op::TimerPage)
 }
 
-/// Carries out the operations of a body.
+/// Sets timers and takes them back.
+///
+/// A timer is a message that is pushed later, by the entry that removes it: once, whatever happens. `payload` is the
+/// message's JSON in base64 (anything else comes as `{"_raw_b64": …}`), `delayMs` counts from the broker's time, and the
+/// message is poppable not before. One `timerKey` is one timer of its queue: setting it again replaces it. `absent` means
+/// that none is pending, perhaps because it was pushed. A timer outlives its queue, and makes it again when it is due.
+/// Messages come in the order in which they are due; of hundreds that are due at once, in the order in which they were set.
+/// While the disk is full timers wait. What one call sets has at most `QUEEN_RAFT_ENTRY_MAX_BYTES`.
+///
+/// ```json
+/// [{"op":"schedule","queue":"reminders","timerKey":"order-17","delayMs":60000,"txn":"remind-17","payload":"eyJvcmRlciI6MTd9"}]
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/timers", tag = "timers",
+    request_body = TimerRequest<'static>,
+    responses(
+        (status = 200, body = TimersResponse<'static>, description = "one element per operation in order"),
+        (status = 400, body = ErrorResponse, description = "an operation that cannot be meant: `reason` says which way"),
+        (status = 403, body = ErrorResponse, description = "due further away than `QUEEN_TIMERS_MAX_HORIZON_S`"),
+        (status = 413, body = ErrorResponse, description = "a payload or a name that is too long"),
+    ),
+)]
 pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let ops = read::call(body, call.options.timers);
     // What is wrong with one that is set refuses the cancels beside it as well.
@@ -38,21 +61,25 @@ pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answ
         counted.map_err(|error| if has_cancels() { error.hinting_at_cancels() } else { error })?;
     }
     call.some_room().await?;
-    let mut json = Json::new();
-    json.raw("{").field("results").raw("[");
+    let mut results = Vec::new();
     if !ops.is_empty() {
         let cancels = ops.iter().any(|op| op.action == TimerAction::Cancel);
-        let results = call.api()?.timers(call.tenant, ops, call.request, call.deadline()).await;
-        let results = results.map_err(|error| refused(error, cancels))?;
-        for (name, result) in names.iter().zip(&results) {
-            json.next().raw("{");
-            result_fields(&mut json, name, result);
-            json.raw("}");
-        }
+        let done = call.api()?.timers(call.tenant, ops, call.request, call.deadline()).await;
+        results = done.map_err(|error| refused(error, cancels))?;
     }
-    json.raw("]}");
-    let room = call.room_for_done(wide(json.as_slice().len())).await;
-    Ok(error::ok_in(room, json))
+    let response = TimersResponse {
+        results: names
+            .iter()
+            .zip(&results)
+            .map(|(name, result)| result_fields(name, result))
+            .collect(),
+    };
+    call.respond_done(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TimersResponse<'a> {
+    results: Vec<TimerOperationResult<'a>>,
 }
 
 /// Cancels share the fate of what is set beside them: whoever is refused for that is told where they do not.
@@ -63,7 +90,12 @@ fn refused(error: CallError, cancels: bool) -> ApiError {
     if cancels && is_for_sets { error.hinting_at_cancels() } else { error }
 }
 
-/// Takes a timer back. The client calls this route because nothing ever refuses it.
+/// Takes a timer back.
+#[utoipa::path(
+    delete, path = "/api/v1/timers/{queue}/{*key}", tag = "timers",
+    params(("txn" = Option<String>, Query, description = "shown again when there is no such timer")),
+    responses((status = 200, body = TimerOperationResult<'static>, description = "whether one was pending")),
+)]
 pub(crate) async fn cancel<A: Api>(
     call: &Call<'_, A>,
     queue: String,
@@ -74,38 +106,49 @@ pub(crate) async fn cancel<A: Api>(
     let ops = vec![TimerOp { queue, key, action: TimerAction::Cancel }];
     let results = call.api()?.timers(call.tenant, ops, call.request, call.deadline()).await?;
     let result = results.first().ok_or_else(ApiError::panicked)?;
-    let mut json = Json::new();
-    json.raw("{");
-    result_fields(&mut json, &name, result);
-    json.raw("}");
-    Ok(error::ok(json))
+    wire::ok(&result_fields(&name, result))
 }
 
-/// Shows a timer.
+/// Shows a timer and its payload.
+#[utoipa::path(
+    get, path = "/api/v1/timers/{queue}/{*key}", tag = "timers",
+    responses((status = 200, body = TimerResponse<'static>, description = "a TimerRow with its `payload` in base64, or none")),
+)]
 pub(crate) async fn peek<A: Api>(
     call: &Call<'_, A>,
     queue: String,
     key: String,
 ) -> Result<Answer, ApiError> {
     let found = call.api()?.timer(call.tenant, queue.clone(), key.clone()).await?;
-    let mut json = Json::new();
-    json.raw("{").field("found").bool(found.is_some());
-    match &found {
-        None => {
-            json.field("queue").string(&queue).field("timerKey").string(&key);
-        }
+    let response = match &found {
+        None => TimerResponse::Absent(TimerAbsent { found: false, queue: &queue, timer_key: &key }),
         Some(row) => {
-            fields(&mut json, &queue, row);
             let payload = row.payload.as_deref().unwrap_or_default();
-            match raw_of(row, payload) {
-                Some(encoded) => json.field("payload").string(encoded),
-                None => json.field("payload").string(&STANDARD.encode(payload)),
-            };
+            TimerResponse::Found(TimerFound {
+                found: true,
+                timer: fields(&queue, row),
+                payload: raw_of(row, payload)
+                    .map_or_else(|| STANDARD.encode(payload), str::to_owned),
+            })
         }
-    }
-    json.raw("}");
-    let room = call.room_for_done(wide(json.as_slice().len())).await;
-    Ok(error::ok_in(room, json))
+    };
+    call.respond_done(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TimerAbsent<'a> {
+    found: bool,
+    queue: &'a str,
+    timer_key: &'a str,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TimerFound<'a> {
+    found: bool,
+    #[serde(flatten)]
+    timer: Timer<'a>,
+    payload: String,
 }
 
 /// What was given in base64 and is no JSON, as it was given.
@@ -114,7 +157,20 @@ fn raw_of<'a>(row: &TimerRow, payload: &'a [u8]) -> Option<&'a str> {
     text.strip_prefix("{\"_raw_b64\":\"")?.strip_suffix("\"}")
 }
 
-/// Shows a page of a queue's timers, or how many there are.
+/// Shows the timers of a queue in the order of their keys, or counts them.
+#[utoipa::path(
+    get, path = "/api/v1/timers/{queue}", tag = "timers",
+    params(
+        ("after" = Option<String>, Query, description = "only keys above this one"),
+        ("limit" = Option<i64>, Query, description = "timers at most, 1 to 1000, 100 by default"),
+        ("mode" = Option<String>, Query, description = "`count` counts instead"),
+        ("prefix" = Option<String>, Query, description = "what the counted keys begin with, at most 128 bytes"),
+    ),
+    responses(
+        (status = 200, body = TimerListResponse<'static>, description = "a page, or the count"),
+        (status = 400, body = ErrorResponse, description = "parameters that cannot be meant"),
+    ),
+)]
 pub(crate) async fn page<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     match call.query.text("mode")?.as_deref() {
         None => {}
@@ -134,18 +190,21 @@ pub(crate) async fn page<A: Api>(call: &Call<'_, A>, queue: String) -> Result<An
     let limit = usize::try_from(limit).unwrap_or(1);
     let query = TimerQuery { tenant: call.tenant, queue: queue.clone(), after, limit };
     let page = call.api()?.timer_page(query).await?;
-    let mut json = Json::new();
-    json.raw("{").field("rows").raw("[");
-    for row in &page.rows {
-        json.next().raw("{");
-        fields(&mut json, &queue, row);
-        json.raw("}");
-    }
-    json.raw("]").field("truncated").bool(page.is_cut);
-    let last = page.rows.last().filter(|_| page.is_cut);
-    json.field("nextAfter").option(last, |json, row| json.string(&row.key)).raw("}");
-    let room = call.room_for_done(wide(json.as_slice().len())).await;
-    Ok(error::ok_in(room, json))
+    let response = TimerListResponse::Page(TimerList {
+        rows: page.rows.iter().map(|row| fields(&queue, row)).collect(),
+        truncated: page.is_cut,
+        next_after: page.rows.last().filter(|_| page.is_cut).map(|row| &*row.key),
+    });
+    call.respond_done(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TimerList<'a> {
+    rows: Vec<Timer<'a>>,
+    truncated: bool,
+    #[schema(required)]
+    next_after: Option<&'a str>,
 }
 
 async fn count<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
@@ -169,10 +228,14 @@ async fn count<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiE
         Some(prefix) => prefix.to_owned(),
     };
     let count = call.api()?.timer_count(call.tenant, queue.clone(), prefix.clone()).await?;
-    let mut json = Json::new();
-    json.raw("{").field("count").u64(count);
-    json.field("queue").string(&queue).field("prefix").string(&prefix).raw("}");
-    Ok(error::ok(json))
+    wire::ok(&TimerListResponse::Count(TimerCount { count, queue, prefix }))
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TimerCount {
+    count: u64,
+    queue: String,
+    prefix: String,
 }
 
 /// What the results about timers are called.
@@ -200,32 +263,107 @@ pub(crate) fn named(mut ops: TimerOps, sub: Option<&str>) -> (Vec<TimerOp>, Vec<
 }
 
 /// The fields of one result.
-pub(crate) fn result_fields(json: &mut Json, name: &Name, result: &TimerResult) {
-    let status = match result {
-        TimerResult::Set { is_new: true, .. } => "scheduled",
-        TimerResult::Set { is_new: false, .. } => "rescheduled",
-        TimerResult::Cancelled { .. } => "cancelled",
-        TimerResult::Absent => "absent",
+pub(crate) fn result_fields<'a>(
+    name: &'a Name,
+    result: &'a TimerResult,
+) -> TimerOperationResult<'a> {
+    let (id, due) = match result {
+        TimerResult::Set { id, due, .. } => (Some(*id), Some(*due)),
+        _ => (None, None),
     };
-    json.field("ok").bool(*result != TimerResult::Absent).field("status").string(status);
-    json.field("queue").string(&name.queue).field("timerKey").string(&name.key);
-    let txn = match result {
-        TimerResult::Cancelled { transaction_id } => Some(transaction_id.as_str()),
-        _ => name.txn.as_deref(),
-    };
-    json.field("txn").option(txn, Json::string);
-    if let TimerResult::Set { id, due, .. } = result {
-        json.field("messageId").uuid(id).field("deliverAt").iso6(*due);
+    TimerOperationResult {
+        ok: *result != TimerResult::Absent,
+        status: match result {
+            TimerResult::Set { is_new: true, .. } => TimerStatus::Scheduled,
+            TimerResult::Set { is_new: false, .. } => TimerStatus::Rescheduled,
+            TimerResult::Cancelled { .. } => TimerStatus::Cancelled,
+            TimerResult::Absent => TimerStatus::Absent,
+        },
+        queue: &name.queue,
+        timer_key: &name.key,
+        txn: match result {
+            TimerResult::Cancelled { transaction_id } => Some(transaction_id),
+            _ => name.txn.as_deref(),
+        },
+        message_id: id.map(Id),
+        deliver_at: due.map(TimeMicros),
     }
 }
 
-fn fields(json: &mut Json, queue: &str, row: &TimerRow) {
-    json.field("queue").string(queue).field("timerKey").string(&row.key);
-    json.field("partition").string(&row.partition).field("deliverAt").iso6(row.due);
-    json.field("txn").string(&row.transaction_id).field("messageId").uuid(&row.id);
-    json.field("payloadZstd").bool(false).field("encrypted").bool(row.encrypted);
-    json.field("producerSub").option(row.producer_sub.as_deref(), Json::string);
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TimerOperationResult<'a> {
+    ok: bool,
+    status: TimerStatus,
+    queue: &'a str,
+    timer_key: &'a str,
+    #[schema(required)]
+    txn: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message_id: Option<Id>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deliver_at: Option<TimeMicros>,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum TimerStatus {
+    Scheduled,
+    Rescheduled,
+    Cancelled,
+    Absent,
+}
+
+fn fields<'a>(queue: &'a str, row: &'a TimerRow) -> Timer<'a> {
     // A message is pushed by the entry that removes its timer: nothing is ever tried, or held.
-    json.field("attempts").u64(0).field("lastError").null().field("claimed").bool(false);
-    json.field("createdAt").iso6(row.created).field("updatedAt").iso6(row.updated);
+    Timer {
+        queue,
+        timer_key: &row.key,
+        partition: &row.partition,
+        deliver_at: TimeMicros(row.due),
+        txn: &row.transaction_id,
+        message_id: Id(row.id),
+        payload_zstd: false,
+        encrypted: row.encrypted,
+        producer_sub: row.producer_sub.as_deref(),
+        attempts: 0,
+        last_error: Null,
+        claimed: false,
+        created_at: TimeMicros(row.created),
+        updated_at: TimeMicros(row.updated),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Timer<'a> {
+    queue: &'a str,
+    timer_key: &'a str,
+    partition: &'a str,
+    deliver_at: TimeMicros,
+    txn: &'a str,
+    message_id: Id,
+    payload_zstd: bool,
+    encrypted: bool,
+    #[schema(required)]
+    producer_sub: Option<&'a str>,
+    attempts: u64,
+    last_error: Null,
+    claimed: bool,
+    created_at: TimeMicros,
+    updated_at: TimeMicros,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum TimerResponse<'a> {
+    Found(TimerFound<'a>),
+    Absent(TimerAbsent<'a>),
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum TimerListResponse<'a> {
+    Page(TimerList<'a>),
+    Count(TimerCount),
 }

@@ -6,15 +6,20 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::{Api, PartitionRef, Trace, TracePage, TraceQuery, TracesOf};
 use queen_record::ids::{Micros, PartitionId, Uuid};
+use serde::Serialize;
 use serde::de::MapAccess;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
+use super::shared::pagination;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::json::Json;
-use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
+use crate::read::{self, Fields, List, Name, Object, Raw, Text, unknown};
 use crate::routes::messages::partition_ref;
 use crate::routes::push::filled;
-use crate::routes::shared::wide;
+use crate::routes::schemas::ErrorResponse;
+use crate::routes::shared::{Pagination, wide};
+use crate::wire::{self, Id, Null, Payload, TimeMicros};
 
 const PAGE_TRACES: i64 = 200;
 const PAGE_NAMES: i64 = 100;
@@ -26,13 +31,25 @@ const NAMES_MAX: usize = 64;
 /// Bytes of a trace's element at most, its fields aside.
 const ELEMENT_JSON_MAX: u64 = 640;
 
-/// Stores a trace.
+/// Notes something about a message.
+///
+/// A trace is what an application says about a message: it can be found by the message and by each of its names, and is
+/// kept for `QUEEN_RAFT_TRACE_RETENTION_S`. The message need not exist, its partition must.
+#[utoipa::path(
+    post, path = "/api/v1/traces", tag = "traces",
+    request_body = TraceRequest<'static>,
+    responses(
+        (status = 201, body = TraceCreated, description = "it is stored"),
+        (status = 400, body = ErrorResponse, description = "`transactionId` is missing, or a field cannot be meant"),
+        (status = 404, body = ErrorResponse, description = "no such partition"),
+    ),
+)]
 pub(crate) async fn post<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     if body.len() > TRACE_BYTES_MAX {
         let text = format!("a trace of {} bytes; {TRACE_BYTES_MAX} are the most", body.len());
         return Err(ApiError::too_large(text));
     }
-    let given = read::body::<Object<Given<'_>>>(body)?.0;
+    let given = read::body::<Object<TraceRequest<'_>>>(body)?.0;
     let transaction_id = filled(given.transaction_id.as_ref());
     let transaction_id =
         transaction_id.ok_or_else(|| ApiError::bad_request("transactionId is required"))?;
@@ -51,12 +68,25 @@ pub(crate) async fn post<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answ
         names,
     };
     api.trace(trace, call.request, call.deadline()).await?;
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("traceId").uuid(&id).raw("}");
-    Ok(error::json(StatusCode::CREATED, json))
+    wire::with_status(StatusCode::CREATED, &TraceCreated { success: true, trace_id: Id(id) })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TraceCreated {
+    success: bool,
+    trace_id: Id,
 }
 
 /// Shows the traces of a message.
+#[utoipa::path(
+    get, path = "/api/v1/traces/{partition}/{*transactionId}", tag = "traces",
+    params(
+        ("limit" = Option<i64>, Query, description = "traces at most, 1 to 1000, 200 by default"),
+        ("offset" = Option<i64>, Query, description = "traces that are passed over"),
+    ),
+    responses((status = 200, body = TracesResponse<'static>, description = "newest first")),
+)]
 pub(crate) async fn of_message<A: Api>(
     call: &Call<'_, A>,
     partition: &str,
@@ -71,6 +101,14 @@ pub(crate) async fn of_message<A: Api>(
 }
 
 /// Shows the traces that have a name.
+#[utoipa::path(
+    get, path = "/api/v1/traces/by-name/{*name}", tag = "traces",
+    params(
+        ("limit" = Option<i64>, Query, description = "traces at most, 1 to 1000, 200 by default"),
+        ("offset" = Option<i64>, Query, description = "traces that are passed over"),
+    ),
+    responses((status = 200, body = TracesResponse<'static>, description = "newest first")),
+)]
 pub(crate) async fn of_name<A: Api>(call: &Call<'_, A>, name: String) -> Result<Answer, ApiError> {
     page(call, Some(TracesOf::Name(name))).await
 }
@@ -95,62 +133,107 @@ async fn page<A: Api>(call: &Call<'_, A>, of: Option<TracesOf>) -> Result<Answer
     // Most fields stand twice in a trace, and each trace twice in the answer.
     let bytes = page.rows.iter().map(|(body, _)| 4 * (ELEMENT_JSON_MAX + wide(body.len())));
     let room = call.mirror_room(bytes.sum()).await?;
-    let mut list = Json::new();
-    list.raw("[");
+    let mut stored = Vec::new();
     for (body, created) in &page.rows {
-        let stored = crate::warning::muted(|| serde_json::from_slice::<Object<Given<'_>>>(body));
-        let stored = stored.map_err(|_| ApiError::panicked())?.0;
-        stored.show(list.next(), *created);
+        let trace =
+            crate::warning::muted(|| serde_json::from_slice::<Object<TraceRequest<'_>>>(body));
+        stored.push((trace.map_err(|_| ApiError::panicked())?.0, *created));
     }
-    list.raw("]");
-    let mut json = Json::with_capacity(2 * list.as_slice().len() + 128);
-    json.raw("{").field("traces").verbatim(list.as_slice());
-    json.field("events").verbatim(list.as_slice());
-    pagination(&mut json, page.total, (limit, offset));
-    Ok(error::ok_in(room, json))
+    let traces: Vec<_> = stored.iter().map(|(trace, created)| trace.show(*created)).collect();
+    let response = TracesResponse {
+        traces: &traces,
+        events: &traces,
+        total: page.total,
+        pagination: pagination(limit, offset),
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TracesResponse<'a> {
+    traces: &'a [TraceRow<'a>],
+    events: &'a [TraceRow<'a>],
+    total: usize,
+    pagination: Pagination,
 }
 
 /// Shows the names that traces have.
+///
+/// `message_count` is null for a name with more traces than one answer looks through.
+#[utoipa::path(
+    get, path = "/api/v1/traces/names", tag = "traces",
+    params(
+        ("limit" = Option<i64>, Query, description = "names at most, 1 to 1000, 100 by default"),
+        ("offset" = Option<i64>, Query, description = "names that are passed over"),
+    ),
+    responses((status = 200, body = TraceNamesResponse<'static>, description = "in the order of their bytes")),
+)]
 pub(crate) async fn names<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let (limit, offset) = window(call, PAGE_NAMES)?;
     let names = call.api()?.trace_names(call.tenant, offset, limit).await?;
-    let mut json = Json::new();
-    json.raw("{").field("trace_names").raw("[");
-    for row in &names.rows {
-        json.next().raw("{").field("trace_name").string(&row.name);
-        json.field("trace_count").u64(wide(row.traces)).field("message_count");
-        json.option(row.messages.as_ref(), |json, count| json.u64(wide(*count)));
-        json.field("last_seen").iso6(row.last).raw("}");
-    }
-    json.raw("]");
-    pagination(&mut json, names.total, (limit, offset));
-    let room = call.room_for_done(wide(json.as_slice().len())).await;
-    Ok(error::ok_in(room, json))
+    let response = TraceNamesResponse {
+        trace_names: names
+            .rows
+            .iter()
+            .map(|row| TraceNameRow {
+                trace_name: &row.name,
+                trace_count: row.traces,
+                message_count: row.messages,
+                last_seen: TimeMicros(row.last),
+            })
+            .collect(),
+        total: names.total,
+        pagination: pagination(limit, offset),
+    };
+    call.respond_done(&response).await
 }
 
-fn pagination(json: &mut Json, total: usize, (limit, offset): (usize, usize)) {
-    json.field("total").u64(wide(total)).field("pagination").raw("{");
-    json.field("limit").u64(wide(limit)).field("offset").u64(wide(offset)).raw("}}");
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TraceNamesResponse<'a> {
+    trace_names: Vec<TraceNameRow<'a>>,
+    total: usize,
+    pagination: Pagination,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TraceNameRow<'a> {
+    trace_name: &'a str,
+    trace_count: usize,
+    #[schema(required)]
+    message_count: Option<usize>,
+    last_seen: TimeMicros,
 }
 
 /// A trace as a request gives it, and as it is stored.
-#[derive(Debug, Default)]
-struct Given<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct TraceRequest<'a> {
+    #[serde(rename = "transactionId")]
+    #[schema(value_type = String)]
     transaction_id: Option<Text<'a>>,
+    #[serde(rename = "partitionId")]
+    #[schema(value_type = Name<'static>)]
     partition_id: Option<Raw<'a>>,
     data: Option<Raw<'a>>,
+    #[serde(rename = "consumerGroup")]
     group: Option<Text<'a>>,
+    #[serde(rename = "traceNames")]
+    #[schema(value_type = Option<Vec<String>>)]
     names: Option<List<Text<'a>, { NAMES_MAX + 1 }>>,
+    #[serde(rename = "eventType")]
     event: Option<Text<'a>>,
+    #[serde(rename = "traceId")]
     trace_id: Option<Text<'a>>,
+    #[serde(rename = "messageId")]
     message_id: Option<Text<'a>>,
     worker: Option<Text<'a>>,
     /// Only in stored ones.
+    #[serde(skip)]
     queue: Option<Text<'a>>,
+    #[serde(skip)]
     partition: Option<Text<'a>>,
 }
 
-impl<'de> Fields<'de> for Given<'de> {
+impl<'de> Fields<'de> for TraceRequest<'de> {
     const NAME: &'static str = "a trace: an object with \"transactionId\" and \"partitionId\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -172,7 +255,7 @@ impl<'de> Fields<'de> for Given<'de> {
     }
 }
 
-impl Given<'_> {
+impl TraceRequest<'_> {
     fn partition(&self) -> Option<PartitionRef> {
         let raw = self.partition_id?.0;
         let text = serde_json::from_str::<Text<'_>>(raw).map_or(raw.into(), |text| text.0);
@@ -217,33 +300,79 @@ impl Given<'_> {
     }
 
     /// Shows a stored one: every field in both spellings.
-    fn show(&self, json: &mut Json, created: Micros) {
-        json.raw("{");
-        let mut twice = |names: [&str; 2], text: Option<&Text<'_>>| {
-            for name in names {
-                json.field(name).option(text, |json, text| json.string(&text.0));
-            }
-        };
-        twice(["traceId", "trace_id"], self.trace_id.as_ref());
-        twice(["messageId", "message_id"], self.message_id.as_ref());
-        twice(["transactionId", "transaction_id"], self.transaction_id.as_ref());
-        twice(["consumerGroup", "consumer_group"], self.group.as_ref());
-        twice(["eventType", "event_type"], self.event.as_ref());
-        twice(["worker", "worker_id"], self.worker.as_ref());
-        let partition = self.partition_id.map_or("null", |partition| partition.0);
-        json.field("partitionId").raw(partition).field("partition_id").raw(partition);
-        json.field("createdAt").iso6(created).field("created_at").iso6(created);
-        for field in ["names", "trace_names"] {
-            json.field(field).raw("[");
-            for name in self.names.iter().flat_map(|names| &names.items) {
-                json.next().string(&name.0);
-            }
-            json.raw("]");
+    fn show(&self, created: Micros) -> TraceRow<'_> {
+        let partition = self.partition_id.map_or("null", |partition| partition.0).as_bytes();
+        let names = self.names.iter().flat_map(|names| &names.items).map(|name| &*name.0);
+        TraceRow {
+            trace_id_camel: filled(self.trace_id.as_ref()),
+            trace_id: filled(self.trace_id.as_ref()),
+            message_id_camel: filled(self.message_id.as_ref()),
+            message_id: filled(self.message_id.as_ref()),
+            transaction_id_camel: filled(self.transaction_id.as_ref()),
+            transaction_id: filled(self.transaction_id.as_ref()),
+            consumer_group_camel: filled(self.group.as_ref()),
+            consumer_group: filled(self.group.as_ref()),
+            event_type_camel: filled(self.event.as_ref()),
+            event_type: filled(self.event.as_ref()),
+            worker: filled(self.worker.as_ref()),
+            worker_id: filled(self.worker.as_ref()),
+            partition_id_camel: Payload(partition),
+            partition_id: Payload(partition),
+            created_at_camel: TimeMicros(created),
+            created_at: TimeMicros(created),
+            names: names.clone().collect(),
+            trace_names: names.collect(),
+            queue_name: filled(self.queue.as_ref()),
+            partition_name: self.partition.as_ref().map(|name| &*name.0),
+            data: Payload(self.data.map_or("null", |data| data.0).as_bytes()),
+            message_payload: Null,
         }
-        for (name, text) in [("queue_name", &self.queue), ("partition_name", &self.partition)] {
-            json.field(name).option(text.as_ref(), |json, text| json.string(&text.0));
-        }
-        json.field("data").raw(self.data.map_or("null", |data| data.0));
-        json.field("message_payload").null().raw("}");
     }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TraceRow<'a> {
+    #[serde(rename = "traceId")]
+    #[schema(required)]
+    trace_id_camel: Option<&'a str>,
+    #[schema(required)]
+    trace_id: Option<&'a str>,
+    #[serde(rename = "messageId")]
+    #[schema(required)]
+    message_id_camel: Option<&'a str>,
+    #[schema(required)]
+    message_id: Option<&'a str>,
+    #[serde(rename = "transactionId")]
+    #[schema(required)]
+    transaction_id_camel: Option<&'a str>,
+    #[schema(required)]
+    transaction_id: Option<&'a str>,
+    #[serde(rename = "consumerGroup")]
+    #[schema(required)]
+    consumer_group_camel: Option<&'a str>,
+    #[schema(required)]
+    consumer_group: Option<&'a str>,
+    #[serde(rename = "eventType")]
+    #[schema(required)]
+    event_type_camel: Option<&'a str>,
+    #[schema(required)]
+    event_type: Option<&'a str>,
+    #[schema(required)]
+    worker: Option<&'a str>,
+    #[schema(required)]
+    worker_id: Option<&'a str>,
+    #[serde(rename = "partitionId")]
+    partition_id_camel: Payload<'a>,
+    partition_id: Payload<'a>,
+    #[serde(rename = "createdAt")]
+    created_at_camel: TimeMicros,
+    created_at: TimeMicros,
+    names: Vec<&'a str>,
+    trace_names: Vec<&'a str>,
+    #[schema(required)]
+    queue_name: Option<&'a str>,
+    #[schema(required)]
+    partition_name: Option<&'a str>,
+    data: Payload<'a>,
+    message_payload: Null,
 }

@@ -14,14 +14,16 @@ use queen_api::{
 use queen_history::queues::QueueCount;
 use queen_record::ids::Uuid;
 
-use crate::app::Call;
 use crate::binary::BinaryTransaction;
 use crate::budget::Room;
+use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::kv::{self, KvOps};
+use crate::routes::schemas::{ErrorResponse, TransactionResponse};
 use crate::routes::shared::wide;
 use crate::routes::timers::{self, read::TimerOps};
+use crate::routes::transaction::body::TransactionRequest;
 pub(crate) use body::{Bundle, Shape};
 
 /// Bytes of an answer's element, names aside.
@@ -29,7 +31,34 @@ const ELEMENT_BYTES: usize = 150;
 /// Bytes of an answer's element at most, names aside.
 const ELEMENT_JSON_MAX: u64 = 320;
 
-/// Carries a transaction out.
+/// Acknowledges, pushes, sets positions and writes keys, all or nothing.
+///
+/// Decided in the order acks, pushes, positions; the first that fails rolls everything back, and nothing of it is visible,
+/// not for a moment. `reason` is then `rejected_ack`, `duplicate`, `queue_not_found`, `too_large`, `name_too_long` or
+/// `bad_request`. A transaction whose acks of a partition only name messages that were done before is refused as well
+/// (`rejected_ack`): so one that committed and is sent again pushes nothing twice, even while its lease lives.
+/// **`requiredLeases` demands nothing by itself**: an ack without `leaseId` takes the one lease id that the body names,
+/// when it names exactly one, and every ack that has a lease is checked against it. A `position` sets the offset that a
+/// group reads next, or forgets its place with `null`, and ends its lease there; its `metadata` is at most 4,096 bytes.
+/// `kv` and `timers` are operations as their own routes take them, done with the rest or not at all. At most 131,072 acks
+/// and pushes, 16,384 positions and an answer of 64 MiB: more is refused, 413 or 400, before any of it is done.
+///
+/// The binary form begins with `QTB1`: the JSON body without its pushes, and framed groups.
+///
+/// ```json
+/// {"operations":[
+/// {"type":"ack","transactionId":"order-7-paid","partitionId":"42","consumerGroup":"billing","leaseId":"01a0fcc5-7656-7000-8144-b8981abf548a"},
+/// {"type":"push","items":[{"queue":"receipts","partition":"c-1","transactionId":"r-7","payload":{"total":120.5}}]}]}
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/transaction", tag = "messages",
+    request_body(content((TransactionRequest<'static> = "application/json"), ("application/x-queen-push"))),
+    responses(
+        (status = 200, body = TransactionResponse<'static>, description = "the end of the transaction; look at success"),
+        (status = 400, body = ErrorResponse, description = "a part that cannot be meant"),
+        (status = 403, body = ErrorResponse, description = "`kv_disabled`, `timers_disabled`: switched off"),
+    ),
+)]
 pub(crate) async fn transaction<A: Api>(
     call: &Call<'_, A>,
     body: &Bytes,
@@ -158,7 +187,7 @@ fn rolled_back(id: &Uuid, rollback: &Rollback) -> Answer {
 fn key_refused(id: &Uuid, refused: &KvRefused, before: usize) -> Answer {
     let mut json = Json::new();
     json.raw("{").field("transactionId").uuid(id).field("success").bool(false);
-    kv::precondition(&mut json, refused, before + refused.at);
+    json.fields(&kv::precondition(refused, before + refused.at));
     let error = format!(
         "transaction rolled back: the condition of kv operation {} is lost: {}",
         refused.at,
@@ -231,7 +260,7 @@ impl Results {
             self.json.next().raw("{").field("index").u64(wide(self.index));
             self.index += 1;
             self.json.field("type").string("kv").field("opIndex").u64(wide(at));
-            kv::result_fields(&mut self.json, name, key, result);
+            self.json.fields(&kv::result_fields(name, key, result));
             self.json.raw("}");
         }
     }
@@ -241,7 +270,7 @@ impl Results {
             self.json.next().raw("{").field("index").u64(wide(self.index));
             self.index += 1;
             self.json.field("type").string("timer").field("opIndex").u64(wide(at));
-            timers::result_fields(&mut self.json, name, result);
+            self.json.fields(&timers::result_fields(name, result));
             self.json.raw("}");
         }
     }

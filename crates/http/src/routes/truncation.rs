@@ -1,12 +1,14 @@
 //! The `limit` of lists, and how a response says that it is incomplete.
 
 use std::collections::BTreeSet;
+use std::ops::Not;
 
 use hyper::header::HeaderValue;
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
+use crate::call::Call;
 use crate::error::{Answer, ApiError};
-use crate::json::Json;
 use crate::routes::shared::count;
 use crate::warning;
 
@@ -21,11 +23,6 @@ pub(super) fn limit<A>(call: &Call<'_, A>, default: usize) -> Result<usize, ApiE
     Ok(asked.map_or(default, |asked| warning::clamp("limit", asked, 1, LIMIT_MAX)))
 }
 
-/// Adds the field only if it is true.
-pub(super) fn flag<'j>(json: &'j mut Json, name: &str, truncated: bool) -> &'j mut Json {
-    if truncated { json.field(name).bool(true) } else { json }
-}
-
 /// For a response that is a bare array and so has no place for a field.
 pub(super) fn with_header(mut response: Answer, truncated: bool) -> Answer {
     if truncated {
@@ -35,20 +32,12 @@ pub(super) fn with_header(mut response: Answer, truncated: bool) -> Answer {
 }
 
 /// What is absent from a history that was gathered from all members.
-#[derive(Debug, Default)]
-pub(super) struct Gaps {
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub(crate) struct Gaps {
     /// Members that did not respond.
+    #[serde(rename = "nodesMissing")]
     pub(super) nodes: BTreeSet<u64>,
     /// Whether steps or queues were left out.
+    #[serde(skip_serializing_if = "Not::not")]
     pub(super) truncated: bool,
-}
-
-impl Gaps {
-    pub(super) fn show(&self, json: &mut Json) {
-        json.field("nodesMissing").raw("[");
-        for node in &self.nodes {
-            json.next().u64(*node);
-        }
-        flag(json.raw("]"), "truncated", self.truncated);
-    }
 }

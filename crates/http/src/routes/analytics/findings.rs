@@ -1,15 +1,18 @@
 //! What dead letters of a queue have in common, and which partitions are still written to.
 
 use std::collections::BTreeMap;
+use std::ops::Not;
 
 use queen_api::{Api, DeadLetter, DeadLetterQuery};
 use queen_record::ids::Uuid;
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::truncation;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::schemas::ErrorResponse;
 use crate::routes::wide;
+use crate::wire::{self, Decimal, TimeMicros};
 
 const LETTERS: i64 = 200;
 const LETTERS_MAX: i64 = 1000;
@@ -20,7 +23,18 @@ const ID_DIGITS: usize = 20;
 const QUEUES: i64 = 20;
 const QUEUES_MAX: i64 = 200;
 
-/// The newest dead letters of a queue by what they died of.
+/// What the newest dead letters of a queue died of.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/dlq-signatures", tag = "dead letters",
+    params(
+        ("queue" = Option<String>, Query, description = "the queue; required"),
+        ("limit" = Option<i64>, Query, description = "letters that are looked at: 200, at most 1000"),
+    ),
+    responses(
+        (status = 200, body = SignaturesResponse<'static>, description = "errors that differ only in numbers, ids and dates are one signature; the eight most frequent are shown"),
+        (status = 400, body = ErrorResponse, description = "a parameter is missing or means nothing"),
+    ),
+)]
 pub(crate) async fn signatures<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let queue = call.query.filled("queue")?;
     let queue = queue.ok_or_else(|| ApiError::bare_bad_request("queue is required"))?.into_owned();
@@ -35,41 +49,84 @@ pub(crate) async fn signatures<A: Api>(call: &Call<'_, A>) -> Result<Answer, Api
     let page = call.api()?.dead_letters(query).await?;
     let letters = &page.rows;
     let sample = wide(letters.len());
-    let mut json = Json::new();
-    json.raw("{").field("queue").string(&queue).field("rowsNow").u64(wide(page.total));
-    json.field("sample").u64(sample).field("retryCounts").raw("[");
-    for (retries, n) in counted(letters, |letter| letter.retries) {
-        json.next().raw("{").field("retries").u64(retries.into()).field("n").u64(n).raw("}");
-    }
-    json.raw("]").field("groups").raw("[");
-    for (group, n) in counted(letters, |letter| &*letter.group) {
-        json.next().raw("{").field("group").string(group).field("n").u64(n).raw("}");
-    }
     let failed = || letters.iter().map(|letter| letter.failed);
-    json.raw("]").field("oldest").option(failed().min(), Json::iso6);
-    json.field("newest").option(failed().max(), Json::iso6);
     let bytes: usize = letters.iter().map(|letter| letter.payload.len()).sum();
-    json.field("avgBytes").option(wide(bytes).checked_div(sample), |json, mean| json.u64(mean));
-    json.field("signatures").raw("[");
     let mut signatures = counted(letters, |letter| signature(&letter.error));
     signatures.sort_by_key(|(_, n)| std::cmp::Reverse(*n));
-    for (text, n) in signatures.iter().take(SIGNATURES_MAX) {
-        json.next().raw("{").field("text").string(text).field("n").u64(*n);
-        json.field("share").ratio(*n, sample).raw("}");
-    }
-    truncation::flag(json.raw("]"), "signaturesTruncated", signatures.len() > SIGNATURES_MAX);
-    json.field("byDay").raw("[");
     let day = |letter: &DeadLetter| {
         let mut text = Vec::new();
         crate::time::iso0(&mut text, letter.failed);
         text.truncate("2026-01-01".len());
         String::from_utf8(text).unwrap_or_default()
     };
-    for (day, n) in counted(letters, day) {
-        json.next().raw("{").field("day").string(&day).field("n").u64(n).raw("}");
-    }
-    json.raw("]}");
-    Ok(error::ok(json))
+    wire::ok(&SignaturesResponse {
+        queue,
+        rows_now: page.total,
+        sample,
+        retry_counts: counted(letters, |letter| letter.retries)
+            .into_iter()
+            .map(|(retries, n)| RetryCount { retries, n })
+            .collect(),
+        groups: counted(letters, |letter| &*letter.group)
+            .into_iter()
+            .map(|(group, n)| GroupCount { group, n })
+            .collect(),
+        oldest: failed().min().map(TimeMicros),
+        newest: failed().max().map(TimeMicros),
+        avg_bytes: wide(bytes).checked_div(sample),
+        signatures: signatures
+            .iter()
+            .take(SIGNATURES_MAX)
+            .map(|(text, n)| Signature { text, n: *n, share: Decimal::ratio(*n, sample) })
+            .collect(),
+        signatures_truncated: signatures.len() > SIGNATURES_MAX,
+        by_day: counted(letters, day).into_iter().map(|(day, n)| DayCount { day, n }).collect(),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SignaturesResponse<'a> {
+    queue: String,
+    rows_now: usize,
+    sample: u64,
+    retry_counts: Vec<RetryCount>,
+    groups: Vec<GroupCount<'a>>,
+    #[schema(required)]
+    oldest: Option<TimeMicros>,
+    #[schema(required)]
+    newest: Option<TimeMicros>,
+    #[schema(required)]
+    avg_bytes: Option<u64>,
+    signatures: Vec<Signature<'a>>,
+    #[serde(skip_serializing_if = "Not::not")]
+    signatures_truncated: bool,
+    by_day: Vec<DayCount>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RetryCount {
+    retries: u32,
+    n: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct GroupCount<'a> {
+    group: &'a str,
+    n: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Signature<'a> {
+    text: &'a str,
+    n: u64,
+    share: Decimal,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DayCount {
+    day: String,
+    n: u64,
 }
 
 /// How many there are of each, in the order of the keys.
@@ -138,7 +195,17 @@ fn is_date(text: &str) -> bool {
     })
 }
 
-/// Queues by how many of their partitions are still written to.
+/// How many partitions of each queue are still written to.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/partition-liveness", tag = "queues",
+    params(
+        ("queue" = Option<String>, Query, description = "only this queue"),
+        ("namespace" = Option<String>, Query, description = "only queues of this namespace"),
+        ("task" = Option<String>, Query, description = "only queues of this task"),
+        ("limit" = Option<i64>, Query, description = "queues that are shown: 20, at most 200"),
+    ),
+    responses((status = 200, body = PartitionLivenessResponse<'static>, description = "those with the most partitions first")),
+)]
 pub(crate) async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let [queue, namespace, task] =
         ["queue", "namespace", "task"].map(|name| call.query.filled(name));
@@ -153,29 +220,55 @@ pub(crate) async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiEr
     });
     let matching = rows.len();
     rows.truncate(usize::try_from(limit).unwrap_or(1));
-    let mut json = Json::new();
     // The oldest figure speaks for all.
-    let taken = rows.iter().map(|row| row.taken).min();
-    truncation::flag(json.raw("{"), "truncated", rows.len() < matching);
-    json.field("capturedAt").option(taken, Json::iso6).field("rows").raw("[");
-    for row in &rows {
-        json.next().raw("{").field("queue").string(&row.queue);
-        json.field("namespace").string(&row.namespace).field("task").string(&row.task);
-        for (name, count) in [
-            ("partitions", row.partitions),
-            ("live1h", row.live_hour),
-            ("live24h", row.live_day),
-            ("live7d", row.live_week),
-            ("created24h", row.made_day),
-            ("pending", row.pending),
-        ] {
-            json.field(name).u64(count);
-        }
-        json.field("oldestWriteAt").option(row.oldest_write, Json::iso6);
-        json.field("newestWriteAt").option(row.newest_write, Json::iso6).raw("}");
-    }
-    json.raw("]}");
-    Ok(error::ok(json))
+    wire::ok(&PartitionLivenessResponse {
+        truncated: rows.len() < matching,
+        captured_at: rows.iter().map(|row| row.taken).min().map(TimeMicros),
+        rows: rows
+            .iter()
+            .map(|row| PartitionLiveness {
+                queue: &row.queue,
+                namespace: &row.namespace,
+                task: &row.task,
+                partitions: row.partitions,
+                live1h: row.live_hour,
+                live24h: row.live_day,
+                live7d: row.live_week,
+                created24h: row.made_day,
+                pending: row.pending,
+                oldest_write_at: row.oldest_write.map(TimeMicros),
+                newest_write_at: row.newest_write.map(TimeMicros),
+            })
+            .collect(),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PartitionLivenessResponse<'a> {
+    #[serde(skip_serializing_if = "Not::not")]
+    truncated: bool,
+    #[schema(required)]
+    captured_at: Option<TimeMicros>,
+    rows: Vec<PartitionLiveness<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PartitionLiveness<'a> {
+    queue: &'a str,
+    namespace: &'a str,
+    task: &'a str,
+    partitions: u64,
+    live1h: u64,
+    live24h: u64,
+    live7d: u64,
+    created24h: u64,
+    pending: u64,
+    #[schema(required)]
+    oldest_write_at: Option<TimeMicros>,
+    #[schema(required)]
+    newest_write_at: Option<TimeMicros>,
 }
 
 #[cfg(test)]

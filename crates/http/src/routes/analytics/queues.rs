@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::Api;
 use queen_history::queues::{QueueCount, QueueRow};
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
 use crate::routes::analytics::workload::{GroupBy, Labels};
-use crate::routes::history::{self, QueueStep, QueuesTold, Range};
+use crate::routes::history::{self, Period, QueueStep, QueuesTold, Range};
+use crate::routes::schemas::ErrorResponse;
 use crate::routes::truncation::{self, Gaps};
-use crate::routes::wide;
+use crate::wire::{Decimal, Null, TimeSeconds};
 
 /// The steps of all nodes as one, without the queues that are not asked for.
 pub(super) async fn steps<A: Api>(
@@ -45,12 +47,18 @@ async fn told<A: Api>(
 }
 
 /// Mean and longest time from push to delivery, ms; `null` where nothing was delivered.
-pub(super) fn lag(json: &mut Json, row: &QueueRow) {
-    let delivered = row.count(QueueCount::PopMessages);
-    let is_known = delivered > 0;
-    let mean = row.count(QueueCount::PopLagMs) / delivered.max(1);
-    json.field("avgLagMs").option(is_known.then_some(mean), |json, lag| json.u64(lag));
-    json.field("maxLagMs").option(is_known.then_some(row.lag_most_ms), |json, lag| json.u64(lag));
+pub(super) fn lag(row: &QueueRow) -> DeliveryLag {
+    let mean = row.count(QueueCount::PopLagMs).checked_div(row.count(QueueCount::PopMessages));
+    DeliveryLag { avg_lag_ms: mean, max_lag_ms: mean.map(|_| row.lag_most_ms) }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DeliveryLag {
+    #[schema(required)]
+    avg_lag_ms: Option<u64>,
+    #[schema(required)]
+    max_lag_ms: Option<u64>,
 }
 
 /// Pops that waited, on average.
@@ -58,118 +66,225 @@ pub(super) fn parked(row: &QueueRow) -> u64 {
     row.count(QueueCount::Parked) / row.count(QueueCount::Samples).max(1)
 }
 
-async fn done<A>(call: &Call<'_, A>, json: Json) -> Result<Answer, ApiError> {
-    let room = call.room(wide(json.as_slice().len())).await?;
-    Ok(error::ok_in(room, json))
-}
-
-/// Everything that was done with each queue.
+/// What was done with each queue over a time.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/queue-ops", tag = "queues",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("queue" = Option<String>, Query, description = "only this queue"),
+    ),
+    responses((status = 200, body = QueueOperationsResponse<'static>, description = "a row for each queue and step, oldest first")),
+)]
 pub(crate) async fn operations<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let (steps, gaps) = steps(call, range).await?;
-    let mut json = Json::new();
-    json.raw("{");
-    range.show(&mut json, steps.len());
-    gaps.show(&mut json);
-    json.field("series").raw("[");
-    let mut queues = BTreeSet::new();
+    let (mut series, mut queues) = (Vec::new(), BTreeSet::new());
     for (minute, rows) in &steps {
         for (queue, row) in rows {
-            queues.insert(queue);
-            json.next().raw("{").field("bucket").iso0(history::at(*minute));
-            json.field("queueName").string(queue);
-            counts(&mut json, row);
-            json.field("partitionCount").null();
-            lag(&mut json, row);
-            for (name, count) in [
-                ("pushPerSecond", QueueCount::PushMessages),
-                ("popPerSecond", QueueCount::PopMessages),
-                ("ackPerSecond", QueueCount::Consumed),
-                ("emptyPerSecond", QueueCount::PopEmpty),
-            ] {
-                json.field(name).ratio(row.count(count), range.seconds());
-            }
-            json.field("parkedCount").u64(parked(row)).raw("}");
+            queues.insert(queue.as_str());
+            series.push(QueueSample {
+                bucket: TimeSeconds(history::at(*minute)),
+                queue_name: queue,
+                operation_counts: counts(row),
+                partition_count: Null,
+                delivery_lag: lag(row),
+                push_per_second: Decimal::ratio(
+                    row.count(QueueCount::PushMessages),
+                    range.seconds(),
+                ),
+                pop_per_second: Decimal::ratio(row.count(QueueCount::PopMessages), range.seconds()),
+                ack_per_second: Decimal::ratio(row.count(QueueCount::Consumed), range.seconds()),
+                empty_per_second: Decimal::ratio(row.count(QueueCount::PopEmpty), range.seconds()),
+                parked_count: parked(row),
+            });
         }
     }
-    json.raw("]").field("queues").raw("[");
-    for queue in queues {
-        json.next().string(queue);
-    }
-    json.raw("]}");
-    done(call, json).await
+    let response =
+        QueueOperationsResponse { period: range.show(steps.len()), gaps, series, queues };
+    call.respond(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueSample<'a> {
+    bucket: TimeSeconds,
+    queue_name: &'a str,
+    #[serde(flatten)]
+    operation_counts: OperationCounts,
+    partition_count: Null,
+    #[serde(flatten)]
+    delivery_lag: DeliveryLag,
+    push_per_second: Decimal,
+    pop_per_second: Decimal,
+    ack_per_second: Decimal,
+    empty_per_second: Decimal,
+    parked_count: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct QueueOperationsResponse<'a> {
+    #[serde(flatten)]
+    period: Period,
+    #[serde(flatten)]
+    gaps: Gaps,
+    series: Vec<QueueSample<'a>>,
+    queues: BTreeSet<&'a str>,
 }
 
 /// The counts that a queue's steps and the sums of many have in common.
-pub(super) fn counts(json: &mut Json, row: &QueueRow) {
-    for (name, count) in [
-        ("pushRequests", QueueCount::PushRequests),
-        ("pushMessages", QueueCount::PushMessages),
-        ("popMessages", QueueCount::PopMessages),
-        ("popEmpty", QueueCount::PopEmpty),
-        ("ackRequests", QueueCount::AckRequests),
-        ("ackSuccess", QueueCount::Consumed),
-        ("ackFailed", QueueCount::AckFailed),
-        ("transactions", QueueCount::Transactions),
-        ("conflated", QueueCount::Conflated),
-        ("partitionsCreated", QueueCount::PartitionsMade),
-        ("partitionsDeleted", QueueCount::PartitionsGone),
-    ] {
-        json.field(name).u64(row.count(count));
+pub(super) fn counts(row: &QueueRow) -> OperationCounts {
+    OperationCounts {
+        push_requests: row.count(QueueCount::PushRequests),
+        push_messages: row.count(QueueCount::PushMessages),
+        pop_messages: row.count(QueueCount::PopMessages),
+        pop_empty: row.count(QueueCount::PopEmpty),
+        ack_requests: row.count(QueueCount::AckRequests),
+        ack_success: row.count(QueueCount::Consumed),
+        ack_failed: row.count(QueueCount::AckFailed),
+        transactions: row.count(QueueCount::Transactions),
+        conflated: row.count(QueueCount::Conflated),
+        partitions_created: row.count(QueueCount::PartitionsMade),
+        partitions_deleted: row.count(QueueCount::PartitionsGone),
     }
 }
 
-/// How long messages lay before they were delivered, newest first.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct OperationCounts {
+    push_requests: u64,
+    push_messages: u64,
+    pop_messages: u64,
+    pop_empty: u64,
+    ack_requests: u64,
+    ack_success: u64,
+    ack_failed: u64,
+    transactions: u64,
+    conflated: u64,
+    partitions_created: u64,
+    partitions_deleted: u64,
+}
+
+/// How long messages lay before they were delivered.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/queue-lag", tag = "queues",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("queue" = Option<String>, Query, description = "only this queue"),
+    ),
+    responses((status = 200, body = Vec<QueueLagSample<'static>>, description = "newest first, without steps in which nothing was delivered; an incomplete list has the header `Queen-Truncated: true`")),
+)]
 pub(crate) async fn lags<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
-    let mut json = Json::new();
-    json.raw("[");
     let (steps, gaps) = steps(call, range).await?;
+    let mut series = Vec::new();
     for (minute, rows) in steps.iter().rev() {
-        for (queue, row) in rows {
-            let delivered = row.count(QueueCount::PopMessages);
-            if delivered == 0 {
-                continue;
-            }
-            json.next().raw("{").field("queueName").string(queue);
-            json.field("popCount").u64(delivered);
-            lag(&mut json, row);
-            json.field("bucketMinutes").u64(range.width.into());
-            json.field("bucketTime").iso0(history::at(*minute)).raw("}");
+        for delivery in rows.iter().filter_map(|(queue, row)| delivery(queue, row)) {
+            series.push(QueueLagSample {
+                delivery,
+                bucket_minutes: range.width,
+                bucket_time: TimeSeconds(history::at(*minute)),
+            });
         }
     }
-    json.raw("]");
-    Ok(truncation::with_header(done(call, json).await?, gaps.truncated || !gaps.nodes.is_empty()))
+    Ok(truncation::with_header(
+        call.respond(&series).await?,
+        gaps.truncated || !gaps.nodes.is_empty(),
+    ))
 }
 
-/// Pops that waited on each node.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueLagSample<'a> {
+    #[serde(flatten)]
+    delivery: QueueDelivery<'a>,
+    bucket_minutes: u32,
+    bucket_time: TimeSeconds,
+}
+
+/// How many pops waited on each node.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/queue-parked-replicas", tag = "queues",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("queue" = Option<String>, Query, description = "only this queue"),
+    ),
+    responses((status = 200, body = ParkedResponse<'static>, description = "steps in which any waited")),
+)]
 pub(crate) async fn parked_by_node<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let (told, gaps) = told(call, range).await?;
-    let mut json = Json::new();
-    json.raw("{");
-    range.show(&mut json, told.iter().map(|told| told.steps.len()).max().unwrap_or(0));
-    gaps.show(&mut json);
-    json.field("series").raw("[");
+    let mut series = Vec::new();
     for QueuesTold { server, steps, .. } in &told {
         for (minute, rows) in steps {
             for (queue, row) in rows.iter().filter(|(_, row)| row.count(QueueCount::Parked) > 0) {
-                json.next().raw("{").field("bucket").iso0(history::at(*minute));
-                json.field("queueName").string(queue).field("hostname").string(server);
-                json.field("workerId").u64(0).field("parkedCount").u64(parked(row)).raw("}");
+                series.push(ParkedSample {
+                    bucket: TimeSeconds(history::at(*minute)),
+                    queue_name: queue,
+                    hostname: server,
+                    worker_id: 0,
+                    parked_count: parked(row),
+                });
             }
         }
     }
-    json.raw("]").field("replicas").raw("[");
-    for told in &told {
-        json.next().raw("{").field("hostname").string(&told.server);
-        json.field("workerId").u64(0).raw("}");
-    }
-    json.raw("]}");
-    done(call, json).await
+    let response = ParkedResponse {
+        period: range.show(told.iter().map(|told| told.steps.len()).max().unwrap_or(0)),
+        gaps,
+        series,
+        replicas: told
+            .iter()
+            .map(|told| Replica { hostname: &told.server, worker_id: 0 })
+            .collect(),
+    };
+    call.respond(&response).await
 }
 
-/// What was removed, and why.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ParkedSample<'a> {
+    bucket: TimeSeconds,
+    queue_name: &'a str,
+    hostname: &'a str,
+    worker_id: u64,
+    parked_count: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ParkedResponse<'a> {
+    #[serde(flatten)]
+    period: Period,
+    #[serde(flatten)]
+    gaps: Gaps,
+    series: Vec<ParkedSample<'a>>,
+    replicas: Vec<Replica<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Replica<'a> {
+    hostname: &'a str,
+    worker_id: u64,
+}
+
+/// Messages that were removed, and why.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/retention", tag = "queues",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("queue" = Option<String>, Query, description = "only this queue"),
+        ("groupBy" = Option<String>, Query, description = "`namespace`, `task` or `queue`"),
+        ("namespace" = Option<String>, Query, description = "only queues of this namespace; empty: those without one"),
+        ("task" = Option<String>, Query, description = "only queues of this task; empty: those without one"),
+    ),
+    responses(
+        (status = 200, body = RetentionResponse<'static>, description = "`rows` only with `groupBy`"),
+        (status = 400, body = ErrorResponse, description = "a parameter is missing or means nothing"),
+    ),
+)]
 pub(crate) async fn retention<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let group_by = GroupBy::asked(call)?;
@@ -178,11 +293,7 @@ pub(crate) async fn retention<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiE
     for (_, rows) in &mut steps {
         rows.retain(|queue, _| labels.keeps(queue));
     }
-    let mut json = Json::new();
-    json.raw("{");
-    range.show(&mut json, steps.len());
-    gaps.show(&mut json);
-    json.field("series").raw("[");
+    let mut series = Vec::new();
     let (mut all, mut by_queue) = (QueueRow::default(), BTreeMap::<&str, QueueRow>::new());
     for (minute, rows) in &steps {
         let mut step = QueueRow::default();
@@ -190,37 +301,93 @@ pub(crate) async fn retention<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiE
             step.add(row);
             by_queue.entry(queue).or_default().add(row);
         }
-        json.next().raw("{").field("bucket").iso0(history::at(*minute));
-        removed(&mut json, &step);
-        json.raw("}");
+        series.push(RetentionSample {
+            bucket: TimeSeconds(history::at(*minute)),
+            removal_counts: removed(&step),
+        });
         all.add(&step);
     }
-    json.raw("]").field("totals").raw("{");
-    removed(&mut json, &all);
-    json.raw("}");
-    if let Some(group_by) = group_by {
+    let rows = group_by.map(|group_by| {
         let mut groups: BTreeMap<&str, (u64, QueueRow)> = BTreeMap::new();
         for (queue, row) in &by_queue {
             let (queues, sum) = groups.entry(labels.key(group_by, queue)).or_default();
             *queues += 1;
             sum.add(row);
         }
-        json.field("rows").raw("[");
-        for (key, (queues, sum)) in &groups {
-            json.next().raw("{").field("key").string(key).field("queues").u64(*queues);
-            removed(json.field("totals").raw("{"), sum);
-            json.raw("}}");
-        }
-        json.raw("]");
-    }
-    json.raw("}");
-    done(call, json).await
+        groups
+            .into_iter()
+            .map(|(key, (queues, sum))| RetentionGroup { key, queues, totals: removed(&sum) })
+            .collect()
+    });
+    let response = RetentionResponse {
+        period: range.show(steps.len()),
+        gaps,
+        series,
+        totals: removed(&all),
+        rows,
+    };
+    call.respond(&response).await
 }
 
-fn removed(json: &mut Json, row: &QueueRow) {
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RetentionGroup<'a> {
+    key: &'a str,
+    queues: u64,
+    totals: RemovalCounts,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RetentionResponse<'a> {
+    #[serde(flatten)]
+    period: Period,
+    #[serde(flatten)]
+    gaps: Gaps,
+    series: Vec<RetentionSample>,
+    totals: RemovalCounts,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rows: Option<Vec<RetentionGroup<'a>>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RetentionSample {
+    bucket: TimeSeconds,
+    #[serde(flatten)]
+    removal_counts: RemovalCounts,
+}
+
+fn removed(row: &QueueRow) -> RemovalCounts {
     let counts = [QueueCount::Expired, QueueCount::Completed, QueueCount::Evicted];
     let [aged, completed, evicted] = counts.map(|count| row.count(count));
-    json.field("retentionMsgs").u64(aged).field("completedRetentionMsgs").u64(completed);
-    json.field("evictionMsgs").u64(evicted).field("totalMsgs").u64(aged + completed + evicted);
-    json.field("eventCount").u64(row.count(QueueCount::Removals));
+    RemovalCounts {
+        retention_msgs: aged,
+        completed_retention_msgs: completed,
+        eviction_msgs: evicted,
+        total_msgs: aged + completed + evicted,
+        event_count: row.count(QueueCount::Removals),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RemovalCounts {
+    retention_msgs: u64,
+    completed_retention_msgs: u64,
+    eviction_msgs: u64,
+    total_msgs: u64,
+    event_count: u64,
+}
+
+/// `None` if the queue delivered nothing.
+pub(super) fn delivery<'a>(queue: &'a str, row: &QueueRow) -> Option<QueueDelivery<'a>> {
+    let pop_count = row.count(QueueCount::PopMessages);
+    (pop_count > 0).then(|| QueueDelivery { queue_name: queue, pop_count, delivery_lag: lag(row) })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct QueueDelivery<'a> {
+    queue_name: &'a str,
+    pop_count: u64,
+    #[serde(flatten)]
+    delivery_lag: DeliveryLag,
 }

@@ -5,13 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{Api, QueueSummary};
 use queen_history::queues::{QueueCount, QueueRow};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::queues::{counts, lag, parked, steps};
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::history::{self, QueueStep, Range};
-use crate::routes::wide;
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::analytics::queues::{DeliveryLag, OperationCounts};
+use crate::routes::history::{self, Period, QueueStep, Range};
+use crate::routes::schemas::ErrorResponse;
+use crate::routes::truncation::Gaps;
+use crate::wire::TimeSeconds;
 
 /// What queues are put together by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +84,22 @@ impl Labels {
     }
 }
 
-/// Traffic in a time and what there is now, of each group and of all.
+/// Who does the work: traffic, backlog and footprint by namespace, task or queue.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/workload", tag = "queues",
+    params(
+        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
+        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("queue" = Option<String>, Query, description = "only this queue"),
+        ("groupBy" = Option<String>, Query, description = "`namespace`, `task` or `queue`"),
+        ("namespace" = Option<String>, Query, description = "only queues of this namespace; empty: those without one"),
+        ("task" = Option<String>, Query, description = "only queues of this task; empty: those without one"),
+    ),
+    responses(
+        (status = 200, body = WorkloadResponse<'static>, description = "`window` sums the time up, `series` has a value for each of `buckets`, `now` is what there is"),
+        (status = 400, body = ErrorResponse, description = "a parameter is missing or means nothing"),
+    ),
+)]
 pub(crate) async fn workload<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
     let group_by = GroupBy::asked(call)?.unwrap_or(GroupBy::Namespace);
@@ -100,29 +119,50 @@ pub(crate) async fn workload<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiEr
     for queue in labels.0.keys() {
         keys.entry(labels.key(group_by, queue)).or_default().insert(queue);
     }
-    let mut json = Json::new();
-    json.raw("{");
-    range.show(&mut json, steps.len());
-    gaps.show(&mut json);
-    json.field("groupBy").string(group_by.word()).field("buckets").raw("[");
-    for minute in &buckets {
-        json.next().iso0(history::at(*minute));
-    }
-    json.raw("]").field("rows").raw("[");
-    for (key, queues) in &keys {
-        json.next().raw("{").field("key").string(key);
-        if let Some(found) = labels.0.get(*key).filter(|_| group_by == GroupBy::Queue) {
-            json.field("namespace").string(&found.options.namespace);
-            json.field("task").string(&found.options.task);
-        }
-        view.show(&mut json, queues);
-        json.raw("}");
-    }
-    json.raw("]").field("tenant").raw("{");
-    view.show(&mut json, &labels.0.keys().map(String::as_str).collect());
-    json.raw("}}");
-    let room = call.room(wide(json.as_slice().len())).await?;
-    Ok(error::ok_in(room, json))
+    let response = WorkloadResponse {
+        period: range.show(steps.len()),
+        gaps,
+        group_by: group_by.word(),
+        buckets: buckets.iter().map(|minute| TimeSeconds(history::at(*minute))).collect(),
+        rows: keys
+            .iter()
+            .map(|(key, queues)| {
+                let queue = labels.0.get(*key).filter(|_| group_by == GroupBy::Queue);
+                WorkloadRow {
+                    key,
+                    namespace: queue.map(|queue| &*queue.options.namespace),
+                    task: queue.map(|queue| &*queue.options.task),
+                    workload: view.show(queues),
+                }
+            })
+            .collect(),
+        tenant: view.show(&labels.0.keys().map(String::as_str).collect()),
+    };
+    call.respond(&response).await
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct WorkloadResponse<'a> {
+    #[serde(flatten)]
+    period: Period,
+    #[serde(flatten)]
+    gaps: Gaps,
+    group_by: &'static str,
+    buckets: Vec<TimeSeconds>,
+    rows: Vec<WorkloadRow<'a>>,
+    tenant: Workload,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct WorkloadRow<'a> {
+    key: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<&'a str>,
+    #[serde(flatten)]
+    workload: Workload,
 }
 
 struct View<'a> {
@@ -136,7 +176,7 @@ struct View<'a> {
 
 impl View<'_> {
     /// Some queues together.
-    fn show(&self, json: &mut Json, queues: &BTreeSet<&str>) {
+    fn show(&self, queues: &BTreeSet<&str>) -> Workload {
         let mut steps: BTreeMap<u32, QueueRow> = BTreeMap::new();
         let (mut all, mut touched, mut active) =
             (QueueRow::default(), BTreeSet::new(), BTreeSet::new());
@@ -151,43 +191,40 @@ impl View<'_> {
                 }
             }
         }
-        json.field("queues").u64(wide(queues.len())).field("window").raw("{");
-        counts(json, &all);
-        json.field("parkedAvg").u64(parked(&all));
-        lag(json, &all);
-        json.raw("}").field("series").raw("{");
-        let counted = |count| move |row: &QueueRow| Some(row.count(count));
-        self.series(json, "push", &steps, counted(QueueCount::PushMessages));
-        self.series(json, "pop", &steps, counted(QueueCount::PopMessages));
-        self.series(json, "popEmpty", &steps, counted(QueueCount::PopEmpty));
-        self.series(json, "ackFailed", &steps, counted(QueueCount::AckFailed));
-        self.series(json, "parked", &steps, |row| Some(parked(row)));
+        let counted = |count| self.series(&steps, |row| Some(row.count(count)));
         let mean = |row: &QueueRow| {
             row.count(QueueCount::PopLagMs).checked_div(row.count(QueueCount::PopMessages))
         };
-        self.series(json, "avgLagMs", &steps, mean);
-        self.series(json, "maxLagMs", &steps, |row| mean(row).map(|_| row.lag_most_ms));
-        json.raw("}");
-        self.now(json, queues, touched.len(), active.len());
+        Workload {
+            queues: queues.len(),
+            window: WorkloadWindow {
+                operation_counts: counts(&all),
+                parked_avg: parked(&all),
+                delivery_lag: lag(&all),
+            },
+            series: WorkloadSeries {
+                push: counted(QueueCount::PushMessages),
+                pop: counted(QueueCount::PopMessages),
+                pop_empty: counted(QueueCount::PopEmpty),
+                ack_failed: counted(QueueCount::AckFailed),
+                parked: self.series(&steps, |row| Some(parked(row))),
+                avg_lag_ms: self.series(&steps, mean),
+                max_lag_ms: self.series(&steps, |row| mean(row).map(|_| row.lag_most_ms)),
+            },
+            now: self.now(queues, touched.len(), active.len()),
+        }
     }
 
     fn series(
         &self,
-        json: &mut Json,
-        name: &str,
         steps: &BTreeMap<u32, QueueRow>,
         value: impl Fn(&QueueRow) -> Option<u64>,
-    ) {
-        json.field(name).raw("[");
-        for minute in self.buckets {
-            let value = steps.get(minute).and_then(&value);
-            json.next().option(value, |json, value| json.u64(value));
-        }
-        json.raw("]");
+    ) -> Vec<Option<u64>> {
+        self.buckets.iter().map(|minute| steps.get(minute).and_then(&value)).collect()
     }
 
     /// What there is at this moment.
-    fn now(&self, json: &mut Json, queues: &BTreeSet<&str>, touched: usize, active: usize) {
+    fn now(&self, queues: &BTreeSet<&str>, touched: usize, active: usize) -> CurrentWorkload {
         let (mut pending, mut processing, mut letters, mut bytes) = (0, 0, 0, 0);
         let (mut partitions, mut groups, mut alone, mut pending_alone) = (0, 0, 0, 0);
         for queue in queues {
@@ -206,12 +243,62 @@ impl View<'_> {
                 pending_alone += waits;
             }
         }
-        json.field("now").raw("{").field("pending").u64(pending);
-        json.field("processing").u64(processing).field("deadLetter").u64(letters);
-        json.field("retainedBytes").i64(bytes).field("partitions").u64(partitions);
-        json.field("groups").u64(groups).field("queuesWithoutGroup").u64(alone);
-        json.field("pendingWithoutGroup").u64(pending_alone);
-        json.field("queuesTouched").u64(wide(touched));
-        json.field("queuesActive").u64(wide(active)).raw("}");
+        CurrentWorkload {
+            pending,
+            processing,
+            dead_letter: letters,
+            retained_bytes: bytes,
+            partitions,
+            groups,
+            queues_without_group: alone,
+            pending_without_group: pending_alone,
+            queues_touched: touched,
+            queues_active: active,
+        }
     }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CurrentWorkload {
+    pending: u64,
+    processing: u64,
+    dead_letter: u64,
+    retained_bytes: i64,
+    partitions: u64,
+    groups: u64,
+    queues_without_group: u64,
+    pending_without_group: u64,
+    queues_touched: usize,
+    queues_active: usize,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Workload {
+    queues: usize,
+    window: WorkloadWindow,
+    series: WorkloadSeries,
+    now: CurrentWorkload,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct WorkloadWindow {
+    #[serde(flatten)]
+    operation_counts: OperationCounts,
+    parked_avg: u64,
+    #[serde(flatten)]
+    delivery_lag: DeliveryLag,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct WorkloadSeries {
+    push: Vec<Option<u64>>,
+    pop: Vec<Option<u64>>,
+    pop_empty: Vec<Option<u64>>,
+    ack_failed: Vec<Option<u64>>,
+    parked: Vec<Option<u64>>,
+    avg_lag_ms: Vec<Option<u64>>,
+    max_lag_ms: Vec<Option<u64>>,
 }

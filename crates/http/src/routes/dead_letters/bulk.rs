@@ -2,17 +2,37 @@
 
 use hyper::StatusCode;
 use queen_api::{Api, BulkReplay, DeadLetterQuery};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{empty_filter, page_query};
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::shared::{count, wide};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::routes::shared::count;
 use crate::warning::{clamp, quoted, warn};
+use crate::wire::{self, TimeMicros};
 
 /// Dead letters that one request replays.
 const REPLAY_MAX: usize = 10_000;
 
+/// Replays the dead letters that match a filter, oldest first in each partition.
+#[utoipa::path(
+    post, path = "/api/v1/dlq/replay", tag = "dead letters",
+    params(
+        ("queue" = Option<String>, Query, description = "required"),
+        ("consumerGroup" = Option<String>, Query, description = "only of this group"),
+        ("partition" = Option<String>, Query, description = "only of this partition"),
+        ("from" = Option<String>, Query, description = "only failed at or after this time"),
+        ("to" = Option<String>, Query, description = "only failed before this time"),
+        ("max" = Option<i64>, Query, description = "dead letters to replay at most; 10000 is the default and the limit"),
+        ("failedGroupOnly" = Option<bool>, Query, description = "deliver each copy only to the group that failed it"),
+        ("dryRun" = Option<bool>, Query, description = "count without replaying"),
+    ),
+    responses(
+        (status = 200, body = BulkReplayResponse, description = "repeat the request with this `to` while `remaining` is above 0"),
+        (status = 409, body = BulkReplayResponse, description = "one dead letter cannot be replayed"),
+    ),
+)]
 pub(crate) async fn replay<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     if let Some(name) = empty_filter(call) {
         return Err(ApiError::bad_request(format!("{name} must not be empty")));
@@ -33,12 +53,30 @@ pub(crate) async fn replay<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
     {
         warn(format!("queue {} does not exist", quoted(&queue)));
     }
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(done.refusal.is_none()).field("dryRun").bool(is_dry_run);
-    json.field("matched").u64(wide(done.matched)).field("replayed").u64(wide(done.replayed));
-    json.field("remaining").u64(wide(done.remaining)).field("to").iso6(done.before);
     let error =
         done.refusal.map(|reason| format!("stopped after {} replayed, at {reason}", done.replayed));
-    json.field("error").option(error.as_deref(), Json::string).raw("}");
-    Ok(error::json(if error.is_some() { StatusCode::CONFLICT } else { StatusCode::OK }, json))
+    let status = if error.is_some() { StatusCode::CONFLICT } else { StatusCode::OK };
+    let response = BulkReplayResponse {
+        success: error.is_none(),
+        dry_run: is_dry_run,
+        matched: done.matched,
+        replayed: done.replayed,
+        remaining: done.remaining,
+        to: TimeMicros(done.before),
+        error,
+    };
+    wire::with_status(status, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BulkReplayResponse {
+    success: bool,
+    dry_run: bool,
+    matched: usize,
+    replayed: usize,
+    remaining: usize,
+    to: TimeMicros,
+    #[schema(required)]
+    error: Option<String>,
 }

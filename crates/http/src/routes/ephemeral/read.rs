@@ -3,9 +3,11 @@
 use queen_api::ephemeral::{GivenOptions, Verdict};
 use queen_model::FullPolicy;
 use serde::de::{Error, MapAccess};
+use utoipa::ToSchema;
 
 use crate::error::ApiError;
 use crate::read::{self, Fields, Integer, List, Object, Raw, Text};
+use crate::routes::schemas::EphemeralOptionsRequest;
 use crate::routes::shared::ITEMS_MAX;
 
 /// Messages of one push at most.
@@ -22,14 +24,16 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), ApiError> {
 }
 
 /// A push.
-#[derive(Debug, Default)]
-pub(super) struct Push<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct EphemeralPushRequest<'a> {
+    #[schema(value_type = String)]
     pub(super) queue: Option<Text<'a>>,
     pub(super) partition: Option<Text<'a>>,
-    messages: Option<List<Object<Message<'a>>, MESSAGES_MAX>>,
+    #[schema(value_type = Vec<EphemeralItem<'static>>)]
+    messages: Option<List<Object<EphemeralItem<'a>>, MESSAGES_MAX>>,
 }
 
-impl<'a> Push<'a> {
+impl<'a> EphemeralPushRequest<'a> {
     pub(super) fn read(body: &'a [u8]) -> Result<Self, ApiError> {
         let read = read::body::<Object<Self>>(body)?.0;
         if read.messages.as_ref().is_some_and(|messages| messages.is_too_long) {
@@ -41,11 +45,11 @@ impl<'a> Push<'a> {
 
     pub(super) fn payloads(&self) -> Vec<&'a [u8]> {
         let messages = self.messages.as_ref().map(|messages| &*messages.items).unwrap_or_default();
-        messages.iter().filter_map(|Object(message)| Some(message.0?.0.as_bytes())).collect()
+        messages.iter().filter_map(|Object(message)| Some(message.payload?.0.as_bytes())).collect()
     }
 }
 
-impl<'de> Fields<'de> for Push<'de> {
+impl<'de> Fields<'de> for EphemeralPushRequest<'de> {
     const NAME: &'static str = "an object with \"queue\" and \"messages\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -64,34 +68,40 @@ impl<'de> Fields<'de> for Push<'de> {
 }
 
 /// A message: its payload. `null` is one, so it is not read as an option.
-#[derive(Debug, Default)]
-struct Message<'a>(Option<Raw<'a>>);
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct EphemeralItem<'a> {
+    #[schema(value_type = serde_json::Value)]
+    payload: Option<Raw<'a>>,
+}
 
-impl<'de> Fields<'de> for Message<'de> {
+impl<'de> Fields<'de> for EphemeralItem<'de> {
     const NAME: &'static str = "a message with \"payload\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
-            "payload" => self.0 = Some(map.next_value()?),
+            "payload" => self.payload = Some(map.next_value()?),
             _ => read::unknown(name, map)?,
         }
         Ok(())
     }
 
     fn check<E: Error>(&self) -> Result<(), E> {
-        if self.0.is_none() { Err(E::missing_field("payload")) } else { Ok(()) }
+        if self.payload.is_none() { Err(E::missing_field("payload")) } else { Ok(()) }
     }
 }
 
 /// Acknowledgments.
-#[derive(Debug, Default)]
-pub(super) struct Acks<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct EphemeralAckRequest<'a> {
+    #[schema(value_type = String)]
     pub(super) queue: Option<Text<'a>>,
     pub(super) group: Option<Text<'a>>,
-    items: Option<List<Object<Ack<'a>>, ITEMS_MAX>>,
+    #[serde(rename = "acks")]
+    #[schema(value_type = Vec<EphemeralAck<'static>>)]
+    items: Option<List<Object<EphemeralAck<'a>>, ITEMS_MAX>>,
 }
 
-impl<'a> Acks<'a> {
+impl<'a> EphemeralAckRequest<'a> {
     pub(super) fn read(body: &'a [u8]) -> Result<Self, ApiError> {
         let read = read::body::<Object<Self>>(body)?.0;
         if read.items.as_ref().is_some_and(|acks| acks.is_too_long) {
@@ -103,15 +113,16 @@ impl<'a> Acks<'a> {
     /// Ids, and what is said of each.
     pub(super) fn verdicts(&self) -> Vec<(&str, Verdict)> {
         let acks = self.items.as_ref().map(|acks| &*acks.items).unwrap_or_default();
-        let verdict =
-            |ack: &Ack<'_>| if ack.has_failed { Verdict::Failed } else { Verdict::Completed };
+        let verdict = |ack: &EphemeralAck<'_>| {
+            if ack.has_failed { Verdict::Failed } else { Verdict::Completed }
+        };
         let ids =
             acks.iter().map(|Object(ack)| (ack.id.as_ref().map_or("", |id| &*id.0), verdict(ack)));
         ids.collect()
     }
 }
 
-impl<'de> Fields<'de> for Acks<'de> {
+impl<'de> Fields<'de> for EphemeralAckRequest<'de> {
     const NAME: &'static str = "an object with \"queue\" and \"acks\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -129,13 +140,17 @@ impl<'de> Fields<'de> for Acks<'de> {
     }
 }
 
-#[derive(Debug, Default)]
-struct Ack<'a> {
+/// `status` is `completed` (the default), `failed` or `retry`.
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct EphemeralAck<'a> {
+    #[schema(value_type = String)]
     id: Option<Text<'a>>,
+    #[serde(rename = "status")]
+    #[schema(value_type = Option<String>)]
     has_failed: bool,
 }
 
-impl<'de> Fields<'de> for Ack<'de> {
+impl<'de> Fields<'de> for EphemeralAck<'de> {
     const NAME: &'static str = "an acknowledgment with \"id\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -165,19 +180,21 @@ impl<'de> Fields<'de> for Ack<'de> {
 }
 
 /// A queue with its options, if any are given.
-#[derive(Debug, Default)]
-pub(super) struct Named<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct EphemeralQueueRequest<'a> {
+    #[schema(value_type = String)]
     pub(super) queue: Option<Text<'a>>,
+    #[schema(value_type = Option<EphemeralOptionsRequest>)]
     options: Option<Object<Options>>,
 }
 
-impl Named<'_> {
+impl EphemeralQueueRequest<'_> {
     pub(super) fn given(&self) -> GivenOptions {
         self.options.as_ref().map(|Object(options)| options.0).unwrap_or_default()
     }
 }
 
-impl<'de> Fields<'de> for Named<'de> {
+impl<'de> Fields<'de> for EphemeralQueueRequest<'de> {
     const NAME: &'static str = "an object with \"queue\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -216,7 +233,7 @@ impl<'de> Fields<'de> for Options {
                 return Ok(());
             }
             "windowBuffer" => {
-                let window: Option<Object<Window>> = map.next_value()?;
+                let window: Option<Object<WindowRequest>> = map.next_value()?;
                 given.window = window.and_then(|Object(window)| Some((window.ms?, window.count)));
                 return Ok(());
             }
@@ -227,13 +244,14 @@ impl<'de> Fields<'de> for Options {
     }
 }
 
-#[derive(Debug, Default)]
-struct Window {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct WindowRequest {
+    #[schema(value_type = i64)]
     ms: Option<i64>,
     count: Option<i64>,
 }
 
-impl<'de> Fields<'de> for Window {
+impl<'de> Fields<'de> for WindowRequest {
     const NAME: &'static str = "an object with \"ms\" and \"count\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -266,7 +284,7 @@ mod tests {
 
     fn given(options: &str) -> Result<GivenOptions, ()> {
         let body = format!(r#"{{"queue":"q","options":{options}}}"#);
-        let read = read::body::<Object<Named<'_>>>(body.as_bytes());
+        let read = read::body::<Object<EphemeralQueueRequest<'_>>>(body.as_bytes());
         read.map(|Object(named)| named.given()).map_err(|_| ())
     }
 
@@ -311,25 +329,28 @@ mod tests {
         }
         for acks in [r"[{}]", r#"[{"id":1}]"#, r#"[{"id":"a","status":"done"}]"#, "{}"] {
             let body = format!(r#"{{"queue":"q","acks":{acks}}}"#);
-            assert!(Acks::read(body.as_bytes()).is_err(), "{acks}");
+            assert!(EphemeralAckRequest::read(body.as_bytes()).is_err(), "{acks}");
         }
         let body = br#"{"acks":[{"id":"a"},{"id":"b","status":"Failed","error":{"x":1}}]}"#;
-        let acks = Acks::read(body).unwrap();
+        let acks = EphemeralAckRequest::read(body).unwrap();
         assert_eq!(acks.verdicts(), [("a", Verdict::Completed), ("b", Verdict::Failed)]);
     }
 
     #[test]
     fn payloads_are_taken_as_they_are() {
         let body = br#"{"messages":[{"payload": { "a" :1.0e2 }},{"x":1,"payload":null}]}"#;
-        let push = Push::read(body).unwrap();
+        let push = EphemeralPushRequest::read(body).unwrap();
         assert_eq!(push.payloads(), [br#"{ "a" :1.0e2 }"#.as_slice(), b"null"]);
         let many = |count| {
             format!(r#"{{"messages":[{}{{"payload":1}}]}}"#, "{\"payload\":1},".repeat(count))
         };
-        assert_eq!(Push::read(many(9_999).as_bytes()).unwrap().payloads().len(), 10_000);
-        assert!(Push::read(many(10_000).as_bytes()).is_err());
+        assert_eq!(
+            EphemeralPushRequest::read(many(9_999).as_bytes()).unwrap().payloads().len(),
+            10_000
+        );
+        assert!(EphemeralPushRequest::read(many(10_000).as_bytes()).is_err());
         for wrong in [r"{}", r#"{"messages":[{}]}"#, r#"{"messages":[1]}"#, "[]"] {
-            assert!(Push::read(wrong.as_bytes()).is_err(), "{wrong}");
+            assert!(EphemeralPushRequest::read(wrong.as_bytes()).is_err(), "{wrong}");
         }
     }
 }

@@ -1,39 +1,66 @@
 //! Keys for a person who looks through them: namespaces, and pages that show what has expired too.
 
 use queen_api::{Api, KvQuery};
-use serde::de::MapAccess;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::read::check_namespace;
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, Integer, Object, Text, unknown};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::read::{self, Integer, Lenient, Text};
+use crate::routes::schemas::ErrorResponse;
 use crate::routes::shared::wide;
+use crate::wire::{self, Payload, TimeMicros};
 
 const ROWS: i64 = 100;
 const ROWS_MAX: i64 = 1000;
 
-/// The namespaces, with the number of their keys.
+/// The namespaces of keys; expired keys count until they are removed.
+#[utoipa::path(
+    get, path = "/api/v1/resources/kv/namespaces", tag = "keys",
+    responses(
+        (status = 200, body = KvNamespacesResponse<'static>, description = "in the order of their names"),
+        (status = 400, body = ErrorResponse, description = "a query string"),
+    ),
+)]
 pub(crate) async fn namespaces<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     check_query(call)?;
     call.count_keys(false)?;
     let found = call.api()?.kv_namespaces(call.tenant).await?;
     let bytes = 64 + found.iter().map(|space| 64 + wide(space.name.len())).sum::<u64>();
     let room = call.room(bytes).await?;
-    let mut json = Json::new();
-    json.raw("{").field("namespaces").raw("[");
-    for space in &found {
-        json.next().raw("{").field("namespace").string(&space.name);
-        json.field("keys").u64(space.keys).raw("}");
-    }
-    json.raw("]}");
-    Ok(error::ok_in(room, json))
+    let response = KvNamespacesResponse {
+        namespaces: found
+            .iter()
+            .map(|space| KvNamespaceRow { namespace: &space.name, keys: space.keys })
+            .collect(),
+    };
+    wire::ok_in(room, &response)
 }
 
-/// A page of keys.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KvNamespacesResponse<'a> {
+    namespaces: Vec<KvNamespaceRow<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KvNamespaceRow<'a> {
+    namespace: &'a str,
+    keys: u64,
+}
+
+/// A page of keys, to look through them.
+#[utoipa::path(
+    post, path = "/api/v1/resources/kv/list", tag = "keys",
+    request_body = KvListRequest<'static>,
+    responses(
+        (status = 200, body = KvListResponse<'static>, description = "in the order of their bytes"),
+        (status = 400, body = ErrorResponse, description = "no such namespace can be, or a query string"),
+    ),
+)]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     check_query(call)?;
-    let asked = read::body::<Object<Asked<'_>>>(body)?.0;
+    let asked = read::body::<Lenient<KvListRequest<'_>>>(body)?.0;
     let namespace = asked.namespace.map(|text| text.0.into_owned()).unwrap_or_default();
     check_namespace(&namespace).map_err(|bad| bad.at(0))?;
     let limit = asked.limit.map_or(ROWS, |limit| limit.0).clamp(1, ROWS_MAX);
@@ -52,26 +79,48 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answ
     let page = call.api()?.kv_page(query).await?;
     let bytes = 128 + page.rows.len() as u64 * 256 + page.bytes * 6;
     let room = call.room(bytes).await?;
-    let mut json = Json::new();
-    json.raw("{").field("rows").raw("[");
-    for row in &page.rows {
-        json.next().raw("{").field("key").string(&row.key);
-        if let Some(value) = &row.value {
-            json.field("value").verbatim(value);
-        }
-        json.field("version").u64(row.version);
-        json.field("expiresAt").option(row.expires, Json::iso6);
-        json.field("updatedAt").iso6(row.updated);
-        if include_expired {
-            json.field("expired").bool(row.is_expired);
-        }
-        json.raw("}");
-    }
-    json.raw("]").field("truncated").bool(page.is_cut);
-    let last = page.rows.last().filter(|_| page.is_cut);
-    json.field("nextAfter").option(last, |json, row| json.string(&row.key));
-    json.field("bytes").u64(page.bytes).raw("}");
-    Ok(error::ok_in(room, json))
+    let response = KvListResponse {
+        rows: page
+            .rows
+            .iter()
+            .map(|row| KvListRow {
+                key: &row.key,
+                value: row.value.as_deref().map(Payload),
+                version: row.version,
+                expires_at: row.expires.map(TimeMicros),
+                updated_at: TimeMicros(row.updated),
+                expired: include_expired.then_some(row.is_expired),
+            })
+            .collect(),
+        truncated: page.is_cut,
+        next_after: page.rows.last().filter(|_| page.is_cut).map(|row| &*row.key),
+        bytes: page.bytes,
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct KvListResponse<'a> {
+    rows: Vec<KvListRow<'a>>,
+    truncated: bool,
+    #[schema(required)]
+    next_after: Option<&'a str>,
+    bytes: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct KvListRow<'a> {
+    key: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Payload<'a>>,
+    version: u64,
+    #[schema(required)]
+    expires_at: Option<TimeMicros>,
+    updated_at: TimeMicros,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired: Option<bool>,
 }
 
 fn check_query<A: Api>(call: &Call<'_, A>) -> Result<(), ApiError> {
@@ -81,29 +130,19 @@ fn check_query<A: Api>(call: &Call<'_, A>) -> Result<(), ApiError> {
     Err(ApiError::bad_kv("kv_no_query_string", "this route takes no query string"))
 }
 
-#[derive(Debug, Default)]
-struct Asked<'a> {
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"namespace\"")]
+pub(crate) struct KvListRequest<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = String)]
     namespace: Option<Text<'a>>,
+    #[serde(borrow)]
     prefix: Option<Text<'a>>,
+    #[serde(borrow)]
     after: Option<Text<'a>>,
     limit: Option<Integer>,
+    #[serde(rename = "keysOnly")]
     keys_only: Option<bool>,
+    #[serde(rename = "includeExpired")]
     include_expired: Option<bool>,
-}
-
-impl<'de> Fields<'de> for Asked<'de> {
-    const NAME: &'static str = "an object with \"namespace\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "namespace" => self.namespace = map.next_value()?,
-            "prefix" => self.prefix = map.next_value()?,
-            "after" => self.after = map.next_value()?,
-            "limit" => self.limit = map.next_value()?,
-            "keysOnly" => self.keys_only = map.next_value()?,
-            "includeExpired" => self.include_expired = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use queen_api::{Expiry, KvAction, KvOp, Number};
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use crate::error::ApiError;
 use crate::options::KvLimits;
@@ -149,30 +150,53 @@ impl<'de> Fields<'de> for Top<'de> {
     }
 }
 
-/// The fields of an operation, unread: `null` is a value here.
-#[derive(Debug, Default)]
-struct Given<'a> {
+/// `op` is `get` (`key`), `getMany` (`keys`), `getPrefix` (`prefix`; optionally `after`, `limit`, `keysOnly`), `put` or
+/// `putIfAbsent` (`key`, `value`), `delete` (`key`), `incr` (`key`, `delta`; optionally `min`, `max`) or `check` (`key`,
+/// `expect`). A put or an `incr` also needs `ttlSeconds` or `forever`.
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct KvOperation<'a> {
+    #[schema(value_type = String)]
     op: Option<&'a RawValue>,
+    #[serde(rename = "ns")]
+    #[schema(value_type = String)]
     namespace: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
     key: Option<&'a RawValue>,
+    #[schema(value_type = Option<Vec<String>>)]
     keys: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
     prefix: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
     after: Option<&'a RawValue>,
+    #[schema(value_type = Option<i64>)]
     limit: Option<&'a RawValue>,
+    #[serde(rename = "keysOnly")]
+    #[schema(value_type = Option<bool>)]
     keys_only: Option<&'a RawValue>,
+    #[schema(value_type = Option<serde_json::Value>)]
     value: Option<&'a RawValue>,
+    #[serde(rename = "ttlSeconds")]
+    #[schema(value_type = Option<i64>)]
     ttl_seconds: Option<&'a RawValue>,
+    #[schema(value_type = Option<bool>)]
     forever: Option<&'a RawValue>,
+    #[schema(value_type = Option<u64>)]
     expect: Option<&'a RawValue>,
+    #[schema(value_type = Option<bool>)]
     required: Option<&'a RawValue>,
+    #[schema(value_type = Option<f64>)]
     delta: Option<&'a RawValue>,
+    #[schema(value_type = Option<f64>)]
     min: Option<&'a RawValue>,
+    #[schema(value_type = Option<f64>)]
     max: Option<&'a RawValue>,
+    #[serde(skip)]
     names_tenant: bool,
+    #[serde(skip)]
     names_place: bool,
 }
 
-impl<'de> Fields<'de> for Given<'de> {
+impl<'de> Fields<'de> for KvOperation<'de> {
     const NAME: &'static str = "an operation: an object with \"op\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -203,7 +227,7 @@ impl<'de> Fields<'de> for Given<'de> {
 }
 
 fn operation(raw: &RawValue, limits: KvLimits, rides: bool) -> Result<(KvOp, &'static str), Bad> {
-    let given = serde_json::from_str::<Object<Given<'_>>>(raw.get());
+    let given = serde_json::from_str::<Object<KvOperation<'_>>>(raw.get());
     let given = given.map_err(|error| Bad::new("kv_bad_request", error.to_string()))?.0;
     let named = given.op.map(|raw| scalar(raw).unwrap_or_default()).unwrap_or_default();
     let known = ["get", "getMany", "getPrefix", "put", "putIfAbsent", "delete", "incr", "check"];
@@ -257,7 +281,7 @@ fn operation(raw: &RawValue, limits: KvLimits, rides: bool) -> Result<(KvOp, &'s
 fn single(
     name: &'static str,
     key: String,
-    given: &Given<'_>,
+    given: &KvOperation<'_>,
     limits: KvLimits,
 ) -> Result<KvAction, Bad> {
     Ok(match name {
@@ -338,7 +362,7 @@ pub(super) fn delete_of_path(
     body: &[u8],
 ) -> Result<KvOp, ApiError> {
     let is_none = body.trim_ascii().is_empty() || body.trim_ascii() == b"null";
-    let given = if is_none { Given::default() } else { body_of_path(body)? };
+    let given = if is_none { KvOperation::default() } else { body_of_path(body)? };
     let read = || {
         let action = KvAction::Delete { key, expect: expect(&given)? };
         let is_required = given.required.map_or(Ok(false), |raw| boolean("required", raw))?;
@@ -347,10 +371,10 @@ pub(super) fn delete_of_path(
     read().map_err(|bad: Bad| bad.at(0))
 }
 
-fn body_of_path(body: &[u8]) -> Result<Given<'_>, ApiError> {
+fn body_of_path(body: &[u8]) -> Result<KvOperation<'_>, ApiError> {
     let bad = |text: String| ApiError::bad_kv("kv_bad_body", text);
     let text = std::str::from_utf8(body).map_err(|error| bad(error.to_string()))?;
-    let given = serde_json::from_str::<Object<Given<'_>>>(text);
+    let given = serde_json::from_str::<Object<KvOperation<'_>>>(text);
     let given = given.map_err(|error| bad(format!("the body is no object: {error}")))?.0;
     if given.names_place {
         let text = "namespace and key stand in the path, the operation is the method";
@@ -413,7 +437,7 @@ fn limit(raw: Option<&RawValue>) -> Result<usize, Bad> {
     Ok(usize::try_from(limit.clamp(1, PAGE_ROWS_MAX)).unwrap_or(1))
 }
 
-fn expiry(given: &Given<'_>) -> Result<Expiry, Bad> {
+fn expiry(given: &KvOperation<'_>) -> Result<Expiry, Bad> {
     let forever = given.forever.is_some_and(|raw| raw.get() == "true");
     match (given.ttl_seconds.map(RawValue::get), forever) {
         (None | Some("null"), true) => Ok(Expiry::Never),
@@ -431,7 +455,7 @@ fn expiry(given: &Given<'_>) -> Result<Expiry, Bad> {
     }
 }
 
-fn expect(given: &Given<'_>) -> Result<Option<u64>, Bad> {
+fn expect(given: &KvOperation<'_>) -> Result<Option<u64>, Bad> {
     let Some(raw) = given.expect else { return Ok(None) };
     let number = whole(raw.get()).and_then(|number| u64::try_from(number).ok());
     match number {
@@ -449,7 +473,7 @@ fn boolean(name: &str, raw: &RawValue) -> Result<bool, Bad> {
 }
 
 /// The value without blanks.
-fn value(given: &Given<'_>, limits: KvLimits) -> Result<Vec<u8>, Bad> {
+fn value(given: &KvOperation<'_>, limits: KvLimits) -> Result<Vec<u8>, Bad> {
     let Some(raw) = given.value else {
         return Err(Bad::new("kv_bad_request", "value is missing; null is one"));
     };

@@ -1,9 +1,11 @@
 //! Results about keys as JSON.
 
 use queen_api::{KV_READ_BYTES_MAX as READ_BYTES_MAX, KvAction, KvOp, KvRead, KvRefused, KvResult};
+use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::json::Json;
 use crate::routes::shared::wide;
+use crate::wire::{Payload, TimeOffset};
 
 /// Bytes of an element's names and numbers at most.
 const ELEMENT_BYTES: u64 = 256;
@@ -54,67 +56,135 @@ pub(super) fn refused_json_len(refused: &KvRefused) -> u64 {
 }
 
 /// The fields of a call that a lost condition refused; `at` is the place of the operation.
-pub(crate) fn precondition(json: &mut Json, refused: &KvRefused, at: usize) {
-    json.field("ok").bool(false);
-    json.field("reason").string("kv_precondition").field("failedIndex").u64(wide(at));
-    json.field("kvReason").string(refused.lost.code());
-    json.field("version").u64(refused.version);
-    json.field("value").verbatim(refused.value.as_deref().unwrap_or_default());
+pub(crate) fn precondition(refused: &KvRefused, at: usize) -> KvPrecondition<'_> {
+    KvPrecondition {
+        ok: false,
+        reason: "kv_precondition",
+        failed_index: at,
+        kv_reason: refused.lost.code(),
+        version: refused.version,
+        value: Payload(refused.value.as_deref().unwrap_or_default()),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct KvPrecondition<'a> {
+    ok: bool,
+    reason: &'static str,
+    failed_index: usize,
+    kv_reason: &'static str,
+    version: u64,
+    value: Payload<'a>,
 }
 
 /// The fields of one result, behind its index.
-pub(crate) fn result_fields(json: &mut Json, name: &str, key: &str, result: &KvResult) {
-    json.field("op").string(name);
+pub(crate) fn result_fields<'a>(
+    op: &'a str,
+    key: &'a str,
+    result: &'a KvResult,
+) -> KvOperationResult<'a> {
     match result {
-        KvResult::Judged { done, value, version } => {
-            json.field("applied").bool(done.is_ok());
-            if let Err(lost) = done {
-                json.field("reason").string(lost.code());
-            }
-            json.field("key").string(key);
-            json.field("value").verbatim(value.as_deref().unwrap_or_default());
-            json.field("version").u64(*version);
-        }
-        KvResult::Got(None) => {
-            json.field("found").bool(false).field("key").string(key);
-        }
+        KvResult::Judged { done, value, version } => KvOperationResult::Written(KvWritten {
+            op,
+            applied: done.is_ok(),
+            reason: done.err().map(queen_api::KvLost::code),
+            key,
+            value: Payload(value.as_deref().unwrap_or_default()),
+            version: *version,
+        }),
+        KvResult::Got(None) => KvOperationResult::Absent(KvAbsent { op, found: false, key }),
         KvResult::Got(Some(row)) => {
-            json.field("found").bool(true);
-            fields(json, row);
+            KvOperationResult::Found(KvFound { op, found: true, row: fields(row) })
         }
-        KvResult::Many { rows: found, missing, is_cut } => {
-            rows(json, found);
-            json.field("missing").raw("[");
-            for key in missing {
-                json.next().string(key);
-            }
-            json.raw("]").field("truncated").bool(*is_cut);
-        }
-        KvResult::Page { rows: found, is_cut } => {
-            rows(json, found);
-            json.field("truncated").bool(*is_cut);
-            let last = found.last().filter(|_| *is_cut);
-            json.field("nextAfter").option(last, |json, row| json.string(&row.key));
-        }
+        KvResult::Many { rows, missing, is_cut } => KvOperationResult::Many(KvMany {
+            op,
+            rows: rows.iter().map(fields).collect(),
+            missing,
+            truncated: *is_cut,
+        }),
+        KvResult::Page { rows, is_cut } => KvOperationResult::Page(KvPage {
+            op,
+            rows: rows.iter().map(fields).collect(),
+            truncated: *is_cut,
+            next_after: rows.last().filter(|_| *is_cut).map(|row| &*row.key),
+        }),
     }
 }
 
-fn rows(json: &mut Json, rows: &[KvRead]) {
-    json.field("rows").raw("[");
-    for row in rows {
-        json.next().raw("{");
-        fields(json, row);
-        json.raw("}");
-    }
-    json.raw("]");
+/// `reason` says why it was not applied: `exists`, `absent`, `version`, `limit` or `type`.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KvWritten<'a> {
+    op: &'a str,
+    applied: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+    key: &'a str,
+    value: Payload<'a>,
+    version: u64,
 }
 
-fn fields(json: &mut Json, row: &KvRead) {
-    json.field("key").string(&row.key);
-    if let Some(value) = &row.value {
-        json.field("value").verbatim(value);
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KvAbsent<'a> {
+    op: &'a str,
+    found: bool,
+    key: &'a str,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KvFound<'a> {
+    op: &'a str,
+    found: bool,
+    #[serde(flatten)]
+    row: KvRow<'a>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KvMany<'a> {
+    op: &'a str,
+    rows: Vec<KvRow<'a>>,
+    missing: &'a [String],
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct KvPage<'a> {
+    op: &'a str,
+    rows: Vec<KvRow<'a>>,
+    truncated: bool,
+    #[schema(required)]
+    next_after: Option<&'a str>,
+}
+
+fn fields(row: &KvRead) -> KvRow<'_> {
+    KvRow {
+        key: &row.key,
+        value: row.value.as_deref().map(Payload),
+        version: row.version,
+        expires_at: row.expires.map(TimeOffset),
+        updated_at: TimeOffset(row.updated),
     }
-    json.field("version").u64(row.version);
-    json.field("expiresAt").option(row.expires, Json::iso_offset);
-    json.field("updatedAt").iso_offset(row.updated);
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct KvRow<'a> {
+    key: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Payload<'a>>,
+    version: u64,
+    #[schema(required)]
+    expires_at: Option<TimeOffset>,
+    updated_at: TimeOffset,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum KvOperationResult<'a> {
+    Written(KvWritten<'a>),
+    Absent(KvAbsent<'a>),
+    Found(KvFound<'a>),
+    Many(KvMany<'a>),
+    Page(KvPage<'a>),
 }

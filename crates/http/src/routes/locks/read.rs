@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use crate::error::ApiError;
 use crate::read::{self, Fields, Object, Text};
@@ -77,21 +78,32 @@ pub(super) fn call(body: &[u8]) -> Result<Vec<LockOp>, ApiError> {
     Ok(read)
 }
 
-/// The fields of an operation, unread.
-#[derive(Debug, Default)]
-struct Given<'a> {
+/// `op` is `acquire` (`ttlSeconds`; optionally `owner`, `limit`), `renew` (`token`, `ttlSeconds`; optionally `slot`,
+/// `owner`), `release` (`token`; optionally `slot`) or `get`.
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct LockOperation<'a> {
+    #[schema(value_type = String)]
     op: Option<&'a RawValue>,
+    #[schema(value_type = String)]
     name: Option<&'a RawValue>,
+    #[serde(rename = "ttlSeconds")]
+    #[schema(value_type = Option<i64>)]
     ttl: Option<&'a RawValue>,
+    #[serde(skip)]
     forever: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
     owner: Option<&'a RawValue>,
+    #[schema(value_type = Option<i64>)]
     limit: Option<&'a RawValue>,
+    #[schema(value_type = Option<u64>)]
     token: Option<&'a RawValue>,
+    #[schema(value_type = Option<i64>)]
     slot: Option<&'a RawValue>,
+    #[serde(skip)]
     names_tenant: bool,
 }
 
-impl<'de> Fields<'de> for Given<'de> {
+impl<'de> Fields<'de> for LockOperation<'de> {
     const NAME: &'static str = "an operation: an object with \"op\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -113,7 +125,7 @@ impl<'de> Fields<'de> for Given<'de> {
 }
 
 fn operation(raw: &RawValue) -> Result<LockOp, Bad> {
-    let given = match serde_json::from_str::<Object<Given<'_>>>(raw.get()) {
+    let given = match serde_json::from_str::<Object<LockOperation<'_>>>(raw.get()) {
         Ok(given) => given.0,
         Err(error) => return bad("locks_bad_request", error.to_string()),
     };
@@ -162,7 +174,7 @@ fn is_given(raw: Option<&RawValue>) -> Option<&RawValue> {
     raw.filter(|raw| raw.get() != "null")
 }
 
-fn ttl(given: &Given<'_>) -> Result<i64, Bad> {
+fn ttl(given: &LockOperation<'_>) -> Result<i64, Bad> {
     let Some(raw) = is_given(given.ttl).filter(|_| given.forever.is_none()) else {
         let text =
             "say how long the lock lives if nobody renews it: ttlSeconds; none lives forever";
@@ -174,7 +186,7 @@ fn ttl(given: &Given<'_>) -> Result<i64, Bad> {
     }
 }
 
-fn owner(given: &Given<'_>) -> Result<Option<String>, Bad> {
+fn owner(given: &LockOperation<'_>) -> Result<Option<String>, Bad> {
     let Some(raw) = is_given(given.owner) else { return Ok(None) };
     if let Some(owner) = text(raw).filter(|owner| is_text(owner)) {
         return Ok(Some(owner));
@@ -184,7 +196,7 @@ fn owner(given: &Given<'_>) -> Result<Option<String>, Bad> {
     bad("locks_bad_owner", text)
 }
 
-fn token(given: &Given<'_>) -> Result<u64, Bad> {
+fn token(given: &LockOperation<'_>) -> Result<u64, Bad> {
     let Some(raw) = is_given(given.token) else {
         return bad("locks_token_required", "token is missing: acquire and renew answer it");
     };
@@ -194,7 +206,7 @@ fn token(given: &Given<'_>) -> Result<u64, Bad> {
     }
 }
 
-fn slot(given: &Given<'_>) -> Result<u16, Bad> {
+fn slot(given: &LockOperation<'_>) -> Result<u16, Bad> {
     let Some(raw) = is_given(given.slot) else { return Ok(0) };
     number("slot", Some(raw), (0, SLOTS_MAX - 1), "locks_bad_slot")
 }

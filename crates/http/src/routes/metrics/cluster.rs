@@ -9,7 +9,7 @@ use queen_api::{Api, ClusterStats, Health, Members, PeerStats, Traffic};
 use queen_record::ids::Tenant;
 
 use super::queues::{One, Series};
-use crate::app::Call;
+use crate::call::Call;
 
 const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "stopped"];
 

@@ -2,23 +2,37 @@
 
 use queen_api::{Api, OVERDUE_AFTER_MS, QuietClaim, QuietStatus, StatePartitionsQuery};
 use queen_record::ids::{Micros, PartitionId, Uuid};
-use serde::de::MapAccess;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::NO_QUERY;
 use super::read::window_end;
-use crate::app::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, Integer, List, Object, Raw, Text, unknown};
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::read::{self, Integer, Lenient, List, Raw, Text};
 use crate::routes::ack::partition_id;
+use crate::routes::schemas::ErrorResponse;
 use crate::routes::shared::count;
 use crate::warning::clamp;
+use crate::wire::{self, Digits, Id, PartitionNumber, TimeMicros, TimeMillis};
 
 const CLAIM_PARTITIONS_MAX: usize = 1000;
 
-/// `POST /streams/v1/claim`.
+/// Leases source partitions that the query has read to the end, so that it can close their windows.
+///
+/// Takes 1 to 1,000 partitions for 1 to 600 seconds (30 by default), as the group `streams.<query name>` by default. A
+/// cycle with `"ack":{"leaseId":...,"status":"completed","count":0,"transactionId":""}` releases its partition without
+/// moving the cursor. If the lease is lost, the whole cycle is refused with the reason `bad_lease`.
+#[utoipa::path(
+    post, path = "/streams/v1/claim", tag = "streams",
+    request_body = ClaimRequest<'static>,
+    responses(
+        (status = 200, body = ClaimResponse<'static>, description = "the status of each partition"),
+        (status = 404, body = ErrorResponse, description = "no such query"),
+    ),
+)]
 pub(crate) async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
-    let body = read::body::<Object<ClaimBody<'_>>>(body)?.0;
+    let body = read::body::<Lenient<ClaimRequest<'_>>>(body)?.0;
     let ids = body.partitions.filter(|ids| !ids.is_too_long && !ids.items.is_empty());
     let ids = ids.and_then(|ids| {
         ids.items.iter().map(|raw| partition_id(raw.0)).collect::<Option<Vec<_>>>()
@@ -36,35 +50,74 @@ pub(crate) async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Ans
         lease_seconds,
     };
     let claimed = call.api()?.claim_quiet(request, call.deadline()).await?.ok_or_else(no_query)?;
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("lease_id").uuid(&claimed.lease);
-    json.field("lease_seconds").i64(lease_seconds).field("now_ms").i64(claimed.now.0 / 1000);
-    json.field("partitions").raw("[");
-    for (id, (name, status)) in ids.iter().zip(&claimed.partitions) {
-        json.next().raw("{").field("partition_id").string(&id.to_string());
-        json.field("partition").option(name.as_deref(), Json::string).field("status").string(
-            match status {
-                QuietStatus::Claimed => "claimed",
-                QuietStatus::Busy => "busy",
-                QuietStatus::Backlog => "backlog",
-                QuietStatus::Missing => "missing",
-            },
-        );
-        if *status == QuietStatus::Claimed {
-            json.field("lease_expires_at").iso6(claimed.now.plus_seconds(lease_seconds));
-        }
-        json.raw("}");
-    }
-    json.raw("]}");
-    Ok(error::ok(json))
+    let expires = claimed.now.plus_seconds(lease_seconds);
+    wire::ok(&ClaimResponse {
+        success: true,
+        lease_id: Id(claimed.lease),
+        lease_seconds,
+        now_ms: claimed.now.0 / 1000,
+        partitions: ids
+            .iter()
+            .zip(&claimed.partitions)
+            .map(|(id, (name, status))| ClaimResult {
+                partition_id: Digits(id.0),
+                partition: name.as_deref(),
+                status: match status {
+                    QuietStatus::Claimed => ClaimStatus::Claimed,
+                    QuietStatus::Busy => ClaimStatus::Busy,
+                    QuietStatus::Backlog => ClaimStatus::Backlog,
+                    QuietStatus::Missing => ClaimStatus::Missing,
+                },
+                lease_expires_at: (*status == QuietStatus::Claimed)
+                    .then_some(expires)
+                    .map(TimeMicros),
+            })
+            .collect(),
+    })
 }
 
-/// `POST /streams/v1/state/partitions`.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ClaimResponse<'a> {
+    success: bool,
+    lease_id: Id,
+    lease_seconds: i64,
+    now_ms: i64,
+    partitions: Vec<ClaimResult<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ClaimResult<'a> {
+    partition_id: Digits,
+    #[schema(required)]
+    partition: Option<&'a str>,
+    status: ClaimStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease_expires_at: Option<TimeMicros>,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ClaimStatus {
+    Claimed,
+    Busy,
+    Backlog,
+    Missing,
+}
+
+/// Lists the partitions in which a query has state.
+#[utoipa::path(
+    post, path = "/streams/v1/state/partitions", tag = "streams",
+    request_body = StatePartitionsRequest<'static>,
+    responses(
+        (status = 200, body = StatePartitionsResponse<'static>, description = "up to `limit` partitions (1,000; at most 10,000) by id. Pass `next` as `after` until it is null"),
+        (status = 404, body = ErrorResponse, description = "no such query"),
+    ),
+)]
 pub(crate) async fn partitions<A: Api>(
     call: &Call<'_, A>,
     body: &[u8],
 ) -> Result<Answer, ApiError> {
-    let body = read::body::<Object<PartitionsBody<'_>>>(body)?.0;
+    let body = read::body::<Lenient<StatePartitionsRequest<'_>>>(body)?.0;
     let after = body
         .after
         .filter(|raw| raw.0 != r#""""#)
@@ -83,51 +136,88 @@ pub(crate) async fn partitions<A: Api>(
     };
     call.some_room().await?;
     let page = call.api()?.state_partitions(query).await?.ok_or_else(no_query)?;
-    let mut json = Json::new();
-    json.raw("{").field("success").bool(true).field("partitions").raw("[");
-    for row in &page.rows {
-        json.next()
-            .raw("{")
-            .field("partition_id")
-            .string(&row.id.to_string())
-            .field("partition")
-            .string(&row.name);
-        json.field("queue").string(&row.queue).field("updated_at").iso6(row.updated).raw("}");
-    }
-    json.raw("]")
-        .field("next")
-        .option(page.next.map(|id| id.to_string()).as_deref(), Json::string)
-        .raw("}");
-    Ok(error::ok(json))
+    wire::ok(&StatePartitionsResponse {
+        success: true,
+        partitions: page
+            .rows
+            .iter()
+            .map(|row| StatePartitionRow {
+                partition_id: Digits(row.id.0),
+                partition: &row.name,
+                queue: &row.queue,
+                updated_at: TimeMicros(row.updated),
+            })
+            .collect(),
+        next: page.next.map(|id| Digits(id.0)),
+    })
 }
 
-/// `GET /streams/v1/queries`.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct StatePartitionsResponse<'a> {
+    success: bool,
+    partitions: Vec<StatePartitionRow<'a>>,
+    #[schema(required)]
+    next: Option<Digits>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct StatePartitionRow<'a> {
+    partition_id: Digits,
+    partition: &'a str,
+    queue: &'a str,
+    updated_at: TimeMicros,
+}
+
+/// Lists the queries with their open and overdue windows.
+#[utoipa::path(
+    get, path = "/streams/v1/queries", tag = "streams",
+    responses((status = 200, body = QueriesResponse<'static>, description = "the queries. Only a state value with a `windowEnd` can be overdue; `exact` is false beyond 200,000 rows")),
+)]
 pub(crate) async fn queries<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
-    let mut json = Json::new();
-    json.raw("{").field("queries").raw("[");
-    for query in call.api()?.stream_queries(call.tenant, window_end).await? {
-        json.next().raw("{").field("query_id").uuid(&query.id).field("name").string(&query.name);
-        json.field("source_queue")
-            .string(&query.source)
-            .field("sink_queue")
-            .option(query.sink.as_deref(), Json::string);
-        json.field("config_hash")
-            .string(&query.config_hash)
-            .field("partitions_with_state")
-            .u64(query.partitions);
-        json.field("open_windows")
-            .u64(query.open_windows)
-            .field("overdue_windows")
-            .u64(query.overdue_windows);
-        let oldest = query.oldest_overdue_ms.map(|end| Micros(end.saturating_mul(1000)));
-        json.field("oldest_overdue_at")
-            .option(oldest, Json::iso3)
-            .field("exact")
-            .bool(query.is_exact)
-            .raw("}");
-    }
-    json.raw("]").field("overdue_after_ms").i64(OVERDUE_AFTER_MS).raw("}");
-    Ok(error::ok(json))
+    let queries = call.api()?.stream_queries(call.tenant, window_end).await?;
+    wire::ok(&QueriesResponse {
+        queries: queries
+            .iter()
+            .map(|query| QueryRow {
+                query_id: Id(query.id),
+                name: &query.name,
+                source_queue: &query.source,
+                sink_queue: query.sink.as_deref(),
+                config_hash: &query.config_hash,
+                partitions_with_state: query.partitions,
+                open_windows: query.open_windows,
+                overdue_windows: query.overdue_windows,
+                oldest_overdue_at: query
+                    .oldest_overdue_ms
+                    .map(|end| Micros(end.saturating_mul(1000)))
+                    .map(TimeMillis),
+                exact: query.is_exact,
+            })
+            .collect(),
+        overdue_after_ms: OVERDUE_AFTER_MS,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct QueriesResponse<'a> {
+    queries: Vec<QueryRow<'a>>,
+    overdue_after_ms: i64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct QueryRow<'a> {
+    query_id: Id,
+    name: &'a str,
+    source_queue: &'a str,
+    #[schema(required)]
+    sink_queue: Option<&'a str>,
+    config_hash: &'a str,
+    partitions_with_state: u64,
+    open_windows: u64,
+    overdue_windows: u64,
+    #[schema(required)]
+    oldest_overdue_at: Option<TimeMillis>,
+    exact: bool,
 }
 
 fn no_query() -> ApiError {
@@ -139,48 +229,29 @@ fn query_id(text: Option<Text<'_>>) -> Result<Uuid, ApiError> {
         .ok_or_else(no_query)
 }
 
-#[derive(Debug, Default)]
-struct ClaimBody<'a> {
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"query_id\" and \"partition_ids\"")]
+pub(crate) struct ClaimRequest<'a> {
+    #[serde(rename = "query_id", borrow)]
+    #[schema(value_type = String)]
     query: Option<Text<'a>>,
+    #[serde(rename = "partition_ids", borrow)]
+    #[schema(value_type = Vec<PartitionNumber>)]
     partitions: Option<List<Raw<'a>, CLAIM_PARTITIONS_MAX>>,
+    #[serde(rename = "consumer_group", borrow)]
     group: Option<Text<'a>>,
     lease_seconds: Option<Integer>,
 }
 
-impl<'de> Fields<'de> for ClaimBody<'de> {
-    const NAME: &'static str = "an object with \"query_id\" and \"partition_ids\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "query_id" => self.query = map.next_value()?,
-            "partition_ids" => self.partitions = map.next_value()?,
-            "consumer_group" => self.group = map.next_value()?,
-            "lease_seconds" => self.lease_seconds = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
-
-#[derive(Debug, Default)]
-struct PartitionsBody<'a> {
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"query_id\"")]
+pub(crate) struct StatePartitionsRequest<'a> {
+    #[serde(rename = "query_id", borrow)]
+    #[schema(value_type = String)]
     query: Option<Text<'a>>,
     untouched_for_ms: Option<Integer>,
+    #[serde(borrow)]
+    #[schema(value_type = Option<PartitionNumber>)]
     after: Option<Raw<'a>>,
     limit: Option<Integer>,
-}
-
-impl<'de> Fields<'de> for PartitionsBody<'de> {
-    const NAME: &'static str = "an object with \"query_id\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "query_id" => self.query = map.next_value()?,
-            "untouched_for_ms" => self.untouched_for_ms = map.next_value()?,
-            "after" => self.after = map.next_value()?,
-            "limit" => self.limit = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
 }

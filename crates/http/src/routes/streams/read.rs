@@ -4,13 +4,16 @@ use bytes::Bytes;
 use queen_api::{BatchSettle, BatchStep, CallError, PushItem, QueryCycle, Registration, StateOp};
 use queen_model::Refusal;
 use queen_record::ids::{PartitionId, Uuid};
+use serde::Deserialize;
 use serde::de::{Error, MapAccess};
+use utoipa::ToSchema;
 
 use crate::error::ApiError;
-use crate::read::{self, Fields, Integer, List, Object, Raw, Text, skip};
+use crate::read::{self, Fields, Integer, Lenient, List, Object, Raw, Text, skip};
 use crate::routes::ack::partition_id;
-use crate::routes::push::{self, filled};
+use crate::routes::push::{self, PushRequestItem, filled};
 use crate::routes::shared::{self, ITEMS_MAX};
+use crate::wire::PartitionNumber;
 
 /// Bytes of a query's name, and of what stands for its operators, at most.
 const NAME_BYTES_MAX: usize = 512;
@@ -21,34 +24,26 @@ fn text_of(text: Option<&Text<'_>>) -> Option<String> {
     filled(text).map(str::to_owned)
 }
 
-#[derive(Debug, Default)]
-struct Registering<'a> {
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"name\", \"source_queue\" and \"config_hash\"")]
+pub(crate) struct RegisterRequest<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = String)]
     name: Option<Text<'a>>,
+    #[serde(rename = "source_queue", borrow)]
+    #[schema(value_type = String)]
     source: Option<Text<'a>>,
+    #[serde(rename = "sink_queue", borrow)]
     sink: Option<Text<'a>>,
+    #[serde(rename = "config_hash", borrow)]
+    #[schema(value_type = String)]
     hash: Option<Text<'a>>,
     reset: Option<bool>,
 }
 
-impl<'de> Fields<'de> for Registering<'de> {
-    const NAME: &'static str = "an object with \"name\", \"source_queue\" and \"config_hash\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "name" => self.name = map.next_value()?,
-            "source_queue" => self.source = map.next_value()?,
-            "sink_queue" => self.sink = map.next_value()?,
-            "config_hash" => self.hash = map.next_value()?,
-            "reset" => self.reset = map.next_value()?,
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
-
 /// The query that a body registers.
 pub(super) fn registration(body: &[u8]) -> Result<Registration, ApiError> {
-    let given = read::body::<Object<Registering<'_>>>(body)?.0;
+    let given = read::body::<Lenient<RegisterRequest<'_>>>(body)?.0;
     let required = |name: &str, text: Option<&Text<'_>>| match text_of(text) {
         None => Err(ApiError::bad_request(format!("{name} is required"))),
         Some(text) if text.len() > NAME_BYTES_MAX => {
@@ -66,29 +61,22 @@ pub(super) fn registration(body: &[u8]) -> Result<Registration, ApiError> {
     })
 }
 
-#[derive(Debug, Default)]
-struct Question<'a> {
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"query_id\" and \"partition_id\"")]
+pub(crate) struct StateRequest<'a> {
+    #[serde(rename = "query_id", borrow)]
+    #[schema(value_type = String)]
     query: Option<Text<'a>>,
+    #[serde(rename = "partition_id", borrow)]
+    #[schema(value_type = PartitionNumber)]
     partition: Option<Raw<'a>>,
+    #[serde(borrow)]
+    #[schema(value_type = Option<Vec<String>>)]
     keys: Option<List<Text<'a>, ITEMS_MAX>>,
+    #[serde(rename = "key_prefix", borrow)]
     prefix: Option<Text<'a>>,
+    #[serde(rename = "ripe_at_or_before")]
     ripe_until: Option<Integer>,
-}
-
-impl<'de> Fields<'de> for Question<'de> {
-    const NAME: &'static str = "an object with \"query_id\" and \"partition_id\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "query_id" => self.query = map.next_value()?,
-            "partition_id" => self.partition = map.next_value()?,
-            "keys" => self.keys = map.next_value()?,
-            "key_prefix" => self.prefix = map.next_value()?,
-            "ripe_at_or_before" => self.ripe_until = map.next_value()?,
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
 }
 
 /// What is asked of a query's state.
@@ -104,7 +92,7 @@ pub(super) struct Asked {
 
 /// Reads a question about a query's state.
 pub(super) fn question(body: &[u8]) -> Result<Asked, ApiError> {
-    let given = read::body::<Object<Question<'_>>>(body)?.0;
+    let given = read::body::<Lenient<StateRequest<'_>>>(body)?.0;
     let (query, partition) = ids(given.query.as_ref(), given.partition)?;
     let keys = given.keys;
     if keys.as_ref().is_some_and(|keys| keys.is_too_long) {
@@ -157,18 +145,29 @@ impl<'de> Fields<'de> for Window {
 }
 
 /// A cycle as its request gives it.
-#[derive(Debug, Default)]
-pub(super) struct Given<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct CycleRequest<'a> {
+    #[serde(rename = "query_id")]
+    #[schema(value_type = String)]
     query: Option<Text<'a>>,
+    #[serde(rename = "partition_id")]
+    #[schema(value_type = PartitionNumber)]
     partition: Option<Raw<'a>>,
+    #[serde(rename = "consumer_group")]
     group: Option<Text<'a>>,
-    ops: Option<List<Object<Op<'a>>, ITEMS_MAX>>,
+    #[serde(rename = "state_ops")]
+    #[schema(value_type = Option<Vec<StateOperation<'static>>>)]
+    ops: Option<List<Object<StateOperation<'a>>, ITEMS_MAX>>,
+    #[serde(rename = "push_items")]
+    #[schema(value_type = Option<Vec<PushRequestItem<'static>>>)]
     outputs: Option<List<Object<Output<'a>>, ITEMS_MAX>>,
-    ack: Option<Object<Ack<'a>>>,
+    #[schema(value_type = Option<CycleAck<'static>>)]
+    ack: Option<Object<CycleAck<'a>>>,
+    #[serde(rename = "release_lease")]
     release: Option<bool>,
 }
 
-impl<'de> Fields<'de> for Given<'de> {
+impl<'de> Fields<'de> for CycleRequest<'de> {
     const NAME: &'static str = "an object with \"query_id\" and \"partition_id\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -186,7 +185,7 @@ impl<'de> Fields<'de> for Given<'de> {
     }
 }
 
-impl<'a> Given<'a> {
+impl<'a> CycleRequest<'a> {
     pub(super) fn read(body: &'a [u8]) -> Result<Self, ApiError> {
         let given = read::body::<Object<Self>>(body)?.0;
         if given.ops.as_ref().is_some_and(|ops| ops.is_too_long) {
@@ -244,15 +243,19 @@ impl<'a> Given<'a> {
     }
 }
 
-#[derive(Debug, Default)]
-struct Op<'a> {
+/// `type` is `upsert`, which needs a `value`, or `delete`.
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct StateOperation<'a> {
+    #[serde(rename = "type")]
+    #[schema(value_type = String)]
     kind: Option<Text<'a>>,
+    #[schema(value_type = String)]
     key: Option<Text<'a>>,
     /// `null` is a value.
     value: Option<Raw<'a>>,
 }
 
-impl<'de> Fields<'de> for Op<'de> {
+impl<'de> Fields<'de> for StateOperation<'de> {
     const NAME: &'static str = "a state operation";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -266,7 +269,7 @@ impl<'de> Fields<'de> for Op<'de> {
     }
 }
 
-impl Op<'_> {
+impl StateOperation<'_> {
     fn checked(&self) -> Result<StateOp, ApiError> {
         let key = self.key.as_ref().map(|key| key.0.clone().into_owned());
         let key = key.ok_or_else(|| ApiError::bad_request("every one of state_ops needs a key"))?;
@@ -285,10 +288,10 @@ impl Op<'_> {
 
 /// A message that a cycle pushes.
 #[derive(Debug, Default)]
-struct Output<'a>(push::Item<'a>);
+struct Output<'a>(PushRequestItem<'a>);
 
 impl<'de> Fields<'de> for Output<'de> {
-    const NAME: &'static str = push::Item::NAME;
+    const NAME: &'static str = PushRequestItem::NAME;
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         self.0.field(name, map)
@@ -299,15 +302,18 @@ impl<'de> Fields<'de> for Output<'de> {
     }
 }
 
-#[derive(Debug, Default)]
-struct Ack<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct CycleAck<'a> {
+    #[serde(rename = "leaseId")]
     lease: Option<Text<'a>>,
     status: Option<Text<'a>>,
     count: Option<Integer>,
+    #[serde(rename = "transactionId")]
+    #[schema(value_type = Option<String>)]
     names_no_message: bool,
 }
 
-impl<'de> Fields<'de> for Ack<'de> {
+impl<'de> Fields<'de> for CycleAck<'de> {
     const NAME: &'static str = "an acknowledgment of a batch, or null";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -322,7 +328,7 @@ impl<'de> Fields<'de> for Ack<'de> {
     }
 }
 
-impl Ack<'_> {
+impl CycleAck<'_> {
     fn step(&self, releases: bool) -> Result<BatchStep, ApiError> {
         let status = self.status.as_ref().map_or("", |status| &*status.0);
         if !DONE.iter().any(|done| done.eq_ignore_ascii_case(status)) {
@@ -359,7 +365,7 @@ mod tests {
     }
 
     fn step(body: &str) -> Option<BatchStep> {
-        let given = Given::read(body.as_bytes()).unwrap();
+        let given = CycleRequest::read(body.as_bytes()).unwrap();
         let cycle = given.cycle((Uuid([1; 16]), PartitionId(1)), Vec::new());
         cycle.unwrap().settle.map(|settle| settle.step)
     }
@@ -373,7 +379,7 @@ mod tests {
         assert_eq!(step(part), Some(BatchStep::Messages(3)));
         let failed = r#"{"ack":{"count":3,"status":"failed"},"release_lease":false}"#;
         assert_eq!(step(failed), Some(BatchStep::Back));
-        let blind = Given::read(br#"{"ack":{},"release_lease":false}"#).unwrap();
+        let blind = CycleRequest::read(br#"{"ack":{},"release_lease":false}"#).unwrap();
         assert!(blind.cycle((Uuid([1; 16]), PartitionId(1)), Vec::new()).is_err());
     }
 
@@ -381,7 +387,7 @@ mod tests {
     fn operations_say_what_they_do() {
         let ops = |ops: &str| {
             let body = format!("{{\"state_ops\":{ops}}}");
-            Given::read(body.as_bytes()).ok().and_then(|given| given.ops().ok())
+            CycleRequest::read(body.as_bytes()).ok().and_then(|given| given.ops().ok())
         };
         let put = StateOp::Put { key: "k\u{1f}".to_owned(), value: Bytes::from_static(b"null") };
         let found =

@@ -9,6 +9,7 @@ use queen_api::{TimerAction, TimerOp};
 use queen_record::compress::{content_size, decompress};
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use crate::error::ApiError;
 use crate::options::TimerLimits;
@@ -103,22 +104,35 @@ fn checked(raw: Ops<'_>, limits: Option<TimerLimits>) -> Result<TimerOps, ApiErr
     Ok(read)
 }
 
-/// The fields of an operation, unread.
-#[derive(Debug, Default)]
-struct Given<'a> {
+/// `op` is `schedule` or `reschedule`, which need `delayMs`, `txn` and a base64 `payload`, or `cancel`.
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct TimerOperation<'a> {
+    #[schema(value_type = String)]
     op: Option<&'a RawValue>,
+    #[schema(value_type = String)]
     queue: Option<&'a RawValue>,
+    #[serde(rename = "timerKey")]
+    #[schema(value_type = String)]
     key: Option<&'a RawValue>,
+    #[serde(rename = "delayMs")]
+    #[schema(value_type = Option<f64>)]
     delay: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
     txn: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
     payload: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
     partition: Option<&'a RawValue>,
+    #[serde(rename = "payloadZstd")]
+    #[schema(value_type = Option<bool>)]
     zstd: Option<&'a RawValue>,
+    #[schema(value_type = Option<bool>)]
     encrypted: Option<&'a RawValue>,
+    #[serde(skip)]
     owned: Option<String>,
 }
 
-impl<'de> Fields<'de> for Given<'de> {
+impl<'de> Fields<'de> for TimerOperation<'de> {
     const NAME: &'static str = "an operation: an object with \"op\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -152,7 +166,7 @@ fn operation(
     limits: Option<TimerLimits>,
     left: &mut u64,
 ) -> Result<(TimerOp, Option<String>), Bad> {
-    let given = match serde_json::from_str::<Object<Given<'_>>>(raw.get()) {
+    let given = match serde_json::from_str::<Object<TimerOperation<'_>>>(raw.get()) {
         Ok(given) => given.0,
         Err(error) => return bad("timers_bad_op", error.to_string()),
     };
@@ -245,7 +259,7 @@ fn delay(raw: Option<&RawValue>, limits: Option<TimerLimits>) -> Result<i64, Bad
 
 /// The payload as JSON, and whether it was none; what it has unpacked is taken from `left`.
 fn payload(
-    given: &Given<'_>,
+    given: &TimerOperation<'_>,
     limits: Option<TimerLimits>,
     left: &mut u64,
 ) -> Result<(Bytes, bool), Bad> {

@@ -8,14 +8,18 @@ use queen_record::ids::Offset;
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use super::Slot;
 use crate::error::ApiError;
 use crate::options::{KvLimits, SubscribeDefault};
 use crate::read::{self, Fields, Leading, List, Object, Raw, Text, unknown};
+use crate::routes::kv::read::KvOperation;
 use crate::routes::kv::{self, KvOps};
 use crate::routes::push::PARTITION_DEFAULT;
+use crate::routes::schemas::TransactionOperation;
 use crate::routes::shared::ITEMS_MAX;
+use crate::routes::timers::read::TimerOperation;
 use crate::routes::timers::{self, read::TimerOps};
 use crate::routes::{ack, push, shared};
 
@@ -26,7 +30,7 @@ const POSITIONS_MAX: usize = 16_384;
 pub(crate) struct Bundle<'a> {
     operations: Vec<Operation<'a>>,
     required: Leases<'a>,
-    positions: Vec<Position<'a>>,
+    positions: Vec<SetPosition<'a>>,
     kv: KvOps,
     timers: TimerOps,
 }
@@ -50,7 +54,7 @@ impl<'a> Bundle<'a> {
     /// 400 for a body that is no JSON object, an operation that there is not, or a field of another shape; 413 for too many
     /// parts.
     pub(crate) fn read(body: &'a [u8], limits: KvLimits) -> Result<Self, ApiError> {
-        let top = read::body::<Object<Top<'a>>>(body)?.0;
+        let top = read::body::<Object<TransactionRequest<'a>>>(body)?.0;
         let operations = array::<Leading<Operation<'a>>>("operations", top.operations)?;
         let is_too_long = |operation: &Operation<'_>| {
             operation.items.as_ref().is_some_and(|items| items.is_too_long)
@@ -64,7 +68,7 @@ impl<'a> Bundle<'a> {
         }
         let operations = operations.items;
         let required = array("requiredLeases", top.required_leases)?;
-        let positions = array::<Leading<Position<'a>>>("positions", top.positions)?;
+        let positions = array::<Leading<SetPosition<'a>>>("positions", top.positions)?;
         array::<List<Raw<'_>, 1>>("timers", top.timers)?;
         let timers = top.timers.map_or(Ok(TimerOps::default()), timers::read::riders)?;
         array::<List<Raw<'_>, 1>>("kv", top.kv)?;
@@ -111,7 +115,8 @@ impl<'a> Bundle<'a> {
                 }
             }
         }
-        let positions = self.positions.iter().map(Position::set).collect::<Result<Vec<_>, _>>()?;
+        let positions =
+            self.positions.iter().map(SetPosition::set).collect::<Result<Vec<_>, _>>()?;
         if order.is_empty() && positions.is_empty() && !others {
             return Err("the transaction has no parts".to_owned());
         }
@@ -189,16 +194,22 @@ fn array<'de, T: Deserialize<'de>>(name: &str, raw: Option<&'de RawValue>) -> Re
 }
 
 /// The fields of the body, each still unread.
-#[derive(Debug, Default)]
-struct Top<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct TransactionRequest<'a> {
+    #[schema(value_type = Option<Vec<TransactionOperation<'static>>>)]
     operations: Option<&'a RawValue>,
+    #[serde(rename = "requiredLeases")]
+    #[schema(value_type = Option<Vec<String>>)]
     required_leases: Option<&'a RawValue>,
+    #[schema(value_type = Option<Vec<SetPosition<'static>>>)]
     positions: Option<&'a RawValue>,
+    #[schema(value_type = Option<Vec<KvOperation<'static>>>)]
     kv: Option<&'a RawValue>,
+    #[schema(value_type = Option<Vec<TimerOperation<'static>>>)]
     timers: Option<&'a RawValue>,
 }
 
-impl<'de> Fields<'de> for Top<'de> {
+impl<'de> Fields<'de> for TransactionRequest<'de> {
     const NAME: &'static str = "an object with \"operations\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -235,7 +246,7 @@ struct Operation<'a> {
     delay: Option<ack::Delay>,
     items: Option<Leading<Item<'a>>>,
     /// On the heap, so that the other operations are small.
-    inline: Option<Box<push::Item<'a>>>,
+    inline: Option<Box<push::PushRequestItem<'a>>>,
 }
 
 impl<'de> Fields<'de> for Operation<'de> {
@@ -286,10 +297,10 @@ impl<'de> Fields<'de> for Operation<'de> {
 
 /// A message inside an operation; what it lacks rolls the transaction back instead of refusing its body.
 #[derive(Debug, Default)]
-struct Item<'a>(push::Item<'a>);
+struct Item<'a>(push::PushRequestItem<'a>);
 
 impl<'de> Fields<'de> for Item<'de> {
-    const NAME: &'static str = push::Item::NAME;
+    const NAME: &'static str = push::PushRequestItem::NAME;
     const LIST_MAX: usize = ITEMS_MAX;
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -326,7 +337,7 @@ impl Operation<'_> {
         let Some(id) = &self.transaction_id else {
             return Err("an ack has no transactionId".to_owned());
         };
-        let item = ack::Item {
+        let item = ack::Acknowledgment {
             transaction_id: Some(lent(id)),
             partition_id: self.partition_id,
             lease: self.lease.as_ref().map(lent),
@@ -361,17 +372,21 @@ fn lent<'t>(text: &'t Text<'_>) -> Text<'t> {
     Text(Cow::Borrowed(&text.0))
 }
 
-#[derive(Debug, Default)]
-struct Position<'a> {
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct SetPosition<'a> {
+    #[schema(value_type = String)]
     queue: Option<Text<'a>>,
     partition: Option<Text<'a>>,
+    #[serde(rename = "consumerGroup")]
     group: Option<Text<'a>>,
+    #[schema(value_type = Option<u64>, required)]
     offset: Option<Raw<'a>>,
     metadata: Option<Text<'a>>,
+    #[serde(rename = "subscriptionMode")]
     mode: Option<Text<'a>>,
 }
 
-impl<'de> Fields<'de> for Position<'de> {
+impl<'de> Fields<'de> for SetPosition<'de> {
     const NAME: &'static str = "a position with \"queue\", \"consumerGroup\" and \"offset\"";
     const LIST_MAX: usize = POSITIONS_MAX;
 
@@ -393,7 +408,7 @@ impl<'de> Fields<'de> for Position<'de> {
     }
 }
 
-impl Position<'_> {
+impl SetPosition<'_> {
     fn set(&self) -> Result<PositionSet, String> {
         use push::filled;
 

@@ -12,8 +12,8 @@ use super::{
     Results, Riders, USUAL_VALUE, call_id, json_len, key_refused, outgrown, rolled_back,
     timers_json_max,
 };
-use crate::app::Call;
 use crate::binary::BinaryTransaction;
+use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::options::KvLimits;
 use crate::routes::{kv, timers};

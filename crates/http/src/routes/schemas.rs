@@ -1,0 +1,293 @@
+//! Schemas of the bodies that are parsed or written without a serde type: errors, the hot path, and requests of several forms.
+#![expect(dead_code, reason = "only their schemas are used")]
+
+use utoipa::ToSchema;
+
+use crate::routes::ack::Acknowledgment;
+use crate::routes::ephemeral::OverflowPolicy;
+use crate::routes::ephemeral::read::WindowRequest;
+use crate::routes::kv::read::KvOperation;
+use crate::routes::kv::show::{KvOperationResult, KvPrecondition};
+use crate::routes::locks::read::LockOperation;
+use crate::routes::push::{PushRequest, PushRequestItem};
+use crate::routes::timers::TimerOperationResult;
+use crate::routes::timers::read::TimerOperation;
+use crate::wire::{Digits, Id, TimeMicros};
+
+#[derive(ToSchema)]
+pub(crate) struct ErrorResponse {
+    error: String,
+    code: Option<String>,
+    reason: Option<String>,
+    detail: Option<String>,
+    message: Option<String>,
+    path: Option<String>,
+    leader: Option<String>,
+    ok: Option<bool>,
+    success: Option<bool>,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct Pushed {
+    index: u64,
+    message_id: Id,
+    transaction_id: String,
+    #[serde(rename = "queueName")]
+    queue_name: String,
+    status: PushedStatus,
+    offset: Option<u64>,
+    error: Option<String>,
+    code: Option<String>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum PushedStatus {
+    Queued,
+    Duplicate,
+    Error,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct PushCounts {
+    count: u64,
+    queued: u64,
+    duplicate: u64,
+    error: u64,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Popped {
+    success: bool,
+    queue: String,
+    partition: Option<String>,
+    partition_id: Option<Digits>,
+    lease_id: String,
+    consumer_group: String,
+    messages: Vec<PoppedMessage>,
+    partitions_claimed: u64,
+    conflation: Option<bool>,
+    conflation_conflict: Option<bool>,
+    autopilot: Option<Autopilot>,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct Autopilot {
+    partitions: u64,
+    batch: u64,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PoppedMessage {
+    id: Id,
+    transaction_id: String,
+    #[schema(required)]
+    trace_id: Option<Id>,
+    data: serde_json::Value,
+    #[schema(required)]
+    producer_sub: Option<String>,
+    created_at: TimeMicros,
+    partition_id: Digits,
+    partition: String,
+    lease_id: String,
+    consumer_group: String,
+    delivery_attempt: u64,
+    offset: u64,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AckBatch<'a> {
+    acknowledgments: Vec<Acknowledgment<'a>>,
+    consumer_group: Option<String>,
+    answer: Option<String>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Acknowledged {
+    index: u64,
+    transaction_id: String,
+    success: bool,
+    #[schema(required)]
+    error: Option<String>,
+    lease_released: bool,
+    dlq: bool,
+    noop: bool,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct AckCounts {
+    count: u64,
+    success: u64,
+    failed: u64,
+    #[schema(required)]
+    error: Option<String>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Committed<'a> {
+    transaction_id: Id,
+    success: bool,
+    results: Vec<OperationResult<'a>>,
+    pushed: Option<u64>,
+    duplicate: Option<u64>,
+    acked: Option<u64>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct OperationResult<'a> {
+    index: u64,
+    #[serde(rename = "type")]
+    kind: String,
+    success: Option<bool>,
+    transaction_id: Option<String>,
+    message_id: Option<Id>,
+    queue_name: Option<String>,
+    duplicate: Option<bool>,
+    error: Option<String>,
+    dlq: Option<bool>,
+    op_index: Option<u64>,
+    #[serde(flatten)]
+    kv: Option<KvOperationResult<'a>>,
+    #[serde(flatten)]
+    timer: Option<TimerOperationResult<'a>>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RolledBack<'a> {
+    transaction_id: Id,
+    success: bool,
+    reason: String,
+    error: String,
+    results: Vec<serde_json::Value>,
+    #[serde(flatten)]
+    kv_precondition: Option<KvPrecondition<'a>>,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct ConfigureRequest {
+    queue: String,
+    namespace: Option<String>,
+    task: Option<String>,
+    mode: Option<ConfigureMode>,
+    options: Option<serde_json::Value>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ConfigureMode {
+    Merge,
+    Replace,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EphemeralOptionsRequest {
+    max_bytes: Option<i64>,
+    max_length: Option<i64>,
+    policy: Option<OverflowPolicy>,
+    ttl_seconds: Option<i64>,
+    lease_seconds: Option<i64>,
+    retry_limit: Option<i64>,
+    window_buffer: Option<WindowRequest>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct KvPutRequest {
+    value: serde_json::Value,
+    ttl_seconds: Option<i64>,
+    forever: Option<bool>,
+    #[serde(flatten)]
+    kv_condition: KvCondition,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct KvCondition {
+    expect: Option<u64>,
+    required: Option<bool>,
+}
+
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum PushResponse {
+    Items(Vec<Pushed>),
+    Counts(PushCounts),
+}
+
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum AckRequest<'a> {
+    One(Acknowledgment<'a>),
+    Batch(AckBatch<'a>),
+}
+
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum AckResponse {
+    Items(Vec<Acknowledged>),
+    Counts(AckCounts),
+}
+
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum TransactionResponse<'a> {
+    Committed(Committed<'a>),
+    RolledBack(RolledBack<'a>),
+}
+
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum PushOperation<'a> {
+    Batch(PushRequest<'a>),
+    One(PushRequestItem<'a>),
+}
+
+#[derive(ToSchema)]
+#[serde(tag = "type", rename_all = "camelCase")]
+pub(crate) enum TransactionOperation<'a> {
+    Ack(Acknowledgment<'a>),
+    Push(PushOperation<'a>),
+}
+
+#[derive(ToSchema)]
+pub(crate) struct KvOperations<'a> {
+    operations: Vec<KvOperation<'a>>,
+}
+
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum KvRequest<'a> {
+    List(Vec<KvOperation<'a>>),
+    Wrapped(KvOperations<'a>),
+}
+
+#[derive(ToSchema)]
+pub(crate) struct TimerOperations<'a> {
+    operations: Vec<TimerOperation<'a>>,
+}
+
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum TimerRequest<'a> {
+    List(Vec<TimerOperation<'a>>),
+    Wrapped(TimerOperations<'a>),
+}
+
+#[derive(ToSchema)]
+pub(crate) struct LockOperations<'a> {
+    operations: Vec<LockOperation<'a>>,
+}
+
+#[derive(ToSchema)]
+#[serde(untagged)]
+pub(crate) enum LockRequest<'a> {
+    List(Vec<LockOperation<'a>>),
+    Wrapped(LockOperations<'a>),
+}
