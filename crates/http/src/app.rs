@@ -1,23 +1,20 @@
-//! From a request to its answer: route, caller, tenant, origin, body, handler.
+//! From an authorized request to its response: admission, body, forwarding, handler.
 //!
 //! The future of a request is moved into its connection, and a connection that waits keeps it: what is rare in it is boxed.
 
 use std::fmt::Display;
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use hyper::StatusCode;
 use hyper::body::Body;
 use hyper::http::request::Parts;
-use hyper::{Request, StatusCode};
 use queen_api::{Admission, Api, CallError, Health, Place};
-use queen_auth::{Denied, Level};
 use queen_record::ids::Tenant;
-use tracing::debug;
 
 use crate::attempt::{self, Attempt};
 use crate::body::{self, BodyBudget, BodyLimit};
@@ -27,13 +24,14 @@ use crate::error::{Answer, ApiError};
 use crate::forward::{Forwarder, NotForwarded};
 use crate::gate::Gate;
 use crate::guard::{self, Guard, LoadLimits};
+use crate::link::Link;
 use crate::options::AppOptions;
 use crate::origin;
 use crate::query::Query;
-use crate::routes::{self, Op, Route, ephemeral, kv, members, pop, switches, timers};
+use crate::routes::{self, Op, Route, ephemeral, members, pop, switches};
 use crate::server::overflow::Overflowed;
 use crate::stats::{self};
-use crate::{parameters, tenancy, warning};
+use crate::warning;
 
 /// How long a call waits for a leader: longer than an election takes, shorter than clients do.
 const LEADER_WAIT: Duration = Duration::from_secs(8);
@@ -74,8 +72,16 @@ pub struct App<A> {
     bodies: BodyBudget,
     answers: AnswerBudget,
     forwarder: Forwarder,
-    warnings: warning::Publisher,
+    pub(crate) warnings: warning::Publisher,
     pub(crate) guard: Guard,
+}
+
+/// Who sent a request.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) tenant: Tenant,
+    /// The subject of its token.
+    pub(crate) sub: Option<String>,
 }
 
 /// A call whose body is there.
@@ -123,59 +129,25 @@ impl<A: Api> App<A> {
         Self { guard: Guard::new(limits, recorder), ..self }
     }
 
-    /// Answers one request; every failure is an answer too. Once `stopping` completes, no body is waited for.
-    pub(crate) async fn handle<B>(
+    /// Serves a request of an authorized caller. Once the server stops, no body is waited for.
+    pub(crate) async fn serve(
         &self,
-        request: Request<B>,
-        taker: &Arc<Taker>,
-        stopping: impl Future<Output = ()> + Send,
-    ) -> Answer
-    where
-        B: Body<Data = Bytes> + Send,
-        B::Error: Display,
-    {
-        let (mut parts, body) = request.into_parts();
-        let found = Route::find(&parts.method, parts.uri.path());
-        let spec = found.as_ref().ok().map(|route| route.spec);
-        let op = spec.map(|spec| spec.op);
-        let _parked = op.is_some_and(pop::is_about).then(|| self.guard.park(&mut parts));
-        // A future that panicked is never polled again, so no half-done state of it is used. The broker behind it guards its own:
-        // it aborts the process when one of its threads panics.
-        let answer = pin!(
-            AssertUnwindSafe(self.answer(&parts, found, body, taker, stopping)).catch_unwind()
-        );
-        let (answer, warnings) =
-            warning::collect(spec.is_some_and(parameters::is_destructive), answer).await;
-        let mut response = match answer {
-            Ok(Ok(mut answer)) => {
-                answer.body_mut().hold(&self.answers, taker);
-                answer
-            }
-            Ok(Err(error)) => {
-                debug!(method = %parts.method, path = parts.uri.path(), ?error, "refused");
-                if let Some(op) = op {
-                    self.options.metrics.refused(op, error.status());
-                }
-                self.guard.memory_refused.increment(error.is_memory_pressure().into());
-                let error = match op {
-                    Some(op) if members::is_about(op) => error.into_not_ok(),
-                    Some(op) if kv::is_about(op) => error.into_kv(),
-                    Some(op) if timers::is_about(op) => error.into_timers(),
-                    Some(op) if ephemeral::is_about(op) => error.into_ephemeral(),
-                    _ => error,
-                };
-                error.into_answer()
-            }
-            Err(_) => ApiError::panicked().into_answer(),
-        };
-        self.warnings.publish(&warnings, spec.map_or("", |spec| spec.path), &mut response);
-        response
+        mut parts: Parts,
+        body: axum::body::Body,
+        (route, caller): (Route, Caller),
+        link: Link,
+    ) -> Result<Answer, ApiError> {
+        let _parked = pop::is_about(route.spec.op).then(|| self.guard.park(&mut parts));
+        let taker = &link.activity.taker;
+        let mut answer = self.answer(&parts, (route, caller), body, taker, link.stopping()).await?;
+        answer.body_mut().hold(&self.answers, taker);
+        Ok(answer)
     }
 
     async fn answer<B>(
         &self,
         parts: &Parts,
-        found: Result<Route, ApiError>,
+        (route, Caller { tenant, sub }): (Route, Caller),
         body: B,
         taker: &Arc<Taker>,
         stopping: impl Future<Output = ()> + Send,
@@ -184,15 +156,6 @@ impl<A: Api> App<A> {
         B: Body<Data = Bytes> + Send,
         B::Error: Display,
     {
-        if !origin::is_allowed(&self.options.hosts, &parts.headers, &parts.uri) {
-            return Err(ApiError::foreign_host());
-        }
-        // What is no route asks for as much as most are: a stranger does not learn which paths there are.
-        body::check_coding(&parts.headers)?;
-        let level = found.as_ref().map_or(Level::ReadWrite, |route| route.spec.level);
-        let sub = self.admit(parts, level).await?;
-        let tenant = tenancy::of_request(&parts.headers, self.options.tenancy_header)?;
-        let route = found?;
         if attempt::is_forwarded(&parts.headers) {
             stats::add(&self.options.stats.taken_over, 1);
         }
@@ -508,16 +471,6 @@ impl<A: Api> App<A> {
             admission = api.admit(bytes) => Ok(admission?),
             () = stopping => Err(ApiError::stopping()),
         }
-    }
-
-    /// Lets a caller through to a route of this level; answers the subject of its token.
-    async fn admit(&self, parts: &Parts, level: Level) -> Result<Option<String>, Denied> {
-        let Some(auth) = &self.options.auth else { return Ok(None) };
-        if level == Level::Public || auth.skips(parts.uri.path()) {
-            return Ok(None);
-        }
-        let caller = auth.identify(&parts.headers, SystemTime::now()).await?;
-        if caller.roles.may(level) { Ok(caller.sub) } else { Err(Denied::Level) }
     }
 }
 

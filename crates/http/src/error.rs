@@ -24,7 +24,7 @@ const TIMERS_HINT: HeaderName = HeaderName::from_static("x-queen-timers-hint");
 pub(crate) type Answer = Response<AnswerBody>;
 
 /// How the body of a failure is written.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Shape {
     /// `{"error","code"}`.
     Coded(&'static str),
@@ -47,7 +47,7 @@ enum Shape {
 }
 
 /// A request that is not carried out.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ApiError {
     status: StatusCode,
     shape: Shape,

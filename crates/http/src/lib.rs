@@ -2,11 +2,10 @@
 //!
 //! ```text
 //!   server (accept, limits, stop) -> conn (head and idle deadlines) -> hyper
-//!        -> app (route, auth, tenant, origin check, catch) -> routes/* -> Api
+//!        -> service -> router (axum) -> middleware (report, authorize) -> app -> routes/* -> Api
 //! ```
 //!
-//! The routes stand on hyper itself: the paths are few and fixed, and a router above it costs a third of
-//! the rate of small requests. Nothing here reads the environment, the disk or the log: the broker is
+//! Nothing here reads the environment, the disk or the log: the broker is
 //! [`queen_api::Api`], the settings are [`AppOptions`] and [`ServeOptions`].
 //!
 //! Invariants:
@@ -18,9 +17,13 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 mod call;
 pub mod fuzzing;
+#[doc(hidden)]
+mod link;
+mod middleware;
+mod router;
+mod service;
 pub mod time;
 mod wire;
 

@@ -1,7 +1,4 @@
-//! From a path to a handler. A path that is no route answers 404 `no_such_route`.
-//!
-//! Paths are split at `/` first and each name is percent-decoded once afterwards, so a name may hold any
-//! character. An empty segment is no name: `//` and a slash at the end lead nowhere.
+//! The handlers, and the properties of their routes.
 #![expect(
     clippy::struct_field_names,
     clippy::struct_excessive_bools,
@@ -52,8 +49,6 @@ mod truncation;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::Method;
-use percent_encoding::percent_decode_str;
 use queen_api::{Api, LetterRef, PopTarget};
 use queen_record::ids::Uuid;
 
@@ -73,36 +68,10 @@ const ANSWER_MAX: Duration = Duration::from_mins(2);
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
     pub(crate) spec: &'static RouteSpec,
-    names: Vec<String>,
+    pub(crate) names: Vec<String>,
 }
 
 impl Route {
-    /// The route of a request.
-    ///
-    /// # Errors
-    /// 404 for a path that is no route, 405 for a method it does not have, 400 for a name that is not UTF-8.
-    pub(crate) fn find(method: &Method, path: &str) -> Result<Self, ApiError> {
-        let Some(rest) = path.strip_prefix('/') else {
-            return Err(ApiError::no_such_route(path));
-        };
-        // HEAD is GET without the body, but a pop changes something and has no HEAD.
-        let is_head = method == Method::HEAD;
-        let wanted = if is_head { "GET" } else { method.as_str() };
-        match table::find(wanted, rest) {
-            Some((spec, _)) if is_head && spec.effect == Effect::Changes => {
-                Err(ApiError::method_not_allowed(&table::methods(rest)))
-            }
-            Some((spec, names)) => {
-                let names = names.into_iter().map(name).collect::<Result<_, _>>()?;
-                Ok(Self { spec, names })
-            }
-            None => Err(match &*table::methods(rest) {
-                [] => ApiError::no_such_route(path),
-                allowed => ApiError::method_not_allowed(allowed),
-            }),
-        }
-    }
-
     /// Whether it is about the node that is asked, not about what the cluster holds.
     pub(crate) fn is_local(&self) -> bool {
         matches!(
@@ -317,76 +286,5 @@ async fn dispatch_other<A: Api>(
         Op::Metrics => metrics::json(call),
         Op::Prometheus => Ok(metrics::prometheus(call).await),
         Op::Status => metrics::status(),
-    }
-}
-
-/// The name in a path segment.
-fn name(segment: &str) -> Result<String, ApiError> {
-    match percent_decode_str(segment).decode_utf8() {
-        Ok(name) => Ok(name.into_owned()),
-        Err(_) => Err(ApiError::bad_request("a name in the path is not UTF-8")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn check(method: &Method, path: &str, expected: Result<(Op, &[&str]), u16>) {
-        let found = Route::find(method, path);
-        let found = match &found {
-            Ok(route) => Ok((route.spec.op, route.names.iter().map(String::as_str).collect())),
-            Err(_) => Err(()),
-        };
-        match (found, expected) {
-            (Ok(found), Ok((op, names))) => {
-                assert_eq!(found, (op, names.to_vec()), "{method} {path}");
-            }
-            (Err(()), Err(status)) => {
-                let error = Route::find(method, path).unwrap_err();
-                assert_eq!(error.into_answer().status().as_u16(), status, "{method} {path}");
-            }
-            (found, expected) => panic!("{method} {path}: {found:?}, expected {expected:?}"),
-        }
-    }
-
-    #[test]
-    fn names_are_decoded_once_after_the_split() {
-        let find = |path: &str, name: &str| check(&Method::GET, path, Ok((Op::Queue, &[name])));
-        find("/api/v1/resources/queues/a%2Fb%20c+d", "a/b c+d");
-        find("/api/v1/resources/queues/%252F", "%2F");
-        find("/api/v1/resources/queues/..%2f..%2fetc", "../../etc");
-        find("/api/v1/resources/queues/%00;x", "\0;x");
-        find("/api/v1/resources/queues/.", ".");
-        check(&Method::GET, "/api/v1/resources/queues/%FF", Err(400));
-    }
-
-    #[test]
-    fn a_path_has_one_spelling() {
-        for path in [
-            "/api/v1//push",
-            "/api/v1/push/",
-            "//health",
-            "//",
-            "*",
-            "/api/v1/%70ush",
-            "/API/v1/push",
-        ] {
-            check(&Method::POST, path, Err(404));
-        }
-        check(&Method::GET, "/a/b/c/d/e/f/g/h/i/j", Err(404));
-        check(&Method::GET, "/queues", Err(404));
-    }
-
-    #[test]
-    fn methods() {
-        check(&Method::HEAD, "/health", Ok((Op::Health, &[])));
-        check(&Method::GET, "/", Ok((Op::Page, &[])));
-        check(&Method::GET, "/assets/pages/keys.js", Ok((Op::PageFile, &["pages/keys.js"])));
-        check(&Method::POST, "/", Err(405));
-        check(&Method::HEAD, "/api/v1/pop/queue/q", Err(405));
-        check(&Method::GET, "/api/v1/push", Err(405));
-        check(&Method::PUT, "/api/v1/resources/queues/q", Err(405));
-        check(&Method::from_bytes(b"get").unwrap(), "/health", Err(405));
     }
 }

@@ -27,7 +27,9 @@ use tracing::{debug, warn};
 
 use crate::app::App;
 use crate::conn::{Activity, Deadlines, TimedStream};
+use crate::link::{Link, Phase};
 use crate::options::ServeOptions;
+use crate::service::Service;
 use overflow::{Overflowed, SILENCE_MAX, Slot, Slots};
 
 /// Bytes of a request head at most; more is answered 431.
@@ -46,14 +48,6 @@ const ACCEPT_BACK_OFF: Duration = Duration::from_millis(100);
 /// Paths of the requests that wait for messages.
 const POPS: &str = "/api/v1/pop/";
 
-/// What the connections are told.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Serving,
-    Finishing,
-    Dropping,
-}
-
 /// Serves until `shutdown` completes and the connections are finished or dropped.
 pub async fn serve<A: Api>(
     listener: TcpListener,
@@ -61,6 +55,7 @@ pub async fn serve<A: Api>(
     options: ServeOptions,
     shutdown: impl Future<Output = ()>,
 ) {
+    let service = Arc::new(Service::new(Arc::clone(&app)));
     let mut slots = Slots::new(options.connections_max);
     let permits = Arc::clone(&slots.all);
     app.guard.connections_max.set(options.connections_max);
@@ -87,7 +82,7 @@ pub async fn serve<A: Api>(
                     (&one_request, ServeOptions { head_timeout: SILENCE_MAX, ..options })
                 };
                 let connection = Connection {
-                    app: Arc::clone(&app),
+                    service: Arc::clone(&service),
                     builder: Arc::clone(builder),
                     phase: watched.clone(),
                     options,
@@ -147,7 +142,7 @@ fn is_of_one_connection(error: &io::Error) -> bool {
 }
 
 struct Connection<A> {
-    app: Arc<App<A>>,
+    service: Arc<Service<A>>,
     builder: Arc<auto::Builder<TokioExecutor>>,
     phase: watch::Receiver<Phase>,
     options: ServeOptions,
@@ -157,7 +152,8 @@ struct Connection<A> {
 
 impl<A: Api> Connection<A> {
     async fn run(self, stream: TcpStream) {
-        let Self { app, builder, mut phase, options, permit, slot } = self;
+        let Self { service, builder, mut phase, options, permit, slot } = self;
+        let app = &service.app;
         let open = app.guard.connections.clone();
         open.increment(1);
         let first_request = Notify::new();
@@ -185,14 +181,11 @@ impl<A: Api> Connection<A> {
             }
             let waits = request.uri().path().starts_with(POPS);
             let running = of_service.start(request.version() == Version::HTTP_2, waits);
-            let (app, mut told) = (Arc::clone(&app), told.clone());
+            let (service, told) = (Arc::clone(&service), told.clone());
             let activity = Arc::clone(&of_service);
             async move {
-                let stopping = async move {
-                    // A lost sender is a server that is gone: a stop too.
-                    drop(told.wait_for(|phase| *phase != Phase::Serving).await);
-                };
-                let handled = pin!(app.handle(request, &activity.taker, stopping));
+                let link = Link { activity: Arc::clone(&activity), phase: told };
+                let handled = pin!(service.call(request.map(axum::body::Body::new), link));
                 let answer = match &turns {
                     Some(turns) => Box::pin(overflow::in_turn(turns, handled)).await,
                     None => handled.await,

@@ -12,8 +12,6 @@ use std::time::Duration;
 use hyper::header::{HeaderName, HeaderValue};
 use tokio::time::Instant;
 
-use crate::error::Answer;
-
 const HEADER: HeaderName = HeaderName::from_static("queen-warning");
 /// Warnings of one response, and bytes of each. Together they fit the 4 KiB header buffer of common proxies.
 const WARNINGS_MAX: usize = 12;
@@ -109,7 +107,12 @@ pub(crate) fn with_suggestion<'k>(name: &str, known: impl Iterator<Item = &'k st
 pub(crate) struct Publisher(Mutex<Vec<(Instant, String)>>);
 
 impl Publisher {
-    pub(crate) fn publish(&self, texts: &[String], route: &str, response: &mut Answer) {
+    pub(crate) fn publish<B>(
+        &self,
+        texts: &[String],
+        route: &str,
+        response: &mut hyper::Response<B>,
+    ) {
         for text in texts {
             let text = printable(text);
             if self.should_log(&text) {

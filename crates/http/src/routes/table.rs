@@ -3,8 +3,6 @@
 //! A route has all four or it cannot be written down. Where a name and a fixed segment could both stand, the fixed one
 //! is tried first, and the name when that leads nowhere: a group may be called `lagging`.
 
-use std::sync::LazyLock;
-
 use queen_auth::Level;
 
 use Effect::{Changes, Reads};
@@ -255,126 +253,9 @@ pub(crate) static TABLE: &[RouteSpec] = &[
     row("GET", "/status", Op::Status, Reads, ReadOnly),
 ];
 
-/// The table as a tree of segments.
-#[derive(Debug, Default)]
-struct Tree {
-    fixed: Vec<(&'static str, Tree)>,
-    name: Option<Box<Tree>>,
-    /// Routes for whatever is left of the path.
-    rest: Vec<&'static RouteSpec>,
-    routes: Vec<&'static RouteSpec>,
-}
-
-static TREE: LazyLock<Tree> = LazyLock::new(|| {
-    let mut tree = Tree::default();
-    for spec in TABLE {
-        tree.insert(spec);
-    }
-    tree
-});
-
-impl Tree {
-    fn insert(&mut self, spec: &'static RouteSpec) {
-        let mut node = self;
-        for segment in spec.path.trim_start_matches('/').split('/') {
-            if segment.starts_with("{*") {
-                return node.rest.push(spec);
-            }
-            node = if segment.starts_with('{') {
-                node.name.get_or_insert_default()
-            } else {
-                let at = node.fixed.iter().position(|(fixed, _)| *fixed == segment);
-                let at = at.unwrap_or_else(|| {
-                    node.fixed.push((segment, Self::default()));
-                    node.fixed.len() - 1
-                });
-                match node.fixed.get_mut(at) {
-                    Some((_, child)) => child,
-                    None => unreachable!("it was just found or added"),
-                }
-            };
-        }
-        node.routes.push(spec);
-    }
-
-    /// The route under a path, and the parts of it that stand for names. An empty segment is no name.
-    fn find<'a>(
-        &self,
-        method: &str,
-        path: Option<&'a str>,
-        names: &mut Vec<&'a str>,
-    ) -> Option<&'static RouteSpec> {
-        let of = |routes: &[&'static RouteSpec]| {
-            routes.iter().find(|spec| method.is_empty() || spec.method == method).copied()
-        };
-        let Some(path) = path else { return of(&self.routes) };
-        let (first, rest) = match path.split_once('/') {
-            Some((first, rest)) => (first, Some(rest)),
-            None => (path, None),
-        };
-        let fixed = self.fixed.iter().find(|(fixed, _)| *fixed == first);
-        if let Some((_, child)) = fixed
-            && let Some(found) = child.find(method, rest, names)
-        {
-            return Some(found);
-        }
-        if let Some(child) = self.name.as_ref().filter(|_| !first.is_empty()) {
-            names.push(first);
-            if let Some(found) = child.find(method, rest, names) {
-                return Some(found);
-            }
-            names.pop();
-        }
-        let found = of(&self.rest).filter(|_| !path.is_empty());
-        names.extend(found.map(|_| path));
-        found
-    }
-}
-
-/// The route of a path without its leading slash, with the parts of it that stand for names, in order.
-pub(super) fn find<'a>(method: &str, path: &'a str) -> Option<(&'static RouteSpec, Vec<&'a str>)> {
-    let mut names = Vec::new();
-    TREE.find(method, Some(path), &mut names).map(|spec| (spec, names))
-}
-
-/// The methods that a path has.
-pub(super) fn methods(path: &str) -> Vec<&'static str> {
-    let all = ["GET", "POST", "PUT", "PATCH", "DELETE"];
-    all.into_iter().filter(|method| find(method, path).is_some()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_row_is_found_under_its_own_path_and_no_two_are_the_same() {
-        for spec in TABLE {
-            let path = spec.path.trim_start_matches('/');
-            let (found, names) = find(spec.method, path).unwrap();
-            assert!(std::ptr::eq(found, spec), "{} {}", spec.method, spec.path);
-            let expected = path.split('/').filter(|segment| segment.starts_with('{')).count();
-            assert_eq!(names.len(), expected, "{}", spec.path);
-        }
-    }
-
-    #[test]
-    fn the_rest_of_a_path_may_be_a_name() {
-        for (path, key) in [
-            ("api/v1/kv/n/k", "k"),
-            ("api/v1/kv/n/a/b/c/d/e/f/g/h/i/j", "a/b/c/d/e/f/g/h/i/j"),
-            ("api/v1/kv/n//", "/"),
-            ("api/v1/kv/n/a//b/", "a//b/"),
-        ] {
-            let (found, names) = find("GET", path).unwrap();
-            assert_eq!((found.op, names), (Op::KvGet, vec!["n", key]), "{path}");
-        }
-        for path in ["api/v1/kv/n", "api/v1/kv/n/", "api/v1/kv//k", "api/v1/kv/"] {
-            assert!(methods(path).is_empty(), "{path}");
-        }
-        assert!(find("POST", "api/v1/kv/n/k").is_none());
-        assert_eq!(methods("api/v1/kv/n/k"), ["GET", "PUT", "DELETE"]);
-    }
 
     #[test]
     fn what_changes_something_asks_for_more_than_reading() {

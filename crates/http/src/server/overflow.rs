@@ -6,11 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::error::{Answer, ApiError};
+use crate::error::ApiError;
 pub use queen_api::OVERFLOW_CONNECTIONS_MAX;
 /// How long an overflow connection may be silent.
 pub(super) const SILENCE_MAX: Duration = Duration::from_millis(500);
@@ -73,10 +74,13 @@ pub(super) fn is_probe(path: &str) -> bool {
 }
 
 /// Runs a request that is not a probe. Slow requests cannot occupy every overflow slot.
-pub(super) async fn in_turn(turns: &Semaphore, request: impl Future<Output = Answer>) -> Answer {
+pub(super) async fn in_turn(
+    turns: &Semaphore,
+    request: impl Future<Output = Response>,
+) -> Response {
     let Ok(Ok(_turn)) = tokio::time::timeout(TURN_WAIT, turns.acquire()).await else {
         let text = "the connection limit is reached: retry later".to_owned();
-        return ApiError::unavailable("busy", text).closing().into_answer();
+        return ApiError::unavailable("busy", text).closing().into_answer().into_response();
     };
     let answer = request.await;
     if answer.status() == StatusCode::NO_CONTENT {
