@@ -10,14 +10,13 @@ use parking_lot::{Mutex, RwLock};
 use queen_cipher::{Vault, VaultCounters, fingerprint};
 use queen_clock::{ClockMonitor, LeaderClock};
 use queen_cycle::{Cycle, Input, hash_window_s};
-use queen_io::{Clock, Disk};
+use queen_io::Disk;
 use queen_lookup::Reader;
 use queen_model::KINDS_VERSION;
 use queen_raft::{ClusterError, ClusterOptions, ClusterParts, LocalReplicator, Replicator, Skips};
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 use queen_record::layout::Shards;
 use queen_state::Queue;
-use queen_store::Checkpoint;
 use queen_views::Views;
 use rand::Rng;
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use hyper::StatusCode;
 use hyper::body::Body;
 use hyper::http::request::Parts;
@@ -132,14 +131,14 @@ impl<A: Api> App<A> {
     /// Serves a request of an authorized caller. Once the server stops, no body is waited for.
     pub(crate) async fn serve(
         &self,
-        mut parts: Parts,
+        parts: &mut Parts,
         body: axum::body::Body,
         (route, caller): (Route, Caller),
         link: Link,
     ) -> Result<Answer, ApiError> {
-        let _parked = pop::is_about(route.spec.op).then(|| self.guard.park(&mut parts));
+        let _parked = pop::is_about(route.spec.op).then(|| self.guard.park(parts));
         let taker = &link.activity.taker;
-        let mut answer = self.answer(&parts, (route, caller), body, taker, link.stopping()).await?;
+        let mut answer = self.answer(parts, (route, caller), body, taker, link.stopping()).await?;
         answer.body_mut().hold(&self.answers, taker);
         Ok(answer)
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use hyper::HeaderMap;
 use queen_api::RequestId;
 use queen_record::ids::Tenant;

@@ -18,7 +18,7 @@ use hyper::header::{
     UPGRADE,
 };
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Request, Response, Uri};
+use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
@@ -72,7 +72,9 @@ impl Forwarder {
         let uri = uri.map_err(|error| unsent(error.to_string()))?;
         let progress = Progress::new();
         let mut request = Request::new(progress.upload(body));
-        *request.method_mut() = parts.method.clone();
+        // The router takes the length of a HEAD response from its body, and then drops the body.
+        *request.method_mut() =
+            if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() };
         *request.uri_mut() = uri;
         *request.headers_mut() = end_to_end(&parts.headers);
         // Where it comes from was held against this node's name, and is another's business from here on.

@@ -61,14 +61,14 @@ async fn admit(
 }
 
 /// Counts an error, and renders it in the form that the route's clients expect.
-pub(crate) fn refusal<A>(app: &App<A>, spec: Option<&RouteSpec>, error: ApiError) -> Response {
+pub(crate) fn refusal<A>(
+    app: &App<A>,
+    parts: &Parts,
+    spec: Option<&RouteSpec>,
+    error: ApiError,
+) -> Response {
     let op = spec.map(|spec| spec.op);
-    tracing::debug!(
-        method = spec.map(|spec| spec.method),
-        path = spec.map(|spec| spec.path),
-        ?error,
-        "refused"
-    );
+    tracing::debug!(method = %parts.method, path = parts.uri.path(), ?error, "refused");
     if let Some(op) = op {
         app.options.metrics.refused(op, error.status());
     }

@@ -70,7 +70,23 @@ fn document() -> Value {
         .components
         .get_or_insert_default()
         .add_security_scheme("bearer", SecurityScheme::Http(bearer));
-    json!(document)
+    let mut document = json!(document);
+    allow_overlap(&mut document);
+    document
+}
+
+/// utoipa describes an untagged enum with `oneOf`, which rejects a value that has the fields of two variants.
+fn allow_overlap(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            if let Some(variants) = fields.remove("oneOf") {
+                fields.insert("anyOf".to_owned(), variants);
+            }
+            fields.values_mut().for_each(allow_overlap);
+        }
+        Value::Array(items) => items.iter_mut().for_each(allow_overlap),
+        _ => {}
+    }
 }
 
 fn method(spec: &RouteSpec) -> HttpMethod {
@@ -142,6 +158,12 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn variants_may_overlap() {
+        let text = document().to_string();
+        assert!(text.contains("anyOf") && !text.contains("oneOf"));
+    }
 
     #[test]
     fn every_reference_names_a_schema() {

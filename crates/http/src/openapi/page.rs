@@ -139,7 +139,7 @@ impl<'a> Types<'a> {
             return parts.join(" & ");
         }
         let choices = all("enum", &Value::to_string)
-            .or_else(|| all("oneOf", &|choice| self.show(choice)))
+            .or_else(|| all("anyOf", &|choice| self.show(choice)))
             .or_else(|| all("type", &|kind| self.of_type(text(kind), schema)));
         choices.map_or_else(
             || self.of_type(text(&schema["type"]), schema),

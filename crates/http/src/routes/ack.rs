@@ -224,7 +224,7 @@ impl<'a> Body<'a> {
     }
 }
 
-/// An acknowledgment as a request gives it.
+// An acknowledgment as a request gives it.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct Acknowledgment<'a> {
     #[serde(rename = "transactionId")]

@@ -259,7 +259,7 @@ pub(crate) struct ReplayedCopy<'a> {
     offset: Option<u64>,
 }
 
-/// Where a replay goes.
+// Where a replay goes.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(expecting = "an object with \"queue\" and \"partition\", or nothing")]
 pub(crate) struct ReplayRequest<'a> {

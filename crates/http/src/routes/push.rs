@@ -175,7 +175,7 @@ fn render<'a>(
     json
 }
 
-/// A push as its request gives it.
+// A push as its request gives it.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct PushRequest<'a> {
     #[schema(value_type = Vec<PushRequestItem<'static>>)]
@@ -218,7 +218,7 @@ impl<'de> Fields<'de> for PushRequest<'de> {
     }
 }
 
-/// A message as a request gives it.
+// A message as a request gives it.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct PushRequestItem<'a> {
     #[schema(value_type = String)]

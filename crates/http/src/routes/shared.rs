@@ -32,7 +32,7 @@ pub(crate) fn entries<T>(entries: Option<Entries<T>>) -> Result<Vec<T>, ApiError
     Ok(list.items.into_iter().map(|entry| entry.0).collect())
 }
 
-/// A partition named in a body.
+// A partition named in a body.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(expecting = "an entry with \"queue\"")]
 pub(crate) struct Place<'a> {

@@ -204,7 +204,7 @@ pub(crate) struct TraceNameRow<'a> {
     last_seen: TimeMicros,
 }
 
-/// A trace as a request gives it, and as it is stored.
+// A trace as a request gives it, and as it is stored.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct TraceRequest<'a> {
     #[serde(rename = "transactionId")]

@@ -28,7 +28,7 @@ fn options() -> AuthOptions {
 fn routes() -> Vec<(String, String)> {
     let document: Value = serde_json::from_str(&queen_http::api_document()).unwrap();
     let mut routes = Vec::new();
-    for (path, methods) in document["paths"].as_object().unwrap() {
+    for (path, methods) in document.get("paths").unwrap().as_object().unwrap() {
         for method in methods.as_object().unwrap().keys() {
             routes.push((method.to_uppercase(), path.replace(['{', '}'], "")));
         }

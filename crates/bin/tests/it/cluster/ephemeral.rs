@@ -1,5 +1,8 @@
 //! Ephemeral queues of three nodes: the leader's, through any node.
 
+use std::io::Write;
+use std::net::TcpStream;
+
 use serde_json::{Value, json};
 
 use super::trio::{Trio, wait};
@@ -26,6 +29,11 @@ fn another_leader_begins_with_the_declared_queues_and_nothing_in_them() {
     let id = popped["messages"][0]["id"].clone();
     assert_eq!(popped["messages"][0]["payload"], 1);
     assert_eq!(get(&trio, leader, "queues"), get(&trio, other, "queues"), "it is one queue");
+    let mut stream = TcpStream::connect(trio.http(one)).unwrap();
+    stream.write_all(b"HEAD /api/v1/ephemeral/queues HTTP/1.0\r\n\r\n").unwrap();
+    let head = std::io::read_to_string(stream).unwrap();
+    let length = trio.call(one, "GET", "/api/v1/ephemeral/queues", "").1.len();
+    assert!(head.contains(&format!("content-length: {length}\r\n")), "{head}");
 
     let address = trio.http(one);
     let parked = std::thread::spawn(move || {

@@ -23,7 +23,7 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), ApiError> {
     Err(ApiError::bad_request(text))
 }
 
-/// A push.
+// A push.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct EphemeralPushRequest<'a> {
     #[schema(value_type = String)]
@@ -67,7 +67,7 @@ impl<'de> Fields<'de> for EphemeralPushRequest<'de> {
     }
 }
 
-/// A message: its payload. `null` is one, so it is not read as an option.
+// A message: its payload. `null` is one, so it is not read as an option.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct EphemeralItem<'a> {
     #[schema(value_type = serde_json::Value)]
@@ -90,7 +90,7 @@ impl<'de> Fields<'de> for EphemeralItem<'de> {
     }
 }
 
-/// Acknowledgments.
+// Acknowledgments.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct EphemeralAckRequest<'a> {
     #[schema(value_type = String)]
@@ -179,7 +179,7 @@ impl<'de> Fields<'de> for EphemeralAck<'de> {
     }
 }
 
-/// A queue with its options, if any are given.
+// A queue with its options, if any are given.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct EphemeralQueueRequest<'a> {
     #[schema(value_type = String)]

@@ -144,7 +144,7 @@ impl<'de> Fields<'de> for Window {
     }
 }
 
-/// A cycle as its request gives it.
+// A cycle as its request gives it.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct CycleRequest<'a> {
     #[serde(rename = "query_id")]

@@ -193,7 +193,7 @@ fn array<'de, T: Deserialize<'de>>(name: &str, raw: Option<&'de RawValue>) -> Re
     serde_json::from_str(text).map_err(|error| ApiError::bad_request(format!("{name}: {error}")))
 }
 
-/// The fields of the body, each still unread.
+// The fields of the body, each still unread.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct TransactionRequest<'a> {
     #[schema(value_type = Option<Vec<TransactionOperation<'static>>>)]
