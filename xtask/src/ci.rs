@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::args::Args;
-use crate::{node, shell, test, tidy};
+use crate::{node, scripts, shell, test, tidy};
 
 const STEP_LIMIT: Duration = Duration::from_hours(1);
 
@@ -15,6 +15,7 @@ pub(crate) fn ci(mut args: Args) -> anyhow::Result<()> {
     step("format", || cargo(&["fmt", "--all", "--check"]))?;
     let lints = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
     step("lints", || cargo(&lints))?;
+    step("scripts", scripts::check)?;
     step("tidy", tidy::check)?;
     step("documents", || {
         let mut command = shell::cargo();

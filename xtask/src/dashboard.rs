@@ -1,6 +1,5 @@
 //! The dashboard in a headless browser: each file of `tests/browser` against a fresh release node, some against three.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -8,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use crate::cluster::Cluster;
-use crate::demo;
 use crate::node::{Node, NodeOptions};
 use crate::python::Python;
 use crate::shell::{self, Scratch, capture, tail};
 use crate::test::{Job, Parts, Tally};
+use crate::{demo, npm};
 
 /// Files that want a node alone.
 const ALONE: [&str; 5] = ["figures", "actions", "names", "keyboard", "look"];
@@ -20,13 +19,10 @@ const TOKENS: &str = "tokens";
 const CLUSTER: &str = "cluster";
 /// How long one file may take.
 const FILE_LIMIT: Duration = Duration::from_mins(10);
-const INSTALL_LIMIT: Duration = Duration::from_mins(10);
 /// What a node did is soon a row of its history.
 const REMEMBERS: [(&str, &str); 1] = [("METRICS_FLUSH_MS", "1000")];
 /// Secret of the node that wants tokens.
 const SECRET: &str = "a secret of the tests, long enough for every HMAC";
-/// What runs them.
-const PROGRAMS: [(&str, &str); 3] = [("chromium", "chromium"), ("node", "nodejs"), ("npm", "npm")];
 
 /// Runs every file as a part of its own.
 pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: bool) {
@@ -59,21 +55,8 @@ struct Browser {
 
 impl Browser {
     fn set_up(python: &Python) -> anyhow::Result<Self> {
-        shell::need(&PROGRAMS)?;
-        let place = shell::target()?.join("browser");
-        fs::create_dir_all(&place)?;
-        for entry in fs::read_dir(shell::root().join("tests").join("browser"))? {
-            let entry = entry?;
-            fs::copy(entry.path(), place.join(entry.file_name()))?;
-        }
-        let wanted = fs::read_to_string(place.join("package-lock.json"))?;
-        let stamp = place.join("packages.done");
-        if !fs::read_to_string(&stamp).is_ok_and(|text| text == wanted) {
-            let mut npm = Command::new("npm");
-            npm.args(["ci", "--no-audit", "--no-fund"]).current_dir(&place);
-            shell::must(&mut npm, INSTALL_LIMIT)?;
-            fs::write(&stamp, &wanted)?;
-        }
+        shell::need(&[("chromium", "chromium")])?;
+        let place = npm::install("browser")?;
         let (flights, _) = demo::unpack(python, &place, None)?;
         Ok(Self { place, flights })
     }

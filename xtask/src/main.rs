@@ -21,11 +21,13 @@ mod http;
 mod monitoring;
 mod network;
 mod node;
+mod npm;
 mod procedures;
 mod python;
 mod readme;
 mod rng;
 mod schema;
+mod scripts;
 mod shell;
 mod sim;
 mod suite;
@@ -42,6 +44,7 @@ const HELP: &str = "\
 cargo xtask COMMAND
 
   ci [--no-test]   format, lints, tidy, documents, tests; writes nothing
+  scripts          lint and type-check the Python and JavaScript files; part of ci
   fix              format and apply what clippy can apply
   tidy [--docs]    layers, dependencies, file rules; --docs also compares generated documents
   test [--slow] [--only WORD]
@@ -124,6 +127,7 @@ fn run() -> anyhow::Result<()> {
     }
     match args.word().as_deref() {
         Some("ci") => ci::ci(args),
+        Some("scripts") => args.end().and_then(|()| scripts::check()),
         Some("fix") => ci::fix(args),
         Some("tidy") => tidy::tidy(args),
         Some("test") => test::test(args),

@@ -1,8 +1,9 @@
 //! `cargo xtask tidy`: what neither the compiler nor clippy checks. Every finding names its file and line.
 
-mod files;
+pub(crate) mod files;
 mod layers;
 mod traps;
+mod unused;
 mod words;
 
 use std::fs;
@@ -48,6 +49,7 @@ pub(crate) fn check() -> anyhow::Result<()> {
     let files = files::read(&shell::root())?;
     let mut findings = layers::check(shell::metadata()?, &files)?;
     findings.extend(files::check(&files));
+    findings.extend(unused::check(&files));
     findings.extend(words::check(&files));
     findings.extend(traps::check(&files));
     report(findings)

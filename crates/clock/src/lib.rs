@@ -4,7 +4,7 @@
 //! - T2: when the leader's wall clock is ahead of entry time, entry time jumps to it before the next plan.
 //! - T3: when the wall clock is behind, entry time runs at 7/8 of real time until the two meet.
 //! - T4: a jump ends no lease, lock or parked pop. The plan that first has the new time moves their ends by the same amount,
-//!   so the jump and its compensation commit together (`cycle/clock.rs`).
+//!   so the jump and its compensation commit together (`cycle/src/clock.rs`).
 //! - T5: under T3, leases and parked pops are shortened by the time lost while they existed, never by more.
 //! - T6: a new leader continues from the last entry that it applied. The difference to its own clock is a jump.
 //! - T7: a node that has applied no entry since its start cannot tell downtime from a step, and assumes downtime.

@@ -18,13 +18,13 @@ pub(crate) struct SourceFile {
 
 impl SourceFile {
     /// Whether its name ends so.
-    pub(super) fn is(&self, extension: &str) -> bool {
+    pub(crate) fn is(&self, extension: &str) -> bool {
         Path::new(&self.name).extension().is_some_and(|found| found == extension)
     }
 }
 
 /// Reads every text file that the repository carries; what cannot be text is left out.
-pub(super) fn read(root: &Path) -> anyhow::Result<Vec<SourceFile>> {
+pub(crate) fn read(root: &Path) -> anyhow::Result<Vec<SourceFile>> {
     let mut files = Vec::new();
     visit(root, root, &mut files)?;
     files.sort_by(|a, b| a.name.cmp(&b.name));
@@ -38,8 +38,9 @@ fn visit(root: &Path, directory: &Path, files: &mut Vec<SourceFile>) -> anyhow::
         let name = path.strip_prefix(root)?.to_string_lossy().replace('\\', "/");
         if kind.is_dir() {
             let last = entry.file_name();
-            let is_ours =
-                !["target", ".git", ".venv", "__pycache__"].iter().any(|name| last == *name);
+            let is_ours = !["target", ".git", ".venv", "node_modules", "__pycache__"]
+                .iter()
+                .any(|name| last == *name);
             if is_ours {
                 visit(root, &path, files)?;
             }

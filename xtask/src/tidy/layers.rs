@@ -8,93 +8,48 @@ use serde_json::Value;
 use super::files::SourceFile;
 use super::{Finding, array};
 
-/// Each directory below `crates/` and the directories it may depend on, lowest layer first.
+/// Each directory below `crates/` and the layers directly below it, lowest first. It may also use what those may use.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("memory", &[]),
     ("record", &[]),
     ("model", &["record"]),
-    ("state", &["model", "record"]),
-    ("planner", &["state", "model", "record"]),
-    ("ephemeral", &["model", "record"]),
+    ("state", &["model"]),
+    ("planner", &["state"]),
+    ("ephemeral", &["model"]),
+    ("cluster-types", &["model"]),
+    ("api", &["cluster-types", "ephemeral", "planner"]),
+    ("time", &["record"]),
+    ("memory", &[]),
     ("io", &[]),
     ("archive", &["io"]),
-    ("qlog", &["record", "io"]),
-    ("store", &["state", "io", "memory"]),
-    ("reclaim", &["qlog", "state", "model", "record", "io"]),
-    ("raft", &["qlog", "store", "archive", "model", "record", "io"]),
-    (
-        "broker",
-        &[
-            "raft",
-            "reclaim",
-            "qlog",
-            "store",
-            "archive",
-            "ephemeral",
-            "planner",
-            "state",
-            "model",
-            "record",
-            "io",
-        ],
-    ),
-    ("doctor", &["broker", "raft", "qlog", "store", "state", "model", "record", "io"]),
-    ("relayout", &["doctor", "broker", "qlog", "store", "state", "record", "io"]),
-    ("dash", &[]),
-    ("http", &["broker", "dash", "model", "record"]),
-    ("front", &["http", "broker"]),
-    ("bin", EVERYTHING),
-    ("sim", UP_TO_DOCTOR),
+    ("qlog", &["io", "record"]),
+    ("store", &["io", "memory", "state"]),
+    ("cipher", &["io", "state"]),
+    ("clock", &["io", "model"]),
+    ("history", &[]),
+    ("reclaim", &["planner", "qlog"]),
+    ("raft", &["archive", "cluster-types", "qlog"]),
+    ("lookup", &["api", "cipher", "qlog"]),
+    ("cycle", &["lookup"]),
+    ("views", &["clock", "lookup"]),
+    ("broker", &["cycle", "raft", "reclaim", "store", "views"]),
+    ("doctor", &["broker"]),
+    ("relayout", &["doctor"]),
+    ("auth", &[]),
+    ("dash", &["history"]),
+    ("http", &["api", "auth", "dash", "time"]),
+    ("front", &["broker", "http"]),
+    ("config", &["auth", "cipher", "cluster-types", "qlog"]),
+    ("host", &["api", "config", "memory"]),
+    ("telemetry", &["host", "http"]),
+    ("cli", &["archive", "time"]),
+    ("offline", &["cli", "config", "relayout"]),
+    ("bin", &["front", "offline", "telemetry"]),
+    ("sim", &["doctor"]),
     ("bench", &[]),
-];
-
-/// What the program may know.
-const EVERYTHING: &[&str] = &[
-    "front",
-    "http",
-    "dash",
-    "relayout",
-    "doctor",
-    "broker",
-    "raft",
-    "reclaim",
-    "qlog",
-    "store",
-    "archive",
-    "ephemeral",
-    "planner",
-    "state",
-    "model",
-    "record",
-    "io",
-    "memory",
-];
-
-/// What the simulation may know.
-const UP_TO_DOCTOR: &[&str] = &[
-    "doctor",
-    "broker",
-    "raft",
-    "reclaim",
-    "qlog",
-    "store",
-    "archive",
-    "ephemeral",
-    "planner",
-    "state",
-    "model",
-    "record",
-    "io",
-    "memory",
 ];
 
 /// The pure core: no clock, environment, thread or file, not even in tests of another layer.
 const CORE: &[&str] = &["record", "model", "state", "planner", "ephemeral"];
-
-/// What the core must not know even in its tests.
-const ABOVE_CORE: &[&str] = &[
-    "io", "archive", "qlog", "store", "reclaim", "raft", "broker", "doctor", "http", "dash", "bin",
-];
 
 /// What each core crate's `clippy.toml` must name.
 const CORE_BANS: &[&str] = &[
@@ -131,6 +86,12 @@ fn directory(package: &str) -> &str {
     if package == "queen" { "bin" } else { package.strip_prefix("queen-").unwrap_or(package) }
 }
 
+/// Whether `target` is one of `layers`, or below one of them.
+fn reaches(layers: &[&str], target: &str) -> bool {
+    layers.contains(&target)
+        || LAYERS.iter().any(|(layer, below)| layers.contains(layer) && reaches(below, target))
+}
+
 fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result<()> {
     let text =
         |value: &Value, name: &str| value.get(name).and_then(Value::as_str).map(str::to_owned);
@@ -157,8 +118,8 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
         let target = text(dependency, "name").context("a dependency without a name")?;
         let there = directory(&target);
         let is_wrong = match text(dependency, "kind").as_deref() {
-            Some("dev") => CORE.contains(&here) && ABOVE_CORE.contains(&there),
-            _ => !allowed.contains(&there),
+            Some("dev") => CORE.contains(&here) && !CORE.contains(&there),
+            _ => !reaches(allowed, there),
         };
         if is_wrong {
             let text = format!("{here} must not know {there}: no such edge in the layer table");
@@ -266,6 +227,16 @@ mod tests {
         assert_eq!(package("queen-qlog", "queen-io", &Value::Null).len(), 0);
         assert_eq!(package("queen", "queen-http", &Value::Null).len(), 0);
         assert_eq!(package("xtask", "queen-record", &Value::Null).len(), 1);
+    }
+
+    #[test]
+    fn front_ends_cannot_reach_storage_or_consensus() {
+        for (front, below) in ["http", "api", "cli"]
+            .into_iter()
+            .flat_map(|front| ["broker", "raft", "qlog", "store"].map(|below| (front, below)))
+        {
+            assert!(!reaches(&[front], below), "{front} reaches {below}");
+        }
     }
 
     #[test]
