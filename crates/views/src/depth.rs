@@ -95,7 +95,7 @@ struct Busy {
     uuid: Uuid,
 }
 
-/// The partitions with the most pending messages among the first [`EXACT_PARTITIONS`].
+/// The partitions with the most pending messages among the first `EXACT_PARTITIONS`.
 pub fn busy(
     views: &Views,
     tenant: Tenant,
