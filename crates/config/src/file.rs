@@ -23,12 +23,18 @@ pub(crate) fn secret(path: &Path) -> anyhow::Result<String> {
 
 /// The settings of a TOML file, by the names of their environment variables.
 pub(crate) fn settings(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
-    let text = read(path)?;
+    let text = read(path)?.replace("\r\n", "\n").replace('\r', "\n");
     let table: Dict = Toml::from_str(&text).map_err(|error| {
         // The library's own message quotes the line, which may hold a secret.
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        let line = text.split('\n').nth(before.matches('\n').count()).unwrap_or_default();
+        let hint = if line.contains(['\u{a0}', '\u{201c}', '\u{2018}']) {
+            "It has a no-break space or a typographic quote"
+        } else {
+            "Text, sizes and durations need quotes"
+        };
         anyhow!(
-            "invalid TOML in line {}: {}. Text, sizes and durations need quotes",
+            "invalid TOML in line {}: {}. {hint}",
             before.split('\n').count(),
             error.message().replace('\n', ", ")
         )
@@ -70,18 +76,30 @@ fn collect(
         let spellings =
             [spellings(&path), spellings(if is_heading { key } else { &path })].concat();
         let Some(name) = spellings.iter().find(|name| is_setting(name)) else {
-            let meant = spellings.iter().find_map(|name| nearest(name, LIKENESS_MIN));
-            let hint = meant.map(|name| {
-                format!("; did you mean {}?", name.trim_start_matches("QUEEN_").to_lowercase())
-            });
-            bail!("unknown setting {path:?}{}", hint.unwrap_or_default());
+            bail!("unknown setting {path:?}; {}", hint(key, &spellings));
         };
+        let is_list = TABLE.iter().any(|row| row.is_list() && row.names.contains(&&**name));
+        ensure!(is_list || value.as_array().is_none(), "{path} takes one value, not a list");
         let text = text_of(value).with_context(|| {
             format!("{path} must be a string, an integer, a boolean or a list of them")
         })?;
         ensure!(found.insert(name.clone(), text).is_none(), "{name} is set twice");
     }
     Ok(())
+}
+
+/// Suggests a setting for a misspelt key, or for one in the wrong section.
+fn hint(key: &str, spellings: &[String]) -> String {
+    let suffix = format!("_{}", key.to_ascii_uppercase());
+    let mut names = TABLE.iter().flat_map(|row| row.names).copied();
+    let misspelt = spellings.iter().find_map(|name| nearest(name, LIKENESS_MIN));
+    match misspelt.or_else(|| names.find(|name| format!("_{name}").ends_with(&suffix))) {
+        Some(name) => format!(
+            "did you mean {}? Full names go above the first section",
+            name.trim_start_matches("QUEEN_").to_lowercase()
+        ),
+        None => "`queen config` lists all settings".to_owned(),
+    }
 }
 
 /// The variables that a key may stand for.

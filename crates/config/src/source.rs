@@ -97,6 +97,15 @@ impl Environment {
     ) -> anyhow::Result<()> {
         for row in TABLE {
             if let Some((name, text)) = self.find(row, values)? {
+                // A template passes an unset variable as an empty one, which must not switch off a key or a check.
+                if normalize::bare(&text).is_empty()
+                    && self.is_filled(row.name())
+                    && self.source(row.name()) != "HOSTNAME"
+                {
+                    let source = self.source(row.name());
+                    self.warnings.push(format!("{name} is empty: using the value from {source}"));
+                    continue;
+                }
                 let name = origin.map_or(name, str::to_owned);
                 let values = Dict::from([(row.name().to_owned(), text.into())]);
                 self.figment = std::mem::take(&mut self.figment).merge(Source { name, values });

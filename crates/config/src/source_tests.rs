@@ -41,9 +41,24 @@ fn flags_override_the_environment_which_overrides_the_file() {
 }
 
 #[test]
+fn an_empty_variable_does_not_erase_a_value_of_the_file() {
+    for name in ["JWT_ISSUER", "QUEEN_RAFT_TOKEN", "QUEEN_ENCRYPTION_KEY", "QUEEN_ALLOWED_HOSTS"] {
+        let (_dir, flags) = with_file(format!("{name} = '{}'", "a".repeat(64)));
+        for empty in ["", "\r", "''"] {
+            let (_, sources) = load(&[(name, empty)], &flags).unwrap();
+            assert!(sources.source(name).ends_with("queen.toml"), "{name}={empty:?}");
+        }
+    }
+}
+
+#[test]
 fn files_from_windows_editors_are_read() {
     let text = "\u{feff}port = 9\r\n";
-    for bytes in [text.into(), text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()] {
+    for bytes in [
+        text.into(),
+        "#\rport = 9\r".into(),
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(),
+    ] {
         assert_eq!(load(&[], &with_file(bytes).1).unwrap().0.port, 9);
     }
 }
@@ -56,6 +71,10 @@ fn mistakes_in_a_file_are_named_without_its_secrets() {
         ("port = 1.5", "port must be"),
         ("port = 'x'", "PORT=\"x\""),
         ("[raft]\nport = 7400", "unknown setting \"raft.port\""),
+        ("jwt_audience = ['a', 'b']", "not a list"),
+        ("[cluster]\nnode_id = 2", "did you mean raft_node_id?"),
+        ("[jwt]\nport = 2", "did you mean port?"),
+        ("port =\u{a0}1", "no-break space"),
         ("data_dir = 'a'\nraft_dir = 'b'", "set twice"),
     ] {
         let error = load(&[], &with_file(text).1).err().unwrap();

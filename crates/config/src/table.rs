@@ -27,6 +27,11 @@ pub(crate) struct Setting {
 }
 
 impl Setting {
+    /// Whether its value is a comma-separated list.
+    pub(crate) fn is_list(&self) -> bool {
+        [self.accepts, self.meaning].iter().any(|text| text.contains("with commas"))
+    }
+
     /// Its first name.
     pub(crate) fn name(&self) -> &'static str {
         self.names.first().copied().unwrap_or_default()

@@ -22,7 +22,7 @@ pub(crate) fn convert(text: &str, unit: &str) -> Result<String, String> {
     // Rounding could turn a small limit into 0, which often means no limit.
     if amount % per_unit != 0 || amount == 0 && text.contains(|digit| ('1'..='9').contains(&digit))
     {
-        return Err(format!("is not a whole number in this setting's unit ({unit})"));
+        return Err(format!("is not a whole number in this setting's unit; write it in {unit}"));
     }
     Ok((amount / per_unit).to_string())
 }
