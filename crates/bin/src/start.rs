@@ -243,7 +243,8 @@ fn remembered<T>(
     match open(&path, days) {
         Ok(rows) => Some(Arc::new(rows)),
         Err(error) => {
-            warn!("this node remembers less than it could: {}: {error}", path.display());
+            let lost = if name == HISTORY { "node and queue" } else { "queue" };
+            warn!("{lost} history is off: cannot open {}: {error}", path.display());
             None
         }
     }

@@ -22,22 +22,24 @@ const HEAD_BYTES: u64 = 20;
 const BLOCK_BYTES_MAX: u64 = 1 << 20;
 
 /// Skips empty and damaged slots.
-pub(crate) fn import_node(file: &File, table: &mut Table<'_>) -> Result<(), Error> {
-    let mut file = BufReader::new(file);
+pub(crate) fn import_node(file: &File, table: &mut Table<'_>) -> Result<bool, Error> {
+    let (mut file, mut is_whole) = (BufReader::new(file), true);
     for step in repeat_n(1, 420).chain(repeat_n(15, 104)).chain(repeat_n(60, 87_600)) {
         let mut slot = Vec::new();
         if !append(&mut file, SLOT_BYTES, &mut slot)? {
-            break;
+            return Ok(is_whole && slot.is_empty());
         }
         if let Some(mut row) = verified(&slot) {
             table.insert((step, row.get_u32_le()), row)?;
+        } else {
+            is_whole &= slot.iter().all(|byte| *byte == 0);
         }
     }
-    Ok(())
+    Ok(is_whole)
 }
 
 /// Stops at the first damaged block.
-pub(crate) fn import_queues(file: &File, table: &mut Table<'_>) -> Result<(), Error> {
+pub(crate) fn import_queues(file: &File, table: &mut Table<'_>) -> Result<bool, Error> {
     let (mut file, mut block) = (BufReader::new(file), Vec::new());
     while append(&mut file, HEAD_BYTES, &mut block)? {
         let len = u64::from(block.split_at(8).1.get_u32_le());
@@ -49,7 +51,7 @@ pub(crate) fn import_queues(file: &File, table: &mut Table<'_>) -> Result<(), Er
         table.insert((rows.get_u32_le(), rows.get_u32_le()), rows)?;
         block.clear();
     }
-    Ok(())
+    Ok(block.is_empty())
 }
 
 /// Reads `len` more bytes, and returns whether the file had them.

@@ -14,8 +14,8 @@ use crate::verified_file::VerifiedFile;
 pub(crate) type Key = (u32, u32);
 pub(crate) type Value = &'static [u8];
 pub(crate) type Table<'a> = redb::Table<'a, Key, Value>;
-/// Copies the rows of a file in the first release's format.
-type Import = fn(&File, &mut Table<'_>) -> Result<(), Error>;
+/// Copies the rows of a file in the first release's format, and returns whether it was undamaged.
+type Import = fn(&File, &mut Table<'_>) -> Result<bool, Error>;
 
 const ROWS: TableDefinition<'_, Key, Value> = TableDefinition::new("rows-v1");
 const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
@@ -55,6 +55,9 @@ impl Store {
 
     fn with<T>(&self, work: impl FnOnce(&Database) -> Result<T, Error>) -> io::Result<T> {
         let mut slot = self.database.lock();
+        if slot.take_if(|_| matches!(self.path.try_exists(), Ok(false))).is_some() {
+            tracing::warn!("{} was deleted and starts empty", self.path.display());
+        }
         let database = slot.take().map_or_else(|| self.load(), Ok).map_err(io::Error::other)?;
         let done = work(&database).map_err(io::Error::other)?;
         *slot = Some(database);
@@ -66,14 +69,12 @@ impl Store {
         file.read_at(&mut magic, 0)?;
         if magic != MAGIC {
             return self.replace(|table| {
-                (self.import)(&file, table)?;
-                if file.metadata()?.len() > 0 {
-                    let rows = redb::ReadableTableMetadata::len(table)?;
-                    tracing::warn!(
-                        rows,
-                        "{} is from an earlier release or damaged: converting its valid rows",
-                        self.path.display()
-                    );
+                let is_whole = (self.import)(&file, table)?;
+                let (rows, path) = (redb::ReadableTableMetadata::len(table)?, self.path.display());
+                if !is_whole {
+                    tracing::warn!(rows, "{path} is damaged: keeping its valid rows");
+                } else if rows > 0 {
+                    tracing::info!(rows, "converting {path} from an earlier release");
                 }
                 Ok(())
             });
@@ -137,7 +138,10 @@ fn open_database(file: File) -> Result<Database, Error> {
 fn open_file(path: &Path) -> io::Result<File> {
     // As everywhere in the data directory, nothing is written through a link.
     if path.symlink_metadata().is_ok_and(|entry| !entry.is_file()) {
-        return Err(io::Error::new(ErrorKind::InvalidInput, "it is not a regular file"));
+        return Err(io::Error::new(
+            ErrorKind::InvalidInput,
+            "it is a symbolic link, or not a regular file",
+        ));
     }
     File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
 }
@@ -147,9 +151,10 @@ mod tests {
     use redb::ReadableTable;
 
     use super::*;
+    use crate::legacy::{import_node, import_queues};
 
     fn open(path: &Path) -> Store {
-        Store::open(path, |_, _| Ok(())).unwrap()
+        Store::open(path, |_, _| Ok(true)).unwrap()
     }
 
     fn fill(store: &Store, rows: u32) {
@@ -208,6 +213,43 @@ mod tests {
         assert!(count(&store).is_err());
         fill(&store, 3);
         assert_eq!(count(&store).unwrap(), 3);
+    }
+
+    #[test]
+    fn a_deleted_file_is_created_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("local.db");
+        let store = open(&path);
+        fs::remove_file(&path).unwrap();
+        fill(&store, 3);
+        drop(store);
+        assert_eq!(count(&open(&path)).unwrap(), 3);
+    }
+
+    #[test]
+    fn an_import_tells_unused_space_from_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, old) = (open(&dir.path().join("local.db")), dir.path().join("old"));
+        for (bytes, expected) in [
+            (&[][..], (true, true)),
+            (&[0; 512], (true, false)),
+            (&[1; 512], (false, false)),
+            (&[1; 9], (false, false)),
+        ] {
+            fs::write(&old, bytes).unwrap();
+            store
+                .write(|table| {
+                    assert_eq!(
+                        (
+                            import_node(&File::open(&old)?, table)?,
+                            import_queues(&File::open(&old)?, table)?
+                        ),
+                        expected
+                    );
+                    Ok(())
+                })
+                .unwrap();
+        }
     }
 
     #[test]
