@@ -83,6 +83,14 @@ fn allow_overlap(value: &mut Value) {
                 fields.insert("anyOf".to_owned(), variants);
             }
             fields.values_mut().for_each(allow_overlap);
+            // A flattened `None` adds no fields, but utoipa describes it as `null`.
+            let parts = fields.get_mut("allOf").and_then(Value::as_array_mut).into_iter().flatten();
+            for variant in parts.filter_map(|part| part.get_mut("anyOf")?.as_array_mut()).flatten()
+            {
+                if *variant == json!({"type": "null"}) {
+                    *variant = json!({"type": "object"});
+                }
+            }
         }
         Value::Array(items) => items.iter_mut().for_each(allow_overlap),
         _ => {}
@@ -158,6 +166,12 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn flattened_optional_fields_may_be_absent() {
+        let part = document()["components"]["schemas"]["RolledBack"]["allOf"][0].to_string();
+        assert!(part.contains("anyOf") && !part.contains("null"), "{part}");
+    }
 
     #[test]
     fn variants_may_overlap() {

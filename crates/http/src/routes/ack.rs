@@ -25,7 +25,8 @@ const STATUS_CHARS_MAX: usize = 32;
 
 /// Settles messages.
 ///
-/// `status` is `completed`, `failed`, `retry` or `dlq`, in any case. `nack` and `error` mean `failed`; an unknown word gets
+/// `consumerGroup` must be that of the pop.
+/// `status` is `completed` (the default), `failed`, `retry` or `dlq`, in any case. `nack` and `error` mean `failed`; an unknown word gets
 /// a [warning](input.md#ack-status). `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack.
 /// `"answer":"counts"` returns three counts and the first error instead of the list. An acknowledgment is a commit:
 /// everything before it in the batch is done. `failed` brings the message and all above it back, and after `retryLimit` of

@@ -98,10 +98,12 @@ pub(crate) struct KvResults<'a> {
 }
 
 /// Reads a key.
+///
+/// A namespace matches `[a-z0-9][a-z0-9._-]{0,63}`.
 #[utoipa::path(
     get, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
     responses(
-        (status = 200, body = KeyResponse<'static>, description = "what it came to"),
+        (status = 200, body = KeyResponse<'static>, description = "the value; `found` is false for a missing key"),
         (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
     ),
 )]
@@ -131,7 +133,7 @@ pub(crate) async fn get<A: Api>(
     put, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
     request_body = KvPutRequest,
     responses(
-        (status = 200, body = KeyResponse<'static>, description = "what it came to"),
+        (status = 200, body = KeyResponse<'static>, description = "the result; `applied` is false if `expect` did not match"),
         (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
     ),
 )]
@@ -151,7 +153,7 @@ pub(crate) async fn put<A: Api>(
     delete, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
     request_body = Option<KvCondition>,
     responses(
-        (status = 200, body = KeyResponse<'static>, description = "what it came to"),
+        (status = 200, body = KeyResponse<'static>, description = "the result; `applied` is false if `expect` did not match"),
         (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
     ),
 )]

@@ -7,10 +7,9 @@ use crate::routes::ack::Acknowledgment;
 use crate::routes::ephemeral::OverflowPolicy;
 use crate::routes::ephemeral::read::WindowRequest;
 use crate::routes::kv::read::KvOperation;
-use crate::routes::kv::show::{KvOperationResult, KvPrecondition};
+use crate::routes::kv::show::KvPrecondition;
 use crate::routes::locks::read::LockOperation;
 use crate::routes::push::{PushRequest, PushRequestItem};
-use crate::routes::timers::TimerOperationResult;
 use crate::routes::timers::read::TimerOperation;
 use crate::wire::{Digits, Id, TimeMicros};
 
@@ -129,10 +128,10 @@ pub(crate) struct AckCounts {
 
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Committed<'a> {
+pub(crate) struct Committed {
     transaction_id: Id,
     success: bool,
-    results: Vec<OperationResult<'a>>,
+    results: Vec<OperationResult>,
     pushed: Option<u64>,
     duplicate: Option<u64>,
     acked: Option<u64>,
@@ -140,7 +139,7 @@ pub(crate) struct Committed<'a> {
 
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct OperationResult<'a> {
+pub(crate) struct OperationResult {
     index: u64,
     #[serde(rename = "type")]
     kind: String,
@@ -152,10 +151,6 @@ pub(crate) struct OperationResult<'a> {
     error: Option<String>,
     dlq: Option<bool>,
     op_index: Option<u64>,
-    #[serde(flatten)]
-    kv: Option<KvOperationResult<'a>>,
-    #[serde(flatten)]
-    timer: Option<TimerOperationResult<'a>>,
 }
 
 #[derive(ToSchema)]
@@ -238,7 +233,7 @@ pub(crate) enum AckResponse {
 #[derive(ToSchema)]
 #[serde(untagged)]
 pub(crate) enum TransactionResponse<'a> {
-    Committed(Committed<'a>),
+    Committed(Committed),
     RolledBack(RolledBack<'a>),
 }
 

@@ -34,14 +34,16 @@ const ELEMENT_JSON_MAX: u64 = 320;
 /// Acknowledges, pushes, sets positions and writes keys, all or nothing.
 ///
 /// Decided in the order acks, pushes, positions; the first that fails rolls everything back, and nothing of it is visible,
-/// not for a moment. `reason` is then `rejected_ack`, `duplicate`, `queue_not_found`, `too_large`, `name_too_long` or
-/// `bad_request`. A transaction whose acks of a partition only name messages that were done before is refused as well
+/// not for a moment. `reason` is then `rejected_ack`, `duplicate`, `queue_not_found`, `too_large`, `name_too_long`,
+/// `kv_precondition` or `bad_request`. A transaction whose acks of a partition only name messages that were done before is refused as well
 /// (`rejected_ack`): so one that committed and is sent again pushes nothing twice, even while its lease lives.
 /// **`requiredLeases` demands nothing by itself**: an ack without `leaseId` takes the one lease id that the body names,
 /// when it names exactly one, and every ack that has a lease is checked against it. A `position` sets the offset that a
 /// group reads next, or forgets its place with `null`, and ends its lease there; its `metadata` is at most 4,096 bytes.
 /// `kv` and `timers` are operations as their own routes take them, done with the rest or not at all. At most 131,072 acks
 /// and pushes, 16,384 positions and an answer of 64 MiB: more is refused, 413 or 400, before any of it is done.
+///
+/// The result of a key or timer operation also has the fields that its own route returns.
 ///
 /// The binary form begins with `QTB1`: the JSON body without its pushes, and framed groups.
 ///
