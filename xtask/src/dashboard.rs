@@ -13,8 +13,8 @@ use crate::shell::{self, Scratch, capture, tail};
 use crate::test::{Job, Parts, Tally};
 use crate::{demo, npm};
 
-/// Files that want a node alone.
-const ALONE: [&str; 5] = ["figures", "actions", "names", "keyboard", "look"];
+/// Files that want a node alone, the longest first.
+const ALONE: [&str; 5] = ["look", "figures", "actions", "names", "keyboard"];
 const TOKENS: &str = "tokens";
 const CLUSTER: &str = "cluster";
 /// How long one file may take.

@@ -56,7 +56,7 @@ const FORMS: [&str; 10] = [
 ];
 
 /// Those that are run through a follower in every test; the others, and every binary form, with the slow ones.
-const FOLLOWED: [&str; 14] = [
+const FOLLOWED: [&str; 13] = [
     "test_queue",
     "test_push",
     "test_pop",
@@ -69,7 +69,6 @@ const FOLLOWED: [&str; 14] = [
     "test_locks",
     "test_timers",
     "test_transaction_kv_timers",
-    "test_streams",
     "test_ephemeral",
 ];
 
@@ -86,8 +85,9 @@ pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: 
     let suite = &suite;
     let job = |name: String, run: Run| -> Job<'_> { (name, Box::new(move || suite.alone(&run))) };
     let with_tokens = Run { only: Some("jwt"), secret: Some(SECRET), ..Run::of("test_auth") };
+    // In reverse, because the longest file is among the last.
     let mut jobs: Vec<Job<'_>> =
-        FILES.into_iter().map(|file| job(format!("client {file}"), Run::of(file))).collect();
+        FILES.into_iter().rev().map(|file| job(format!("client {file}"), Run::of(file))).collect();
     jobs.push(job("client test_auth, tokens".to_owned(), with_tokens));
     parts.run_in_pairs(jobs);
     let runs: Vec<Run> = FOLLOWED.into_iter().map(Run::of).collect();

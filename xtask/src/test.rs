@@ -176,6 +176,8 @@ fn workspace_tests(is_slow: bool) -> anyhow::Result<Tally> {
     }
     if has_nextest() {
         command.args(["nextest", "run", "--workspace", "--no-fail-fast", "--color", "never"]);
+        // Many tests wait for other processes, so one more than the CPUs keeps them busy.
+        command.arg(format!("--test-threads={}", thread::available_parallelism()?.get() + 1));
         command.args(["--status-level", "slow", "--final-status-level", "fail"]);
         let done = capture(&mut command, WORKSPACE_LIMIT)?;
         let tally = nextest_tally(&done.text).with_context(|| {
