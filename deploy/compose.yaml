@@ -1,14 +1,14 @@
-# Three nodes on one machine, to try a cluster. In production each node has a machine, or at least a disk, of its own.
+# Three nodes on one machine, for trying a cluster. In production, give each node its own machine, or at least its own disk.
 #
 #   QUEEN_RAFT_TOKEN=$(openssl rand -hex 32) docker compose -f deploy/compose.yaml up --build
 #
-# Then: curl -s localhost:6631/health, 6632 and 6633 are the others. docs/cluster.md goes on from there.
+# Check it with curl -s localhost:6631/health. The other nodes use ports 6632 and 6633. See docs/cluster.md.
 x-node: &node
   image: queen
   build:
     context: ..
     dockerfile: deploy/Dockerfile
-  # Also after exit code 75, by which a node asks for a start that loads what it was sent.
+  # A node exits with code 75 to load a snapshot, and must be restarted.
   restart: unless-stopped
   stop_grace_period: 90s
   read_only: true
@@ -27,7 +27,7 @@ services:
     environment:
       <<: *settings
       QUEEN_RAFT_NODE_ID: "1"
-    # Clients of this machine only. The raft port is published nowhere.
+    # Only local clients can connect. The Raft port is not published.
     ports: ["127.0.0.1:6631:6632"]
     volumes: ["queen-1:/var/lib/queen/raft"]
 

@@ -1,9 +1,9 @@
-# Three nodes under Kubernetes. Make the secret first:
+# A three-node cluster on Kubernetes. Create the secret first:
 #
 #   kubectl create secret generic queen --from-literal=token=$(openssl rand -hex 32)
 #   kubectl apply -f deploy/kubernetes/queen.yaml
 #
-# docs/cluster.md says how members are replaced; a pod that ends with exit code 75 loads a copy at its next start.
+# See docs/cluster.md for replacing a member. A container that exits with code 75 loads a snapshot when it restarts.
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,7 +14,7 @@ spec:
   ports:
     - { name: http, port: 6632 }
 ---
-# The names by which members find each other, also while they do not serve.
+# Headless service: gives each member a DNS name, even while it is not ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,7 +55,7 @@ spec:
         prometheus.io/port: "6632"
         prometheus.io/path: /metrics/prometheus
     spec:
-      # A stop hands the lead over and writes a last checkpoint.
+      # Shutdown transfers leadership and writes a final checkpoint.
       terminationGracePeriodSeconds: 90
       securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
       affinity:
@@ -68,7 +68,7 @@ spec:
               podAffinityTerm:
                 topologyKey: topology.kubernetes.io/zone
                 labelSelector: { matchLabels: { app: queen } }
-      # Otherwise variables of the service named queen come with it, which look like settings with a typing error.
+      # Service links would add QUEEN_* variables, which look like misspelled settings.
       enableServiceLinks: false
       containers:
         - name: queen
@@ -78,14 +78,14 @@ spec:
             - { name: raft, containerPort: 7400 }
           env:
             - { name: QUEEN_RAFT_REPLICATOR, value: openraft }
-            # The number at the end of the pod's name.
+            # The pod's ordinal, plus one.
             - { name: QUEEN_RAFT_NODE_ID, value: ordinal }
             - name: QUEEN_RAFT_PEERS
               value: >-
                 1=queen-0.queen-nodes:7400/queen-0.queen-nodes:6632,2=queen-1.queen-nodes:7400/queen-1.queen-nodes:6632,3=queen-2.queen-nodes:7400/queen-2.queen-nodes:6632
             - name: QUEEN_RAFT_TOKEN
               valueFrom: { secretKeyRef: { name: queen, key: token } }
-          # Where clients are sent. A 503 during an election is no reason to restart: liveness asks for a connection alone.
+          # /health responds 503 during an election, so it controls only readiness. Liveness checks only the TCP port.
           readinessProbe:
             httpGet: { path: /health, port: http }
             periodSeconds: 5

@@ -1,4 +1,4 @@
-# Scrapes every node: each tells of itself, and the leader of the queues.
+# List every node as a target. Each reports its own metrics, and only the leader reports backlogs.
 #
 #   prometheus --config.file=deploy/prometheus/prometheus.yml
 global:

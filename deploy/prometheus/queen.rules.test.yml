@@ -17,7 +17,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, queue: orders, group: packing }
             exp_annotations:
-              summary: packing has left a message of orders waiting for 25m 0s
+              summary: Group packing has an unconsumed message in orders that has waited for 25m 0s
 
   - name: a full disk
     interval: 1m
@@ -31,8 +31,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, instance: a, job: queen }
             exp_annotations:
-              summary: "a refuses pushes: its disk is too full"
-              description: Consumers go on. Grow the volume, or let retention remove more.
+              summary: "a is rejecting pushes because its disk is nearly full"
+              description: Consumers are still served. Enlarge the volume, delete a queue or shorten retention. See docs/retention.md.
 
   - name: a lost majority
     interval: 15s
@@ -48,15 +48,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, instance: a, job: queen }
             exp_annotations:
-              summary: a has heard of no majority for 45s
-              description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+              summary: a has had no contact with a quorum for 45s
+              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
       - eval_time: 2m
         alertname: QueenDown
         exp_alerts:
           - exp_labels: { severity: critical, instance: b, job: queen }
             exp_annotations:
-              summary: b does not answer
-              description: "When it refused to start, its log ends with a FATAL line that says why and what to do."
+              summary: b is down or unreachable
+              description: "If the node failed to start, the FATAL line at the end of its log gives the cause."
 
   - name: a restart during an outage
     interval: 15s
@@ -71,25 +71,25 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
-              summary: a has heard of no majority for 30s
-              description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+              summary: a has had no contact with a quorum for 30s
+              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
       - eval_time: 75s
         alertname: QueenNoQuorum
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
-              summary: a has heard of no majority for 2s
-              description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+              summary: a has had no contact with a quorum for 2s
+              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
       - eval_time: 90s
         alertname: QueenNoQuorum
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
-              summary: a has heard of no majority for 17s
-              description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+              summary: a has had no contact with a quorum for 17s
+              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
       - { eval_time: 105s, alertname: QueenNoQuorum, exp_alerts: [] }
 
-  - name: a restart in a healthy cluster, and a node that waits to be added
+  - name: a restart in a healthy cluster, and a node that is waiting to be added
     interval: 15s
     input_series:
       - series: queen_raft_quorum_ack_seconds{instance="a"}
@@ -124,7 +124,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
-              summary: a leads but has been unable to commit for 25s
+              summary: a is the leader but has been unable to commit for 25s
               description: Writes time out. Check the disks of the voters and the links between them.
       - { eval_time: 45s, alertname: QueenCannotCommit, exp_alerts: [] }
 
@@ -166,13 +166,13 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
-              summary: a saw its system clock step
+              summary: a detected a step of its system clock
       - eval_time: 6m
         alertname: QueenMemoryPressure
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
-              summary: a refuses requests because it is close to its memory limit
+              summary: a is rejecting requests because it is close to its memory limit
       - eval_time: 6m
         alertname: QueenConnectionLimit
         exp_alerts:
@@ -193,7 +193,7 @@ tests:
             exp_annotations:
               summary: Leases of g keep expiring on q, partition p
 
-  - name: the first dead letters of a queue, and old ones under another leader
+  - name: the first dead letters of a queue, and existing ones after a leader change
     interval: 15s
     input_series:
       - series: up{job="queen", instance="a"}
@@ -210,11 +210,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, queue: new }
             exp_annotations:
-              summary: Messages of new were given up
-              description: "The dashboard's page of dead letters says why, and replays them."
+              summary: Queue new has new dead letters
+              description: "Inspect and replay them in the dashboard, or with queen dlq."
       - { eval_time: 39m, alertname: QueenDeadLetters, exp_alerts: [] }
 
-  - name: old dead letters after a time in which nobody looked
+  - name: existing dead letters after a gap in scraping
     interval: 15s
     input_series:
       - series: up{job="queen", instance="a"}

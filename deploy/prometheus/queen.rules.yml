@@ -1,4 +1,4 @@
-# What somebody has to know of. docs/metrics.md says what each series means.
+# Alert rules for Queen. docs/metrics.md describes the metrics.
 groups:
   - name: queen
     rules:
@@ -7,12 +7,12 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "When it refused to start, its log ends with a FATAL line that says why and what to do."
+          summary: "{{ $labels.instance }} is down or unreachable"
+          description: "If the node failed to start, the FATAL line at the end of its log gives the cause."
 
       - alert: QueenNoQuorum
-        # A restart must not resolve the alert. last_over_time covers the time in which the node is down or loading. After that
-        # its age starts at zero again, so a missing leader counts too, except on a node that waits to be added.
+        # A restart must not resolve the alert. last_over_time covers the time while the node is down or loading. The age
+        # then restarts at zero, so a missing leader also fires the alert, except on a node that is waiting to be added.
         expr: |
           (
             last_over_time(queen_raft_quorum_ack_seconds[10m]) > 5
@@ -21,15 +21,15 @@ groups:
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has heard of no majority for {{ $value | humanizeDuration }}"
-          description: "Nothing is written. Bring back the nodes that are away, and change nothing else: docs/cluster.md."
+          summary: "{{ $labels.instance }} has had no contact with a quorum for {{ $value | humanizeDuration }}"
+          description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
 
       - alert: QueenCannotCommit
         expr: queen_raft_commit_stall_seconds > 0
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} leads but has been unable to commit for {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.instance }} is the leader but has been unable to commit for {{ $value | humanizeDuration }}"
           description: "Writes time out. Check the disks of the voters and the links between them."
 
       - alert: QueenNotServing
@@ -57,14 +57,14 @@ groups:
         expr: sum without (direction) (increase(queen_clock_steps_total[15m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} saw its system clock step"
+          summary: "{{ $labels.instance }} detected a step of its system clock"
 
       - alert: QueenMemoryPressure
         expr: queen_memory_pressure > 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses requests because it is close to its memory limit"
+          summary: "{{ $labels.instance }} is rejecting requests because it is close to its memory limit"
 
       - alert: QueenConnectionLimit
         expr: sum without (limit) (increase(queen_http_limited_total{limit="connections"}[5m])) > 0
@@ -83,47 +83,47 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses pushes: its disk is too full"
-          description: "Consumers go on. Grow the volume, or let retention remove more."
+          summary: "{{ $labels.instance }} is rejecting pushes because its disk is nearly full"
+          description: "Consumers are still served. Enlarge the volume, delete a queue or shorten retention. See docs/retention.md."
 
       - alert: QueenDiskFilling
         expr: predict_linear(queen_disk_used_ratio[6h], 86400) > 0.85 and queen_disk_used_ratio > 0.6
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses pushes within a day if its disk goes on filling"
+          summary: "{{ $labels.instance }} will reject pushes within a day if its disk keeps filling"
 
       - alert: QueenDamage
         expr: queen_raft_checksum_failures_total > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has read damaged data"
-          description: "Its log names the file and the place. What is damaged is never served; replace the node, or restore it."
+          summary: "{{ $labels.instance }} has detected corrupt data"
+          description: "The node's log gives the file and byte offset. Corrupt data is never served. Replace the node or restore a backup. See docs/recovery.md."
 
       - alert: QueenConsumerStopped
         expr: max by (queue, group) (queen_group_oldest_wait_seconds) > 900
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.group }} has left a message of {{ $labels.queue }} waiting for {{ $value | humanizeDuration }}"
+          summary: "Group {{ $labels.group }} has an unconsumed message in {{ $labels.queue }} that has waited for {{ $value | humanizeDuration }}"
 
       - alert: QueenDeadLetters
-        # A queue without dead letters has no series: then all of them are new, if anything was known of the nodes at that time.
+        # A queue without dead letters has no series. A missing earlier value counts as 0 if any node was being scraped then.
         expr: |
           max by (queue) (queen_dlq_depth_by_queue)
             - (max by (queue) (queen_dlq_depth_by_queue offset 15m)
               or (0 * max by (queue) (queen_dlq_depth_by_queue) and on () sum(up{job="queen"} offset 15m) > 0)) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Messages of {{ $labels.queue }} were given up"
-          description: "The dashboard's page of dead letters says why, and replays them."
+          summary: "Queue {{ $labels.queue }} has new dead letters"
+          description: "Inspect and replay them in the dashboard, or with queen dlq."
 
       - alert: QueenRefusesWrites
         expr: rate(queen_raft_admit_total{outcome="refused"}[5m]) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} tells writers to come again later: more comes than its disk takes"
+          summary: "{{ $labels.instance }} is rejecting writes with 429 because they arrive faster than it can commit them"
 
       - alert: QueenBehind
         expr: queen_raft_index{kind="committed"} - ignoring(kind) queen_raft_index{kind="applied"} > 1000
