@@ -53,6 +53,9 @@ pub(crate) fn place(shared: &Shared) -> Place {
 
 /// The same, waiting for a leader no longer than `limit`.
 pub(crate) async fn place_within(shared: &Shared, limit: Duration) -> Place {
+    if shared.lifecycle.cluster.get().is_none() {
+        return Place::Here;
+    }
     let until = tokio::time::Instant::now() + limit;
     loop {
         let place = place(shared);

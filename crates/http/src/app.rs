@@ -233,7 +233,7 @@ impl<A: Api> App<A> {
         tokio::select! {
             biased;
             received = &mut reading => received,
-            () = tokio::time::sleep(HELD), if admission.is_some() => {
+            () = body::if_late(async { tokio::time::sleep(HELD).await }), if admission.is_some() => {
                 *admission = None;
                 reading.await
             }

@@ -6,6 +6,7 @@
 use std::fmt::Display;
 use std::future::Future;
 use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -157,16 +158,35 @@ where
         let reserved = declared.max(FREE_BYTES);
         let collected = Collected { declared, reserved, room, ..Collected::default() };
         let collecting = collected.collect(body, limit.bytes_max, budget);
-        match tokio::time::timeout(limit.timeout, collecting).await {
-            Ok(result) => result,
-            Err(_) => Err(ApiError::body_too_slow()),
+        tokio::select! {
+            biased;
+            result = collecting => result,
+            () = if_late(async { tokio::time::sleep(limit.timeout).await }) => {
+                Err(ApiError::body_too_slow())
+            }
         }
     };
     tokio::select! {
         biased;
         received = received => received,
-        () = stopping => Err(ApiError::stopping()),
+        () = if_late(stopping) => Err(ApiError::stopping()),
     }
+}
+
+/// Starts a wait that runs beside the read of a body only at the second poll.
+///
+/// hyper delivers even a buffered body after the handler's first poll. Most requests then need no timer and no stop listener.
+pub(crate) async fn if_late(wait: impl Future<Output = ()>) {
+    let mut is_first_poll = true;
+    std::future::poll_fn(|context| {
+        if std::mem::take(&mut is_first_poll) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    })
+    .await;
+    wait.await;
 }
 
 /// Reads a body to its end and keeps nothing; whether it ended well within `bytes_max`.

@@ -5,6 +5,7 @@
 //! has not arrived as a whole is not waited for: nothing of it was accepted.
 
 pub(crate) mod overflow;
+mod signal;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -14,6 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use hyper::body::Incoming;
 use hyper::header::CONNECTION;
 use hyper::service::service_fn;
@@ -25,6 +28,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tracing::{debug, warn};
 
+use self::signal::Signal;
 use crate::app::App;
 use crate::conn::{Activity, Deadlines, TimedStream};
 use crate::link::{Link, Phase};
@@ -152,7 +156,7 @@ struct Connection<A> {
 
 impl<A: Api> Connection<A> {
     async fn run(self, stream: TcpStream) {
-        let Self { service, builder, mut phase, options, permit, slot } = self;
+        let Self { service, builder, phase, options, permit, slot } = self;
         let app = &service.app;
         let open = app.guard.connections.clone();
         open.increment(1);
@@ -198,25 +202,24 @@ impl<A: Api> Connection<A> {
             }
         });
         let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        // Unlike `select!`, the set polls its future only after that was woken, not for every request.
+        let mut signals = FuturesUnordered::new();
+        signals.push(signal::next(&first_request, &activity, phase));
         loop {
             tokio::select! {
+                biased;
+                Some((signal, phase)) = signals.next() => {
+                    match signal {
+                        Signal::Finish => connection.as_mut().graceful_shutdown(),
+                        Signal::Close => break,
+                    }
+                    signals.push(signal::next(&first_request, &activity, phase));
+                }
                 result = &mut connection => {
                     if let Err(error) = result {
                         debug!(error = %error, "connection ended");
                     }
                     break;
-                }
-                () = first_request.notified() => connection.as_mut().graceful_shutdown(),
-                () = activity.taker.ended() => {
-                    debug!("connection ended: its client takes no answer, and others wait for room");
-                    break;
-                }
-                changed = phase.changed() => match (changed, *phase.borrow_and_update()) {
-                    (Ok(()), Phase::Serving) => {}
-                    (Ok(()), Phase::Finishing) if activity.is_receiving_head() => break,
-                    (Ok(()), Phase::Finishing) => connection.as_mut().graceful_shutdown(),
-                    // The sender goes away only when the server itself was dropped.
-                    (Ok(()), Phase::Dropping) | (Err(_), _) => break,
                 }
             }
         }
