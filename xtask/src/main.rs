@@ -43,51 +43,50 @@ use crate::args::Args;
 const HELP: &str = "\
 cargo xtask COMMAND
 
-  ci [--no-test]   format, lints, tidy, documents, tests; writes nothing
+  ci [--no-test]   check formatting, lints, tidy and docs, then run the tests; changes no files
   scripts          lint and type-check the Python and JavaScript files; part of ci
-  fix              format and apply what clippy can apply
-  tidy [--docs]    layers, dependencies, file rules; --docs also compares generated documents
+  fix              format the code and apply clippy's fixes
+  tidy [--docs]    check layers, dependencies and file rules; --docs also checks the generated docs
   test [--slow] [--only WORD]
-                   everything that can fail: workspace tests, the published client's own tests,
-                   the dashboard in a browser, the independent decoder, a short demo; --slow adds the fuzz targets, the whole demo, chaos and
-                   generated calls;
-                   --only runs the parts whose name holds a word
-  demo [--lines N] a month of departures through the published client, with a kill in the middle
+                   run the workspace tests, the published client's tests, the dashboard browser tests, the
+                   independent decoder and a short demo; --slow adds fuzzing, the full demo, chaos and schema tests;
+                   --only runs the parts whose name contains WORD
+  demo [--lines N] send a month of flight departures through the published client, killing the node midway
   chaos [--kill] [--power] [--seconds N] [--seed N] [--binary PATH]
-                   a real node under load, killed and power-cut at random moments; another program in its
-                   place, such as one that does not sync, shows what the checks find
+                   kill a node under load and cut its power at random; --binary tests another build, for example
+                   one without fsync to confirm that the checks detect data loss
   chaos --nodes 3 [--power] [--only FAULT,..] [--seconds N] [--seed N] [--binary PATH]
-                   three nodes in networks of their own: killed, stopped, paused, cut off, deaf, slow, replaced
+                   run three nodes in network namespaces, and kill, stop, pause, partition, slow or replace them
   upgrade [--baseline PATH] [--binary PATH] [--seed N]
-                   a rolling upgrade under load from the released commit, which is built unless --baseline names its binary
+                   test a rolling upgrade under load from the released commit, which is built unless --baseline is given
   fixtures [--binary PATH]
-                   open and check the data directories and the backup that the released commit wrote
+                   open and check the data directories and the backup written by the released commit
   fixtures --generate [--baseline PATH]
-                   write those fixtures again
+                   regenerate those fixtures
   clients [--seconds N] [--every N] [--seed N]
-                   two workloads through the published client while the leader of three nodes is killed every 20 s
+                   run two workloads through the published client, killing the leader of three nodes every 20 s
   schema [--seconds N]
-                   calls made up from the description of the API, against a real node
+                   send requests generated from the OpenAPI document to a real node
   crash [--long] [--seed N] [--drop-sync N|all]
-                   a node on a simulated disk: every disk call of a script, everything that a power cut may leave
+                   simulate a power failure at every disk call of a workload, and check recovery
   age [--days N] [--seed N]
-                   three months of steady traffic in simulated time: what is on disk against what must be there
+                   simulate three months of steady traffic, and compare disk usage with the live data
   simulate [--seeds N] [--seconds N] [--seed N] [--nodes N] [--trace FILE]
-                   whole clusters on one thread under faults of every class, one seed after the other
+                   run deterministic cluster simulations with all fault classes, one per seed
   damage [--seed N] [--every N] [--only WORD] [--one TEXT]
-                   a small directory at rest: every bit, sector, length, file and old version that can be wrong
+                   corrupt each bit, sector, length and file of a small data directory, and check the result
   fuzz [TARGET ...] [--seconds N] [--jobs N]
-                   the targets of `fuzz/`, 15 s each, one line each; a run that breaks one says where its input is
+                   run the targets in `fuzz/` for 15 s each; a failure prints the path of its input
   bench [SCENARIO ...] [--full] [--nodes 3] [--rtt-ms MS] [--bandwidth-mbit N] [--baseline PATH]
-                   workloads against the release build, one JSON line each, with the machine's floor beside them
+                   benchmark the release build; prints one JSON line per scenario, with the hardware baseline
   profile [push-1|push-100|push-pop-ack|txn-3q]
-                     what a message costs: instructions, allocations, system calls, and where
+                   profile the instructions, allocations and system calls per message
   soak [--seconds N] [--seed N] [--series FILE]
-                   one release node under a steady mixed load for half an hour: its memory, open files, threads and
-                   disk stay flat, pushes do not wait for background work, every message is accounted for
-  dist             an archive of the program with manual, completions and documents, its checksum and its parts list
+                   run one node under mixed load for 30 minutes, and check that memory, open files, threads and disk
+                   usage stay flat, that background work does not stall pushes, and that no message is lost
+  dist             build the release archive with manual pages, completions, docs, checksum and SBOM
   release VERSION [--dry-run]
-                   changelog, version, commit and tag; --dry-run makes the packages and changes nothing
+                   update the changelog and version, commit and tag; --dry-run builds the packages and changes nothing
 ";
 
 fn main() -> ExitCode {
@@ -162,7 +161,10 @@ mod tests {
     #[test]
     fn each_command_has_its_own_help() {
         let chaos = help_of("chaos");
-        assert!(chaos.contains("--kill") && chaos.contains("three nodes in networks"), "{chaos}");
+        assert!(
+            chaos.contains("--kill") && chaos.contains("three nodes in network namespaces"),
+            "{chaos}"
+        );
         assert!(!chaos.contains("published client"), "{chaos}");
         assert!(help_of("release").ends_with("changes nothing\n"));
         assert_eq!(help_of("no-such-command"), "");
