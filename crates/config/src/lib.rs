@@ -62,17 +62,17 @@ impl Settings {
         }
         if self.tenancy_header && !self.trusted_proxy {
             bail!(
-                "QUEEN_TENANCY_HEADER is true without QUEEN_KV_TRUSTED_PROXY=true: anybody could name any tenant"
+                "QUEEN_TENANCY_HEADER is true without QUEEN_KV_TRUSTED_PROXY=true: any client could act as any tenant"
             );
         }
         self.encryption_key()?;
         if environment.has_unknown("QUEEN_TEST_FAULTS") {
             // Ignored, it would make a test of faults pass without any.
-            bail!("QUEEN_TEST_FAULTS is set, but this build injects no faults");
+            bail!("QUEEN_TEST_FAULTS is set, but this build does not support fault injection");
         }
         self.check_cluster(environment)?;
         if self.dir.is_empty() {
-            bail!("QUEEN_RAFT_DIR is empty: name the data directory");
+            bail!("QUEEN_RAFT_DIR is empty: set it to the data directory");
         }
         Ok(())
     }
@@ -97,7 +97,8 @@ impl Settings {
         let node = self.node_number()?;
         if !self.peers.0.is_empty() && !self.peers.0.contains_key(&node) && !self.raft_join {
             bail!(
-                "QUEEN_RAFT_PEERS does not name this node, {node} (QUEEN_RAFT_NODE_ID): one that is added to a cluster needs QUEEN_RAFT_JOIN=true"
+                "QUEEN_RAFT_PEERS does not include this node, {node} (QUEEN_RAFT_NODE_ID): to join an existing \
+                 cluster, set QUEEN_RAFT_JOIN=true"
             );
         }
         self.raft_address()?;
@@ -119,7 +120,9 @@ impl Settings {
             (text, _) => text.to_owned(),
         };
         let address = text.parse().with_context(|| {
-            format!("QUEEN_RAFT_LISTEN={text} is no address, such as 0.0.0.0:7400")
+            format!(
+                "QUEEN_RAFT_LISTEN={text} is not a valid address: use a value such as 0.0.0.0:7400"
+            )
         })?;
         Ok(Some(address))
     }
@@ -231,14 +234,14 @@ mod tests {
         assert_eq!(settings.raft_address().unwrap().unwrap().to_string(), "0.0.0.0:7400");
         assert!(member("1", "", "").unwrap().raft_address().unwrap().is_none());
         for (id, peers, listen, word) in [
-            ("3", peers, "", "QUEEN_RAFT_PEERS does not name this node, 3"),
+            ("3", peers, "", "QUEEN_RAFT_PEERS does not include this node, 3"),
             ("0", peers, "", "QUEEN_RAFT_NODE_ID"),
             ("one", peers, "", "QUEEN_RAFT_NODE_ID"),
             ("1", "1=a:7400", "", "QUEEN_RAFT_PEERS"),
             ("1", "a:7400/a:6632", "", "QUEEN_RAFT_PEERS"),
             ("1", "1=a:7400/", "", "QUEEN_RAFT_PEERS"),
             ("1", "0=a:7400/a:6632", "", "QUEEN_RAFT_PEERS"),
-            ("1", "1=a:7400/a:6632,1=b:7400/b:6632", "", "names node 1 twice"),
+            ("1", "1=a:7400/a:6632,1=b:7400/b:6632", "", "lists node 1 twice"),
             ("1", peers, "here", "QUEEN_RAFT_LISTEN"),
         ] {
             let error = member(id, peers, listen).unwrap_err();

@@ -163,11 +163,11 @@ impl Environment {
     /// Says which settings are set that this build does not know, and what may be meant by each.
     fn unknown(&self) -> Option<String> {
         let named = |name: &String| match nearest(name, LIKENESS_MIN) {
-            Some(meant) => format!("{} (is {meant} meant?)", name.escape_debug()),
+            Some(meant) => format!("{} (did you mean {meant}?)", name.escape_debug()),
             None => name.escape_debug().to_string(),
         };
         let names: Vec<_> = self.unknown.iter().map(named).collect();
-        let text = "settings that this build does not know are set and have no effect";
+        let text = "unknown settings are ignored";
         (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
     }
 
@@ -252,9 +252,13 @@ mod tests {
         let unknown =
             |name: &str| Environment::new([(name.to_owned(), "1".to_owned())]).unwrap().unknown();
         let text = unknown("QUEEN_QLOG_SCRUB_KB_PERS").unwrap();
-        assert!(text.ends_with(": QUEEN_QLOG_SCRUB_KB_PERS (is QUEEN_QLOG_SCRUB_KB_PER_S meant?)"));
+        assert!(
+            text.ends_with(": QUEEN_QLOG_SCRUB_KB_PERS (did you mean QUEEN_QLOG_SCRUB_KB_PER_S?)")
+        );
         assert!(unknown("QUEEN_TYPO").unwrap().ends_with(": QUEEN_TYPO"));
-        assert!(unknown("RETENTION_INTERVL").unwrap().ends_with("(is RETENTION_INTERVAL meant?)"));
+        assert!(
+            unknown("RETENTION_INTERVL").unwrap().ends_with("(did you mean RETENTION_INTERVAL?)")
+        );
         for others in ["PORT", "PIP_DEFAULT_TIMEOUT"] {
             assert_eq!(unknown(others), None);
         }

@@ -48,7 +48,7 @@ impl Parse for bool {
         match text.trim().to_ascii_lowercase().as_str() {
             "true" | "1" | "yes" | "on" => Ok(true),
             "false" | "0" | "no" | "off" => Ok(false),
-            _ => Err("is neither true, 1, yes, on nor false, 0, no, off".to_owned()),
+            _ => Err("is not a boolean: use true, 1, yes or on, or false, 0, no or off".to_owned()),
         }
     }
 }
@@ -88,7 +88,7 @@ impl Parse for Host {
         match bracketed {
             Some(address) if address.parse::<Ipv6Addr>().is_ok() => Ok(Self(address.to_owned())),
             Some(_) => Err("is not an IPv6 address".to_owned()),
-            None if text.is_empty() => Err("is empty: name a host".to_owned()),
+            None if text.is_empty() => Err("is empty: set a host name or address".to_owned()),
             None if text.contains(':') => {
                 Err("must be a host without a port; an IPv6 address needs brackets".to_owned())
             }
@@ -229,7 +229,7 @@ impl Parse for Filter {
         let is_level = |word: &str| word.parse::<tracing::level_filters::LevelFilter>().is_ok();
         let mut words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
         if let Some(word) = words.find(|word| !word.contains(['=', '[', ':']) && !is_level(word)) {
-            return Err(format!("is not a log filter: {word:?} is no level"));
+            return Err(format!("is not a log filter: unknown level {word:?}"));
         }
         match EnvFilter::try_new(text) {
             Ok(_) => Ok(Self(text.to_owned())),
@@ -266,7 +266,7 @@ impl Parse for Replicator {
         match text.trim() {
             "local" => Ok(Self::Local),
             "openraft" | "raft" => Ok(Self::Openraft),
-            _ => Err("is no replicator; there are local and openraft".to_owned()),
+            _ => Err("is not a known replicator: use local or openraft".to_owned()),
         }
     }
 }
@@ -300,7 +300,9 @@ impl NodeId {
         let digits = host.rsplit(|letter: char| !letter.is_ascii_digit()).next();
         let number = digits.and_then(|digits| digits.parse::<u64>().ok());
         number.and_then(|number| number.checked_add(1)).ok_or_else(|| {
-            format!("is ordinal, but HOSTNAME={host:?} does not end in a number, as queen-0 does")
+            format!(
+                "is ordinal, but HOSTNAME={host:?} does not end in a number (for example queen-0)"
+            )
         })
     }
 }
@@ -313,7 +315,7 @@ impl Parse for NodeId {
             "ordinal" => Ok(Self::Ordinal),
             text => match text.parse() {
                 Ok(number) if number > 0 => Ok(Self::Number(number)),
-                _ => Err("is no number from 1, and not ordinal".to_owned()),
+                _ => Err("is not a valid node ID: use a number from 1, or ordinal".to_owned()),
             },
         }
     }
@@ -333,13 +335,13 @@ impl fmt::Display for NodeId {
 pub struct OwnNumber(pub Option<u64>);
 
 impl Parse for OwnNumber {
-    const ACCEPTS: &'static str = "this node's own number; empty for no";
+    const ACCEPTS: &'static str = "this node's ID, or empty";
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         match (text.trim(), text.trim().parse()) {
             ("", _) => Ok(Self(None)),
             (_, Ok(number)) if number > 0 => Ok(Self(Some(number))),
-            _ => Err("is no node's number".to_owned()),
+            _ => Err("is not a valid node ID".to_owned()),
         }
     }
 }
@@ -355,7 +357,7 @@ impl fmt::Display for OwnNumber {
 pub struct SkipList(pub Vec<Skip>);
 
 impl Parse for SkipList {
-    const ACCEPTS: &'static str = "`index:digest`, with commas";
+    const ACCEPTS: &'static str = "`index:digest`, comma-separated";
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
@@ -378,7 +380,7 @@ impl fmt::Display for SkipList {
 pub struct LogFiles(pub Vec<String>);
 
 impl Parse for LogFiles {
-    const ACCEPTS: &'static str = "`q7/r00000003.qlog`, with commas";
+    const ACCEPTS: &'static str = "`q7/r00000003.qlog`, comma-separated";
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
@@ -386,7 +388,9 @@ impl Parse for LogFiles {
             Some((log, name)) if log_of_name(log).is_some() && number_of_name(name).is_some() => {
                 Ok(part.to_owned())
             }
-            _ => Err(format!("names {part:?}, which is no log file such as q7/r00000003.qlog")),
+            _ => Err(format!(
+                "contains {part:?}, which is not a log file name such as q7/r00000003.qlog"
+            )),
         };
         parts.map(file).collect::<Result<_, String>>().map(Self)
     }
@@ -412,12 +416,12 @@ pub struct Peer {
 pub struct Peers(pub BTreeMap<u64, Peer>);
 
 impl Parse for Peers {
-    const ACCEPTS: &'static str = "`id=raft-address/http-address`, with commas";
+    const ACCEPTS: &'static str = "`id=raft-address/http-address`, comma-separated";
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         let mut peers = BTreeMap::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-            let form = || format!("has {part:?}, which is not id=host:port/host:port");
+            let form = || format!("contains {part:?}, which is not id=host:port/host:port");
             let (id, addresses) = part.split_once('=').ok_or_else(form)?;
             let (raft, http) = addresses.split_once('/').ok_or_else(form)?;
             let id = id.trim().parse::<u64>().ok().filter(|id| *id > 0).ok_or_else(form)?;
@@ -426,7 +430,7 @@ impl Parse for Peers {
                 return Err(form());
             }
             if peers.insert(id, member).is_some() {
-                return Err(format!("names node {id} twice"));
+                return Err(format!("lists node {id} twice"));
             }
         }
         Ok(Self(peers))
