@@ -14,7 +14,7 @@ pub enum CallError {
     #[error("{0}")]
     Refused(#[from] Refusal),
     /// The deadline passed first; a write may have committed.
-    #[error("timeout: no answer within {0:?}; a write may have been committed")]
+    #[error("timeout: no response within {0:?}; a write may have been committed")]
     Timeout(Duration),
     /// The write budget stayed full for the whole hold.
     #[error("overloaded: too many bytes of writes are waiting; retry after {retry_after_s} s")]
@@ -28,31 +28,32 @@ pub enum CallError {
     )]
     StorageFull,
     /// Something large does not fit on the disk; nothing was done.
-    #[error("no room: {0}")]
+    #[error("insufficient space: {0}")]
     NoRoom(String),
     /// An operator has turned this off; nothing was done.
-    #[error("switched off by an operator: {}", .0.name())]
+    #[error("disabled by an operator: {}", .0.name())]
     Disabled(Flag),
     /// Another backup is being taken.
-    #[error("a backup is being taken already: wait for its end, or end the command that takes it")]
+    #[error("a backup is already in progress: wait for it to finish, or cancel it")]
     BackupRunning,
     /// The cluster has no leader that this node knows of; nothing was done.
     #[error(
-        "timeout: no leader: fewer than half of the voters can be reached, or an election is under way; ask again"
+        "timeout: no leader: a majority of the voters is unreachable, or an election is in progress; retry later"
     )]
     NoLeader,
     /// The lead passed to another node while the call was under way: it may have been carried out.
     #[error(
-        "timeout: the lead passed to another node before the answer; what was asked may have been committed: ask again"
+        "timeout: the leader changed before the response; the request may have been committed: retry"
     )]
     LeadLost,
     /// A call that may have been carried out some time ago is asked again, and nobody knows any more; nothing was done now.
     #[error(
-        "timeout: nobody knows any more whether this was committed the first time, and it was not done again: look before you ask again"
+        "timeout: the outcome of the first attempt is unknown, and the request was not repeated: check whether it \
+         was committed before you retry"
     )]
     Forgotten,
     /// The same call arrived before and has not ended yet.
-    #[error("timeout: this call is being carried out: ask again for its answer")]
+    #[error("timeout: this request is still in progress: retry to get its result")]
     UnderWay,
     /// The node is stopping, or it stopped after a fault; nothing was done.
     #[error("timeout: this node is not serving: {0}")]

@@ -20,24 +20,22 @@ pub enum ArchiveError {
         source: io::Error,
     },
     /// The input ended before the sums.
-    #[error("the backup ends early, in {0}: it was cut off on its way; take it again")]
+    #[error("the backup is truncated in {0}: take a new backup")]
     EndsEarly(String),
     /// Something else than a backup.
-    #[error("this is no backup of queen: {0}")]
+    #[error("not a queen backup: {0}")]
     Foreign(String),
     /// Written by a newer build.
     #[error(
-        "the backup has format {0}, this build reads 1: restore it with the build that wrote it"
+        "the backup has format {0}, but this build reads format 1: restore it with the build that wrote it"
     )]
     TooNew(String),
     /// A name that no data directory has.
-    #[error(
-        "the backup holds {0:?}, which is no file of a data directory; nothing of it was written"
-    )]
+    #[error("the backup contains {0:?}, which is not a data directory file; it was not written")]
     Name(String),
     /// A member that the list does not have at this place.
     #[error(
-        "the backup holds {found:?} where {expected:?} is due; it was put together by something else"
+        "the backup contains {found:?} where {expected:?} was expected; it was repacked by another tool"
     )]
     Unexpected {
         /// Its name.
@@ -46,7 +44,7 @@ pub enum ArchiveError {
         expected: String,
     },
     /// A member of another length than its list says.
-    #[error("{name} has {found} bytes, the backup's list says {expected}: take the backup again")]
+    #[error("{name} has {found} bytes, but the backup manifest says {expected}: take a new backup")]
     Length {
         /// The file.
         name: String,
@@ -56,19 +54,21 @@ pub enum ArchiveError {
         expected: u64,
     },
     /// Bytes that are not those that were sent.
-    #[error("{0} is not what was backed up: its checksum differs; use another copy of the backup")]
+    #[error("{0} does not match its checksum: use another copy of the backup")]
     Sum(String),
     /// The two lists differ.
-    #[error("the first and the last list of the backup differ: use another copy of the backup")]
+    #[error(
+        "the manifests at the start and end of the backup differ: use another copy of the backup"
+    )]
     Lists,
     /// A file in the way.
     #[error(
-        "{} is there already and is not of this backup: it was begun from another one; remove the directory around it",
+        "{} already exists and belongs to a different backup: remove the directory that contains it",
         .0.display()
     )]
     InTheWay(PathBuf),
     /// The volume is too small.
-    #[error("{} has room for {available} bytes, and {needed} are needed", path.display())]
+    #[error("{} has {available} bytes free, but {needed} are needed", path.display())]
     NoRoom {
         /// A directory on the volume.
         path: PathBuf,
@@ -92,7 +92,7 @@ impl ArchiveError {
 #[derive(Debug, thiserror::Error)]
 pub enum PackError {
     /// Who takes it wants no more.
-    #[error("nobody takes the backup any more")]
+    #[error("the receiver stopped reading the backup")]
     Stopped,
     /// What was seen of a file must not be handed on.
     #[error("{0}")]
@@ -106,7 +106,7 @@ pub enum PackError {
         source: io::Error,
     },
     /// A file is shorter than it was.
-    #[error("{} ends at byte {len}, {expected} were there", path.display())]
+    #[error("{} ends at byte {len}, expected {expected}", path.display())]
     Short {
         /// The file.
         path: PathBuf,
@@ -116,6 +116,6 @@ pub enum PackError {
         expected: u64,
     },
     /// A name that no data directory has: nothing was written.
-    #[error("{0:?} is no file of a data directory")]
+    #[error("{0:?} is not a data directory file")]
     Name(String),
 }

@@ -86,21 +86,21 @@ impl Manifest {
     /// # Errors
     /// It is none, a newer one, or names what no data directory has.
     pub fn decode(bytes: &[u8]) -> Result<Self, ArchiveError> {
-        let foreign = |what: &str| ArchiveError::Foreign(format!("its list {what}"));
-        let text = std::str::from_utf8(bytes).map_err(|_| foreign("is no text"))?;
-        let (first, _) = text.split_once('\n').ok_or_else(|| foreign("has no line"))?;
+        let foreign = |what: &str| ArchiveError::Foreign(format!("its manifest {what}"));
+        let text = std::str::from_utf8(bytes).map_err(|_| foreign("is not text"))?;
+        let (first, _) = text.split_once('\n').ok_or_else(|| foreign("has no complete line"))?;
         if first != FIRST_LINE {
             return Err(match first.strip_prefix("queen-backup ") {
                 Some(version) => ArchiveError::TooNew(version.to_owned()),
-                None => foreign("begins with something else"),
+                None => foreign("has an invalid header"),
             });
         }
         let body = text.strip_suffix('\n').and_then(|text| text.rsplit_once('\n'));
-        let (body, end) = body.ok_or_else(|| foreign("has no end"))?;
+        let (body, end) = body.ok_or_else(|| foreign("has no end marker"))?;
         let lines_len = body.len() + 1;
         let sum = end.strip_prefix("end ").and_then(sum_of);
         if sum != bytes.get(..lines_len).map(xxh3_64) {
-            return Err(foreign("is damaged, or was written by hand"));
+            return Err(foreign("is damaged or was edited"));
         }
         let mut lines = body.split('\n').skip(1);
         let mut field =
@@ -108,16 +108,16 @@ impl Manifest {
         let index = field("index").and_then(|text| text.parse().ok());
         let taken_at_us = field("taken_at_us").and_then(|text| text.parse().ok());
         let (Some(index), Some(taken_at_us)) = (index, taken_at_us) else {
-            return Err(foreign("has no entry or no time"));
+            return Err(foreign("has no entry index or no timestamp"));
         };
         let mut members: Vec<Member> = Vec::new();
         for line in lines {
-            let member = member_of(line).ok_or_else(|| foreign("has a line that is none"))?;
+            let member = member_of(line).ok_or_else(|| foreign("has an invalid line"))?;
             if !is_member(&member.name) {
                 return Err(ArchiveError::Name(member.name));
             }
             if members.last().is_some_and(|last| last.name >= member.name) {
-                return Err(foreign("names a file twice, or is not sorted"));
+                return Err(foreign("lists a file twice, or is not sorted"));
             }
             members.push(member);
         }

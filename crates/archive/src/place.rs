@@ -222,7 +222,7 @@ impl Sink for Place<'_> {
 /// # Errors
 /// `InTheWay`: something in it is of no backup. Then nothing of it is removed.
 pub fn remove_unpacked(disk: &dyn Disk, dir: &Path) -> Result<(), ArchiveError> {
-    if !disk.exists(dir).map_err(ArchiveError::io(dir, "look for"))? {
+    if !disk.exists(dir).map_err(ArchiveError::io(dir, "check for"))? {
         return Ok(());
     }
     let (mut files, mut dirs) = (Vec::new(), Vec::new());

@@ -50,7 +50,7 @@ pub(crate) fn parse(block: &[u8; BLOCK]) -> Result<Option<Head>, ArchiveError> {
     let mut expected = header.clone();
     expected.set_cksum();
     if header.cksum().ok() != expected.cksum().ok() {
-        return Err(foreign("it is no tar, or its bytes were changed".to_owned()));
+        return Err(foreign("it is not a tar file, or is corrupt".to_owned()));
     }
     let name = String::from_utf8_lossy(&header.path_bytes()).into_owned();
     if !header.entry_type().is_file() {
@@ -58,11 +58,11 @@ pub(crate) fn parse(block: &[u8; BLOCK]) -> Result<Option<Head>, ArchiveError> {
         return Err(foreign(format!("{name:?} is a member of type {kind}, not a plain file")));
     }
     if header.as_ustar().is_some_and(|ustar| ustar.prefix.iter().any(|byte| *byte != 0)) {
-        return Err(foreign(format!("{name:?} has a longer name than any file of a backup")));
+        return Err(foreign(format!("the name {name:?} is too long")));
     }
     // A negative length in the binary form reads as a huge one.
     let len = header.entry_size().ok().filter(|len| i64::try_from(*len).is_ok());
-    let len = len.ok_or_else(|| foreign(format!("{name:?} has a length that is no number")))?;
+    let len = len.ok_or_else(|| foreign(format!("{name:?} has an invalid length")))?;
     Ok(Some(Head { name, len }))
 }
 

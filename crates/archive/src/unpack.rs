@@ -156,7 +156,9 @@ pub fn read_directory(
 
 fn list_len(name: &str, len: u64) -> Result<usize, ArchiveError> {
     let fits = usize::try_from(len).ok().filter(|_| len <= LIST_BYTES_MAX);
-    fits.ok_or_else(|| ArchiveError::Foreign(format!("{name:?} of {len} bytes is no list")))
+    fits.ok_or_else(|| {
+        ArchiveError::Foreign(format!("{name:?} ({len} bytes) is not a valid manifest"))
+    })
 }
 
 struct Input<'i> {
@@ -240,7 +242,7 @@ impl Input<'_> {
             bytes += count as u64;
             zeros &= self.buf.iter().take(count).all(|byte| *byte == 0);
             if !zeros || bytes > END_BYTES_MAX {
-                return Err(ArchiveError::Foreign("something follows its end".to_owned()));
+                return Err(ArchiveError::Foreign("unexpected data after its end".to_owned()));
             }
         }
     }

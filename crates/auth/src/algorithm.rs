@@ -95,7 +95,9 @@ impl fmt::Display for Accepted {
 
 /// The text names no algorithm of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is no algorithm; there are HS256, HS384, HS512, RS256, RS384, RS512, EdDSA and auto")]
+#[error(
+    "is not a supported algorithm: use HS256, HS384, HS512, RS256, RS384, RS512, EdDSA or auto"
+)]
 pub struct UnknownAlgorithm;
 
 impl FromStr for Accepted {

@@ -26,13 +26,13 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// # Errors
 /// Why it is no URL that can be read; the text stands after the setting's name.
 pub(super) fn parse_url(url: &str) -> Result<Uri, &'static str> {
-    let uri: Uri = url.trim().parse().map_err(|_| "is no URL")?;
+    let uri: Uri = url.trim().parse().map_err(|_| "is not a valid URL")?;
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
-        return Err("is no http or https URL");
+        return Err("is not an http or https URL");
     }
     let authority = uri.authority().filter(|authority| !authority.host().is_empty());
-    if authority.ok_or("names no host")?.as_str().contains('@') {
-        return Err("holds a user name, which would stand in the log");
+    if authority.ok_or("has no host")?.as_str().contains('@') {
+        return Err("must not contain a user name, because the URL is logged");
     }
     Ok(uri)
 }
@@ -42,15 +42,15 @@ pub(super) fn parse_url(url: &str) -> Result<Uri, &'static str> {
 pub(super) enum FetchError {
     #[error("{}", with_causes(.0))]
     Request(#[from] hyper_util::client::legacy::Error),
-    #[error("answered {0}, and redirects are not followed")]
+    #[error("returned {0}, and redirects are not followed")]
     Redirect(StatusCode),
-    #[error("answered {0}")]
+    #[error("returned {0}")]
     Status(StatusCode),
     #[error("the document is larger than {BODY_BYTES_MAX} bytes")]
     TooLarge,
-    #[error("the document broke off: {0}")]
+    #[error("the response was interrupted: {0}")]
     Body(Box<dyn Error + Send + Sync>),
-    #[error("no whole answer within {} ms", .0.as_millis())]
+    #[error("no complete response within {} ms", .0.as_millis())]
     Slow(Duration),
 }
 
@@ -84,7 +84,7 @@ impl Fetcher {
     fn with_roots(uri: Uri, roots: RootCertStore, timeout: Duration) -> Result<Self, AuthError> {
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(|_| AuthError::Url("needs a TLS version that this build has not"))?
+            .map_err(|_| AuthError::Url("requires a TLS version that this build does not support"))?
             .with_root_certificates(roots)
             .with_no_client_auth();
         let connector = HttpsConnectorBuilder::new()

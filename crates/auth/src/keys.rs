@@ -37,14 +37,14 @@ impl PublicKey {
         }
         let is_odd = |number: &[u8]| number.last().is_some_and(|last| last & 1 == 1);
         if !is_odd(n) || !is_odd(e) || e == [1] || e.len() > 4 {
-            return Err("its RSA numbers are none of a key");
+            return Err("its RSA parameters are invalid");
         }
         Ok(Self::Rsa { n: n.to_vec(), e: e.to_vec() })
     }
 
     /// An Ed25519 key, as [`Self::rsa`].
     pub(super) fn ed25519(key: &[u8]) -> Result<Self, &'static str> {
-        key.try_into().map(Self::Ed25519).map_err(|_| "its Ed25519 key has not 32 bytes")
+        key.try_into().map(Self::Ed25519).map_err(|_| "its Ed25519 key is not 32 bytes long")
     }
 
     pub(super) fn pem(text: &str) -> Result<Self, &'static str> {
@@ -203,7 +203,7 @@ mod tests {
     fn a_text_that_is_no_public_key_is_refused() {
         let cut = RSA_PUBLIC.replace("MII", "MIJ");
         for (text, why) in [
-            ("nonsense", "no PEM text"),
+            ("nonsense", "not in PEM format"),
             ("-----BEGIN PUBLIC KEY-----\n-----END PUBLIC KEY-----", "damaged"),
             ("-----BEGIN PUBLIC KEY-----\n!\n-----END PUBLIC KEY-----", "damaged"),
             (&cut, "damaged"),

@@ -129,7 +129,7 @@ impl Authenticator {
         let checked = self.rules.check(&token.claims()?, now.as_secs_f64())?;
         if !checked.ends && !self.has_warned.swap(true, Ordering::Relaxed) {
             warn!(
-                "a token without exp was accepted: it never ends; JWT_REQUIRE_EXP=true refuses such tokens"
+                "accepted a token without exp, which never expires; set JWT_REQUIRE_EXP=true to reject such tokens"
             );
         }
         Ok(checked.identity)
@@ -150,7 +150,9 @@ impl Authenticator {
 /// Tells of settings that work and may not be what was meant.
 fn warn_of(options: &AuthOptions, keys: &Keys) {
     if options.secret.as_ref().is_some_and(|secret| secret.len() < SECRET_BYTES_MIN) {
-        warn!("JWT_SECRET has less than {SECRET_BYTES_MIN} bytes: it can be guessed");
+        warn!(
+            "JWT_SECRET is shorter than {SECRET_BYTES_MIN} bytes and can be guessed: use a longer secret"
+        );
     }
     if options.jwks.is_some() && !keys.wants_published() {
         let accepted = options.algorithm;

@@ -71,7 +71,7 @@ impl<'de> Visitor<'de> for ObjectVisitor {
         let mut object = BTreeMap::new();
         while let Some((name, value)) = map.next_entry::<String, Value>()? {
             if object.insert(name, value).is_some() {
-                return Err(A::Error::custom("a name stands there twice"));
+                return Err(A::Error::custom("duplicate field name"));
             }
         }
         Ok(Object(object))

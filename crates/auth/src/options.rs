@@ -113,23 +113,24 @@ pub enum AuthError {
         names: &'static str,
     },
     /// The secret is blank.
-    #[error("JWT_SECRET holds nothing but blanks")]
+    #[error("JWT_SECRET contains only whitespace")]
     SecretIsBlank,
     /// The secret is a public key.
-    #[error("JWT_SECRET holds a PEM text: a public key belongs into JWT_PUBLIC_KEY")]
+    #[error("JWT_SECRET contains PEM data: put a public key in JWT_PUBLIC_KEY")]
     SecretIsPem,
     /// The PEM text holds no usable key.
-    #[error("JWT_PUBLIC_KEY is no public key: {0}")]
+    #[error("JWT_PUBLIC_KEY is not a valid public key: {0}")]
     PublicKey(&'static str),
     /// The public key is one of another algorithm.
-    #[error("JWT_PUBLIC_KEY is a key of another algorithm than JWT_ALGORITHM={0}")]
+    #[error("JWT_PUBLIC_KEY does not match JWT_ALGORITHM={0}")]
     OtherFamily(Accepted),
     /// The URL is none that can be read.
     #[error("JWT_JWKS_URL {0}")]
     Url(&'static str),
     /// The machine has no certificates to check a server with.
     #[error(
-        "JWT_JWKS_URL is an https URL, and this system has no root certificates: install them, or name a file of them in SSL_CERT_FILE"
+        "JWT_JWKS_URL is an https URL, but this system has no root certificates: install them, or set \
+         SSL_CERT_FILE to a certificate file"
     )]
     NoRoots,
     /// An entry that is no path.

@@ -7,15 +7,15 @@ pub(super) fn read(text: &str) -> Result<DecodingKey, &'static str> {
     let text = text.replace("\\n", "\n");
     let parts: Vec<&str> = text.trim().split("-----").collect();
     let ["", begin, body, end, ""] = *parts else {
-        return Err("it is no PEM text (-----BEGIN PUBLIC KEY----- …)");
+        return Err("it is not in PEM format (-----BEGIN PUBLIC KEY----- …)");
     };
     match begin {
         "BEGIN PUBLIC KEY" | "BEGIN RSA PUBLIC KEY" => {}
-        "BEGIN CERTIFICATE" => return Err("it is a certificate: take the public key out of it"),
+        "BEGIN CERTIFICATE" => return Err("it is a certificate: extract the public key from it"),
         _ if begin.ends_with("PRIVATE KEY") => {
-            return Err("it is a private key, which this node must not have");
+            return Err("it is a private key: use the public key instead");
         }
-        _ => return Err("it is another kind of PEM text"),
+        _ => return Err("it has an unsupported PEM type"),
     }
     let body: String = body.split_whitespace().collect();
     let pem = format!("-----{begin}-----\n{body}\n-----{end}-----\n").into_bytes();

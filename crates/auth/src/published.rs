@@ -170,9 +170,9 @@ impl Keeper {
         let url = &self.options.url;
         let known = self.state.borrow().keys.len();
         if known == 0 {
-            warn!(url, %error, "no published keys: tokens that need one are answered 401 until they come");
+            warn!(url, %error, "cannot load the JWKS: tokens that need its keys get 401 until it loads");
         } else {
-            warn!(url, %error, keys = known, "published keys were not read again: the known ones stay");
+            warn!(url, %error, keys = known, "cannot refresh the JWKS: keeping the cached keys");
         }
     }
 
@@ -191,9 +191,9 @@ fn replace(keys: &mut Arc<KeySet>, fetched: KeySet) {
         return;
     }
     if fetched.len() == 0 {
-        warn!("the published document holds no key that can be used here");
+        warn!("the JWKS contains no usable key");
     } else {
-        info!(keys = fetched.len(), "published keys have changed");
+        info!(keys = fetched.len(), "the JWKS keys changed");
     }
     *keys = Arc::new(fetched);
 }
@@ -203,7 +203,7 @@ fn replace(keys: &mut Arc<KeySet>, fetched: KeySet) {
 enum Failure {
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    #[error("the document is no set of keys: {0}")]
+    #[error("the response is not a valid JWKS: {0}")]
     Document(#[from] serde_json::Error),
 }
 

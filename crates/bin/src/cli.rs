@@ -14,49 +14,48 @@ use queen_telemetry::logging;
 
 use crate::{node, start};
 
-const TEACH: &str = r#"Run one:
+const TEACH: &str = r#"Start a broker:
 
   queen --data-dir ./queen-data
 
-Push a message, see the queues, take it:
+Push a message, list the queues, and pop the message:
 
   queen push orders '{"orderId":1}'
   queen queues
   queen pop orders
 
-`queen help push` and so on say more. The same over HTTP, where taking and settling are two calls:
+Run `queen help COMMAND` for details. Over HTTP, pop and ack are separate requests:
 
-  curl -X POST localhost:6632/api/v1/push \
-    -d '{"items":[{"queue":"orders","payload":{"orderId":1}}]}'
+  curl -X POST localhost:6632/api/v1/push -d '{"items":[{"queue":"orders","payload":{"orderId":1}}]}'
   curl 'localhost:6632/api/v1/pop/queue/orders?wait=true&timeout=5000'
-  curl -X POST localhost:6632/api/v1/ack \
-    -d '{"transactionId":"<transactionId>","partitionId":"<partitionId>","leaseId":"<leaseId>"}'
+  curl -X POST localhost:6632/api/v1/ack -d '{"transactionId":"<transactionId>","partitionId":"<partitionId>","leaseId":"<leaseId>"}'
 
-Look after it:
+Monitor the broker:
 
   curl localhost:6632/health
   curl localhost:6632/metrics/prometheus
 
-Settings come from --config FILE, the environment and flags; the later one wins. The main variables:
+Flags override environment variables, which override --config FILE. The main variables:
 
   PORT                       HTTP port (6632)
   QUEEN_BIND_ADDR            address to listen on (0.0.0.0); 127.0.0.1 for this machine only
   QUEEN_RAFT_DIR             data directory (/var/lib/queen/raft)
-  QUEEN_QLOG_SHARDS          shared logs instead of one per queue; chosen when the directory is made
-  JWT_ENABLED, JWT_SECRET    ask callers for a token; without, everybody may do everything
-  LOG_LEVEL, QUEEN_LOG_JSON  what is logged, and how; to standard error
+  QUEEN_QLOG_SHARDS          number of shared logs; fixed when the data directory is created
+  JWT_ENABLED, JWT_SECRET    require a token; without them, every client has full access
+  LOG_LEVEL, QUEEN_LOG_JSON  log level and format; logs go to standard error
 
-`queen config` lists all of them with the values that a start would use now.
+`queen config` lists all settings with their effective values.
 
-The directory belongs to one running broker and holds everything: queue logs in qlog/, the store in
-store/. `queen backup --to FILE.tar` copies it while the broker runs, `queen restore` makes a
-directory of that; any other copy only while it is stopped. `queen doctor DIR` examines it then, and changes
-nothing; `queen log dump FILE` and `queen store dump DIR` show what is in it. `queen relayout` makes a
-second directory of it with another number of shared logs, `queen promote-dir` makes a cluster of it. SIGTERM or SIGINT stops: allow a minute. Exit code 0 is a
-requested stop, 1 a refused start, or the stop of a node that had failed before; one FATAL line says
-why."#;
+The data directory holds all data: the queue logs in qlog/ and the store in store/. Only one broker
+can use it at a time. `queen backup --to FILE.tar` backs up a running broker, and `queen restore`
+restores the backup. Stop the broker before you copy the directory in any other way, or run
+`queen doctor DIR`, `queen log dump FILE`, `queen store dump DIR`, `queen relayout` or
+`queen promote-dir`.
 
-/// A message broker in one process: queues with partitions, consumer groups, leases and dead letters, over HTTP.
+SIGTERM or SIGINT stops the broker; allow up to a minute. The exit code is 0 after a requested stop,
+and 1 if the broker could not start or had failed before the stop. A FATAL log line gives the reason."#;
+
+/// A message broker with partitioned queues, consumer groups, leases and dead letters, served over HTTP.
 #[derive(Debug, Parser)]
 #[command(name = "queen", version, after_help = TEACH)]
 struct Cli {
@@ -102,35 +101,35 @@ fn command_settings(flags: &Flags) -> anyhow::Result<Environment> {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print every setting with its effective value and where that comes from, default, unit and meaning.
+    /// Print every setting with its effective value, source, default, unit and description.
     Config {
-        /// Print the reference page (docs/config.md) instead: defaults, no values.
+        /// Print the reference page (docs/config.md) instead, without effective values.
         #[arg(long)]
         markdown: bool,
     },
-    /// Print the description of the HTTP API, as the running broker has it at /api/v1/openapi.json.
+    /// Print the OpenAPI document, as served at /api/v1/openapi.json.
     Api {
         /// Print the reference page (docs/http.md) instead.
         #[arg(long)]
         markdown: bool,
     },
-    /// Print what a shell needs to complete this command line.
+    /// Print a shell completion script.
     Completions {
-        /// Whose.
+        /// The shell to generate completions for.
         shell: Shell,
     },
     /// Write the manual pages into a directory.
     Man {
-        /// The directory; made if absent.
+        /// Output directory; created if missing.
         dir: PathBuf,
     },
     #[command(flatten)]
     Client(client::Command),
-    /// Make a data directory of a backup, and examine it.
+    /// Restore a backup into a data directory, and verify it.
     Restore(restore::Args),
-    /// Make a data directory of another one that is at rest, with its queues spread over another number of logs.
+    /// Copy the data directory of a stopped node into a layout with a different number of logs.
     Relayout(relayout::Args),
-    /// Make the data directory of a node alone that of a cluster of one, to which others are then added.
+    /// Convert a single-node data directory to a one-member cluster.
     PromoteDir(promote::Args),
     #[command(flatten)]
     Examine(examine::Command),
@@ -174,7 +173,8 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Man { dir }) => {
             let made = std::fs::create_dir_all(&dir);
             let written = made.and_then(|()| clap_mangen::generate_to(Cli::command(), &dir));
-            written.with_context(|| format!("the manual pages are not in {}", dir.display()))?;
+            written
+                .with_context(|| format!("cannot write the manual pages to {}", dir.display()))?;
         }
         Some(Command::Api { markdown: true }) => print(&queen_http::api_markdown())?,
         Some(Command::Api { markdown: false }) => print(&queen_http::api_document())?,

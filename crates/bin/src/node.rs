@@ -111,8 +111,7 @@ impl start::Broker for OpenNode {
 /// Says what helps, before the line of a start that is refused for what the files are.
 fn advise(dir: &Path) {
     tracing::error!(
-        "this directory cannot be served as it is: `queen doctor {}` reads all of it and says what is wrong, \
-         docs/recovery.md what to do",
+        "cannot start from this data directory: run `queen doctor {}` for a full check, and see docs/recovery.md",
         dir.display()
     );
 }
@@ -135,7 +134,9 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
     let token = settings.raft_token.text().unwrap_or_default().to_owned();
     let node = settings.node_number()?;
     if let Some(forced) = settings.force_recover.0.filter(|forced| *forced != node) {
-        anyhow::bail!("QUEEN_RAFT_FORCE_RECOVER is {forced}, and this is node {node}");
+        anyhow::bail!(
+            "QUEEN_RAFT_FORCE_RECOVER is {forced}, but this is node {node}: set it to this node's ID, or unset it"
+        );
     }
     if settings.force_recover.0.is_some() {
         check_others_gone(node, &peers)?;
@@ -178,8 +179,8 @@ fn check_others_gone(node: u64, peers: &BTreeMap<u64, Member>) -> anyhow::Result
         let health = body.ok().and_then(|body| serde_json::from_slice::<Health>(&body).ok());
         anyhow::ensure!(
             !health.is_some_and(|health| health.raft.leader),
-            "QUEEN_RAFT_FORCE_RECOVER is set, but node {other} answers at {} and has a leader: the cluster goes on without this node. \
-             Replace it (docs/cluster.md), or stop the others first",
+            "QUEEN_RAFT_FORCE_RECOVER is set, but node {other} at {} is running and has a leader, so the cluster \
+             is still available. Replace this node (docs/cluster.md), or stop the other nodes first",
             member.http
         );
     }

@@ -94,8 +94,10 @@ pub(crate) fn run<B: Broker>(
 ) -> anyhow::Result<ExitCode> {
     let hooks = Hooks::default();
     let runtime = runtime::build(settings.http_threads.0, &hooks)
-        .context("QUEEN_HTTP_THREADS: the system gives no threads")?;
-    let signals = runtime.block_on(async { Signals::listen() }).context("no signal handlers")?;
+        .context("QUEEN_HTTP_THREADS: cannot start the HTTP threads")?;
+    let signals = runtime
+        .block_on(async { Signals::listen() })
+        .context("cannot install the signal handlers")?;
     announce(settings, environment);
     // Before the directory is opened: a wrong key costs no recovery.
     let auth = Auth::open(settings)?;
@@ -107,7 +109,7 @@ pub(crate) fn run<B: Broker>(
 
 /// Logs what this node runs with.
 fn announce(settings: &Settings, environment: &Environment) {
-    info!(version = env!("CARGO_PKG_VERSION"), server = %settings.server_id, "queen starts");
+    info!(version = env!("CARGO_PKG_VERSION"), server = %settings.server_id, "starting queen");
     for (area, line) in show::areas(settings) {
         info!("{area}: {line}");
     }
@@ -133,7 +135,7 @@ impl Node<'_> {
         stopped: impl Future<Output = ()>,
     ) -> anyhow::Result<ExitCode> {
         let listener = self.runtime.block_on(bind(self.settings))?;
-        let address = listener.local_addr().context("the listener has no address")?;
+        let address = listener.local_addr().context("cannot get the listen address")?;
         info!(%address, "listening");
 
         let stats = Arc::new(HttpStats::new());
@@ -192,7 +194,7 @@ impl Node<'_> {
         match self.settings.replicator {
             Replicator::Local => info!(%address, took_ms, "serving"),
             Replicator::Openraft => {
-                info!(%address, took_ms, "open: /health says when it is serving");
+                info!(%address, took_ms, "node opened: /health reports when it is ready");
             }
         }
 
@@ -216,17 +218,17 @@ impl Node<'_> {
         stop.send_replace(true);
         broker.begin_stop();
         if let Err(error) = self.runtime.block_on(served) {
-            warn!(%error, "the listener ended abnormally");
+            warn!(%error, "the HTTP listener stopped unexpectedly");
         }
         drop(stop_sampling);
         if let Some(Err(error)) = sampled.map(|sampled| self.runtime.block_on(sampled)) {
-            warn!(%error, "the last minute of this node's history is not kept");
+            warn!(%error, "could not save the last minute of metrics history");
         }
         let stopped = broker.stop();
         // Handlers of dropped connections may still be there; they have nobody to answer.
         self.runtime.shutdown_background();
         // Said once more, on the FATAL line: the node may have met its failure long before.
-        stopped.context("the node did not stop in order")?;
+        stopped.context("the node did not shut down cleanly")?;
         info!(took_ms = millis(stopping.elapsed()), "stopped");
         Ok(ExitCode::SUCCESS)
     }
@@ -244,7 +246,7 @@ fn remembered<T>(
         Ok(rows) => Some(Arc::new(rows)),
         Err(error) => {
             let lost = if name == HISTORY { "node and queue" } else { "queue" };
-            warn!("{lost} history is off: cannot open {}: {error}", path.display());
+            warn!("{lost} history is disabled: cannot open {}: {error}", path.display());
             None
         }
     }
@@ -408,13 +410,13 @@ impl Signals {
         runtime.spawn(async move {
             let name = self.next().await;
             if !is_open.load(Ordering::SeqCst) {
-                info!("{name} while the node was loading: nothing to stop");
+                info!("received {name} while loading: exiting");
                 exit(0);
             }
-            info!("{name}: a second signal ends at once");
+            info!("received {name}: shutting down; send a second signal to exit immediately");
             sender.send(()).unwrap_or_default();
             let name = self.next().await;
-            warn!("{name} again: the process ends without a last checkpoint");
+            warn!("received {name} again: exiting without a final checkpoint");
             exit(1);
         });
         async move {

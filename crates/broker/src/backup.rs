@@ -63,7 +63,7 @@ pub enum StageError {
     #[error("{0}")]
     Store(#[from] StoreError),
     /// The store is copied, and there is no room for that.
-    #[error("{0}, with the share that is kept free for the queues")]
+    #[error("{0}, including the space reserved for the queues")]
     NoRoom(#[from] NoRoom),
     /// The names are not those of a data directory.
     #[error("{0}")]
@@ -94,7 +94,7 @@ pub fn stage(
     let mut sources: Vec<Source> =
         qlog.link_point(point, &staging)?.into_iter().map(below).collect();
     let mark = dir.join(MARK);
-    if disk.exists(&mark).map_err(StageError::io(&mark, "look for"))? {
+    if disk.exists(&mark).map_err(StageError::io(&mark, "check for"))? {
         let path = staging.join("mark");
         disk.link(&mark, &path).map_err(StageError::io(&mark, "link"))?;
         sources.push(source(disk, MARK.to_owned(), path)?);
@@ -117,7 +117,7 @@ fn source(disk: &dyn Disk, name: String, path: PathBuf) -> Result<Source, StageE
 /// Something of it cannot be removed.
 pub fn clear(disk: &dyn Disk, dir: &Path) -> Result<(), StageError> {
     let staging = dir.join(STAGING);
-    if !disk.exists(&staging).map_err(StageError::io(&staging, "look for"))? {
+    if !disk.exists(&staging).map_err(StageError::io(&staging, "check for"))? {
         return Ok(());
     }
     for entry in disk.list(&staging).map_err(StageError::io(&staging, "list"))? {
@@ -185,7 +185,7 @@ impl Drop for Staging {
     fn drop(&mut self) {
         if let Err(error) = clear(&*self.disk, &self.dir) {
             tracing::warn!(
-                "a backup's staging is left until the next one, or the next start: {error}"
+                "cannot remove the backup staging directory until the next backup or restart: {error}"
             );
         }
     }
@@ -269,8 +269,8 @@ async fn take_with_term(
         if let StageError::NoRoom(no_room) = error {
             return CallError::NoRoom(no_room.to_string());
         }
-        tracing::error!("the backup was not taken: {error}");
-        CallError::Internal(format!("the backup was not taken: {error}"))
+        tracing::error!("backup failed: {error}");
+        CallError::Internal(format!("backup failed: {error}"))
     })?;
     let (index, bytes, term) = (staged.pack.manifest().index, staged.pack.bytes(), staged.term);
     let (sender, pieces) = mpsc::channel(PIECES_WAITING);
@@ -278,7 +278,7 @@ async fn take_with_term(
     let send = move || send(&backups, staged, must_be_sound, &sender);
     let spawned = std::thread::Builder::new().name("queen-backup".to_owned()).spawn(send);
     spawned.map_err(|error| {
-        CallError::Internal(format!("the backup was not taken: no thread for it: {error}"))
+        CallError::Internal(format!("backup failed: cannot start a thread: {error}"))
     })?;
     Ok((Backup { index, bytes, pieces }, term))
 }
@@ -318,7 +318,7 @@ impl Inspect for Records<'_> {
         drop(self.backups.damage.report(Damage { text: text.clone(), file: Some(file) }));
         if self.must_be_sound && !is_accepted {
             return Err(format!(
-                "{text}; a member is not given damage, unless QUEEN_DAMAGE_ACCEPTED names the file"
+                "{text}; damaged files are not sent to other members unless they are listed in QUEEN_DAMAGE_ACCEPTED"
             ));
         }
         Ok(())
@@ -357,11 +357,11 @@ fn send(
         }
         Err(PackError::Stopped) if stops => "the node is stopping".to_owned(),
         Err(PackError::Stopped) => {
-            tracing::warn!("the backup was given up: nobody takes it any more");
+            tracing::warn!("backup cancelled: the receiver stopped reading");
             return;
         }
         Err(error) => {
-            tracing::error!("the backup ends early: {error}");
+            tracing::error!("backup interrupted: {error}");
             let text = error.to_string();
             if let PackError::Io { path, .. } = error {
                 let damage = Damage { text: text.clone(), file: Some(data.join(path)) };

@@ -130,7 +130,7 @@ pub(crate) fn run(
             let mut reason = format!("the checkpoint failed: {error}");
             // LMDB calls a write that came too short an I/O error.
             if room_for_point(&handles.state, place, 0).is_err() {
-                reason.push_str("; the disk is full: make room on it, and start the node again");
+                reason.push_str("; the disk is full: free disk space and restart the node");
             }
             // What was loaded from a damaged file, or damaged since, must not be served any longer.
             let is_damage = matches!(error, StoreError::Damage { .. });
@@ -154,7 +154,7 @@ fn tell_of_room(told: &mut Option<Instant>, no_room: NoRoom) {
     if told.is_none_or(|at| at.elapsed() >= EVERY) {
         *told = Some(Instant::now());
         tracing::warn!(
-            "no checkpoint is written, and no log file is given back: {no_room}; make room there, or delete queues or keys"
+            "cannot write a checkpoint or reclaim log files: {no_room}; free disk space, or delete queues or keys"
         );
     }
 }

@@ -124,8 +124,11 @@ impl Readiness {
     /// Why one that is so late is not healthy.
     fn refusal(&self, behind: u64, lag: Duration) -> Option<String> {
         let age = lag.as_millis();
-        (lag > self.lag_max)
-            .then(|| format!("this node is {behind} entries behind, the last one is {age} ms old"))
+        (lag > self.lag_max).then(|| {
+            format!(
+                "this node is {behind} entries behind, and its last applied entry is {age} ms old"
+            )
+        })
     }
 }
 
@@ -188,9 +191,9 @@ fn role(
     }
     let Some(own) = own else {
         let reason = if view.members.is_empty() {
-            "this node is empty: it waits to be added to a cluster, or to found one with every node of QUEEN_RAFT_PEERS"
+            "this node is empty: waiting to be added to a cluster, or to form one with all nodes in QUEEN_RAFT_PEERS"
         } else {
-            "this node is no member of its cluster: it waits to be added"
+            "this node is not a cluster member: waiting to be added"
         };
         return ("learner", Some(reason.to_owned()));
     };
@@ -198,7 +201,7 @@ fn role(
         return ("candidate", Some("there is no leader".to_owned()));
     }
     if view.heard.is_none_or(|age| age >= shared.readiness.heard_max) {
-        let reason = "no leader calls this node: see its log, and that of the leader";
+        let reason = "no contact from a leader: check the logs of this node and the leader";
         return ("candidate", Some(reason.to_owned()));
     }
     let role = if own.is_voter { "follower" } else { "learner" };
@@ -208,7 +211,7 @@ fn role(
 /// Why a leader is not healthy. Heartbeats can succeed while entries do not commit, so both are checked.
 fn leader_problem(quorum_age: Option<Duration>, commit_stall: Option<Duration>) -> Option<String> {
     if quorum_age.is_some_and(|age| age >= QUORUM_AGE_MAX) {
-        return Some("no majority of the voters answers this leader".to_owned());
+        return Some("this leader cannot reach a majority of the voters".to_owned());
     }
     let seconds = commit_stall?.as_secs();
     Some(format!(
@@ -228,7 +231,7 @@ mod tests {
         assert!(
             leader_problem(recent, long).unwrap().contains("cannot commit: no progress for 7 s")
         );
-        assert!(leader_problem(long, long).unwrap().starts_with("no majority"));
+        assert!(leader_problem(long, long).unwrap().contains("cannot reach a majority"));
     }
 
     #[test]
@@ -255,6 +258,9 @@ mod tests {
         assert_eq!(readiness.lag(1001, -second), Duration::ZERO);
         assert_eq!(readiness.refusal(1001, Duration::from_secs(2)), None);
         let refusal = readiness.refusal(1001, Duration::from_millis(2001)).unwrap();
-        assert_eq!(refusal, "this node is 1001 entries behind, the last one is 2001 ms old");
+        assert_eq!(
+            refusal,
+            "this node is 1001 entries behind, and its last applied entry is 2001 ms old"
+        );
     }
 }

@@ -28,7 +28,7 @@ const SLEEP_MAX: Duration = Duration::from_millis(500);
 enum RoundError {
     #[error(transparent)]
     Machine(#[from] MachineError),
-    #[error("the lookup workers are gone")]
+    #[error("the lookup workers have stopped")]
     LookupsGone,
 }
 

@@ -42,7 +42,7 @@ impl DamageReporter {
         let text = damage.text.clone();
         // Whoever asks for it again meets it again; one line is enough for that.
         if self.met.add(damage) {
-            tracing::error!("damaged data met while serving: {text}");
+            tracing::error!("found damaged data while serving a request: {text}");
         }
         CallError::Internal(text)
     }

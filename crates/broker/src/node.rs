@@ -49,8 +49,8 @@ fn tell_layout(wanted: Shards, found: Shards) {
     let (wanted, found) = (wanted.number(), found.number());
     if wanted != 0 && wanted != found {
         tracing::warn!(
-            "QUEEN_QLOG_SHARDS={wanted} changes nothing: this directory was made with {found}. `queen relayout --shards {wanted}` \
-             makes another one of it"
+            "QUEEN_QLOG_SHARDS={wanted} has no effect: this directory was created with {found}. Use `queen \
+             relayout --shards {wanted}` to change it"
         );
     }
 }

@@ -44,7 +44,7 @@ fn claim_of(shared: &Shared, data: ClaimData) -> Result<Claim, CallError> {
     for record in &data.records {
         let undecodable = || {
             CallError::Internal(format!(
-                "the messages of partition {} at offset {} do not decode",
+                "cannot decode the messages of partition {} at offset {}",
                 data.partition, record.base
             ))
         };
@@ -64,7 +64,7 @@ fn claim_of(shared: &Shared, data: ClaimData) -> Result<Claim, CallError> {
                 let opened = vault.opened(frame.data, true).map_err(|error| {
                     let (partition, name) = (data.partition, &data.name);
                     CallError::Internal(format!(
-                        "the message at offset {offset} of partition {partition} ({name}) cannot be shown: {error}"
+                        "the message at offset {offset} of partition {partition} ({name}) cannot be read: {error}"
                     ))
                 })?;
                 message.data = opened.into_owned().into();

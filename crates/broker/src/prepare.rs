@@ -211,7 +211,7 @@ fn add(building: &mut Building<'_>, item: &PushItem<'_>, id: Uuid) -> Result<(),
     };
     check_transaction_id(transaction_id)?;
     let stored = building.sealing.stored(item.payload).map_err(|error| {
-        tracing::error!(queue = building.queue, "a payload is not stored: {error}");
+        tracing::error!(queue = building.queue, "cannot store a payload: {error}");
         CallError::Internal(format!("nothing was stored: {error}"))
     })?;
     let frame = FrameRef {

@@ -60,7 +60,7 @@ fn report(handles: &Handles, pass: &Pass, took: Duration) {
         );
     }
     if let Some(fault) = &done.failed {
-        tracing::error!("a log file could not be removed and is tried again: {fault}");
+        tracing::error!("cannot remove a log file, will retry: {fault}");
     }
     if let Some(damage) = &pass.damage {
         // Health says so; the file stays.

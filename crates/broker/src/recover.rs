@@ -109,14 +109,12 @@ pub(crate) fn open_into(
     let point = match state.logs_point() {
         [] => DurablePoint::default(),
         bytes => DurablePoint::decode(bytes).map_err(|error| {
-            StartError::Directory(format!(
-                "the store's record of the logs does not decode: {error}"
-            ))
+            StartError::Directory(format!("cannot decode the log metadata in the store: {error}"))
         })?,
     };
     if point.index != state.applied() {
         return Err(StartError::Directory(format!(
-            "the store is at entry {}, its record of the logs at {}",
+            "the store is at entry {}, but its log metadata is at entry {}",
             state.applied(),
             point.index
         )));
@@ -151,19 +149,19 @@ pub(crate) fn open_into(
         tracing::warn!(
             entries = cut.entries,
             bytes = cut.bytes,
-            "cut an unfinished group from the logs"
+            "truncated an incomplete write from the logs"
         );
     }
     if loaded.fresh && cut.delivered > 0 && kind == Kind::Local {
         tracing::warn!(
             last = cut.last.0,
-            "the store was gone and is made again from the logs; nothing says whether they end where they did"
+            "the store is missing and is being rebuilt from the logs; data lost from the end of the logs cannot be detected"
         );
     }
     tracing::info!(replayed = cut.delivered, last = cut.last.0, "logs recovered");
     // What a process that ended has staged counts for nothing. A start that refuses leaves it: it may hold what is missing.
     backup::clear(&**disk, dir).map_err(|error| {
-        StartError::Directory(format!("what a backup has staged cannot be removed: {error}"))
+        StartError::Directory(format!("cannot remove the backup staging directory: {error}"))
     })?;
     let (rows, fresh) = (loaded.rows, loaded.fresh);
     Ok(Opened { state, qlog, durable: point.index, rows, fresh, cut, last_term, made })

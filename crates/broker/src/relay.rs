@@ -61,15 +61,15 @@ pub(crate) async fn push(shared: &Shared, parts: &[PushPart], limit: Duration) -
     shared.metrics.forward_prepared.increment(1);
     match tokio::time::timeout(limit, cluster.errand(errand.into())).await {
         Ok(Ok(answer)) => read_answer(answer).unwrap_or_else(|Unread| {
-            let text = "the leader's answer cannot be read: is it of another version?";
+            let text = "cannot decode the leader's response: check that both nodes run compatible versions";
             Relayed::Planned(Err(CallError::Internal(text.to_owned())))
         }),
         Ok(Err(NotRun::Unsent(reason))) => {
-            tracing::debug!("a push was not handed to the leader: {reason}");
+            tracing::debug!("a push was not forwarded to the leader: {reason}");
             Relayed::NotPlanned
         }
         Ok(Err(NotRun::Unknown(reason))) => {
-            tracing::debug!("a push that was handed to the leader has no answer: {reason}");
+            tracing::debug!("no response to a push forwarded to the leader: {reason}");
             Relayed::Planned(Err(CallError::LeadLost))
         }
         Err(_) => Relayed::Planned(Err(CallError::Timeout(limit))),
@@ -104,7 +104,7 @@ async fn plan(shared: &Arc<Shared>, errand: Bytes) -> Relayed {
     }
     // Members wait for the answers of this thread.
     let Ok(parts) = offload(errand.len(), || parts(errand)) else {
-        let text = "a push that another node has prepared cannot be read";
+        let text = "cannot decode a push forwarded by another node";
         return Relayed::Planned(Err(CallError::Internal(text.to_owned())));
     };
     let sealing = shared.reader.vault().sealing(&shared.state);

@@ -120,7 +120,7 @@ impl Broker {
                 return Err(Refusal::NameTooLong { bytes, max }.into());
             }
             let stored = sealing.of(tenant, queue).stored(payload).map_err(|error| {
-                tracing::error!(%queue, "a timer is not set: {error}");
+                tracing::error!(%queue, "cannot set a timer: {error}");
                 CallError::Internal(format!("nothing was stored: {error}"))
             })?;
             if stored.encrypted {
@@ -249,8 +249,8 @@ impl Api for Broker {
                 match relay::push(&self.shared, &parts, left).await {
                     Relayed::Planned(answers) => answers?,
                     Relayed::Unsealed if is_unsealed => {
-                        let text = "nothing was stored: the leader encrypts this queue, and this node has no key for it: \
-                                    give every node the same QUEEN_ENCRYPTION_KEY";
+                        let text = "nothing was stored: the queue is encrypted, but this node has no key: set the same \
+                         QUEEN_ENCRYPTION_KEY on every node";
                         return Err(CallError::Internal(text.to_owned()));
                     }
                     not_planned => {

@@ -48,7 +48,7 @@ impl SlowCommands {
             kind,
             took_ms,
             others,
-            "slow command; others were slow since the last such line"
+            "slow command; `others` counts slow commands since the previous report"
         );
     }
 }

@@ -101,13 +101,14 @@ impl DiskGate {
             tracing::warn!(
                 files_percent = space.files_percent,
                 full = true,
-                "raft storage pressure changed: the disk is {percent}% full, with what is not in the store yet: pushes are refused (507) until it is below {low_percent}%; acks, pops and deletes go on"
+                "raft storage pressure changed: the disk is {percent}% full, including pending checkpoint data: \
+                 pushes are refused (507) until usage is below {low_percent}%; acks, pops and deletes still work"
             );
             self.set(true);
         } else if self.is_closed() && percent < low_percent {
             tracing::warn!(
                 full = false,
-                "raft storage pressure changed: the disk is {percent}% full: pushes are taken again"
+                "raft storage pressure changed: the disk is {percent}% full: pushes are accepted again"
             );
             self.set(false);
         }
@@ -138,9 +139,9 @@ impl Ballast {
             Ok(_) | Err(_) => return,
         }
         match disk.remove_file(&self.path).and_then(|()| disk.sync_dir(dir)) {
-            Ok(()) => tracing::warn!("the disk is full: the ballast is given up to start"),
+            Ok(()) => tracing::warn!("the disk is full: releasing the ballast file to start"),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!("the ballast cannot be given up: {error}"),
+            Err(error) => tracing::warn!("cannot release the ballast file: {error}"),
         }
     }
 
@@ -229,14 +230,14 @@ pub(crate) fn run(
                     // Once: a volume that cannot keep room does without, and the gate works all the same.
                     is_taken = true;
                     if let Err(error) = ballast.take(disk, space) {
-                        tracing::warn!("no room could be kept as ballast: {error}");
+                        tracing::warn!("cannot reserve space for the ballast file: {error}");
                     }
                 }
                 complained = false;
             }
             Err(error) => {
                 if !std::mem::replace(&mut complained, true) {
-                    tracing::warn!("cannot tell how full the disk is: {error}");
+                    tracing::warn!("cannot determine disk usage: {error}");
                 }
             }
         }

@@ -54,10 +54,10 @@ impl Envelope {
                 b"encrypted" => &mut encrypted,
                 b"iv" => &mut iv,
                 b"authTag" => &mut auth_tag,
-                _ => return Err("it has a field that is not known"),
+                _ => return Err("it has an unknown field"),
             };
             if field.replace(value).is_some() {
-                return Err("it has a field twice");
+                return Err("it has a duplicate field");
             }
             if text.token(b',').is_err() {
                 break;
@@ -65,12 +65,12 @@ impl Envelope {
         }
         text.token(b'}')?;
         if !text.rest().is_empty() {
-            return Err("bytes follow the object");
+            return Err("unexpected data after the object");
         }
         Ok(Self {
             encrypted: encrypted.ok_or("encrypted is missing")?,
-            iv: fixed(iv).ok_or("iv is not of 16 bytes")?,
-            auth_tag: fixed(auth_tag).ok_or("authTag is not of 16 bytes")?,
+            iv: fixed(iv).ok_or("iv is not 16 bytes long")?,
+            auth_tag: fixed(auth_tag).ok_or("authTag is not 16 bytes long")?,
         })
     }
 }
@@ -95,15 +95,15 @@ impl<'a> Scanner<'a> {
                 self.0 = rest;
                 Ok(())
             }
-            _ => Err("it is not an object of texts"),
+            _ => Err("it is not an object of strings"),
         }
     }
 
     /// A text; base64 and the names have nothing to escape.
     fn string(&mut self) -> Result<&'a [u8], Wrong> {
         self.token(b'"')?;
-        let end = self.0.iter().position(|byte| *byte == b'"').ok_or("a text has no end")?;
-        let (text, rest) = self.0.split_at_checked(end).ok_or("a text has no end")?;
+        let end = self.0.iter().position(|byte| *byte == b'"').ok_or("unterminated string")?;
+        let (text, rest) = self.0.split_at_checked(end).ok_or("unterminated string")?;
         self.0 = rest.get(1..).unwrap_or_default();
         Ok(text)
     }

@@ -44,13 +44,13 @@ pub enum FingerprintError {
     NoKey(PathBuf),
     /// It was used with another key.
     #[error(
-        "QUEEN_ENCRYPTION_KEY is not the key that this directory was used with ({0}): set the former key again"
+        "QUEEN_ENCRYPTION_KEY is not the key that this directory was used with ({0}): set the original key"
     )]
     OtherKey(PathBuf),
     /// The file is not what was written.
     #[error(
-        "{0} is damaged, so QUEEN_ENCRYPTION_KEY cannot be checked: put a copy of this file back, from a backup or \
-         from another directory with the same key"
+        "{0} is damaged, so QUEEN_ENCRYPTION_KEY cannot be checked: restore this file from a backup or from \
+         another directory with the same key"
     )]
     Damaged(PathBuf),
     /// The disk refuses.
@@ -87,7 +87,7 @@ pub fn check(
     key: Option<&EncryptionKey>,
 ) -> Result<Found, FingerprintError> {
     let path = dir.join(NAME);
-    if !disk.exists(&path).map_err(failed(&path, "look for"))? {
+    if !disk.exists(&path).map_err(failed(&path, "check for"))? {
         return Ok(Found::Nothing);
     }
     let stored = read(disk, &path)?;
@@ -106,7 +106,7 @@ pub fn check(
 /// [`FingerprintError::Damaged`], [`FingerprintError::Disk`]: no node starts on it.
 pub fn verify(disk: &dyn Disk, dir: &Path) -> Result<bool, FingerprintError> {
     let path = dir.join(NAME);
-    if !disk.exists(&path).map_err(failed(&path, "look for"))? {
+    if !disk.exists(&path).map_err(failed(&path, "check for"))? {
         return Ok(false);
     }
     read(disk, &path).map(|_| true)

@@ -54,7 +54,7 @@ pub enum KeyTextError {
     #[error("has {0} characters: a key has 64 hex digits")]
     Length(usize),
     /// Something else than hex digits.
-    #[error("has characters that are no hex digits: a key has 64 of them")]
+    #[error("contains non-hex characters: a key has 64 hex digits")]
     Digits,
 }
 
@@ -110,11 +110,11 @@ pub enum CipherError {
     Envelope(&'static str),
     /// The tag does not fit: another key, or changed bytes.
     #[error(
-        "it does not open with this QUEEN_ENCRYPTION_KEY: another key sealed it, or its bytes were changed"
+        "decryption failed: it was encrypted with a different QUEEN_ENCRYPTION_KEY, or is corrupt"
     )]
     Tag,
     /// No IV, so nothing can be sealed.
-    #[error("the operating system gives no random bytes: {0}")]
+    #[error("cannot get random bytes from the operating system: {0}")]
     Random(String),
     /// Above what one call of the cipher can take.
     #[error("a payload of {0} bytes is too large to be encrypted")]

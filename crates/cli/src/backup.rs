@@ -24,22 +24,24 @@ use crate::watch::{copying, watched};
 /// A node with very many logs takes a while to stage them.
 const STAGING_MAX: Duration = Duration::from_mins(10);
 
-/// Where to.
+/// The arguments of `queen backup`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen backup --to queen.tar
   queen backup --to /mnt/backups/monday
   queen backup --to - | zstd > queen.tar.zst
 
-The node goes on meanwhile. Everything that it had answered before the command is in the backup. `queen restore` makes a
-data directory of it. The token, if the node asks for one, is one of an administrator. Encrypted payloads stay encrypted:
-keep the key elsewhere.
+The node keeps serving during the backup. The backup contains every write that was acknowledged before the command
+started. Use `queen restore` to restore it. If authentication is enabled, an admin token is required. Encrypted payloads
+stay encrypted: store the key separately.
 
-Exit code 0: the backup is whole. 1: there is none, and the line says why. 3: it is whole, but the node has met damage in its
-logs that QUEEN_DAMAGE_ACCEPTED does not name, and the backup has it too.")]
+Exit codes:
+  0  The backup is complete.
+  1  The backup failed.
+  3  The backup is complete, but contains log damage that is not listed in QUEEN_DAMAGE_ACCEPTED.")]
 pub struct Args {
-    /// A file, if its name ends in .tar; `-` for standard output; any other name is a directory. It must not exist, or
-    /// be an empty directory.
+    /// Destination: a file if the name ends in .tar, `-` for standard output, otherwise a directory. It must not exist,
+    /// unless it is an empty directory.
     #[arg(long, value_name = "FILE.tar|DIR|-")]
     to: PathBuf,
     #[command(flatten)]
@@ -59,7 +61,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, Failure> {
         Ok(health) => health,
         Err(Failure::Said(text)) => {
             note(&format!(
-                "the backup is whole, but whether the node has met damage is not known: {text}"
+                "the backup is complete, but the node could not be checked for damage: {text}"
             ));
             return Ok(ExitCode::SUCCESS);
         }
@@ -67,8 +69,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, Failure> {
     };
     let Some(damage) = &health.damage else { return Ok(ExitCode::SUCCESS) };
     note(&format!(
-        "the node has met damage in its logs, and the backup has it too: {damage}; keep older backups, and see \
-         docs/recovery.md"
+        "the node has found damage in its logs, and the backup contains it: {damage}; keep older backups, and see docs/recovery.md"
     ));
     // An operator who accepted it need not hear of a failure every night.
     let is_accepted = health.reason.as_ref() != Some(damage);
@@ -84,7 +85,7 @@ fn back_up(node: &Node, to: &Path) -> Result<(), Failure> {
     let is_file = to.extension().is_some_and(|extension| extension == "tar");
     if let Some(kind) = to.extension().filter(|kind| PACKED.iter().any(|packed| packed == kind)) {
         return Err(Failure::said(format!(
-            "a backup is not written as .{}: pack its stream, as in `queen backup --to - | zstd > queen.tar.zst`",
+            "cannot write a backup as .{}: pipe it to a compressor, for example `queen backup --to - | zstd > queen.tar.zst`",
             kind.display()
         )));
     }
@@ -129,7 +130,7 @@ fn take(node: &Node) -> Result<impl Read + Send + use<>, Failure> {
 fn take_file(partial: &Path) -> Result<File, Failure> {
     let mut options = OpenOptions::new();
     let file = options.write(true).create(true).truncate(false).mode(0o600).open(partial);
-    take_open(file.map_err(said(partial, "cannot be made"))?, partial)
+    take_open(file.map_err(said(partial, "cannot be created"))?, partial)
 }
 
 /// Takes a growing directory for this process, until what is returned goes.
@@ -137,14 +138,16 @@ fn take_file(partial: &Path) -> Result<File, Failure> {
 /// # Errors
 /// Another process has it, or the system refuses.
 pub fn take_dir(growing: &Path) -> Result<File, Failure> {
-    RealDisk.create_dir(growing).map_err(said(growing, "cannot be made"))?;
+    RealDisk.create_dir(growing).map_err(said(growing, "cannot be created"))?;
     take_open(open(growing)?, growing)
 }
 
 fn take_open(file: File, path: &Path) -> Result<File, Failure> {
     let taken = || {
         let path = path.display();
-        Failure::said(format!("another command is writing {path}: wait for it, or name another"))
+        Failure::said(format!(
+            "another command is writing {path}: wait for it to finish, or choose another path"
+        ))
     };
     match file.try_lock() {
         Ok(()) => {}
@@ -154,13 +157,13 @@ fn take_open(file: File, path: &Path) -> Result<File, Failure> {
         }
     }
     // Whoever had it may have given it its name meanwhile.
-    let own = file.metadata().map_err(said(path, "cannot be looked at"))?;
+    let own = file.metadata().map_err(said(path, "cannot be accessed"))?;
     let is_named = std::fs::metadata(path).is_ok_and(|found| found.ino() == own.ino());
     if is_named { Ok(file) } else { Err(taken()) }
 }
 
 fn into_file(node: &Node, file: &mut File, partial: &Path) -> Result<Manifest, Failure> {
-    file.set_len(0).map_err(said(partial, "cannot be cut"))?;
+    file.set_len(0).map_err(said(partial, "cannot be truncated"))?;
     let manifest = tee(take(node)?, file)?;
     file.sync_all().map_err(said(partial, "cannot be synced"))?;
     Ok(manifest)
@@ -197,7 +200,7 @@ fn tee(input: impl Read + Send, output: &mut (impl Write + Send)) -> Result<Mani
     match failed {
         Some(error) => {
             return Err(Failure::said(format!(
-                "the backup cannot be written: {error}; what was written is no backup"
+                "cannot write the backup: {error}; the output is incomplete"
             )));
         }
         None => output.flush().map_err(|error| Failure::of_output(&error))?,
@@ -208,11 +211,14 @@ fn tee(input: impl Read + Send, output: &mut (impl Write + Send)) -> Result<Mani
 /// Whether the name can be given.
 fn check_free(to: &Path, is_file: bool) -> Result<(), Failure> {
     let taken = || {
-        Failure::said(format!("{} is there already: name another, or move it away", to.display()))
+        Failure::said(format!(
+            "{} already exists: choose another path, or move it away",
+            to.display()
+        ))
     };
     match std::fs::symlink_metadata(to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(said(to, "cannot be looked at")(error)),
+        Err(error) => Err(said(to, "cannot be accessed")(error)),
         Ok(found) if found.is_dir() && !is_file => {
             let mut names = std::fs::read_dir(to).map_err(said(to, "cannot be listed"))?;
             if names.next().is_none() { Ok(()) } else { Err(taken()) }
@@ -230,30 +236,31 @@ pub fn beside(path: &Path, end: &str) -> Result<PathBuf, Failure> {
     let shown = path.display();
     let name = path.file_name().ok_or_else(|| {
         Failure::said(format!(
-            "{shown} is no name that something can be given: name it from outside"
+            "{shown} does not end in a file or directory name: give the full path"
         ))
     })?;
     let parent = parent_of(path);
     let around = match std::fs::metadata(parent) {
         Ok(found) if found.is_dir() => found,
         Ok(_) => {
-            let line = format!("{} is a file: name a directory in {shown}", parent.display());
+            let line = format!("{} is a file, so {shown} cannot be created", parent.display());
             return Err(Failure::said(line));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let line = format!("the directory {} does not exist: make it first", parent.display());
+            let line =
+                format!("the directory {} does not exist: create it first", parent.display());
             return Err(Failure::said(line));
         }
-        Err(error) => return Err(said(parent, "cannot be looked at")(error)),
+        Err(error) => return Err(said(parent, "cannot be accessed")(error)),
     };
     if let Ok(found) = std::fs::symlink_metadata(path) {
         if found.is_symlink() {
-            let line = format!("{shown} is a symbolic link: name the directory that it leads to");
+            let line = format!("{shown} is a symbolic link: use the directory that it points to");
             return Err(Failure::said(line));
         }
         if found.dev() != around.dev() {
             let line =
-                format!("{shown} is a mount point and keeps its place: name a directory in it");
+                format!("{shown} is a mount point and cannot be replaced: use a subdirectory");
             return Err(Failure::said(line));
         }
     }
@@ -268,7 +275,7 @@ pub fn beside(path: &Path, end: &str) -> Result<PathBuf, Failure> {
 /// # Errors
 /// The system's.
 pub fn put_in_place(from: &Path, to: &Path) -> Result<(), Failure> {
-    RealDisk.rename(from, to).map_err(said(to, "cannot be given its name"))?;
+    RealDisk.rename(from, to).map_err(said(to, "cannot be renamed"))?;
     let parent = parent_of(to);
     RealDisk.sync_dir(parent).map_err(said(parent, "cannot be synced"))
 }

@@ -38,8 +38,8 @@ const LETTERS: &[Column] = &[
   queen dlq redrive --queue orders --failed-group-only --yes
   queen dlq purge orders --yes
 
-The newest failure is on top. Payloads are in --json only. The dead letters of a queue named like a command:
-queen dlq -- replay."
+The newest failure is listed first. Only --json includes payloads. If a queue has the name of a subcommand, put -- before
+it: queen dlq -- replay."
 )]
 pub struct Args {
     #[command(subcommand)]
@@ -52,40 +52,40 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Push a copy of a dead letter to the end of a partition, and remove the letter.
+    /// Push a copy of a dead letter to the end of a partition, and delete the dead letter.
     Replay(Replay),
     /// Replay the dead letters that match a filter, oldest first in each partition.
     Redrive(redrive::Args),
-    /// Delete the dead letters of a queue, or of one group on it.
+    /// Delete the dead letters of a queue, optionally for one consumer group.
     Purge(Purge),
 }
 
 #[derive(Debug, clap::Args)]
 struct List {
-    /// Only of this queue.
+    /// List only dead letters of this queue.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: Option<String>,
-    /// Only of this consumer group.
+    /// List only dead letters of this consumer group.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
-    /// Rows at most, 100 by default.
+    /// Maximum number of rows; 100 by default.
     #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u32).range(1..=1000))]
     limit: Option<u32>,
-    /// Print the API's rows as a JSON array.
+    /// Print the result as a JSON array.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, clap::Args)]
 struct Replay {
-    /// The dead letter, as `queen dlq` shows it.
+    /// Dead letter ID, as listed by `queen dlq`.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     id: String,
-    /// Send it to this queue instead of its own.
+    /// Replay to this queue instead of the original one.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     queue: Option<String>,
-    /// Send it to this partition instead of its own.
+    /// Replay to this partition instead of the original one.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
     /// Deliver it only to the consumer group that failed it.
@@ -95,13 +95,13 @@ struct Replay {
 
 #[derive(Debug, clap::Args)]
 struct Purge {
-    /// The queue.
+    /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// Only those of this consumer group.
+    /// Delete only dead letters of this consumer group.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
-    /// Do it; without this it says how many there are.
+    /// Confirm the deletion; without it, only the count is shown.
     #[arg(long)]
     yes: bool,
 }
@@ -113,7 +113,7 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
         None => list(&args.list, &node),
         Some(_) if queue.is_some() || group.is_some() || limit.is_some() || *json => {
             Err(Failure::said(
-                "what belongs to replay or purge stands behind it: see `queen dlq --help`",
+                "put arguments after the subcommand, not before it: see `queen dlq --help`",
             ))
         }
         Some(Action::Replay(args)) => replay(args, &node),
@@ -219,7 +219,9 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
     let reply = node.call(&call).map_err(|error| {
         if error.is_missing() {
             let id = &args.id;
-            Failure::said(format!("there is no dead letter {id}: `queen dlq` lists them"))
+            Failure::said(format!(
+                "dead letter {id} not found: run `queen dlq` to list dead letters"
+            ))
         } else {
             error.into()
         }
@@ -229,7 +231,7 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
     let place = format!("queue {queue}, partition {partition}, offset {offset}");
     if result != "moved" {
         return Err(Failure::said(format!(
-            "a copy lies there already ({place}), so none was made and the dead letter was kept"
+            "a copy already exists ({place}): nothing was replayed, and the dead letter was kept"
         )));
     }
     let mut output = Output::new();
@@ -249,7 +251,7 @@ fn purge(args: &Purge, node: &Node) -> Result<(), Failure> {
         let total = reply.read::<Page<'_>>()?.total;
         let of = group.map_or_else(String::new, |group| format!(" of group {group}"));
         return Err(Failure::said(format!(
-            "{} of queue {queue}{of} would be deleted for good: --yes does it",
+            "{} of queue {queue}{of} would be permanently deleted: confirm with --yes",
             counted(total, "dead letter")
         )));
     }

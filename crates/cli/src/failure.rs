@@ -21,7 +21,7 @@ impl Failure {
     pub(crate) fn of_output(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::ReaderGone,
-            _ => Self::Said(format!("standard output cannot be written: {error}")),
+            _ => Self::Said(format!("cannot write to standard output: {error}")),
         }
     }
 }

@@ -30,20 +30,20 @@ const CURSORS: &[Column] = &[
     Column::Text("LEASED"),
 ];
 
-/// Which.
+/// The arguments of `queen groups`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen groups
   queen groups billing
   queen groups --json | jq '.[] | select(.totalLag > 1000)'
 
-LAG counts messages that the group has yet to settle, SECONDS is the age of the oldest of them. A group appears with its
-first pop; __QUEUE_MODE__ is the one of pops that name no group.")]
+LAG is the number of messages that the group has not yet acknowledged, and SECONDS is the age of the oldest one. A group
+is created by its first pop. Pops without a group use __QUEUE_MODE__.")]
 pub struct Args {
     /// Show this group by partition.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
-    /// Print the API's rows as a JSON array; a group's own with the queue in each row.
+    /// Print the result as a JSON array; for a single group, each row includes the queue.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -138,7 +138,7 @@ fn cursors(args: &Args, node: &Node, group: &str, output: &mut Output) -> Result
     let reply = node.call(&Call::get(&["api", "v1", "consumer-groups", group]));
     let reply = reply.map_err(|error| {
         if error.is_missing() {
-            Failure::said(format!("there is no group {group}: `queen groups` lists them"))
+            Failure::said(format!("group {group} not found: run `queen groups` to list groups"))
         } else {
             error.into()
         }

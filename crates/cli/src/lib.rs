@@ -34,22 +34,22 @@ use clap::Subcommand;
 
 use failure::Failure;
 
-/// What is done with a running node.
+/// Commands that connect to a running node.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Push messages: one from the command line, or one per line of standard input.
     Push(push::Args),
-    /// Take messages, print them and settle them.
+    /// Pop messages, print them and acknowledge them.
     Pop(pop::Args),
-    /// Print messages as they are pushed, without taking them from anybody.
+    /// Print messages as they are pushed, without consuming them.
     Tail(tail::Args),
-    /// Show the queues, or the partitions of one.
+    /// List queues, or the partitions of one queue.
     Queues(queues::Args),
-    /// Show the consumer groups and how far behind they are, or one group by partition.
+    /// List consumer groups and their lag, or show one group by partition.
     Groups(groups::Args),
-    /// Copy everything that a running node holds, with no pause.
+    /// Back up a running node without pausing it.
     Backup(backup::Args),
-    /// Show dead letters; push one again; delete them.
+    /// List, replay or delete dead letters.
     Dlq(dlq::Args),
 }
 

@@ -24,7 +24,7 @@ pub(super) enum LineError {
     TooLong { number: u64, max: usize },
     #[error("line {0} is not UTF-8")]
     NotText(u64),
-    #[error("standard input cannot be read: {0}")]
+    #[error("cannot read standard input: {0}")]
     Io(#[from] io::Error),
 }
 

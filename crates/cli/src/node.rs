@@ -29,14 +29,14 @@ const REPLY_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// be lost in the broken connection.
 const EXPECT_BYTES: usize = 1024 * 1024;
 
-/// Where the node is, and who asks; before a subcommand or behind it.
+/// Connection options, accepted before or after a subcommand.
 #[derive(Debug, clap::Args)]
 pub(super) struct Connection {
-    /// Where the node listens; https is spoken with the system's certificates.
+    /// URL of the node; https uses the system's root certificates.
     #[arg(long, global = true, env = "QUEEN_URL", value_name = "URL",
         default_value = address::DEFAULT)]
     url: String,
-    /// A bearer token, for a node that asks for one; better in the variable than on the command line.
+    /// Bearer token, if the node requires one; prefer the environment variable to the flag.
     #[arg(long, global = true, env = "QUEEN_TOKEN", value_name = "TOKEN", hide_env_values = true)]
     token: Option<Token>,
 }
@@ -156,7 +156,7 @@ impl Node {
         });
         let body = answer.map_err(|error| Failure::from(self.no_answer(&error)))?;
         serde_json::from_slice(&body).map_err(|error| {
-            Failure::said(format!("{} has no /health that can be read: {error}", self.base))
+            Failure::said(format!("{} returned an invalid /health response: {error}", self.base))
         })
     }
 
@@ -207,7 +207,7 @@ pub(super) struct Health {
 /// The header of a token.
 fn header(token: &Token) -> Result<HeaderValue, Failure> {
     let mut header = HeaderValue::from_str(&format!("Bearer {}", token.0)).map_err(|_| {
-        Failure::said("the token (--token, QUEEN_TOKEN) has characters that no token has")
+        Failure::said("the token (--token, QUEEN_TOKEN) contains invalid characters")
     })?;
     header.set_sensitive(true);
     Ok(header)
@@ -218,7 +218,7 @@ fn roots() -> Result<RootCerts, Failure> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
         return Err(Failure::said(
-            "https needs root certificates and this machine has none: install them, or name a file of them in SSL_CERT_FILE",
+            "no root certificates found for https: install them, or set SSL_CERT_FILE to a certificate file",
         ));
     }
     let certs = found.certs.iter().map(|der| Certificate::from_der(der).to_owned());
@@ -262,7 +262,7 @@ impl Call {
     /// The body cannot be written as JSON.
     pub(super) fn post(segments: &[&str], body: &impl Serialize) -> Result<Self, Failure> {
         let body = serde_json::to_vec(body);
-        let body = body.map_err(|error| Failure::said(format!("no JSON: {error}")))?;
+        let body = body.map_err(|error| Failure::said(format!("invalid JSON: {error}")))?;
         Ok(Self { body: Some(body), ..Self::new(Method::POST, segments) })
     }
 
@@ -320,7 +320,9 @@ impl Reply {
 
     fn foreign(&self, error: &serde_json::Error) -> Failure {
         let base = &self.base;
-        Failure::said(format!("{base} does not answer as a queen node does: {error}"))
+        Failure::said(format!(
+            "unexpected response from {base}, which may not be a queen node: {error}"
+        ))
     }
 }
 
@@ -330,13 +332,15 @@ fn transport(error: &ureq::Error) -> String {
         ureq::Error::Io(error) => match error.kind() {
             io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                "the connection was closed before an answer".to_owned()
+                "the connection was closed before a response".to_owned()
             }
             _ => error.to_string(),
         },
-        ureq::Error::HostNotFound => "there is no host of this name".to_owned(),
-        ureq::Error::Timeout(_) => "no answer in time".to_owned(),
-        ureq::Error::BodyExceedsLimit(bytes) => format!("the answer has more than {bytes} bytes"),
+        ureq::Error::HostNotFound => "host not found".to_owned(),
+        ureq::Error::Timeout(_) => "request timed out".to_owned(),
+        ureq::Error::BodyExceedsLimit(bytes) => {
+            format!("the response is larger than {bytes} bytes")
+        }
         error => error.to_string(),
     }
 }

@@ -19,41 +19,41 @@ const POLL_MAX: Duration = Duration::from_secs(30);
 /// What one pop may take from at most, by the API.
 const PARTITIONS_MAX: u32 = 64;
 
-/// What to take, and for whom.
+/// The arguments of `queen pop`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen pop orders
   queen pop orders --group billing --batch 100 --wait 60
   queen pop orders --keep --json
 
-A line per message: partition, offset, transactionId, payload, with tabs between them. Popped messages are done for the
-group, as if a worker had processed them; to look without taking, use `queen tail` or --keep. A group that the queue has
-not met starts at what is pushed from then on; with --from start, at its oldest message.")]
+Prints one tab-separated line per message: partition, offset, transactionId, payload. Printed messages are acknowledged
+for the group. To read without consuming, use `queen tail` or --keep. A new consumer group receives only messages pushed
+after its first pop; with --from start, it begins at the oldest message.")]
 pub struct Args {
-    /// The queue.
+    /// Queue name.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     queue: String,
-    /// The consumer group; without it, the queue's own.
+    /// Consumer group; defaults to the queue's default group.
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
-    /// Only this partition.
+    /// Pop only from this partition.
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// Messages at most.
+    /// Maximum number of messages.
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
-    /// Seconds to wait for a message when there is none.
+    /// Seconds to wait if no message is available.
     #[arg(long, value_name = "SECONDS", default_value_t = 0,
         value_parser = clap::value_parser!(u32).range(..=604_800))]
     wait: u32,
-    /// Leave them leased: they come again when the lease runs out.
+    /// Do not acknowledge the messages; they are redelivered when the lease expires.
     #[arg(long)]
     keep: bool,
-    /// Where a group starts that the queue has not met.
+    /// Start position for a new consumer group.
     #[arg(long, value_enum, requires = "group")]
     from: Option<Origin>,
-    /// Print the API's rows, one JSON document per line.
+    /// Print one JSON object per message.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -83,7 +83,9 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
         if Instant::now() >= until {
             note(match args {
                 Args { group: Some(_), from: None, .. } => {
-                    "no messages: none are there, other consumers of the group hold them, or the group is new and starts at what comes from now on; to read what was there before, take another group and its first pop with --from start"
+                    "no messages: the queue is empty, other consumers in the group have leased them, or the group \
+                     is new and receives only new messages; to read older messages, use a new group with --from \
+                     start"
                 }
                 _ => "no messages",
             });
@@ -197,7 +199,7 @@ fn settle(args: &Args, node: &Node, messages: &[Popped<'_>]) -> Result<(), Failu
     });
     let acks = Acks { acknowledgments: acks.collect(), consumer_group: args.group.as_deref() };
     let call = Call::post(&["api", "v1", "ack", "batch"], &acks)?;
-    let again = "printed but not settled, so they come again";
+    let again = "the messages were printed but not acknowledged, so they will be redelivered";
     let reply = retry::patiently(|| node.call(&call));
     let reply = reply.map_err(|error| Failure::said(format!("{}: {again}", error.text)))?;
     let settled: Vec<Settled> = reply.read()?;

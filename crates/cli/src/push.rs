@@ -22,7 +22,7 @@ const BATCH: usize = 100;
 /// What a node takes as one request, less what stands around a payload.
 const PAYLOAD_BYTES_MAX: usize = 63 * 1024 * 1024;
 
-/// What to push, and where.
+/// The arguments of `queen push`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = r#"Examples:
   queen push orders '{"orderId":1}'
@@ -30,26 +30,25 @@ const PAYLOAD_BYTES_MAX: usize = 63 * 1024 * 1024;
   queen push orders < orders.jsonl
   tail -F app.log | queen push logs --text
 
-The queue and the partition come into being with the first message. With --id the message is stored once, however
-often this is repeated, within the queue's dedupWindowSeconds (an hour unless configured). Lines go out in batches of 100,
-or fewer when the input is slower. A node that is busy or restarts is asked again for two minutes with the same ids; a
-message that an earlier try had stored then counts as a duplicate. The exit code is 0 when every message is in the
-queue."#)]
+The first push creates the queue and the partition. With --id, repeated pushes store the message only once within the
+queue's dedupWindowSeconds (one hour by default). Lines are sent in batches of up to 100. If the node is busy or
+restarting, the push is retried for two minutes with the same IDs, and a message stored by an earlier attempt counts as
+a duplicate. The exit code is 0 if every message is in the queue."#)]
 pub struct Args {
-    /// The queue.
+    /// Queue name.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     queue: String,
-    /// One JSON document; without it, standard input is read: one document per line, empty lines aside.
+    /// A JSON document. If omitted, one document per line is read from standard input; empty lines are skipped.
     #[arg(allow_hyphen_values = true)]
     payload: Option<String>,
-    /// The partition; `Default` without it.
+    /// Partition name; defaults to `Default`.
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// The message's transactionId: the partition stores each of them once.
+    /// The message's transactionId, used for deduplication within the partition.
     #[arg(long, value_name = "TRANSACTION_ID", requires = "payload",
         value_parser = clap::builder::NonEmptyStringValueParser::new())]
     id: Option<String>,
-    /// The payload, or every line, is a text and no JSON: it is pushed as a JSON string.
+    /// Treat the payload, or each input line, as plain text and push it as a JSON string.
     #[arg(long)]
     text: bool,
     #[command(flatten)]
@@ -107,7 +106,9 @@ struct Push<'a> {
 impl<'a> Push<'a> {
     fn one(&mut self, payload: &str) -> Result<(), Failure> {
         let payload = document(payload, self.args.text).map_err(|reason| {
-            Failure::said(format!("the payload is no JSON ({reason}): --text pushes it as a text"))
+            Failure::said(format!(
+                "the payload is not valid JSON ({reason}): use --text to push it as a string"
+            ))
         })?;
         let item = self.item(payload, self.args.id.clone());
         self.send(&[item], 1)
@@ -140,7 +141,8 @@ impl<'a> Push<'a> {
                 Ok(payload) => items.push(self.item(payload, None)),
                 Err(reason) => {
                     bad = Some(format!(
-                        "line {} is no JSON ({reason}): it and what follows was not pushed; --text takes every line as a text",
+                        "line {} is not valid JSON ({reason}): this line and the following lines were not pushed; \
+                         use --text to push lines as strings",
                         line.number
                     ));
                     break;
@@ -177,7 +179,7 @@ impl<'a> Push<'a> {
         let answers: Vec<Answer> = reply.read()?;
         if answers.len() != items.len() {
             return Err(Failure::said(format!(
-                "{} answers came for {} messages: this is no queen node",
+                "received {} results for {} messages: the server may not be a queen node",
                 answers.len(),
                 items.len()
             )));

@@ -31,20 +31,20 @@ const PARTITIONS: &[Column] = &[
     Column::Text("NEWEST"),
 ];
 
-/// Which.
+/// The arguments of `queen queues`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen queues
   queen queues orders
   queen queues --json | jq -r '.[] | select(.messages.pending > 1000) | .name'
 
-PENDING is what the group that is furthest behind has yet to take; in a queue's partitions it includes what is being
-processed.")]
+PENDING is the number of messages that the slowest group has not yet popped. In the list of a queue's partitions, it
+includes messages in flight.")]
 pub struct Args {
     /// Show the partitions of this queue.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     queue: Option<String>,
-    /// Print the API's rows as a JSON array.
+    /// Print the result as a JSON array.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -130,7 +130,7 @@ fn partitions(args: &Args, node: &Node, queue: &str, output: &mut Output) -> Res
     let answer: Answer<'_> = reply.read()?;
     warn(queue, &answer.warnings);
     if answer.partitions_truncated {
-        note("the queue has more partitions than the node shows at once");
+        note("the list of partitions is truncated");
     }
     if args.json {
         return output.json(answer.partitions);
@@ -159,6 +159,6 @@ pub(super) fn missing(error: CallError, queue: &str) -> Failure {
 /// There is no such queue.
 pub(super) fn no_queue(queue: &str) -> Failure {
     Failure::said(format!(
-        "there is no queue {queue}: `queen queues` lists them, and the first push makes one"
+        "queue {queue} not found: run `queen queues` to list queues, or push a message to create it"
     ))
 }

@@ -48,7 +48,7 @@ fn patiently_with<T>(
             return Err(error);
         }
         if !has_said {
-            note(&format!("{}; trying for {} seconds", error.text, patience.as_secs()));
+            note(&format!("{}; retrying for {} seconds", error.text, patience.as_secs()));
             has_said = true;
         }
         pause(error.retry_after.unwrap_or(PAUSE).clamp(PAUSE_MIN, PAUSE_MAX));

@@ -16,30 +16,30 @@ use super::node::{Connection, Node};
 use super::output::end_without_reader;
 use follow::Follow;
 
-/// What to follow, and from where.
+/// The arguments of `queen tail`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen tail orders
   queen tail orders --partition customer-42 --from start --count 10
   queen tail orders --from 2026-10-02T09:14:00Z --json
 
-A line per message: partition, offset, transactionId, payload, with tabs between them; in order per partition, each once.
-With --json one document per message: the API's row and its partition. It ends after --count messages, or with
-Ctrl-C, and goes on when the node restarts. No consumer group is touched.")]
+Prints one tab-separated line per message: partition, offset, transactionId, payload. Each message is printed once, in
+partition order. With --json, each line is the API's message object plus its partition. The command runs until --count
+messages are printed or you press Ctrl-C, and resumes after a node restart. It does not affect consumer groups.")]
 pub struct Args {
-    /// The queue; it has to be there.
+    /// Queue name; the queue must exist.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     queue: String,
-    /// Only this partition; it may come later.
+    /// Follow only this partition; it does not have to exist yet.
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// Where to begin: start (what is retained), end, or a time, in UTC unless it names another zone.
+    /// Start position: start (the oldest retained message), end, or a time (UTC unless it has an offset).
     #[arg(long, value_name = "start|end|TIME", default_value = "end")]
     from: From,
-    /// Messages, then it ends.
+    /// Exit after this many messages.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Print the API's rows, one JSON document per line.
+    /// Print one JSON object per message.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -67,7 +67,7 @@ impl std::str::FromStr for From {
             _ if text.split('-').count() >= 3 && text.starts_with(|c: char| c.is_ascii_digit()) => {
                 Ok(Self::Time(text.to_owned()))
             }
-            _ => Err("it is start, end, or a time such as 2026-10-02 or 2026-10-02T09:14:03Z"),
+            _ => Err("expected start, end, or a time such as 2026-10-02 or 2026-10-02T09:14:03Z"),
         }
     }
 }

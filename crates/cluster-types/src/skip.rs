@@ -58,9 +58,9 @@ impl fmt::Display for Refused {
         let Self { index, term, digest, command, effect, error } = self;
         write!(
             f,
-            "APPLY FAILED DETERMINISTIC: entry {index} of term {term}, {command}, effect {effect}: {error}. Every start \
-             meets it again. When all nodes name this digest, QUEEN_RAFT_APPLY_SKIP={index}:{digest} on each of them \
-             leaves the entry out; see docs/cluster.md"
+            "APPLY FAILED DETERMINISTIC: entry {index} of term {term}, {command}, effect {effect}: {error}. A \
+             restart will fail on the same entry. If all nodes report this digest, set \
+             QUEEN_RAFT_APPLY_SKIP={index}:{digest} on each of them to skip the entry; see docs/cluster.md"
         )
     }
 }
@@ -94,7 +94,7 @@ impl FromStr for Skip {
                 Ok(Self { index: EntryIndex(index), digest })
             }
             _ => Err(format!(
-                "has {text:?}, which is not <index>:<digest> as apply.failure in /health shows them"
+                "contains {text:?}, which is not <index>:<digest>: copy the value from apply.failure in /health"
             )),
         }
     }

@@ -110,10 +110,7 @@ impl Cycle {
             PushPlan::Refused(refusal) => {
                 if is_fired {
                     // Until the next start or leader: it would be refused again each time.
-                    tracing::error!(
-                        queue = part.queue,
-                        "timers are due and cannot be pushed: {refusal}"
-                    );
+                    tracing::error!(queue = part.queue, "cannot push due timers: {refusal}");
                 }
                 Err(refusal)
             }

@@ -48,7 +48,7 @@ impl Cycle {
             }
             if queue.group(group).is_none() || self.overlay.is_group_deleted(tenant, name, group) {
                 return refuse(format!(
-                    "consumer group {group:?} was deleted, so nobody would receive the message"
+                    "consumer group {group:?} was deleted, so the message cannot be delivered"
                 ));
             }
         }

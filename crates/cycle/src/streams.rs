@@ -122,8 +122,7 @@ impl Cycle {
                 StateOp::Delete { key } => !self.queries.keeps(state, of, key),
             };
             if cycle.ops.iter().any(is_gone) {
-                let error = "cycle rolled back: a row that it removes is not there any more, so another one has done the \
-                             same: read the state again";
+                let error = "cycle rolled back: a row to be removed was already removed by another cycle: read the state again";
                 let reason = RollbackReason::Duplicate;
                 let rollback = Rollback { reason, error: error.to_owned() };
                 return Err(TransactionOutcome::RolledBack(rollback));

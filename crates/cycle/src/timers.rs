@@ -314,7 +314,7 @@ fn add(part: &mut PushPart, timer: &TimerView<'_>, sealing: QueueSealing<'_>) ->
         match sealing.stored(timer.payload) {
             Ok(stored) => sealed = Some(stored.data),
             Err(error) => {
-                tracing::error!(queue = part.queue, "a timer is due and is not pushed: {error}");
+                tracing::error!(queue = part.queue, "cannot push a due timer: {error}");
                 return false;
             }
         }

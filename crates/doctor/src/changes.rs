@@ -27,22 +27,22 @@ pub(crate) fn findings(
         let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
         match path.extension().and_then(OsStr::to_str) {
             _ if is_leftover(name) || in_dead_directory(path) => {
-                let what = "unfinished work of an earlier process, which a start removes";
+                let what = "incomplete work of an earlier process; removed at startup";
                 findings.add(Severity::Note, path, None, what);
             }
             Some("qlog") => record_file(disk, opened, change, findings)?,
             Some("qidx" | "qhsh") => match change.kind {
                 ChangeKind::Removed => {
-                    let what = "made for a file that is written again; a start removes it";
+                    let what = "temporary file of a rewrite; removed at startup";
                     findings.add(Severity::Note, path, None, what);
                 }
                 ChangeKind::Made => {
-                    findings.add(Severity::Note, path, None, "missing; made again from its log");
+                    findings.add(Severity::Note, path, None, "missing; rebuilt from its log");
                 }
                 // Both are made again when one of them is wrong.
                 _ => {
                     if let Some(at) = first_difference(disk, after, path)? {
-                        let what = "does not fit its log file; made again from it";
+                        let what = "does not match its log file; rebuilt from it";
                         findings.add(Severity::Repaired, path, Some(at), what);
                     }
                 }
@@ -53,7 +53,7 @@ pub(crate) fn findings(
                     Severity::Repaired,
                     path,
                     None,
-                    "missing; written with 1, as early builds had it",
+                    "missing; recreated with the value 1, as in early builds",
                 );
             }
             // The lock files, and a store that a start makes new.
@@ -107,25 +107,24 @@ fn record_file(
     match change.kind {
         ChangeKind::Removed if begins_at(disk, path)?.is_some_and(|first| first <= last) => {
             // A cut takes nothing of it: the checkpoint says that its space is to be given back.
-            let what = "given back to the disk as the checkpoint says; a start finishes it";
+            let what = "already reclaimed according to the checkpoint; removed at startup";
             findings.add(Severity::Note, path, None, what);
         }
         ChangeKind::Removed if !is_unused(disk, path)? => {
             let what = format!(
-                "all of it lies behind entry {last}, the last that is complete in every log"
+                "the whole file is after entry {last}, the last entry that is complete in every log"
             );
             findings.add(Severity::Cut, path, None, what);
         }
         ChangeKind::Cut { to, from } if !all_zero(disk, path, to, from)? => {
             let bytes = from - to;
             let what = format!(
-                "{bytes} bytes behind entry {last}, the last that is complete in every log: a write that never ended"
+                "{bytes} bytes after entry {last}, the last entry that is complete in every log: an incomplete write"
             );
             findings.add(Severity::Cut, path, Some(to), what);
         }
         ChangeKind::Written { at } if at < HEADER_LEN as u64 => {
-            let what =
-                "nothing of it is complete: a start empties it and gives it a new first entry";
+            let what = "contains no complete entry; emptied and reused at startup";
             findings.add(Severity::Cut, path, Some(HEADER_LEN as u64), what);
         }
         _ => {}

@@ -96,7 +96,8 @@ pub fn examine_with(
     let mark = target.dir.join("ENCRYPTION");
     if figures.encrypted > 0 && !disk.exists(&mark)? {
         let what = format!(
-            "is gone, but {} messages are encrypted: no start can tell a wrong key; one with the right key writes it again",
+            "is missing, but {} messages are encrypted: a wrong key cannot be detected at startup; start with the \
+             correct key to recreate the file",
             figures.encrypted
         );
         findings.add(Severity::Damage, &mark, None, what);
@@ -124,7 +125,7 @@ fn staged(
     }
     let Some(marker) = waits else { return Ok(Ok(disk.clone())) };
     if !disk.exists(&member_state(&target.dir))? {
-        let what = "says that a snapshot waits, but no member of a cluster wrote this directory: a node alone leaves it";
+        let what = "marks a pending snapshot, but this is not a cluster member's directory: a single node ignores it";
         findings.add(Severity::Note, &marker, None, what);
         return Ok(Ok(disk.clone()));
     }
@@ -134,7 +135,7 @@ fn staged(
         Ok(loaded) => {
             let index = loaded.map_or(0, |index| index.0);
             let what = format!(
-                "a snapshot of entry {index} waits: a start loads it first; this is about the directory with it in place"
+                "a snapshot of entry {index} is pending and is loaded at startup; this report describes the directory after loading it"
             );
             findings.add(Severity::Note, &marker, None, what);
             Ok(Ok(over))
@@ -168,7 +169,7 @@ fn served(
     figures.partitions = state.partition_count();
     if opened.fresh && stats.files > 0 {
         let what = format!(
-            "there is no checkpoint: a start applies all {} entries again; nothing says whether the logs end where they did",
+            "there is no checkpoint: startup replays all {} entries; data lost from the end of the logs cannot be detected",
             opened.cut.delivered
         );
         findings.add(Severity::Repaired, &target.store_dir(), None, what);
@@ -225,7 +226,8 @@ fn no_data(disk: &dyn Disk, target: &Target, findings: &mut Findings) -> io::Res
     if disk.exists(&target.qlog_dir())? || disk.exists(&target.store_dir())? {
         return Ok(());
     }
-    let mut what = "no node's data is in this directory: a start would begin anew".to_owned();
+    let mut what =
+        "this directory contains no node data: startup would initialize it as new".to_owned();
     for entry in disk.list(dir)? {
         if entry.is_dir
             && disk.exists(&dir.join(&entry.name).join("qlog")).is_ok_and(|is_there| is_there)
@@ -242,13 +244,12 @@ fn no_data(disk: &dyn Disk, target: &Target, findings: &mut Findings) -> io::Res
 fn needed(disk: &dyn Disk, target: &Target, findings: &mut Findings) -> io::Result<()> {
     let mark = target.dir.join("ENCRYPTION");
     if target.key.is_none() && disk.exists(&mark)? {
-        let what = "payloads are encrypted: a start needs QUEEN_ENCRYPTION_KEY, which is not set here and was not compared";
+        let what = "payloads are encrypted: startup requires QUEEN_ENCRYPTION_KEY, which is not set and was not checked";
         findings.add(Severity::Note, &mark, None, what);
     }
     let state = member_state(&target.dir);
     if disk.exists(&state)? {
-        let what =
-            "the directory of a cluster's member: a start needs QUEEN_RAFT_REPLICATOR=openraft";
+        let what = "cluster member directory: startup requires QUEEN_RAFT_REPLICATOR=openraft";
         findings.add(Severity::Note, &state, None, what);
     }
     Ok(())
@@ -270,14 +271,14 @@ fn unknown(dir: &Path, file: &Path, findings: &mut Findings) {
         }
         ["store", name] => ["data.mdb", "lock.mdb", "image", "image.tmp"].contains(&name),
         [STAGING, _] => {
-            let what = "a backup was being taken; a start removes it";
+            let what = "left by an interrupted backup; removed at startup";
             findings.add(Severity::Note, file, None, what);
             true
         }
         ["store", "new", _] => true,
         ["raft", name] => MEMBER.contains(&name.strip_suffix(".tmp").unwrap_or(name)),
         ["snapshots", ..] => {
-            let what = "of a snapshot of another member; a start loads it or removes it";
+            let what = "snapshot data from another member; loaded or removed at startup";
             findings.add_once(Severity::Note, &dir.join("snapshots"), None, what);
             true
         }
@@ -291,11 +292,6 @@ fn unknown(dir: &Path, file: &Path, findings: &mut Findings) {
         _ => false,
     };
     if !is_known {
-        findings.add(
-            Severity::Note,
-            file,
-            None,
-            "not a file of this program; a start leaves it alone",
-        );
+        findings.add(Severity::Note, file, None, "unknown file; ignored at startup");
     }
 }

@@ -31,7 +31,7 @@ impl Extents {
         let run = self.0.entry((log, partition)).or_insert(Run { first: base, next: base });
         if base < run.next {
             let next = run.next;
-            return Err(format!("partition {partition} has offset {base} again, {next} was due"));
+            return Err(format!("partition {partition} repeats offset {base}, expected {next}"));
         }
         if base > run.next {
             run.first = base;
@@ -58,7 +58,9 @@ impl Extents {
                     let more = run.next;
                     wrong.push((
                         log,
-                        format!("{who}: messages up to {more}, the store knows {next}"),
+                        format!(
+                            "{who}: the log has messages up to {more}, but the store ends at {next}"
+                        ),
                     ));
                 }
                 _ if start >= next => {}
@@ -67,7 +69,7 @@ impl Extents {
                     let text = match run.first.0 - start.0 {
                         1 => missing(start, run.first),
                         count => format!(
-                            "not all of the {count} messages from offset {start} on are there"
+                            "some of the {count} messages from offset {start} on are missing"
                         ),
                     };
                     wrong.push((log, format!("{who}: {text}")));
@@ -110,7 +112,7 @@ mod tests {
         assert_eq!(add(5, 7), Ok(()));
         assert_eq!(add(7, 8), Ok(()));
         assert_eq!(add(10, 12), Ok(()));
-        assert!(add(11, 13).unwrap_err().contains("offset 11 again, 12 was due"));
+        assert!(add(11, 13).unwrap_err().contains("repeats offset 11, expected 12"));
         let run = extents.0[&(LogId(2), PartitionId(1))];
         assert_eq!((run.first, run.next), (Offset(10), Offset(12)));
     }

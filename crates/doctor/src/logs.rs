@@ -114,7 +114,7 @@ impl<'a> Reading<'a> {
         match walk.header() {
             Ok(header) if header.number == file.number => lowest = header.first_seq,
             Ok(header) => {
-                let what = format!("it is the header of file {}", header.number);
+                let what = format!("the header belongs to file {}", header.number);
                 self.damage(file, 0, &what);
             }
             Err(error) => self.damage(file, 0, &error.to_string()),
@@ -140,7 +140,7 @@ impl<'a> Reading<'a> {
                     sides = None;
                     if found < FINDINGS_MAX {
                         found += 1;
-                        let what = format!("{} bytes are no record: {reason}", until - at);
+                        let what = format!("{} bytes are not a valid record: {reason}", until - at);
                         self.damage(file, at, &what);
                     }
                 }
@@ -194,7 +194,7 @@ impl<'a> Reading<'a> {
             return Ok(());
         }
         self.messages(record)?;
-        let end = record.head.end().ok_or("the offsets pass their limit")?;
+        let end = record.head.end().ok_or("the offsets overflow")?;
         let is_known = self.opened.is_none_or(|opened| seq <= opened.state.applied());
         if is_known {
             self.extents.add(file.log, record.head.partition, record.head.base, end)?;

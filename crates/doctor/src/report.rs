@@ -168,10 +168,10 @@ impl Findings {
 fn advice(severity: Severity) -> &'static str {
     match severity {
         Severity::Refuses => {
-            "keep the directory as it is; put the named file back from a copy of the same moment, or restore a backup"
+            "do not modify the directory; restore the named file from a copy taken at the same time, or restore a backup"
         }
         Severity::Damage => {
-            "a node starts and answers reads of this place with an error; restore a backup if they matter"
+            "a node can start, but reads of this data return an error; restore a backup if you need the data"
         }
         Severity::Cut | Severity::Repaired | Severity::Note => "",
     }

@@ -82,12 +82,12 @@ fn differ(path: &Path, found: &[u8], right: &[u8], findings: &mut Findings) {
     }
     let common = found.iter().zip(right).position(|(a, b)| a != b);
     let at = common.unwrap_or(found.len().min(right.len())) as u64;
-    let what = "is not what its log file gives; remove it, and a start makes it again";
+    let what = "does not match its log file; remove it, and it is rebuilt at startup";
     findings.add(Severity::Repaired, path, Some(at), what);
 }
 
 /// The first hash that is not that of its message's transactionId.
 pub(crate) fn wrong_hash(found: TxHash, stored: Option<TxHash>, seq: EntryIndex) -> Option<String> {
     (stored != Some(found))
-        .then(|| format!("a message of entry {seq} has another hash than its transactionId"))
+        .then(|| format!("the hash of a message in entry {seq} does not match its transactionId"))
 }

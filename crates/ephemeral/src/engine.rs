@@ -22,17 +22,13 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The queue holds all that it may.
-    #[error(
-        "the queue is full: consume what it holds, or configure it with larger bounds or dropOldest"
-    )]
+    #[error("the queue is full: consume messages, raise its limits, or use dropOldest")]
     QueueFull,
     /// The node holds all that it may, over all queues.
-    #[error("ephemeral queues have all the memory that they may have (QUEEN_EPHEMERAL_MAX_BYTES)")]
+    #[error("ephemeral queues have reached their memory limit (QUEEN_EPHEMERAL_MAX_BYTES)")]
     NodeFull,
     /// The tenant pushes more than it may.
-    #[error(
-        "more messages a second than may be pushed (QUEEN_EPHEMERAL_RATE); retry after {retry_after_s} s"
-    )]
+    #[error("push rate limit exceeded (QUEEN_EPHEMERAL_RATE); retry after {retry_after_s} s")]
     RateLimited {
         /// Seconds until it may push this.
         retry_after_s: u32,

@@ -23,7 +23,7 @@ pub fn connections_max(wanted: u32, fd_cache: u64, is_member: bool) -> u32 {
     let shown = limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string());
     info!(descriptors = shown, connections, "limits");
     if connections < wanted {
-        warn!("connections are limited by RLIMIT_NOFILE (ulimit -n): {wanted} were wanted");
+        warn!("connections are limited by RLIMIT_NOFILE (ulimit -n): {wanted} were requested");
     }
     connections
 }
@@ -37,9 +37,7 @@ pub fn log_files_max(wanted: u64) -> u64 {
 fn log_files_within(limit: Option<u64>, wanted: u64) -> u64 {
     let most = limit.map_or(u64::MAX, |limit| (limit / 4).max(LOG_FILES_MIN));
     if wanted > most {
-        warn!(
-            "log files that are kept open are limited by RLIMIT_NOFILE (ulimit -n): {most} of {wanted}"
-        );
+        warn!("open log files are limited by RLIMIT_NOFILE (ulimit -n): {most} of {wanted}");
     }
     wanted.min(most)
 }

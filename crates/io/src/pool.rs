@@ -74,7 +74,7 @@ impl SyncPool {
 }
 
 fn lost() -> io::Error {
-    io::Error::other("the sync thread is gone")
+    io::Error::other("the sync thread has stopped")
 }
 
 impl Drop for SyncPool {

@@ -49,7 +49,7 @@ pub enum LookupError {
         offset: Offset,
     },
     /// A message is there and cannot be shown.
-    #[error("the message at offset {offset} of partition {partition} cannot be shown: {error}")]
+    #[error("the message at offset {offset} of partition {partition} cannot be read: {error}")]
     Sealed {
         /// The partition.
         partition: PartitionId,

@@ -193,7 +193,7 @@ impl<'a> Take<'a> {
             0 => Ok(false),
             1 => Ok(true),
             other => {
-                Err(DecodeError::Invalid { what, at, detail: format!("{other} is no boolean") })
+                Err(DecodeError::Invalid { what, at, detail: format!("{other} is not a boolean") })
             }
         }
     }
@@ -219,7 +219,7 @@ impl<'a> Take<'a> {
         Uuid::parse(text).map(Tenant).ok_or_else(|| DecodeError::Invalid {
             what: "tenant",
             at,
-            detail: "not the text of a UUID".to_owned(),
+            detail: "not a valid UUID".to_owned(),
         })
     }
 

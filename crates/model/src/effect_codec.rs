@@ -335,7 +335,7 @@ fn decode_group(body: &mut Take<'_>) -> Result<GroupUpsert, DecodeError> {
         1 => SubscriptionMode::New,
         2 => SubscriptionMode::Timestamp,
         other => {
-            let detail = format!("{other} is no subscription mode");
+            let detail = format!("{other} is not a subscription mode");
             return Err(DecodeError::Invalid { what: "mode", at, detail });
         }
     };
@@ -522,7 +522,7 @@ fn decode_cursor(version: u16, body: &mut Take<'_>) -> Result<CursorSet, DecodeE
         }),
         (None, None, None, None) => None,
         _ => {
-            let detail = "a lease is given in part".to_owned();
+            let detail = "a lease is incomplete".to_owned();
             return Err(DecodeError::Invalid { what: "cursor", at, detail });
         }
     };
@@ -558,7 +558,7 @@ fn lease_id(body: &mut Take<'_>) -> Result<Uuid, DecodeError> {
     Uuid::parse(body.text("worker")?).ok_or_else(|| DecodeError::Invalid {
         what: "worker",
         at,
-        detail: "a lease id is not the text of a UUID".to_owned(),
+        detail: "a lease id is not a valid UUID".to_owned(),
     })
 }
 

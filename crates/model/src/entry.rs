@@ -162,7 +162,7 @@ impl Entry {
         for command in &self.commands {
             if command.first_effect != next || command.effect_count == 0 {
                 return Err(format!(
-                    "a command spans {} effects from {}, {next} was due",
+                    "a command spans {} effects from {}, expected {next}",
                     command.effect_count, command.first_effect
                 ));
             }
@@ -175,11 +175,14 @@ impl Entry {
         for effect in &self.effects {
             match effect {
                 Effect::PartitionCreate(create) if create.id != pid => {
-                    return Err(format!("partition {} is made where {pid} was due", create.id));
+                    return Err(format!(
+                        "partition {} is created where {pid} was expected",
+                        create.id
+                    ));
                 }
                 Effect::KvPut(put) if put.version != version => {
                     let found = put.version;
-                    return Err(format!("a key gets version {found} where {version} was due"));
+                    return Err(format!("a key gets version {found} where {version} was expected"));
                 }
                 Effect::PartitionCreate(_) => pid = PartitionId(pid.0.wrapping_add(1)),
                 Effect::KvPut(_) => version = version.wrapping_add(1),

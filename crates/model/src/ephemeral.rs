@@ -102,7 +102,7 @@ fn decode(body: &mut Take<'_>) -> Result<EphemeralOptions, DecodeError> {
         0 => FullPolicy::Reject,
         1 => FullPolicy::DropOldest,
         other => {
-            let detail = format!("{other} is no policy");
+            let detail = format!("{other} is not a known policy");
             return Err(DecodeError::Invalid { what: "policy", at, detail });
         }
     };

@@ -24,10 +24,7 @@ pub fn acquire(path: &Path) -> anyhow::Result<(PathBuf, File)> {
 fn make_dir(dir: &Path) -> anyhow::Result<()> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.with_context(|| {
-        format!(
-            "QUEEN_RAFT_DIR={} cannot be made; name a directory you may write to",
-            dir.display()
-        )
+        format!("QUEEN_RAFT_DIR={} cannot be created; choose a writable directory", dir.display())
     })
 }
 
@@ -41,7 +38,7 @@ pub(crate) fn check_finished(dir: &Path) -> anyhow::Result<()> {
     }
     if dir.join(queen_relayout::MARK).exists() {
         bail!(
-            "{} is the unfinished work of `queen relayout`: run the same command again, or remove the directory",
+            "{} holds an unfinished `queen relayout`: run the same command again, or remove the directory",
             dir.display()
         );
     }
@@ -68,7 +65,7 @@ fn warn_of_others(dir: &Path) -> anyhow::Result<()> {
     if let Some(first) = others.first() {
         tracing::warn!(
             dir = %dir.display(),
-            "QUEEN_RAFT_DIR holds no node's data but {} other files, {first:?} among them: a new data directory is begun there",
+            "QUEEN_RAFT_DIR contains no node data but {} other files, including {first:?}: initializing a new data directory there",
             others.len()
         );
     }

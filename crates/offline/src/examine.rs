@@ -16,14 +16,14 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use queen_config::Environment;
 
-/// What is done with a directory.
+/// Commands that inspect a data directory.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Examine a data directory: would a node start, what would it cut or make again, and is every byte right?
+    /// Check a data directory: verify all data, and report whether a node would start and what it would repair.
     Doctor(doctor::Args),
-    /// Look into the queue logs.
+    /// Inspect the queue logs.
     Log(LogArgs),
-    /// Look into the store.
+    /// Inspect the store.
     Store(StoreArgs),
 }
 

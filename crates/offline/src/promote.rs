@@ -16,28 +16,32 @@ use queen_record::ids::EntryIndex;
 
 use crate::examine::{doctor, lock};
 
-/// Whose the directory becomes.
+/// The arguments of `queen promote-dir`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:
   queen promote-dir /var/lib/queen/raft --node 1 --raft 10.0.0.11:7400 --http 10.0.0.11:6632
 
-The node must be stopped; take a copy or a backup first, since there is no way back. Set QUEEN_ENCRYPTION_KEY as for a start,
-where payloads are encrypted. Then start it with QUEEN_RAFT_REPLICATOR=openraft, the same number in QUEEN_RAFT_NODE_ID, and
-QUEEN_RAFT_PEERS; start the others empty with QUEEN_RAFT_JOIN=true, and add them (docs/cluster.md).
+Stop the node and take a backup first: the conversion cannot be undone. If payloads are encrypted, set
+QUEEN_ENCRYPTION_KEY. Afterwards, start the node with QUEEN_RAFT_REPLICATOR=openraft, QUEEN_RAFT_NODE_ID set to the same
+ID, and QUEEN_RAFT_PEERS. Start the other nodes empty with QUEEN_RAFT_JOIN=true, and add them (docs/cluster.md).
 
-Interrupted, the same command again finishes it. Exit code 0: the directory is a cluster's. 1: it is as it was, and a line
-says why. 2: the arguments are wrong.")]
+If the command is interrupted, run it again.
+
+Exit codes:
+  0  The directory was converted.
+  1  The conversion failed, and the directory is unchanged.
+  2  Invalid arguments.")]
 pub struct Args {
     /// The data directory.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// The node's number in its cluster.
+    /// Node ID in the new cluster.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
-    /// Where other members will reach its replication.
+    /// Raft address that other members will connect to.
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     raft: String,
-    /// Where other members will reach its API.
+    /// HTTP address that other members will connect to.
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     http: String,
 }
@@ -65,12 +69,14 @@ fn promote(
     // A restored backup has a store and was never locked.
     if lock::take(dir)?.is_none() && !doctor::target(dir, environment)?.store_dir().is_dir() {
         let dir = dir.display();
-        return Err(Failure::said(format!("{dir} holds no node's data: nothing to promote")));
+        return Err(Failure::said(format!("{dir} contains no node data: nothing to promote")));
     }
     let kind = Kind::of(&*disk, dir).map_err(|error| Failure::said(error.to_string()))?;
     if kind == Kind::Member {
         let dir = dir.display();
-        return Err(Failure::said(format!("{dir} is a cluster's already: start it as it is")));
+        return Err(Failure::said(format!(
+            "{dir} already belongs to a cluster member: start it as it is"
+        )));
     }
     let raft = dir.join(queen_raft::DIR);
     if raft.symlink_metadata().is_ok_and(|entry| !entry.is_dir()) {
@@ -88,11 +94,11 @@ fn promote(
     let mut output = Output::new();
     let (node, entry) = (args.node, applied.0);
     output.line(&format!(
-        "{} is node {node} of a cluster now, its only member, at entry {entry}.",
+        "{} is now node {node} of a one-member cluster, at entry {entry}.",
         dir.display()
     ))?;
     output.line(&format!(
-        "Start it with QUEEN_RAFT_REPLICATOR=openraft QUEEN_RAFT_NODE_ID={node}; then add the others to it."
+        "Start it with QUEEN_RAFT_REPLICATOR=openraft QUEEN_RAFT_NODE_ID={node}, then add the other nodes."
     ))?;
     output.flush()?;
     Ok(ExitCode::SUCCESS)
@@ -110,7 +116,7 @@ fn applied(
     let (applied, durable) = (opened.state.applied(), opened.durable);
     if applied != durable {
         return Err(Failure::said(format!(
-            "the checkpoint of {} is at entry {durable}, its logs at {applied}: start and stop the node once, then ask again",
+            "the checkpoint of {} is at entry {durable}, but its logs are at {applied}: start and stop the node once, then retry",
             dir.display()
         )));
     }

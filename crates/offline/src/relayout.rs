@@ -23,32 +23,34 @@ use serde_json::{Value, json};
 
 use crate::examine::{doctor, lock};
 
-/// What is made of what.
+/// The arguments of `queen relayout`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen relayout --from /var/lib/queen/raft --to /var/lib/queen/raft.new --shards 4
   queen relayout --from ./queen-data --to ./queen-data.new --shards 0 --lanes 2
 
-The node must be stopped. DIR is only read; NEWDIR grows as NEWDIR.partial beside its name, on a volume with room for
-everything that is live, and gets its name when all of it is durable, was read again and compared. Then the commands that
-switch are printed. Whatever interrupts it, the same command again begins anew or finishes. Set QUEEN_ENCRYPTION_KEY as for
-a start, where payloads are encrypted.
+Stop the node first. DIR is not modified. The copy is written to NEWDIR.partial, which needs space for all live data, and
+is renamed to NEWDIR after it is synced and verified. The commands to switch directories are printed at the end. If the
+command is interrupted, run it again. If payloads are encrypted, set QUEEN_ENCRYPTION_KEY.
 
-With shared logs an entry over many queues is synced in few files; with a log per queue, space comes back queue by queue.
-QUEEN_QLOG_SHARDS chooses only for a directory that a start makes.
+Shared logs need fewer syncs when writes span many queues. With one log per queue, disk space is reclaimed for each queue
+separately. QUEEN_QLOG_SHARDS applies only to new data directories.
 
-Exit code 0: NEWDIR is there, and was compared with DIR. 1: it is not, and a line says why. 2: the arguments are wrong.")]
+Exit codes:
+  0  NEWDIR was created and verified against DIR.
+  1  The copy failed.
+  2  Invalid arguments.")]
 pub struct Args {
-    /// The data directory. Nothing in it is changed.
+    /// Source data directory. It is not modified.
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// The new directory: missing, or empty.
+    /// Destination directory; must be empty or not exist.
     #[arg(long, value_name = "NEWDIR")]
     to: PathBuf,
-    /// How many logs all queues share; 0 gives every queue its own.
+    /// Number of logs shared by all queues; 0 is one log per queue.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=i64::from(SHARDS_MAX)))]
     shards: u32,
-    /// Logs of one queue, where queues do not share them; as many as before without this.
+    /// Number of logs per queue when logs are not shared; defaults to the current number.
     #[arg(long, value_name = "N", value_parser = lanes)]
     lanes: Option<NonZeroU32>,
     /// Print one JSON document.
@@ -74,7 +76,7 @@ fn make(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> {
     if !from.qlog_dir().is_dir() && !from.store_dir().is_dir() {
         let dir = args.from.display();
         return Err(Failure::said(format!(
-            "{dir} holds no node's data: name the directory that has `qlog` and `store` in it"
+            "{dir} contains no node data: use the directory that contains `qlog` and `store`"
         )));
     }
     let to = lock::resolved(&args.to);
@@ -105,13 +107,13 @@ fn make(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> {
 
 /// The new directory must not lie in the old one, which stays as it is.
 fn check_apart(from: &Path, to: &Path) -> Result<(), Failure> {
-    let old = from.canonicalize().map_err(said(from, "cannot be looked at"))?;
+    let old = from.canonicalize().map_err(said(from, "cannot be accessed"))?;
     let around = to.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-    let around = around.canonicalize().map_err(said(around, "cannot be looked at"))?;
+    let around = around.canonicalize().map_err(said(around, "cannot be accessed"))?;
     if around.join(to.file_name().unwrap_or_default()).starts_with(&old) {
         let (to, from) = (to.display(), from.display());
         return Err(Failure::said(format!(
-            "{to} lies in {from}, which stays as it is: name another"
+            "{to} is inside {from}, which must not be modified: choose another path"
         )));
     }
     Ok(())
@@ -154,7 +156,7 @@ fn open_store(dir: &Path) -> Result<Box<dyn Checkpoint>, StoreError> {
 fn state_of(progress: &Progress, elapsed: Duration) -> String {
     let (done, total, seconds) = (progress.done(), progress.total() >> 20, elapsed.as_secs());
     match progress.stage() {
-        Stage::Start => format!("{seconds} s: starting in memory"),
+        Stage::Start => format!("{seconds} s: simulating startup"),
         Stage::Copy => format!("{seconds} s: copying, {} of {total} MiB read", done >> 20),
         Stage::Store => format!("{seconds} s: writing the store, {done} rows"),
         Stage::Compare => format!("{seconds} s: comparing, {} of {total} MiB read", done >> 20),
@@ -176,8 +178,8 @@ fn print(report: &Report, to: &Path, from: &Path, output: &mut Output) -> Result
     let (old, new) = report.layouts;
     let (old_logs, new_logs) = report.logs;
     let done = match report.outcome {
-        Outcome::Made => "made",
-        Outcome::WasThere => "there already",
+        Outcome::Made => "complete",
+        Outcome::WasThere => "already complete",
     };
     output.line(&format!(
         "{} is {done}: {} ({new_logs} in use); {} had {} ({old_logs} in use)",
@@ -189,11 +191,11 @@ fn print(report: &Report, to: &Path, from: &Path, output: &mut Output) -> Result
     let Report { queues, partitions, records, messages, bytes, dead_bytes, .. } = *report;
     output.line(&format!(
         "{queues} queues, {partitions} partitions, {messages} messages in {records} records of {bytes} bytes; \
-         {dead_bytes} bytes that nobody needs are left out"
+         {dead_bytes} bytes of dead data were skipped"
     ))?;
     if report.cut_entries > 0 {
         output.line(&format!(
-            "left out as a start would cut it: what there was of {} behind entry {}, not complete in every log",
+            "skipped {} after entry {}: not complete in every log, so startup would truncate the same data",
             match report.cut_entries {
                 1 => "1 entry".to_owned(),
                 count => format!("{count} entries"),
@@ -202,19 +204,18 @@ fn print(report: &Report, to: &Path, from: &Path, output: &mut Output) -> Result
         ))?;
     }
     output.line(&format!(
-        "compared: entry {} is the last of both, all rows are equal (digest {:016x}), and so are the records of every \
-         partition",
+        "verified: both directories end at entry {}, and all rows (digest {:016x}) and partition records are equal",
         report.applied, report.digest
     ))?;
     doctor::print(&report.doctor, &report_dir(report, to), output)?;
     output.line("")?;
     let (from_text, to_text) = (quoted(from), quoted(to));
     let kept = quoted(&with_end(from, ".old"));
-    output.line(&format!("{} is as it was. To switch, while no node runs:", from.display()))?;
+    output.line(&format!("{} is unchanged. To switch, with the node stopped:", from.display()))?;
     output.line(&format!("  mv {from_text} {kept}"))?;
     output.line(&format!("  mv {to_text} {from_text}"))?;
-    output.line(&format!("and when all is well:\n  rm -r {kept}"))?;
-    output.line("Once a node has run on the old directory again, the new one is out of date: make it anew then.")
+    output.line(&format!("After you have checked the result:\n  rm -r {kept}"))?;
+    output.line("If a node runs on the old directory again, the new one becomes out of date: repeat the relayout.")
 }
 
 /// Where the directory was when the doctor looked.

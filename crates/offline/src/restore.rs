@@ -24,19 +24,19 @@ use crate::examine::doctor;
 use destination::Destination;
 pub(crate) use destination::is_unfinished;
 
-/// Exit code 0: a node would start from it, and the doctor found nothing. 1: nothing was restored. 3: restored, and the
-/// doctor found something that a start lives with.
+/// Exit code 0: restored, and no problems were found. 1: nothing was restored. 3: restored, with problems that do not
+/// prevent a node from starting.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen restore --from queen.tar --to /var/lib/queen/raft
   zstd -dc queen.tar.zst | queen restore --from - --to ./queen-data
 
-Interrupted, it goes on with the same command. Set QUEEN_ENCRYPTION_KEY as for a start, where payloads are encrypted.")]
+If the restore is interrupted, run the same command to resume. If payloads are encrypted, set QUEEN_ENCRYPTION_KEY.")]
 pub struct Args {
-    /// What `queen backup` made: a file, a directory, or `-` for standard input.
+    /// The backup: a file, a directory, or `-` for standard input.
     #[arg(long, value_name = "FILE.tar|DIR|-")]
     from: PathBuf,
-    /// The data directory: missing, or empty apart from `lost+found`. It may be a mount point.
+    /// Destination data directory; must not exist, or be empty except for `lost+found`. It may be a mount point.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
 }
@@ -63,7 +63,7 @@ fn restore(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> 
     if let Verdict::Refuses(text) = &report.verdict {
         let growing = growing.display();
         return Err(Failure::said(format!(
-            "the backup is whole, but a node would not start from it ({text}); it is left in {growing}"
+            "the backup is complete, but a node would not start from it ({text}); the restored files are in {growing}"
         )));
     }
     destination.commit()?;
@@ -113,6 +113,6 @@ fn archive_file(from: &Path) -> Result<File, Failure> {
     };
     let from = from.display();
     Err(Failure::said(format!(
-        "{from} is packed: unpack it on the way, as in `{unpack} {from} | queen restore --from - --to DIR`"
+        "{from} is compressed: decompress it in a pipe, for example `{unpack} {from} | queen restore --from - --to DIR`"
     )))
 }

@@ -272,7 +272,7 @@ impl Shared {
             Ok(()) => add(&self.counters.prealloc_bytes, len),
             Err(fault) if fault.is_full() => {
                 tail.zeros_off = true;
-                tracing::warn!(%fault, "no more zeros are written ahead in this log");
+                tracing::warn!(%fault, "preallocation is disabled for this log");
             }
             Err(fault) => return Err(fault),
         }

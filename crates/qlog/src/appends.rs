@@ -146,7 +146,7 @@ impl Shared {
         let same = (head.partition, head.base, head.count, head.total_len())
             == (wanted.partition, wanted.base, wanted.count, wanted.len as usize);
         if !same || !head.kind.is_message() {
-            return Err(wrong("not the record its index names".to_owned()));
+            return Err(wrong("the record does not match its index".to_owned()));
         }
         let size_of = |payload: &[u8], len: u64| {
             if head.compressed {
@@ -165,7 +165,7 @@ impl Shared {
         } else {
             let at = HEAD_LEN as u64 + hashes;
             let len = u64::from(wanted.len).checked_sub(at);
-            let len = len.ok_or_else(|| wrong("the hashes do not fit the record".to_owned()))?;
+            let len = len.ok_or_else(|| wrong("the hashes do not match the record".to_owned()))?;
             let payload = start.get(usize::try_from(at).unwrap_or(usize::MAX)..);
             size_of(payload.unwrap_or_default(), len)?
         };

@@ -236,7 +236,7 @@ impl Shared {
                 Ok(true)
             }
             Err(fault) if fault.is_full() => {
-                tracing::warn!(%fault, "the next file is not made ahead");
+                tracing::warn!(%fault, "cannot create the next log file in advance");
                 next.wait = AHEAD_WAIT;
                 self.remove_ahead(log, number)?;
                 Ok(false)
@@ -249,7 +249,7 @@ impl Shared {
     /// a seq counts as unused.
     fn remove_ahead(&self, log: &Log, number: u64) -> Result<(), Fault> {
         let path = file_path(&log.dir, number, Ext::Log);
-        if self.disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+        if self.disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
             self.disk.remove_file(&path).map_err(Fault::io(&path, "remove"))?;
         }
         Ok(())

@@ -21,7 +21,7 @@ pub enum Fault {
         source: io::Error,
     },
     /// An earlier write or sync failed: what is durable is unknown.
-    #[error("the logs accept nothing after an earlier failure: {cause}")]
+    #[error("the logs reject writes after an earlier failure: {cause}")]
     Poisoned {
         /// The first failure.
         cause: String,
@@ -69,8 +69,8 @@ pub enum ReadError {
     /// An entry that was not appended, or that reclaim took. Above `last` it may come; below `lowest` it never does: whoever
     /// needs it takes a copy of the state instead.
     #[error(
-        "entry {index} is not in the logs: {last} is the last that was appended, and what is below {lowest} may have been \
-         reclaimed; whoever needs an older entry takes a copy of the state instead"
+        "entry {index} is not in the logs: the last entry is {last}, and entries below {lowest} may have been \
+         reclaimed; a member that needs an older entry requires a snapshot"
     )]
     NotThere {
         /// The entry.
@@ -158,13 +158,13 @@ pub enum OpenError {
         dir: PathBuf,
     },
     /// A recorded log has no directory.
-    #[error("acknowledged records are missing: {} is gone", dir.display())]
+    #[error("acknowledged records are missing: {} does not exist", dir.display())]
     LogMissing {
         /// The directory.
         dir: PathBuf,
     },
     /// A log that the durable point does not name although it holds an older entry.
-    #[error("{} was not there at the last durable point, but holds older entries", dir.display())]
+    #[error("{} did not exist at the last durable point, but holds older entries", dir.display())]
     LogUnexpected {
         /// The directory.
         dir: PathBuf,
@@ -180,8 +180,8 @@ pub enum OpenError {
     },
     /// There is no durable point, and the record of the files cannot be read.
     #[error(
-        "cannot re-apply logs: the store has no checkpoint, and {} cannot be read; restore the store from a backup, or \
-         remove the file to apply what logs there are",
+        "cannot re-apply logs: the store has no checkpoint, and {} cannot be read; restore the store from a \
+         backup, or remove the file to replay the remaining logs",
         file.display()
     )]
     InventoryUnreadable {
@@ -190,7 +190,7 @@ pub enum OpenError {
     },
     /// There is no durable point, and a file that there was is gone.
     #[error(
-        "cannot re-apply logs: the store has no checkpoint, and {} is gone; restore the directory from a backup",
+        "cannot re-apply logs: the store has no checkpoint, and {} is missing; restore the directory from a backup",
         file.display()
     )]
     NotWhole {
@@ -198,7 +198,7 @@ pub enum OpenError {
         file: PathBuf,
     },
     /// A recorded file, or one between two others, is gone.
-    #[error("acknowledged records are missing: {} is gone", file.display())]
+    #[error("acknowledged records are missing: {} does not exist", file.display())]
     FileMissing {
         /// The file.
         file: PathBuf,
@@ -259,8 +259,9 @@ pub enum OpenError {
     },
     /// A bad record with sound entries behind it, and no durable point to say whether they were acknowledged.
     #[error(
-        "damaged record at byte {offset} of {}, before entry {next}: the store is gone, and nothing else says whether that was \
-         acknowledged; restore the directory from a backup, or remove {} to lose everything from the damage on, in all queues",
+        "damaged record at byte {offset} of {}, before entry {next}: the store is missing, so it is unknown \
+         whether the record was acknowledged; restore the directory from a backup, or remove {} to discard all \
+         data from that point on, in all queues",
         file.display(),
         record.display()
     )]

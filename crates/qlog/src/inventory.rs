@@ -90,7 +90,7 @@ pub(crate) fn path(dir: &Path) -> PathBuf {
 /// Whether the record is there. The layout's files were durable before any log was, so they are too.
 pub(crate) fn is_there(disk: &dyn Disk, dir: &Path) -> Result<bool, Fault> {
     let path = dir.join(FILES);
-    disk.exists(&path).map_err(Fault::io(&path, "look for"))
+    disk.exists(&path).map_err(Fault::io(&path, "check for"))
 }
 
 /// Checks a directory without a store against the record: nothing that it names may be missing or shorter. `false` when there is
@@ -119,7 +119,7 @@ pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<bool, OpenError> {
 }
 
 fn len_of(disk: &dyn Disk, path: &Path) -> Result<Option<u64>, Fault> {
-    if !disk.exists(path).map_err(Fault::io(path, "look for"))? {
+    if !disk.exists(path).map_err(Fault::io(path, "check for"))? {
         return Ok(None);
     }
     let file = disk.open(path, OpenMode::Read).map_err(Fault::io(path, "open"))?;
@@ -160,7 +160,7 @@ fn write(disk: &dyn Disk, dir: &Path, bytes: Vec<u8>) -> bool {
         .and_then(|file| file.write_all_at(&bytes, 0))
         .and_then(|()| disk.rename(&tmp, &path));
     if let Err(error) = &written {
-        tracing::warn!(path = %path.display(), "the record of the log files is out of date: {error}");
+        tracing::warn!(path = %path.display(), "the list of log files is out of date: {error}");
     }
     written.is_ok()
 }

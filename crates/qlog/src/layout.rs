@@ -115,7 +115,7 @@ pub(crate) fn write_new(disk: &dyn Disk, dir: &Path, layout: Layout) -> Result<(
 
 fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<u32>, OpenError> {
     let path = dir.join(name);
-    if !disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+    if !disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
         return Ok(None);
     }
     let file = disk.open(&path, OpenMode::Read).map_err(Fault::io(&path, "open"))?;

@@ -40,7 +40,7 @@ pub(crate) fn open(
 ) -> Result<(Qlog, Recovery), OpenError> {
     let ids = prepare_dir(&*disk, &options.dir)?;
     let reclaimed = options.dir.join(RECLAIMED);
-    let is_reclaimed = disk.exists(&reclaimed).map_err(Fault::io(&reclaimed, "look for"))?;
+    let is_reclaimed = disk.exists(&reclaimed).map_err(Fault::io(&reclaimed, "check for"))?;
     if durable.layout.is_none() && is_reclaimed {
         return Err(OpenError::Reclaimed { file: reclaimed });
     }
@@ -113,7 +113,7 @@ pub(crate) fn open(
 
 /// Makes the directory if need be, removes leftovers, and lists the logs, ascending.
 fn prepare_dir(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogId>, Fault> {
-    if !disk.exists(dir).map_err(Fault::io(dir, "look for"))? {
+    if !disk.exists(dir).map_err(Fault::io(dir, "check for"))? {
         disk.create_dir(dir).map_err(Fault::io(dir, "create"))?;
     }
     // Also when it is there: the process before may have ended between the two.
@@ -132,7 +132,7 @@ fn prepare_dir(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogId>, Fault> {
         } else if is_dead_dir(&entry.name) {
             remove_dir(disk, &path)?;
         } else {
-            tracing::warn!(path = %path.display(), "unknown directory beside the logs");
+            tracing::warn!(path = %path.display(), "unknown directory next to the logs");
         }
     }
     logs.sort_unstable();
@@ -144,7 +144,7 @@ pub(crate) fn remove_sides(disk: &dyn Disk, dir: &Path, number: u64) -> Result<b
     let mut removed = false;
     for ext in [Ext::Index, Ext::Hashes] {
         let path = file_path(dir, number, ext);
-        if disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+        if disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
             disk.remove_file(&path).map_err(Fault::io(&path, "remove"))?;
             removed = true;
         }
@@ -336,7 +336,7 @@ impl Opener<'_> {
             let header = first_sound(&*file, len).map(|first_seq| FileHeader { number, first_seq });
             if let Some(header) = header {
                 tracing::error!(
-                    "the header of {} is damaged; its records say what it said",
+                    "the header of {} is damaged; its values were recovered from the records",
                     path.display()
                 );
                 return Ok(Found { number, path, len, header });
@@ -346,10 +346,10 @@ impl Opener<'_> {
         let wrong = |reason: String| OpenError::Header { file: path.clone(), reason };
         let header = FileHeader::decode(&bytes).map_err(|error| wrong(error.to_string()))?;
         if header.number != number {
-            return Err(wrong(format!("it is the header of file {}", header.number)));
+            return Err(wrong(format!("the header belongs to file {}", header.number)));
         }
         if header.first_seq == FIRST_SEQ_UNUSED {
-            return Err(wrong("it says that the file was never used".to_string()));
+            return Err(wrong("it marks the file as unused".to_string()));
         }
         Ok(Found { number, path, len, header })
     }
@@ -366,7 +366,7 @@ impl Opener<'_> {
                 return Err(OpenError::FileMissing { file: self.path(file.number + 1) });
             }
             if next.header.first_seq <= file.header.first_seq {
-                let reason = "its first seq is not above that of the file before".to_string();
+                let reason = "its first seq is not above that of the previous file".to_string();
                 return Err(OpenError::Header { file: next.path.clone(), reason });
             }
         }
@@ -418,12 +418,12 @@ impl Opener<'_> {
         match SideIndex::load(file.number, file.len, &*index, &*hashes) {
             Ok(index) => Ok(Some(index)),
             Err(LoadError::Side(error)) => {
-                tracing::info!(file = %file.path.display(), %error, "side files are made again");
+                tracing::info!(file = %file.path.display(), %error, "rebuilding side files");
                 Ok(None)
             }
             // It holds nothing that the log file does not.
             Err(LoadError::Io(error)) => {
-                tracing::warn!(file = %file.path.display(), %error, "side files are made again");
+                tracing::warn!(file = %file.path.display(), %error, "rebuilding side files");
                 Ok(None)
             }
         }
@@ -431,7 +431,7 @@ impl Opener<'_> {
 
     fn side(&self, number: u64, ext: Ext) -> Result<Option<Arc<dyn DiskFile>>, Fault> {
         let path = file_path(&self.dir, number, ext);
-        if !self.disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+        if !self.disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
             return Ok(None);
         }
         self.open_file(&path).map(Some)

@@ -26,7 +26,7 @@ use crate::stats::add;
 const GAP_MAX: u64 = 16 * 1024;
 /// What is wrong with a block of a side file, and what helps: it holds nothing that its log file does not.
 pub(crate) const SIDE_ROT: &str =
-    "the block is not what it was at the start; the next start makes the file anew";
+    "the block has changed since startup; the file is rebuilt at the next startup";
 /// Index records looked up at once.
 pub(crate) const LOOK_UP: usize = 128;
 
@@ -474,7 +474,7 @@ impl Shared {
             self.handles.forget(file.key(ext));
         }
         opened.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => damage(&path, 0, "it is gone"),
+            io::ErrorKind::NotFound => damage(&path, 0, "the file is missing"),
             _ => Fault::io(&path, "open")(error).into(),
         })
     }
@@ -544,6 +544,6 @@ pub(crate) fn verify<'a>(
     if same {
         Ok(record)
     } else {
-        Err(damage(&file.path, wanted.at, "not the record its index names"))
+        Err(damage(&file.path, wanted.at, "the record does not match its index"))
     }
 }

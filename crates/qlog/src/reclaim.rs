@@ -249,7 +249,7 @@ impl Shared {
     /// Says in the directory that its logs are no longer whole.
     fn mark_reclaimed(&self) -> Result<(), Fault> {
         let path = self.options.dir.join(RECLAIMED);
-        if self.disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+        if self.disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
             return Ok(());
         }
         self.inventory.lock().end(&*self.disk, &self.options.dir);
@@ -292,7 +292,7 @@ impl Shared {
     fn unlink(&self, dir: &Path, number: u64) -> Result<(), Fault> {
         remove_sides(&*self.disk, dir, number)?;
         let path = file_path(dir, number, Ext::Log);
-        if self.disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+        if self.disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
             self.disk.remove_file(&path).map_err(Fault::io(&path, "remove"))?;
         }
         Ok(())
@@ -377,7 +377,7 @@ impl Shared {
         let first = dead_dir(&self.options.dir, log);
         let mut path = first.clone();
         let mut count = 1;
-        while self.disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+        while self.disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
             count += 1;
             path = first.with_extension(format!("dead.{count}"));
         }

@@ -102,7 +102,7 @@ pub struct LogCut {
 }
 
 /// The second half of opening; nothing may be appended before it has run.
-#[must_use = "the logs accept nothing before recovery has run"]
+#[must_use = "the logs reject writes until recovery has run"]
 pub struct Recovery {
     shared: Arc<Shared>,
     durable: EntryIndex,

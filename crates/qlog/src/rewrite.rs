@@ -196,7 +196,7 @@ impl Shared {
     fn remove_waiting(&self, log: &Log, number: u64) -> Result<(), Fault> {
         for ext in [Ext::Log, Ext::Index, Ext::Hashes] {
             let path = rewrite_path(&log.dir, number, ext);
-            if self.disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+            if self.disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
                 self.disk.remove_file(&path).map_err(Fault::io(&path, "remove"))?;
             }
         }

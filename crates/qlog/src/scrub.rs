@@ -102,7 +102,7 @@ impl Scrub {
             match open.scan.step() {
                 Ok(Step::Record(..)) => {}
                 Ok(Step::End) if at == open.len => break None,
-                Ok(Step::End) => break Some((at, "zeros where records were".to_owned())),
+                Ok(Step::End) => break Some((at, "records were replaced by zeros".to_owned())),
                 Ok(Step::Bad(error)) => break Some((at, error.to_string())),
                 Err(error) => break Some((at, format!("cannot be read: {error}"))),
             }
@@ -154,7 +154,7 @@ impl Scrub {
         read_exact_at(&*handle, &mut head, 0).map_err(unreadable)?;
         match FileHeader::decode(&head) {
             Ok(header) if header.number == file.number && header.first_seq == file.first_seq => {}
-            Ok(_) => return Err((0, "the header is not the one of this file".to_owned())),
+            Ok(_) => return Err((0, "the header belongs to another file".to_owned())),
             Err(error) => return Err((0, error.to_string())),
         }
         let scan = FileScan::new(handle.clone(), HEADER_LEN as u64, len, CHUNK_MERGE);

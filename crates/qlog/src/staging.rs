@@ -36,7 +36,7 @@ impl Qlog {
         let mut links = Links { shared: &self.shared, into, made: Vec::new() };
         for name in [LANES, SHARDS] {
             let path = self.shared.options.dir.join(name);
-            if self.shared.disk.exists(&path).map_err(Fault::io(&path, "look for"))? {
+            if self.shared.disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
                 links.link(&path, name.to_owned(), None)?;
             }
         }
@@ -64,7 +64,7 @@ impl Links<'_> {
         let path = self.shared.options.dir.join(RECLAIMED);
         let leaves_out =
             |tail: &LogTail| tail.retired || !tail.doomed.is_empty() || !tail.rewriting.is_empty();
-        let there = self.shared.disk.exists(&path).map_err(Fault::io(&path, "look for"))?;
+        let there = self.shared.disk.exists(&path).map_err(Fault::io(&path, "check for"))?;
         if there || point.logs.iter().any(leaves_out) {
             self.made.push(Linked { name: RECLAIMED.to_owned(), path, len: 0 });
         }
@@ -92,7 +92,7 @@ impl Links<'_> {
             let mut both = true;
             for ext in sides {
                 let path = file_path(&log.dir, number, ext);
-                both &= self.shared.disk.exists(&path).map_err(Fault::io(&path, "look for"))?;
+                both &= self.shared.disk.exists(&path).map_err(Fault::io(&path, "check for"))?;
             }
             if both {
                 for ext in sides {

@@ -122,5 +122,5 @@ fn a_head_that_is_not_the_indexed_one_is_damage() {
     bytes[at] ^= 1;
     sim.set_contents(&path, &bytes);
     let found = qlog.retained_bytes(LOG, P, Offset(0)..Offset(9));
-    assert!(found.unwrap_err().to_string().contains("not the record its index names"));
+    assert!(found.unwrap_err().to_string().contains("the record does not match its index"));
 }

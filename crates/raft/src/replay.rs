@@ -30,7 +30,7 @@ pub fn replay(recovery: Recovery, apply: OnEntry<'_>) -> Result<Cut, ReplayError
             return apply(index, term, None);
         }
         let entry = Entry::decode(&recovered.bytes)
-            .map_err(|error| format!("entry {index} does not decode: {error}"))?;
+            .map_err(|error| format!("entry {index} cannot be decoded: {error}"))?;
         check_messages(&entry, &recovered)
             .map_err(|append| format!("entry {index} has no message record for {append}"))?;
         apply(index, term, Some(&entry))
@@ -82,7 +82,7 @@ pub fn examine(recovery: Recovery) -> Result<Examined, ReplayError> {
         let index = recovered.index;
         last_term = Some(recovered.term);
         let stored = StoredEntry::read(&recovered.bytes)
-            .map_err(|error| format!("entry {index} does not decode: {error}"))?;
+            .map_err(|error| format!("entry {index} cannot be decoded: {error}"))?;
         let StoredEntry::Planned(entry) = stored else { return Ok(()) };
         made.extend(entry.effects.iter().filter_map(|effect| match effect {
             Effect::PartitionCreate(create) => {

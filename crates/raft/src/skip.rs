@@ -94,7 +94,7 @@ impl Skips {
     /// The directory cannot be looked at.
     pub fn is_due(&self, disk: &dyn Disk, data: &Path) -> Result<bool, FilesError> {
         let journal = data.join(DIR).join(JOURNAL);
-        let is_begun = disk.exists(&journal).map_err(FilesError::io(&journal, "look for"))?;
+        let is_begun = disk.exists(&journal).map_err(FilesError::io(&journal, "check for"))?;
         Ok(is_begun || !self.named.is_empty())
     }
 
@@ -119,11 +119,11 @@ impl Skips {
         for skip in &self.named {
             if skip.index > last {
                 tracing::info!(
-                    "QUEEN_RAFT_APPLY_SKIP={skip}: the logs do not reach it: nothing to do"
+                    "QUEEN_RAFT_APPLY_SKIP={skip}: the logs end before this entry: nothing to do"
                 );
             } else if let Some(entry) = planned(skip, qlog)? {
                 if skip.index <= applied {
-                    return Err(stays(skip, "this node has carried it out".to_owned()));
+                    return Err(stays(skip, "this node has already applied it".to_owned()));
                 }
                 due.push((skip, entry));
             }
@@ -165,14 +165,14 @@ impl Skips {
                     return Err(stays(
                         first,
                         format!(
-                            "entry {index} behind it was planned by a node that had carried it out: replace this node instead"
+                            "the later entry {index} was planned by a node that had applied it: replace this node instead"
                         ),
                     ));
                 }
                 let kept = if is_due { SKIPPED_BYTES.to_vec() } else { entry.bytes };
                 bytes += kept.len();
                 if bytes > BEHIND_MAX {
-                    return Err(stays(first, "too much stands behind it".to_owned()));
+                    return Err(stays(first, "too much data follows it".to_owned()));
                 }
                 journal.entries.push(Kept { index, term, bytes: kept });
             }
@@ -207,14 +207,14 @@ fn planned(skip: &Skip, qlog: &Qlog) -> Result<Option<StoredEntry>, SkipError> {
     };
     let Some(entry) = found else { return Ok(None) };
     if is_membership(&entry.bytes) {
-        return Err(stays(skip, "it is a change of the members".to_owned()));
+        return Err(stays(skip, "it is a membership change".to_owned()));
     }
     if is_own(&entry.bytes) {
         return Ok(None);
     }
     let found = digest(&entry.bytes);
     if skip.digest.as_ref().is_some_and(|digest| *digest != found) {
-        return Err(stays(skip, format!("the entry there has the digest {found}")));
+        return Err(stays(skip, format!("the entry at that index has the digest {found}")));
     }
     Ok(Some(entry))
 }
@@ -243,7 +243,7 @@ fn write(files: &Files, qlog: &Qlog, journal: Journal) -> Result<(), SkipError> 
             index = skipped.index,
             digest = skipped.digest,
             held = held.get(&skipped.index).map_or("unknown", String::as_str),
-            "an entry was left out by QUEEN_RAFT_APPLY_SKIP and is REPLACED by a skip marker: none of its effects is applied"
+            "an entry is listed in QUEEN_RAFT_APPLY_SKIP and is REPLACED by a skip marker: none of its effects is applied"
         );
         all.retain(|known| known.index != skipped.index);
         all.push(skipped);

@@ -51,13 +51,13 @@ pub struct FrameRef<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// A length points past the end, or the body is smaller than its fixed fields.
-    #[error("a frame is cut short")]
+    #[error("a frame is truncated")]
     Short,
     /// A flag that no writer sets.
     #[error("unknown frame flags {0:#04x}")]
     Flags(u8),
     /// A text is not UTF-8.
-    #[error("a text in a frame is not UTF-8")]
+    #[error("a string in a frame is not UTF-8")]
     Text,
 }
 

@@ -32,7 +32,7 @@ pub struct FileHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// Fewer than 32 bytes.
-    #[error("the header is cut short")]
+    #[error("the header is truncated")]
     Short,
     /// Another magic: not a log file, or of another format version.
     #[error("the magic is not QNQLOG1")]

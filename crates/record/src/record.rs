@@ -86,7 +86,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The bytes end before the record does.
-    #[error("the record is cut short")]
+    #[error("the record is truncated")]
     Short,
     /// Len is outside of 45 bytes to 256 MiB.
     #[error("length {0} is out of range")]

@@ -22,16 +22,16 @@ pub const SIDE_HEADER_LEN: usize = 48;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SideError {
     /// Too short, or its length does not fit its record count.
-    #[error("cut short")]
+    #[error("truncated")]
     Short,
     /// Another magic or record length.
-    #[error("not this kind of file")]
+    #[error("wrong file type")]
     Magic,
     /// The header's or the records' checksum does not match.
     #[error("the checksum does not match")]
     Checksum,
     /// It belongs to another file, or to the file at another length.
-    #[error("made for another file or length")]
+    #[error("built for a different file or length")]
     Stale,
     /// Records are not in ascending order.
     #[error("records are out of order")]

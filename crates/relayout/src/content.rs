@@ -130,11 +130,11 @@ impl Content {
             if !is_whole {
                 let name = state.partition_name(row);
                 let has = tally.map_or_else(
-                    || "none of them is there".to_owned(),
-                    |tally| format!("those from {} to {} are there", tally.first, tally.next),
+                    || "none were found".to_owned(),
+                    |tally| format!("only {} to {} were found", tally.first, tally.next),
                 );
                 let what = format!(
-                    "partition {name:?} ({id}) should have the messages from offset {start} to {next}, and {has}"
+                    "partition {name:?} ({id}) should have the messages from offset {start} to {next}, but {has}"
                 );
                 return Some((log, what));
             }
@@ -154,12 +154,12 @@ impl Content {
             return Ok(Some(format!("it ends with entry {there}, not {applied}")));
         }
         if other.opened.cut.bytes > 0 {
-            return Ok(Some("a start would cut something from it".to_owned()));
+            return Ok(Some("startup would truncate it".to_owned()));
         }
         let digests = self.digest().into_iter().zip(other.digest());
         let table = Keyspace::ALL.into_iter().zip(digests).find(|(_, (here, there))| here != there);
         if let Some((keyspace, _)) = table {
-            return Ok(Some(format!("its rows of {} are others", keyspace.name())));
+            return Ok(Some(format!("its rows in {} differ", keyspace.name())));
         }
         let (found, dead) = other.tally(progress, &mut |_| Ok(()))?;
         if dead > 0 {

@@ -20,7 +20,8 @@ pub enum RelayoutError {
     },
     /// The old directory is a member's: what its log holds above the checkpoint the other members decide.
     #[error(
-        "{} is a member's of a cluster: take the node out of the members, start it empty with another QUEEN_QLOG_SHARDS, and add it again",
+        "{} belongs to a cluster member: remove the node from the cluster, start it empty with the new \
+         QUEEN_QLOG_SHARDS, and add it again",
         dir.display()
     )]
     Member {
@@ -32,7 +33,7 @@ pub enum RelayoutError {
     Damaged(ReadError),
     /// The old directory lacks messages that its store knows.
     #[error(
-        "{}: {what}: a directory with holes is not rewritten; restore a backup, or see what `queen doctor` says of it",
+        "{}: {what}: a directory with missing messages is not rewritten; restore a backup, or run `queen doctor` for details",
         dir.display()
     )]
     Missing {
@@ -42,11 +43,11 @@ pub enum RelayoutError {
         what: String,
     },
     /// Lanes or shards are outside of what is allowed.
-    #[error("lanes are 1 to 64 and shards 0 to 4096")]
+    #[error("lanes must be 1 to 64, and shards 0 to 4096")]
     Layout,
     /// The new name is taken by something else.
     #[error(
-        "{} is not empty, and {what}: name another directory, or move this one away first",
+        "{} is not empty, and {what}: choose another directory, or move this one away first",
         dir.display()
     )]
     Taken {
@@ -57,7 +58,7 @@ pub enum RelayoutError {
     },
     /// The volume is too full.
     #[error(
-        "{} needs {needed} bytes, and its volume has {available} left: free some, or name a directory on another volume",
+        "{} needs {needed} bytes, but its volume has {available} free: free disk space, or choose a directory on another volume",
         dir.display()
     )]
     NoRoom {
@@ -69,7 +70,7 @@ pub enum RelayoutError {
         available: u64,
     },
     /// The operating system refused.
-    #[error("{operation} {}: {source}; run the same command again when that is settled", path.display())]
+    #[error("{operation} {}: {source}; fix the cause and run the same command again", path.display())]
     Io {
         /// File or directory.
         path: PathBuf,
@@ -79,19 +80,19 @@ pub enum RelayoutError {
         source: io::Error,
     },
     /// The new logs could not be written.
-    #[error("{0}; run the same command again when that is settled")]
+    #[error("{0}; fix the cause and run the same command again")]
     Logs(#[from] Fault),
     /// The new store could not be written.
-    #[error("{0}; run the same command again when that is settled")]
+    #[error("{0}; fix the cause and run the same command again")]
     Store(#[from] StoreError),
     /// A node was started on the old directory while it was read.
-    #[error("a node was started on {} meanwhile: stop it, and run the same command again", dir.display())]
+    #[error("a node was started on {} during the relayout: stop it, and run the same command again", dir.display())]
     Started {
         /// The old directory.
         dir: PathBuf,
     },
     /// It failed, and what was begun could not be removed; the next run removes it.
-    #[error("{first} (what was begun is left: {second})")]
+    #[error("{first} (the partial copy could not be removed: {second})")]
     Left {
         /// Why it failed.
         first: Box<Self>,
@@ -99,7 +100,7 @@ pub enum RelayoutError {
         second: Box<Self>,
     },
     /// What was written is not what it should be.
-    #[error("the new directory does not hold what the old one does: {what}; it is left in {}", dir.display())]
+    #[error("the new directory does not match the old one: {what}; it was kept in {}", dir.display())]
     Differs {
         /// Where it is.
         dir: PathBuf,

@@ -182,7 +182,7 @@ impl<'d> Lock<'d> {
 
     fn is_there(disk: &dyn Disk, dir: &Path) -> Result<bool, RelayoutError> {
         let path = dir.join("queen.lock");
-        disk.exists(&path).map_err(RelayoutError::io(&path, "look for"))
+        disk.exists(&path).map_err(RelayoutError::io(&path, "check for"))
     }
 
     /// Fails when it is there now and was not: a node has been at work.
@@ -210,9 +210,9 @@ fn adopt(
     let taken = |what: String| RelayoutError::Taken { dir: dir.to_path_buf(), what };
     let target = Target { dir: dir.to_path_buf(), ..job.from.clone() };
     let new = Content::open(disk, &target);
-    let new = new.map_err(|error| taken(format!("is no data directory that starts ({error})")))?;
+    let new = new.map_err(|error| taken(format!("is not a usable data directory ({error})")))?;
     if new.layout() != layout {
-        return Err(taken("holds another layout than is asked for".to_owned()));
+        return Err(taken("has a different layout than requested".to_owned()));
     }
     if new.opened.fresh {
         return Err(taken("has no store".to_owned()));
@@ -227,7 +227,7 @@ fn adopt(
         other => other,
     });
     if let Some(what) = compared? {
-        return Err(taken(format!("does not hold what {} does: {what}", job.from.dir.display())));
+        return Err(taken(format!("does not match {}: {what}", job.from.dir.display())));
     }
     let doctor = verdict(disk, &target, progress)?;
     place.adopt(dir)?;
@@ -253,7 +253,7 @@ fn verdict(
     let worst = report.findings.iter().min_by_key(|finding| finding.severity);
     let what = worst.map_or_else(String::new, |finding| {
         let byte = finding.offset.map(|at| format!(" at byte {at}")).unwrap_or_default();
-        format!("the doctor says of {}{byte}: {}", finding.file.display(), finding.what)
+        format!("the doctor found a problem in {}{byte}: {}", finding.file.display(), finding.what)
     });
     Err(RelayoutError::Differs { dir: dir.clone(), what })
 }

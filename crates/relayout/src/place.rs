@@ -49,7 +49,7 @@ impl<'d> Place<'d> {
         }
         if !self.is_empty(self.to)? {
             // Only the directory that grows is ever marked.
-            let what = format!("has a file {MARK} that no run of this leaves in it");
+            let what = format!("contains an unexpected file {MARK}");
             return Err(RelayoutError::Taken { dir: self.to.to_path_buf(), what });
         }
         self.clear()?;
@@ -57,21 +57,21 @@ impl<'d> Place<'d> {
     }
 
     fn is_empty(&self, dir: &Path) -> Result<bool, RelayoutError> {
-        let there = self.disk.exists(dir).map_err(RelayoutError::io(dir, "look for"))?;
+        let there = self.disk.exists(dir).map_err(RelayoutError::io(dir, "check for"))?;
         let names = if there { self.disk.list(dir) } else { Ok(Vec::new()) };
         Ok(names.map_err(RelayoutError::io(dir, "list"))?.is_empty())
     }
 
     fn is_marked(&self, dir: &Path) -> Result<bool, RelayoutError> {
         let mark = dir.join(MARK);
-        self.disk.exists(&mark).map_err(RelayoutError::io(&mark, "look for"))
+        self.disk.exists(&mark).map_err(RelayoutError::io(&mark, "check for"))
     }
 
     /// Removes the growing directory of a run that failed.
     pub(crate) fn remove(&self) -> Result<(), RelayoutError> {
         self.clear()?;
         let dir = &self.partial;
-        if self.disk.exists(dir).map_err(RelayoutError::io(dir, "look for"))? {
+        if self.disk.exists(dir).map_err(RelayoutError::io(dir, "check for"))? {
             self.disk.remove_dir(dir).map_err(RelayoutError::io(dir, "remove"))?;
         }
         Ok(())

@@ -345,7 +345,7 @@ fn a_name_that_is_taken_stays_as_it_is() {
     let made = disk.fingerprint();
     let again = run(&disk, &job_for(Shards::Count(2))).unwrap();
     assert_eq!((again.outcome, disk.fingerprint()), (Outcome::WasThere, made));
-    assert!(refused(&disk, &job_for(Shards::Count(3))).contains("another layout"));
+    assert!(refused(&disk, &job_for(Shards::Count(3))).contains("a different layout"));
     // The old directory goes on: the result is out of date.
     let bare = open(&disk, &directory.setup).unwrap();
     let applied = bare.opened.state.applied().0;
@@ -363,7 +363,7 @@ fn a_name_that_is_taken_stays_as_it_is() {
     client.settle(&mut node).unwrap();
     drop(node);
     let text = refused(&disk, &job_for(Shards::Count(2)));
-    assert!(text.contains("does not hold what /data does"), "{text}");
+    assert!(text.contains("does not match /data"), "{text}");
     // A mark says that nothing in there counts.
     let disk = disk_of(&directory);
     disk.set_contents(&Path::new(PARTIAL).join(MARK), b"");

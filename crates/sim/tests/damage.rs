@@ -145,6 +145,6 @@ fn what_reclaim_recorded_and_had_not_done_is_no_finding() {
     };
     let report = examine(&image, &target, &Progress::new()).unwrap();
     assert!(report.starts() && report.is_clean(), "{:?}", report.findings);
-    let given_back = |finding: &Finding| finding.what.contains("given back");
+    let given_back = |finding: &Finding| finding.what.contains("already reclaimed");
     assert!(report.findings.iter().any(given_back), "{:?}", report.findings);
 }

@@ -121,8 +121,8 @@ impl State {
             Effect::CatalogueSet { version } => {
                 if *version > self.reads {
                     return Err(format!(
-                        "the cluster writes effect catalogue version {version} from here on, and this build reads {}: start \
-                         the version that the others run, never an older one",
+                        "the cluster now writes effect catalogue version {version}, but this build reads {}: \
+                         start the version that the other nodes run, never an older one",
                         self.reads
                     ));
                 }
@@ -178,7 +178,7 @@ impl State {
         let names = self.names.get_mut(&tenant);
         let number = names
             .and_then(|names| names.remove(name))
-            .ok_or_else(|| format!("queue {name} is not there"))?;
+            .ok_or_else(|| format!("queue {name} does not exist"))?;
         self.touch(&RowKey::Queue(number));
         if let Some(queue) = self.queue_mut(number) {
             queue.deleted = true;
@@ -207,12 +207,14 @@ impl State {
         metadata: bool,
     ) -> Result<(), String> {
         let number = self.live_queue(tenant, queue)?;
-        let owner = self.queue_mut(number).ok_or("the queue is not there")?;
-        let id =
-            owner.group_names.remove(group).ok_or_else(|| format!("group {group} is not there"))?;
+        let owner = self.queue_mut(number).ok_or("the queue does not exist")?;
+        let id = owner
+            .group_names
+            .remove(group)
+            .ok_or_else(|| format!("group {group} does not exist"))?;
         self.touch(&RowKey::Group(number, id));
-        let owner = self.queue_mut(number).ok_or("the queue is not there")?;
-        let row = owner.groups.get_mut(&id).ok_or("the group is not there")?;
+        let owner = self.queue_mut(number).ok_or("the queue does not exist")?;
+        let row = owner.groups.get_mut(&id).ok_or("the group does not exist")?;
         row.sweep_from = Some(0);
         let subscription = if metadata { None } else { row.subscription.take() };
         self.garbage.insert((number, Some(id)));
@@ -225,7 +227,7 @@ impl State {
     fn create_partition(&mut self, create: &PartitionCreate) -> Result<(), String> {
         let queue = self.live_queue(create.tenant, &create.queue)?;
         if create.id != self.next_partition() {
-            return Err(format!("partition {} is made out of order", create.id));
+            return Err(format!("partition {} is created out of order", create.id));
         }
         self.touch(&RowKey::Partition(create.id));
         self.scalars.next_partition += 1;
@@ -252,9 +254,13 @@ impl State {
     fn append(&mut self, append: &Append) -> Result<(), String> {
         self.touch(&RowKey::Partition(append.id));
         let retained = i64::from(append.retained());
-        let row = self.partitions.get_mut(append.id).ok_or("the partition is not there")?;
+        let row = self.partitions.get_mut(append.id).ok_or("the partition does not exist")?;
         if append.base != row.next_offset() {
-            return Err(format!("append at {} where {} is due", append.base, row.next_offset()));
+            return Err(format!(
+                "append at {} where {} was expected",
+                append.base,
+                row.next_offset()
+            ));
         }
         if append.created <= row.last_created {
             return Err(format!("append at {} is not after {}", append.created, row.last_created));
@@ -282,7 +288,7 @@ impl State {
     }
 
     fn set_cursor(&mut self, set: &CursorSet) -> Result<(), String> {
-        let queue = self.partitions.get(set.id).ok_or("the partition is not there")?.queue;
+        let queue = self.partitions.get(set.id).ok_or("the partition does not exist")?.queue;
         let group = self.group_number(queue, &set.group)?;
         let cursor = Cursor::from_effect(group, set);
         self.stuck.remove(&(set.id, group));
@@ -293,7 +299,7 @@ impl State {
         });
         let before = if inline {
             self.touch(&RowKey::Partition(set.id));
-            let row = self.partitions.get_mut(set.id).ok_or("the partition is not there")?;
+            let row = self.partitions.get_mut(set.id).ok_or("the partition does not exist")?;
             row.cursor.replace(cursor)
         } else {
             self.touch(&RowKey::Cursor(set.id, group));
@@ -312,9 +318,9 @@ impl State {
     }
 
     fn delete_cursor(&mut self, id: PartitionId, group: &str) -> Result<(), String> {
-        let queue = self.partitions.get(id).ok_or("the partition is not there")?.queue;
-        let owner = self.queue_by_number(queue).ok_or("the queue is not there")?;
-        let number = owner.group(group).ok_or("the group is not there")?.number;
+        let queue = self.partitions.get(id).ok_or("the partition does not exist")?.queue;
+        let owner = self.queue_by_number(queue).ok_or("the queue does not exist")?;
+        let number = owner.group(group).ok_or("the group does not exist")?.number;
         self.drop_cursor(id, number);
         Ok(())
     }
@@ -350,7 +356,7 @@ impl State {
 
     fn file_dead_letter(&mut self, letter: &DlqInsert) -> Result<(), String> {
         let queue =
-            self.partitions.get(letter.partition).ok_or("the partition is not there")?.queue;
+            self.partitions.get(letter.partition).ok_or("the partition does not exist")?.queue;
         let group = self.group_number(queue, &letter.group)?;
         self.touch(&RowKey::Dead(letter.partition, letter.id));
         self.loaded_letter_bytes += letter.payload.len() as u64;
@@ -363,7 +369,7 @@ impl State {
     fn remove_dead_letter(&mut self, tenant: Tenant, queue: &str, id: Uuid) -> Result<(), String> {
         let number = self.live_queue(tenant, queue)?;
         let row = self.queue_by_number(number).and_then(|queue| queue.dead_letter(id));
-        let row = row.ok_or_else(|| format!("dead letter {id} is not there"))?;
+        let row = row.ok_or_else(|| format!("dead letter {id} does not exist"))?;
         let (failed, partition) = (row.letter.failed, row.letter.partition);
         self.touch(&RowKey::Dead(partition, id));
         if let Some(queue) = self.queue_mut(number) {
@@ -373,7 +379,7 @@ impl State {
     }
 
     fn remove_partition(&mut self, id: PartitionId) -> Result<(), String> {
-        let queue = self.partitions.get(id).ok_or("the partition is not there")?.queue;
+        let queue = self.partitions.get(id).ok_or("the partition does not exist")?.queue;
         let groups: Vec<GroupNumber> =
             self.queue_by_number(queue).map_or(Vec::new(), |q| q.groups.keys().copied().collect());
         for group in groups {
@@ -383,7 +389,7 @@ impl State {
         self.drop_query_state(id);
         self.drop_addresses_below(id, Offset(u64::MAX));
         self.touch(&RowKey::Partition(id));
-        let row = self.partitions.get(id).ok_or("the partition is not there")?;
+        let row = self.partitions.get(id).ok_or("the partition does not exist")?;
         let name = self.partition_name(row).to_owned();
         let retained = row.retained_bytes;
         if let Some(queue) = self.queue_mut(queue) {
@@ -473,20 +479,21 @@ impl State {
     }
 
     fn live_queue(&self, tenant: Tenant, name: &str) -> Result<QueueNumber, String> {
-        let queue = self.queue(tenant, name).ok_or_else(|| format!("queue {name} is not there"))?;
+        let queue =
+            self.queue(tenant, name).ok_or_else(|| format!("queue {name} does not exist"))?;
         Ok(queue.number)
     }
 
     /// The number of the group of this name, made without subscription when it is new.
     fn group_number(&mut self, queue: QueueNumber, name: &str) -> Result<GroupNumber, String> {
-        let owner = self.queue_by_number(queue).ok_or("the queue is not there")?;
+        let owner = self.queue_by_number(queue).ok_or("the queue does not exist")?;
         if let Some(group) = owner.group(name) {
             return Ok(group.number);
         }
         let number = owner.next_group();
         self.touch(&RowKey::Queue(queue));
         self.touch(&RowKey::Group(queue, number));
-        self.queue_mut(queue).ok_or("the queue is not there")?.group_or_new(name);
+        self.queue_mut(queue).ok_or("the queue does not exist")?.group_or_new(name);
         Ok(number)
     }
 }

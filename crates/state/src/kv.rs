@@ -520,7 +520,7 @@ impl State {
     ) -> Result<(), String> {
         let name = self.kv.name(tenant, namespace, key);
         let name =
-            name.ok_or_else(|| format!("key {key} of namespace {namespace} is not there"))?;
+            name.ok_or_else(|| format!("key {key} of namespace {namespace} does not exist"))?;
         self.touch(&RowKey::Keyed(Keyed::Kv, name.clone()));
         self.kv.remove(&name);
         Ok(())

@@ -79,7 +79,8 @@ pub struct QueryView<'a> {
 
 impl<'a> QueryView<'a> {
     fn of(row: KvView<'a>) -> Result<Self, RowError> {
-        let id = Uuid::parse(row.key()).ok_or_else(|| RowError("the key is no id".to_owned()))?;
+        let id = Uuid::parse(row.key())
+            .ok_or_else(|| RowError("the key is not a valid id".to_owned()))?;
         let mut take = TakeRow::versioned(row.value())?;
         let query = Self {
             id,
@@ -250,10 +251,10 @@ impl State {
 
     pub(crate) fn put_query_state(&mut self, put: &QueryStatePut) -> Result<(), String> {
         let query =
-            self.query(put.query).ok_or_else(|| format!("query {} is not there", put.query))?;
+            self.query(put.query).ok_or_else(|| format!("query {} does not exist", put.query))?;
         let generation = query.generation;
         if self.partitions.get(put.partition).is_none() {
-            return Err(format!("partition {} is not there", put.partition));
+            return Err(format!("partition {} does not exist", put.partition));
         }
         let row = KvPut {
             tenant: NOBODY,
@@ -278,7 +279,7 @@ impl State {
         partition: PartitionId,
         key: &str,
     ) -> Result<(), String> {
-        let found = self.query(query).ok_or_else(|| format!("query {query} is not there"))?;
+        let found = self.query(query).ok_or_else(|| format!("query {query} does not exist"))?;
         let space = space(partition, query, found.generation);
         self.drop_state_row(&space, key);
         Ok(())

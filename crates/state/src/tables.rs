@@ -580,5 +580,5 @@ fn nonzero(number: u32) -> Result<NonZeroU32, RowError> {
 }
 
 fn missing(what: &str, number: u64) -> RowError {
-    RowError(format!("the row belongs to {what} {number}, which is not there"))
+    RowError(format!("the row belongs to {what} {number}, which does not exist"))
 }

@@ -85,7 +85,7 @@ fn row_of(timer: &TimerSet) -> Result<KvPut, String> {
     let mut value = vec![flags];
     value.extend_from_slice(&timer.id.0);
     for text in [&*timer.partition, &timer.transaction_id, producer.unwrap_or_default()] {
-        let len = u16::try_from(text.len()).map_err(|_| "a text of a timer is too long")?;
+        let len = u16::try_from(text.len()).map_err(|_| "a timer field is too long")?;
         value.extend_from_slice(&len.to_le_bytes());
         value.extend_from_slice(text.as_bytes());
     }
@@ -151,7 +151,7 @@ impl State {
         key: &str,
     ) -> Result<(), String> {
         let name = self.timers.name(tenant, queue, key);
-        let name = name.ok_or_else(|| format!("timer {key} of queue {queue} is not there"))?;
+        let name = name.ok_or_else(|| format!("timer {key} of queue {queue} does not exist"))?;
         self.touch(&RowKey::Keyed(Keyed::Timers, name.clone()));
         self.timers.remove(&name);
         Ok(())

@@ -14,7 +14,7 @@ pub(crate) fn prepare(disk: &dyn Disk, directory: &Path) -> Result<(), StoreErro
     make_directory(disk, directory)?;
     let making = directory.join(MAKING);
     let fault = |operation| StoreError::fault(&making, operation);
-    if disk.exists(&making).map_err(fault("look for"))? {
+    if disk.exists(&making).map_err(fault("check for"))? {
         for entry in disk.list(&making).map_err(fault("list"))? {
             disk.remove_file(&making.join(entry.name)).map_err(fault("clear"))?;
         }

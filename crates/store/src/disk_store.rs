@@ -63,7 +63,7 @@ impl DiskStore {
     fn read(&self) -> Result<(Image, bool), StoreError> {
         let path = self.path();
         let fault = |operation| StoreError::fault(&path, operation);
-        if !self.disk.exists(&path).map_err(fault("look for"))? {
+        if !self.disk.exists(&path).map_err(fault("check for"))? {
             let image = Image { rows: Rows::new(), sums: Sums::new() };
             self.replace(&image)?;
             return Ok((image, true));
@@ -73,7 +73,7 @@ impl DiskStore {
         let mut bytes = vec![0; len];
         let count = file.read_at(&mut bytes, 0).map_err(fault("read"))?;
         bytes.truncate(count);
-        let damaged = || StoreError::damage(&path, "is not a whole image");
+        let damaged = || StoreError::damage(&path, "is not a complete image");
         let (body, checksum) = bytes.split_last_chunk::<8>().ok_or_else(damaged)?;
         if xxh3_64(body) != u64::from_le_bytes(*checksum) {
             return Err(damaged());

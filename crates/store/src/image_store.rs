@@ -28,7 +28,7 @@ impl ImageStore {
         prepare(&*disk, directory)?;
         let lock = directory.join("lock.mdb");
         let fault = |operation| StoreError::fault(&lock, operation);
-        let there = disk.exists(&lock).map_err(fault("look for"))?;
+        let there = disk.exists(&lock).map_err(fault("check for"))?;
         let mode = if there { OpenMode::Write } else { OpenMode::CreateNew };
         disk.open(&lock, mode).map_err(fault("open"))?;
         Ok(Self { disk, path: directory.join("data.mdb") })
@@ -43,7 +43,7 @@ impl ImageStore {
 impl Checkpoint for ImageStore {
     fn load(&mut self, row: OnRow<'_>) -> Result<Loaded, StoreError> {
         let fault = |operation| StoreError::fault(&self.path, operation);
-        if !self.disk.exists(&self.path).map_err(fault("look for"))? {
+        if !self.disk.exists(&self.path).map_err(fault("check for"))? {
             return Ok(Loaded { rows: 0, fresh: true });
         }
         let file = self.disk.open(&self.path, OpenMode::Read).map_err(fault("open"))?;

@@ -130,7 +130,7 @@ impl LmdbStore {
             return Ok((Arc::clone(file), false));
         }
         let fault = |operation| StoreError::fault(&self.file_path, operation);
-        let fresh = !RealDisk.exists(&self.file_path).map_err(fault("look for"))?;
+        let fresh = !RealDisk.exists(&self.file_path).map_err(fault("check for"))?;
         if fresh {
             self.make()?;
         }
@@ -196,7 +196,7 @@ impl LmdbStore {
         if needed > self.options.map_bytes && !self.tuning.is_map_fixed {
             let map_bytes = needed.max(self.options.map_bytes.saturating_mul(2));
             env.set_map_bytes(map_bytes).map_err(failed)?;
-            tracing::info!(bytes = map_bytes, "checkpoint map grown");
+            tracing::info!(bytes = map_bytes, "checkpoint map enlarged");
             self.options.map_bytes = map_bytes;
         }
         Ok(self.env.insert(env))
@@ -323,8 +323,8 @@ impl Checkpoint for LmdbStore {
         let reader = Writer::begin(path, txn, seals)?;
         for row in &rows {
             if !is_same(row, reader.value(row.keyspace, &row.key)?) {
-                let reason = "has a row that differs from the one in memory, so one of the two is \
-                              damaged; a start verifies the file and makes memory from it";
+                let reason = "has a row that differs from the one in memory, so one of the two is damaged; restart the node to \
+                 verify the file and reload it";
                 let table = row.keyspace.into();
                 return Err(StoreError::row_damage(path, table, &row.key, reason.to_owned()));
             }
@@ -372,7 +372,7 @@ fn lmdb_error(
             reason: format!("has a page that LMDB refuses: {text}"),
         },
         LmdbError::MapFull => {
-            let source = std::io::Error::other("a transaction outgrew the map made for it");
+            let source = std::io::Error::other("a transaction exceeded the LMDB map size");
             StoreError::Fault { path, operation, source }
         }
         LmdbError::System(source) => StoreError::Fault { path, operation, source },

@@ -21,7 +21,7 @@ pub fn start(settings: &Settings) -> anyhow::Result<()> {
     let builder =
         fmt().with_env_filter(filter).with_ansi(false).with_writer(Lines(|| queue::Writer));
     let started = if settings.log_json { builder.json().try_init() } else { builder.try_init() };
-    started.map_err(|error| anyhow::anyhow!("logging does not start: {error}"))
+    started.map_err(|error| anyhow::anyhow!("cannot initialize logging: {error}"))
 }
 
 /// The consensus library tells of every vote and every heartbeat; what an operator needs of that the node says itself.

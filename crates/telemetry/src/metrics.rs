@@ -37,7 +37,7 @@ const SERVED: [(&str, &str); 7] = [
     ("queen_process_pop_messages_total", "Messages popped through this process"),
     ("queen_process_ack_requests_total", "Ack requests served by this process"),
     ("queen_process_ack_messages_total", "Acknowledgments served by this process"),
-    ("queen_ephemeral_forwarded_total", "Calls about ephemeral queues handed on to the leader"),
+    ("queen_ephemeral_forwarded_total", "Ephemeral queue requests forwarded to the leader"),
 ];
 
 impl NodeMetrics {
@@ -57,14 +57,10 @@ impl NodeMetrics {
         let loop_lag = gauge(
             "queen_event_loop_lag_avg_milliseconds",
             Unit::Milliseconds,
-            "How late timers of the serving threads were on average since the start",
+            "Average timer delay on the HTTP threads since startup",
         );
         let name = "queen_malloc_bytes";
-        recorder.describe_gauge(
-            name.into(),
-            Some(Unit::Bytes),
-            "Memory of the allocator by kind".into(),
-        );
+        recorder.describe_gauge(name.into(), Some(Unit::Bytes), "Allocator memory by kind".into());
         let heap = ["in_use", "free", "mapped"].map(|kind| {
             let key = Key::from_parts(name, vec![Label::new("kind", kind)]);
             recorder.register_gauge(&key, &METADATA)
@@ -74,7 +70,7 @@ impl NodeMetrics {
             recorder.describe_counter(
                 name.into(),
                 None,
-                "Calls handed on to the leader by kind".into(),
+                "Requests forwarded to the leader by kind".into(),
             );
             let key = Key::from_parts(name, vec![Label::new("kind", kind)]);
             recorder.register_counter(&key, &METADATA)

@@ -132,7 +132,7 @@ impl Sampler {
         };
         let kept = tokio::task::spawn_blocking(add).await;
         if let Ok(Err(error)) = kept {
-            warn!("a row of this node's history is not kept: {error}");
+            warn!("cannot save node metrics history: {error}");
         }
     }
 }

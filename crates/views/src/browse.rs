@@ -74,7 +74,7 @@ pub fn messages(views: &Views, query: &MessageQuery) -> Result<Limited<MessagePa
     }
     let Some((places, mut unread, has_more)) = found else {
         let named = if query.queue.is_some() { "a partition" } else { "a queue or a partition" };
-        let text = format!("too many partitions would have to be looked into: name {named}");
+        let text = format!("the query would scan too many partitions: specify {named}");
         return Err(Refusal::BadRequest(text).into());
     };
     let Limited { value: rows, truncated } = rows(views, &targets, &places, query, &mut unread)?;

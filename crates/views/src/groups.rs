@@ -188,7 +188,8 @@ pub fn positions_in(
             if bytes > POSITIONS_BYTES_MAX {
                 let asked = positions.len();
                 let text = format!(
-                    "entries: the answer would be larger than {POSITIONS_BYTES_MAX} bytes: ask for fewer than {asked} entries at a time"
+                    "entries: the response would be larger than {POSITIONS_BYTES_MAX} bytes: request fewer than \
+                     {asked} entries at a time"
                 );
                 return Err(Refusal::BadRequest(text).into());
             }
@@ -228,7 +229,8 @@ pub fn positions(views: &Views, tenant: Tenant, group: &str) -> Result<Vec<Posit
         });
         if positions.len() > POSITIONS_MAX || bytes > POSITIONS_BYTES_MAX {
             let text = format!(
-                "group {group} has more than {POSITIONS_MAX} positions or {POSITIONS_BYTES_MAX} bytes of them: name the wanted ones in entries"
+                "group {group} has more than {POSITIONS_MAX} positions or {POSITIONS_BYTES_MAX} bytes of \
+                 positions: select positions with entries"
             );
             return Err(Refusal::BadRequest(text).into());
         }

@@ -20,7 +20,7 @@ pub(crate) fn opened(
         Ok(Cow::Borrowed(_)) => Ok(data.clone()),
         Ok(Cow::Owned(payload)) => Ok(payload.into()),
         Err(error) => {
-            let what = format!("a message cannot be shown: {}: {error}", place());
+            let what = format!("a message cannot be read: {}: {error}", place());
             Err(views.damaged_read(what))
         }
     }

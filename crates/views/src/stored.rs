@@ -83,7 +83,7 @@ pub(crate) fn messages_of(
     mut take: impl FnMut(Shown) -> bool,
 ) -> Result<usize, CallError> {
     let broken = |offset: u64| {
-        damaged(views, format!("the message at offset {offset} of partition {id} is broken"))
+        damaged(views, format!("the message at offset {offset} of partition {id} is damaged"))
     };
     let frames = frames_of(record).ok_or_else(|| broken(record.base.0))?;
     let (hashes, _) = record.hashes.as_chunks::<16>();

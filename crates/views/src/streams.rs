@@ -76,7 +76,7 @@ impl Found {
         if self.bytes > BYTES_MAX {
             // The client wants all of a partition's state or none: a part of it would be taken for the whole.
             let text = format!(
-                "the query keeps more than {BYTES_MAX} bytes for this partition: ask for some keys, or for a key_prefix"
+                "the query state for this partition is larger than {BYTES_MAX} bytes: request specific keys or a key_prefix"
             );
             return Err(Refusal::BadRequest(text).into());
         }

@@ -172,7 +172,7 @@ fn a_backup_goes_through_a_pipe_and_names_that_are_taken_stay_as_they_are() {
     std::fs::write(&file, &piped.stdout).unwrap();
     let again = backup(to(&file));
     assert_eq!(again.status.code(), Some(1));
-    assert!(text(&again.stderr).contains("is there already"), "{again:?}");
+    assert!(text(&again.stderr).contains("already exists"), "{again:?}");
     assert_eq!(std::fs::read(&file).unwrap(), piped.stdout);
     let copy = root.path().join("copy");
     std::fs::create_dir(&copy).unwrap();
@@ -233,13 +233,13 @@ fn a_cut_or_changed_backup_is_refused_and_an_interrupted_restore_goes_on() {
     std::fs::write(&file, &good[..good.len() * 2 / 3]).unwrap();
     let cut = restore();
     assert_eq!(cut.status.code(), Some(1));
-    assert!(text(&cut.stderr).contains("ends early"), "{cut:?}");
+    assert!(text(&cut.stderr).contains("is truncated"), "{cut:?}");
     let mut bad = good.clone();
     bad[good.len() / 2] ^= 1;
     std::fs::write(&file, &bad).unwrap();
     let changed = restore();
     assert_eq!(changed.status.code(), Some(1));
-    assert!(text(&changed.stderr).contains("is not what was backed up"), "{changed:?}");
+    assert!(text(&changed.stderr).contains("does not match its checksum"), "{changed:?}");
     assert!(!copy.exists() && root.path().join("copy.restoring").exists());
     std::fs::write(&file, "no backup at all").unwrap();
     let elsewhere = root.path().join("elsewhere");
@@ -320,9 +320,9 @@ fn a_name_that_cannot_be_given_is_refused_before_any_work() {
     std::os::unix::fs::symlink(dir.path(), &link).unwrap();
     for (name, said) in [
         (link, "is not empty"),
-        (dir.path().join("missing/place"), "does not exist: make it first"),
+        (dir.path().join("missing/place"), "does not exist: create it first"),
         (file.join("below"), "is a file"),
-        (dir.path().join("missing/.."), "is no name that something can be given"),
+        (dir.path().join("missing/.."), "does not end in a file or directory name"),
     ] {
         let output = queen(&["restore", "--from", to(&file), "--to", to(&name)], &[]);
         assert_eq!(output.status.code(), Some(1), "{output:?}");

@@ -325,7 +325,7 @@ fn a_node_that_was_away_too_long_is_sent_a_snapshot_and_holds_everything() {
     let report = crate::text(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{report}");
     assert!(
-        report.contains("snapshot.pending") && report.contains("a start loads it first"),
+        report.contains("snapshot.pending") && report.contains("is loaded at startup"),
         "{report}"
     );
     push(&trio, leader, number);
@@ -474,13 +474,13 @@ fn a_directory_stays_with_the_replicator_that_made_it() {
     assert!(refused.contains("written by the openraft replicator"), "{refused}");
     let other = [("QUEEN_RAFT_REPLICATOR", "openraft"), ("QUEEN_RAFT_NODE_ID", "7")];
     let refused = trio::start_alone(&dirs[0], &other).unwrap_err();
-    assert!(refused.contains("used by node 1, this is node 7"), "{refused}");
+    assert!(refused.contains("belongs to node 1, but this is node 7"), "{refused}");
 
     let to = dirs[0].with_file_name("anew");
     let (from, to) = (dirs[0].to_str().unwrap(), to.to_str().unwrap());
     let relayout = crate::queen(&["relayout", "--from", from, "--to", to, "--shards", "2"], &[]);
     let said = crate::text(&relayout.stderr);
-    assert!(!relayout.status.success() && said.contains("a member's of a cluster"), "{said}");
+    assert!(!relayout.status.success() && said.contains("belongs to a cluster member"), "{said}");
 
     let local = tempfile::tempdir().unwrap();
     let node = trio::start_alone(local.path(), &[("QUEEN_RAFT_DURABLE_EVERY_MS", "1")]).unwrap();
@@ -488,7 +488,7 @@ fn a_directory_stays_with_the_replicator_that_made_it() {
     node.stop();
     let member = [("QUEEN_RAFT_REPLICATOR", "openraft")];
     let refused = trio::start_alone(local.path(), &member).unwrap_err();
-    assert!(refused.contains("directory is that of a node alone, a restored backup"), "{refused}");
+    assert!(refused.contains("a single-node directory or a restored backup"), "{refused}");
 }
 
 /// Entries of the cluster's own are in its log, and files beside it.
@@ -501,7 +501,7 @@ fn the_doctor_and_the_dumps_know_a_members_directory() {
         let doctor = crate::queen(&["doctor", dir.to_str().unwrap()], &[]);
         let said = crate::text(&doctor.stdout) + &crate::text(&doctor.stderr);
         assert!(doctor.status.success(), "{said}");
-        assert!(!said.contains("not a file of this program"), "{said}");
+        assert!(!said.contains("unknown file; ignored"), "{said}");
         let file = dir.join("qlog/q0/r00000001.qlog");
         let dump = crate::queen(&["log", "dump", file.to_str().unwrap()], &[]);
         let said = crate::text(&dump.stdout);

@@ -185,7 +185,7 @@ fn the_mark_of_a_snapshot_stops_neither_doctor_nor_start_of_a_node_alone() {
         std::fs::write(dir.path().join(marker), "").unwrap();
         let (code, report) = doctor(dir.path(), true);
         assert_eq!((code, &report["starts"]), (0, &true.into()), "{report}");
-        assert!(report.to_string().contains("a node alone leaves it"), "{report}");
+        assert!(report.to_string().contains("a single node ignores it"), "{report}");
     }
     Program::start(dir.path(), &[SEGMENT, ("QUEEN_ENCRYPTION_KEY", KEY)]).unwrap();
 }
@@ -200,7 +200,7 @@ fn a_length_that_cannot_be_is_a_finding_and_no_allocation() {
         std::fs::OpenOptions::new().write(true).open(&side).unwrap().set_len(60 << 30).unwrap();
         let output = queen(&["log", "dump", side.to_str().unwrap()], &[]);
         assert_eq!(output.status.code(), Some(1), "{output:?}");
-        assert!(text(&output.stderr).contains("bytes are too many to be shown"), "{output:?}");
+        assert!(text(&output.stderr).contains("too large to show"), "{output:?}");
     }
     let (code, report) = doctor(dir.path(), false);
     assert_eq!((code, &report["starts"]), (3, &true.into()), "{report}");

@@ -110,7 +110,9 @@ fn users_find_everything_under_any_layout() {
         let output = relayout(&dir, &new, &["--shards", shards]);
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         let said = text(&output.stdout);
-        for part in [of_layout, "compared: entry", "a node would start", "To switch", "mv "] {
+        for part in
+            [of_layout, "verified: both directories", "a node would start", "To switch", "mv "]
+        {
             assert!(said.contains(part), "{part} in {said}");
         }
         assert!(files(&dir) == before, "the old directory was changed");
@@ -235,12 +237,12 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
         assert_eq!(left, 2, "{said}");
     };
     refused(&dir, &taken, "is not empty");
-    refused(&dir, &dir.join("inside"), "lies in");
-    refused(&dir, &dir, "lies in");
+    refused(&dir, &dir.join("inside"), "is inside");
+    refused(&dir, &dir, "is inside");
     refused(&root.path().join("nowhere"), &new, "is not a directory");
     refused(&dir, &root.path().join("missing/new"), "does not exist");
-    refused(&taken, &new, "holds no node's data");
-    refused(&dir.join("qlog"), &new, "holds no node's data");
+    refused(&taken, &new, "contains no node data");
+    refused(&dir.join("qlog"), &new, "contains no node data");
     let other_key = [("QUEEN_ENCRYPTION_KEY", &*"ab".repeat(32)), SEGMENT];
     let arguments = ["relayout", "--from", to(&dir), "--to", to(&new), "--shards", "2"];
     let output = queen(&arguments, &other_key);

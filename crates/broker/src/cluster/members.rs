@@ -78,7 +78,7 @@ fn cluster_id(view: &View) -> String {
 }
 
 fn unsupported() -> MembersError {
-    let text = "this node is no member of a cluster (QUEEN_RAFT_REPLICATOR=openraft)";
+    let text = "this node is not a cluster member (QUEEN_RAFT_REPLICATOR=openraft)";
     MembersError { code: "unsupported", text: text.to_owned() }
 }
 
@@ -92,7 +92,7 @@ pub(crate) async fn compare_members(
     let before = shared.applied.load(Ordering::Acquire);
     let error = |code, text: &str| MembersError { code, text: text.to_owned() };
     if shared.inbox.send_now(Input::Digest).is_err() {
-        return Err(error("no_leader", "this node takes nothing more: ask again"));
+        return Err(error("no_leader", "this node is no longer accepting requests: retry"));
     }
     let is_new = |found: &Option<Compared>| found.as_ref().is_some_and(|it| it.index.0 > before);
     let is_over = |found: &Option<Compared>| {
@@ -102,7 +102,7 @@ pub(crate) async fn compare_members(
     drop(tokio::time::timeout(limit, compared.wait_for(is_over)).await);
     let found = compared.borrow().clone();
     let late =
-        || error("timeout", "the rows were not counted in time: ask again with a larger timeoutMs");
+        || error("timeout", "the rows were not counted in time: retry with a larger timeoutMs");
     found.filter(|found| found.index.0 > before).ok_or_else(late)
 }
 
@@ -125,7 +125,7 @@ pub(crate) async fn change_members(
     match changing.await {
         Ok(changed) => changed.map_err(|NotChanged { code, text }| MembersError { code, text }),
         Err(error) => {
-            let text = format!("the change broke off: {error}; read the membership");
+            let text = format!("the change was interrupted: {error}; check the membership");
             Err(MembersError { code: "internal", text })
         }
     }

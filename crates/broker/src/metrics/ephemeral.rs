@@ -7,16 +7,16 @@ use super::HERE;
 
 /// Name and meaning of each.
 const DESCRIPTIONS: [(&str, &str); 5] = [
-    ("queen_ephemeral_bytes", "memory of ephemeral queues, with everything kept for them"),
-    ("queen_ephemeral_queues", "ephemeral queues, declared ones included"),
-    ("queen_ephemeral_messages_total", "messages by verb: pushed, popped, acked"),
+    ("queen_ephemeral_bytes", "memory used by ephemeral queues, including overhead"),
+    ("queen_ephemeral_queues", "ephemeral queues, including declared ones"),
+    ("queen_ephemeral_messages_total", "messages by operation: pushed, popped, acked"),
     (
         "queen_ephemeral_dropped_total",
-        "messages that went without being consumed, by cause: bounds, ttl, retry",
+        "messages dropped before they were consumed, by cause: bounds, ttl, retry",
     ),
     (
         "queen_ephemeral_wipes_total",
-        "times that messages were lost because this node lost the lead",
+        "times that messages were lost because this node lost leadership",
     ),
 ];
 

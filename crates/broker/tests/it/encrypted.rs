@@ -295,7 +295,7 @@ async fn an_unexpected_envelope_gives_its_lease_back() {
     request.wait = true;
     for _ in 0..3 {
         let error = rig.api().pop(request.clone()).await.unwrap_err();
-        assert!(error.to_string().contains("cannot be shown"), "{error}");
+        assert!(error.to_string().contains("cannot be read"), "{error}");
     }
     is_unhealthy(&rig, "offset 0").await;
     let leased = || async {

@@ -13,7 +13,7 @@ const STEP: u64 = 1000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The queue.
+    /// Queue name.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     queue: String,
     /// Only dead letters of this consumer group.
@@ -22,13 +22,13 @@ pub(super) struct Args {
     /// Only dead letters of this partition.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// Only those that failed at or after this time.
+    /// Only dead letters that failed at or after this time.
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
-    /// Only those that failed before this time.
+    /// Only dead letters that failed before this time.
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
-    /// Replay at most this many.
+    /// Maximum number of dead letters to replay.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     max: u64,
     /// Deliver each message only to the consumer group that failed it.

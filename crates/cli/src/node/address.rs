@@ -23,22 +23,24 @@ pub(super) fn encoded(name: &str) -> PercentEncode<'_> {
 pub(super) fn base(url: &str) -> Result<String, Failure> {
     let url = if url.is_empty() { DEFAULT } else { url };
     let refused = |reason: &str| {
-        Failure::said(format!("the address (--url, QUEEN_URL) {reason}: it is like {DEFAULT}"))
+        Failure::said(format!(
+            "the address (--url, QUEEN_URL) {reason}: use a URL such as {DEFAULT}"
+        ))
     };
-    let uri: Uri = url.parse().map_err(|_| refused("is no URL"))?;
-    let Some(authority) = uri.authority() else { return Err(refused("is no URL")) };
+    let uri: Uri = url.parse().map_err(|_| refused("is not a valid URL"))?;
+    let Some(authority) = uri.authority() else { return Err(refused("is not a valid URL")) };
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
         return Err(refused("is neither http nor https"));
     }
     // Not shown: it may hold a password.
     if authority.as_str().contains('@') {
-        return Err(refused("names a user, which a node does not ask for"));
+        return Err(refused("must not contain a user name"));
     }
     if authority.host().is_empty() {
-        return Err(refused("names no host"));
+        return Err(refused("has no host"));
     }
     if uri.query().is_some() || url.contains('#') {
-        return Err(refused("has more than host, port and path"));
+        return Err(refused("must contain only a host, port and path"));
     }
     Ok(url.trim_end_matches('/').to_owned())
 }

@@ -40,10 +40,10 @@ impl CallError {
     pub(super) fn no_answer(base: &str, error: &ureq::Error, has_answered: bool) -> Self {
         let reason = transport(error);
         let text = if has_answered {
-            format!("{base} does not answer any more ({reason})")
+            format!("{base} stopped responding ({reason})")
         } else {
             format!(
-                "{base} cannot be reached ({reason}): start a node there, or name another with --url or QUEEN_URL"
+                "{base} cannot be reached ({reason}): start the node, or set another address with --url or QUEEN_URL"
             )
         };
         Self { text, status: None, code: None, is_passing: has_answered, retry_after: None }
@@ -58,29 +58,29 @@ impl CallError {
         let shown = || String::from_utf8_lossy(body).chars().take(SHOWN_MAX).collect();
         let error = refusal.error.unwrap_or_else(shown);
         let text = match (status, code.as_deref()) {
-            (300..=399, _) => format!(
-                "{base} answers with a redirect ({status}): give --url the address it leads to"
-            ),
-            (401, _) if !with_token => {
-                format!("{base} asks for a token ({error}): give one with QUEEN_TOKEN or --token")
+            (300..=399, _) => {
+                format!("{base} returned a redirect ({status}): set --url to the redirect target")
             }
-            (401, _) => format!(
-                "{base} does not accept the token ({error}): give another with QUEEN_TOKEN or --token"
-            ),
+            (401, _) if !with_token => {
+                format!("{base} requires a token ({error}): set QUEEN_TOKEN or --token")
+            }
+            (401, _) => {
+                format!("{base} rejected the token ({error}): check QUEEN_TOKEN or --token")
+            }
             (403, _) => format!(
-                "{base} does not allow this ({error}): use a token whose role does, with QUEEN_TOKEN or --token"
+                "{base} denied permission ({error}): set QUEEN_TOKEN or --token to a token with the required role"
             ),
             (404, Some(NO_ROUTE)) | (405, _) => format!(
-                "{base} does not have this route ({status}): it is no queen node, or one of another version"
+                "{base} does not have this route ({status}): it is not a queen node, or runs another version"
             ),
-            (429 | 503, _) => format!("{base} cannot do this now ({status}: {error})"),
+            (429 | 503, _) => format!("{base} is temporarily unavailable ({status}: {error})"),
             (507, _) => {
-                format!("{base} has no disk space left ({error}): free some on its machine")
+                format!("{base} has no disk space left ({error}): free disk space on that node")
             }
             (500, _) => format!(
-                "{base} failed ({error}): see its log; of damaged data docs/recovery.md says what to do"
+                "{base} failed ({error}): check its log, and see docs/recovery.md if data is damaged"
             ),
-            _ => format!("{base} refuses this ({status}: {error})"),
+            _ => format!("{base} rejected the request ({status}: {error})"),
         };
         let is_passing = matches!(status, 429 | 503);
         Self { text, status: Some(status), code, is_passing, retry_after: None }
@@ -112,19 +112,19 @@ mod tests {
     #[test]
     fn every_refusal_says_what_to_do() {
         let bare = r#"{"error":"E"}"#;
-        check(401, bare, false, "(E): give one with QUEEN_TOKEN");
-        check(401, bare, true, "(E): give another with");
-        check(403, bare, true, "(E): use a token whose role does");
+        check(401, bare, false, "(E): set QUEEN_TOKEN");
+        check(401, bare, true, "(E): check QUEEN_TOKEN");
+        check(403, bare, true, "to a token with the required role");
         check(413, "the request body is larger", false, "(413: the request body is larger");
-        check(500, r#"{"error":"E","code":"internal"}"#, false, "failed (E): see its log");
-        check(507, bare, false, "no disk space left (E): free some");
+        check(500, r#"{"error":"E","code":"internal"}"#, false, "failed (E): check its log");
+        check(507, bare, false, "no disk space left (E): free disk space");
         check(302, "", false, "redirect (302)");
         let route = r#"{"code":"no_such_route","error":"not found","path":"/x"}"#;
-        assert!(!check(404, route, false, "no queen node").is_missing());
+        assert!(!check(404, route, false, "not a queen node").is_missing());
         assert!(check(404, bare, false, "(404: E)").is_missing());
-        assert!(!check(404, "<html>", false, "no queen node").is_missing());
+        assert!(!check(404, "<html>", false, "not a queen node").is_missing());
         for status in [429, 503] {
-            assert!(check(status, bare, false, "cannot do this now").is_passing);
+            assert!(check(status, bare, false, "temporarily unavailable").is_passing);
         }
     }
 }

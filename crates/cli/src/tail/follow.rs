@@ -197,13 +197,13 @@ impl<'a> Follow<'a> {
         match entry.error.as_deref() {
             Some(OUT_OF_RANGE) if place.next < entry.log_start_offset => {
                 let (from, to) = (place.next, entry.log_start_offset);
-                note(&format!("partition {name}: offsets {from} to {} are gone", to - 1));
+                note(&format!("partition {name}: offsets {from} to {} were removed", to - 1));
                 place.next = to;
             }
             Some(OUT_OF_RANGE) => {
                 if !place.is_ahead {
                     note(&format!(
-                        "partition {name} ends before offset {}: waiting (the queue was made again, or this node is behind)",
+                        "partition {name} ends before offset {}: waiting (the queue was recreated, or this node is behind)",
                         place.next
                     ));
                 }

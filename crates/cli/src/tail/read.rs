@@ -106,7 +106,7 @@ impl Reader<'_> {
         match error {
             UNKNOWN => queues::no_queue(self.queue),
             CORRUPT => Failure::said(format!(
-                "queue {} is damaged here: the node's log names the place, docs/recovery.md says what to do",
+                "queue {} is damaged on this node: check the node's log for the location, and see docs/recovery.md",
                 self.queue
             )),
             error => {

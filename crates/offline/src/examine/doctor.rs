@@ -24,14 +24,14 @@ use crate::directory;
 /// A node would start, and something was found all the same. 2 says that the arguments are wrong.
 const EXIT_FINDINGS: u8 = 3;
 
-/// Exit code 0: a node would start, and nothing was found. 1: a node would refuse to start, or the directory cannot be
-/// examined. 3: a node would start, but something is damaged, cut or made again, or no node's data is there.
+/// Exit code 0: a node would start, and no problems were found. 1: a node would not start, or the directory cannot be
+/// checked. 3: a node would start, but data is damaged or needs repair, or the directory contains no node data.
 ///
-/// `QUEEN_ENCRYPTION_KEY` is compared with the directory's when it is set. `QUEEN_QLOG_VERIFY_BYTES`,
-/// `QUEEN_DAMAGE_ACCEPTED` and `QUEEN_RAFT_APPLY_SKIP` apply as they do to a start.
+/// If `QUEEN_ENCRYPTION_KEY` is set, it is checked against the directory. `QUEEN_QLOG_VERIFY_BYTES`,
+/// `QUEEN_DAMAGE_ACCEPTED` and `QUEEN_RAFT_APPLY_SKIP` apply as they do at startup.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The data directory, as in `QUEEN_RAFT_DIR`. Nothing in it is changed.
+    /// The data directory (`QUEEN_RAFT_DIR`). It is not modified.
     dir: PathBuf,
     /// Print one JSON document.
     #[arg(long)]
@@ -116,8 +116,8 @@ pub(crate) fn state_of(progress: &Progress, elapsed: Duration) -> String {
     let (read, total) = (progress.read_bytes() >> 20, progress.total_bytes() >> 20);
     let seconds = elapsed.as_secs();
     match progress.stage() {
-        Stage::Start => format!("{seconds} s: starting in memory, {read} MiB read"),
-        Stage::Read => format!("{seconds} s: reading everything, {read} of {total} MiB"),
+        Stage::Start => format!("{seconds} s: simulating startup, {read} MiB read"),
+        Stage::Read => format!("{seconds} s: verifying all data, {read} of {total} MiB"),
         Stage::Done => format!("{seconds} s: done"),
     }
 }
@@ -147,18 +147,17 @@ pub(crate) fn print(report: &Report, dir: &Path, output: &mut Output) -> Result<
     match &report.verdict {
         Verdict::Starts { applied, durable, cut_entries, cut_bytes } => {
             output.line(&format!(
-                "a node would start: {queues} queues, {partitions} partitions, entry {applied} is the last, the \
-                 checkpoint is of {durable}"
+                "a node would start: {queues} queues, {partitions} partitions, last entry {applied}, checkpoint at entry {durable}"
             ))?;
             if *cut_bytes > 0 {
                 let what = match cut_entries {
-                    0 => "that are no whole record".to_owned(),
+                    0 => "of an incomplete record".to_owned(),
                     1 => "of 1 entry".to_owned(),
                     count => format!("of {count} entries"),
                 };
                 output.line(&format!(
-                    "it would cut {cut_bytes} bytes {what}: a write that no answer stood for, or one that was damaged \
-                     after its answer"
+                    "startup would truncate {cut_bytes} bytes {what}: either an unacknowledged write, or one that \
+                     was damaged after it was acknowledged"
                 ))?;
             }
         }

@@ -43,7 +43,7 @@ pub(crate) fn take(dir: &Path) -> Result<Option<File>, Failure> {
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
         Err(std::fs::TryLockError::WouldBlock) => Err(Failure::said(format!(
-            "{} is in use by another process: stop the node first, or name a copy that was made while it was stopped",
+            "{} is in use by another process: stop the node first, or use a copy that was made while it was stopped",
             dir.display()
         ))),
         Err(std::fs::TryLockError::Error(error)) => {

@@ -21,18 +21,18 @@ use super::lines::{line, number, object, text};
 /// A side file that is larger is not read into memory.
 const SIDE_BYTES_MAX: u64 = 1 << 30;
 
-/// Exit code 0: the file ends with its last record, or with zeros written ahead. 1: it does not, or cannot be read.
+/// Exit code 0: the file ends with a complete record or preallocated zeros. 1: it is damaged or cannot be read.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// A file of a queue log: r00000001.qlog, or one of its side files.
+    /// A queue log file, such as r00000001.qlog, or one of its side files.
     file: PathBuf,
     /// Print one JSON document per record.
     #[arg(long)]
     json: bool,
-    /// Print the messages too: ids, and the beginning of payloads that are not encrypted.
+    /// Also print each message: its IDs, and the start of its payload unless encrypted.
     #[arg(long)]
     frames: bool,
-    /// Stop after so many records.
+    /// Stop after this many records.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
 }
@@ -44,7 +44,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, Failure> {
         Some("qidx") => dump.index(),
         Some("qhsh") => dump.hashes(),
         _ => Err(Failure::said(
-            "name one file of a log: its name ends in .qlog, .qidx or .qhsh, as in DIR/qlog/q1/r00000001.qlog",
+            "expected a log file ending in .qlog, .qidx or .qhsh, for example DIR/qlog/q1/r00000001.qlog",
         )),
     };
     // What was printed before the damage belongs before the line that names it.
@@ -218,7 +218,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
         let file = RealDisk.open(path, OpenMode::Read)?;
         let len = file.len()?;
         if len > SIDE_BYTES_MAX {
-            let text = format!("{len} bytes are too many to be shown");
+            let text = format!("the file is too large to show ({len} bytes)");
             return Err(std::io::Error::other(text));
         }
         let mut bytes = vec![0; usize::try_from(len).unwrap_or(0)];

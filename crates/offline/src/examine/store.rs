@@ -14,7 +14,7 @@ use queen_store::{Checkpoint, ImageStore, StoreError};
 use super::lines::{line, object};
 use super::lock;
 
-/// Exit code 0: everything is verified. 1: it is not, or cannot be read; no row is printed then.
+/// Exit code 0: the store was verified. 1: it is damaged or cannot be read, and no rows are printed.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The data directory.
@@ -22,10 +22,10 @@ pub(crate) struct Args {
     /// Print one JSON document per row.
     #[arg(long)]
     json: bool,
-    /// Only the rows of this table: meta, queues, groups, partitions, cursors or dlq.
+    /// Print only this table: meta, queues, groups, partitions, cursors or dlq.
     #[arg(long, value_name = "NAME", value_parser = keyspace)]
     keyspace: Option<Keyspace>,
-    /// Print so many rows of each table; all of them are counted.
+    /// Maximum rows to print per table; all rows are still counted.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
 }
@@ -34,7 +34,7 @@ fn keyspace(name: &str) -> Result<Keyspace, String> {
     let found = Keyspace::ALL.into_iter().find(|known| known.name() == name);
     found.ok_or_else(|| {
         let names = Keyspace::ALL.map(Keyspace::name).join(", ");
-        format!("there is no such table; there are {names}")
+        format!("unknown table; use one of {names}")
     })
 }
 
@@ -47,7 +47,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, Failure> {
     // Rows are handed out before the end of the file was seen; so it is seen first.
     let loaded = store.load(&mut |_, _, _| Ok(())).map_err(failed)?;
     if loaded.fresh {
-        return Err(Failure::said(format!("there is no {}", path.display())));
+        return Err(Failure::said(format!("{} does not exist", path.display())));
     }
     let mut output = Output::new();
     let mut counts = [0u64; Keyspace::ALL.len()];

@@ -48,8 +48,10 @@ impl Destination {
         let is_data =
             |name: &OsString| USUAL.iter().chain(&[UNPACKING, MOVING]).all(|own| name != own);
         if !moving.exists() && list(&dir)?.iter().any(is_data) {
-            let text =
-                format!("{} is not empty: restore beside it, or move it away first", to.display());
+            let text = format!(
+                "{} is not empty: restore to another directory, or move it away first",
+                to.display()
+            );
             return Err(Failure::said(text));
         }
         let locks = Some((take_dir(&dir)?, lock::take(&dir)?));

@@ -191,7 +191,7 @@ impl Cursor {
             let found = record.map(|record| (record.head.seq, record.total_len()));
             let (seq, len) = self.settled(look, &file, found)?;
             if seq < lowest {
-                let reason = format!("a record of entry {seq} lies behind entry {lowest}");
+                let reason = format!("a record of entry {seq} follows entry {lowest}");
                 return Err(Failure::Error(damage(&file.path, at, reason)));
             }
             self.lowest = seq;

@@ -287,7 +287,7 @@ impl SealedFile<'_> {
                     seen.hashes(&print, &wanted);
                 }
                 found => {
-                    let reason = found.err().unwrap_or_else(|| "a record of another place".into());
+                    let reason = found.err().unwrap_or_else(|| "a misplaced record".into());
                     let end = wanted.at + u64::from(wanted.len);
                     holes.push(Hole { bytes: wanted.at..end, reason });
                 }
@@ -349,7 +349,7 @@ impl SealedFile<'_> {
             _ => None,
         });
         match twice {
-            Some(at) => Err(flaw_at(at, "a second record of the same offset")),
+            Some(at) => Err(flaw_at(at, "a duplicate record for the same offset")),
             None => Ok(list),
         }
     }

@@ -136,8 +136,8 @@ impl Comparer {
             self.digests.compared.send_replace(Some(compared.clone()));
             if let Some(right) = compared.majority_against(own) {
                 return Some(format!(
-                    "the state of this node is not that of the others: after entry {} nodes {right:?} have the same rows, and \
-                     this one has not. It serves nobody any more: replace it, see docs/cluster.md",
+                    "the state of this node has diverged: after entry {} it differs from nodes {right:?}. It has \
+                     stopped serving: replace it, see docs/cluster.md",
                     own.index
                 ));
             }
@@ -146,7 +146,7 @@ impl Comparer {
                 if !compared.agree() {
                     tracing::error!(
                         index = own.index.0,
-                        "the members have different states, and no majority has the same: {:?}",
+                        "the members have different states, and no majority agrees: {:?}",
                         compared.members
                     );
                 }

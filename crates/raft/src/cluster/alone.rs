@@ -80,7 +80,7 @@ impl Alone {
         let is_alone = voters == BTreeSet::from([node]) && membership.nodes().count() == 1;
         if is_alone {
             tracing::warn!(
-                "QUEEN_RAFT_FORCE_RECOVER is set, and node {node} is the only member already: nothing is done; restart without it"
+                "QUEEN_RAFT_FORCE_RECOVER is ignored, because node {node} is already the only member: restart without it"
             );
             return Ok(None);
         }
@@ -91,7 +91,8 @@ impl Alone {
             && last.leader_id.term >= marker_of.term
         {
             return Err(ClusterError::NotForced(format!(
-                "it is still set, but this node already recovered ({}), and its cluster has other members since. Start without it; to force this directory once more, move that file away first",
+                "it is still set, but this node already recovered ({}) and other members have joined since. Start \
+                 without it, or move that file away to force another recovery",
                 marker.display()
             )));
         }
@@ -100,7 +101,7 @@ impl Alone {
             listed.cloned().or_else(|| options.listen.is_none().then(Member::default))
         else {
             return Err(ClusterError::NotForced(format!(
-                "neither the membership nor QUEEN_RAFT_PEERS says where node {node} is reached"
+                "neither the membership nor QUEEN_RAFT_PEERS has an address for node {node}"
             )));
         };
         let mut state = files.state()?.unwrap_or_default();
@@ -138,7 +139,9 @@ impl Alone {
         tracing::error!(
             term,
             index = marker.index,
-            "UNSAFE RECOVERY: node {node} was forced to go on alone: what the others had committed without it is lost. Restart without QUEEN_RAFT_FORCE_RECOVER, start the others empty with QUEEN_RAFT_JOIN=true, add and promote them"
+            "UNSAFE RECOVERY: node {node} is now the only member, and writes committed without it are lost. \
+             Restart without QUEEN_RAFT_FORCE_RECOVER, start the other nodes empty with QUEEN_RAFT_JOIN=true, \
+             then add and promote them"
         );
         Ok(())
     }
@@ -158,7 +161,7 @@ pub(crate) fn adopt(
     let node = options.node;
     let (Some(covers), true) = (ends.durable, ends.last <= ends.durable) else {
         return Err(ClusterError::NotForced(format!(
-            "{} is the directory of a node alone, and its logs hold more than its checkpoint covers: run `queen promote-dir` on it instead",
+            "{} is a single-node directory with log entries after its checkpoint: run `queen promote-dir` on it instead",
             options.dir.display()
         )));
     };
@@ -177,7 +180,9 @@ pub(crate) fn adopt(
     promote(disk, &options.dir, (node, member), applied)?;
     tracing::error!(
         index = covers.index,
-        "UNSAFE RECOVERY: the directory was no cluster's: node {node} goes on with it as the only member. Restart without QUEEN_RAFT_FORCE_RECOVER, start the others empty with QUEEN_RAFT_JOIN=true, add and promote them"
+        "UNSAFE RECOVERY: the directory did not belong to a cluster, and node {node} is now its only member. \
+         Restart without QUEEN_RAFT_FORCE_RECOVER, start the other nodes empty with QUEEN_RAFT_JOIN=true, then \
+         add and promote them"
     );
     Ok(())
 }
@@ -223,7 +228,7 @@ pub fn promote(
     let damaged = |path: PathBuf, reason: String| FilesError::Damaged { path, reason };
     let covers = raft_index(index)
         .map(|at| log_id(term, at))
-        .ok_or_else(|| damaged(dir.to_owned(), "nothing was ever written here".to_owned()))?;
+        .ok_or_else(|| damaged(dir.to_owned(), "the directory has no data".to_owned()))?;
     let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, at)]));
     let membership = membership.map_err(|error| damaged(dir.to_owned(), error.to_string()))?;
     let files = Files::open(disk.clone(), dir)?;

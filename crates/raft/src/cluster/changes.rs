@@ -81,7 +81,7 @@ impl Cluster {
             return not(
                 "timeout",
                 format!(
-                    "the change is not committed after {limit:?}; it may still be: read the membership"
+                    "the change was not committed within {limit:?}, but may still commit: check the membership"
                 ),
             );
         };
@@ -103,7 +103,7 @@ impl Cluster {
         let Ok(_only) = self.changing.try_acquire() else {
             return not(
                 "in_flight",
-                "another change of the membership runs: ask again when it ended",
+                "another membership change is in progress: retry when it has finished",
             );
         };
         // The leader may be naming directories: what is checked next has them.
@@ -112,7 +112,7 @@ impl Cluster {
         let checked = *self.raft.metrics().borrow_watched().membership_config.log_id();
         let view = self.view();
         if !view.is_leader {
-            return not("leader_changed", "this node does not lead any more: ask again");
+            return not("leader_changed", "this node is no longer the leader: retry");
         }
         let Some(members) = plan(&view, &change, self.rules)? else { return Ok(()) };
         if let Change::AddLearner { id, .. } = change {
@@ -125,7 +125,7 @@ impl Cluster {
             self.ask_new(&view, ids).await?;
         }
         let Ok(_rest) = tokio::time::timeout(DRAIN_MAX, self.turn.write()).await else {
-            return not("busy", "writes in flight did not come to rest: ask again");
+            return not("busy", "writes in flight did not finish in time: retry");
         };
         let same = Precondition::LastMembershipLogId { last_membership_log_id: checked };
         let done = self.raft.change_membership_if(members, false, [same]).await;
@@ -146,7 +146,7 @@ impl Cluster {
             if let Err(failed) = asked {
                 return not(
                     "learner_behind",
-                    format!("node {node} is not ready ({failed}): ask again later"),
+                    format!("node {node} is not ready ({failed}): retry later"),
                 );
             }
         }
@@ -161,12 +161,14 @@ pub(super) async fn shown(
 ) -> Result<(), NotChanged> {
     match raft.wait(None).metrics(is_shown, "shown").await {
         Ok(_) => Ok(()),
-        Err(error) => not("no_leader", format!("the change is made, and this node stops: {error}")),
+        Err(error) => {
+            not("no_leader", format!("the change was made, and this node is stopping: {error}"))
+        }
     }
 }
 
 fn refused(error: &RaftError<Types, ClientWriteError<Types>>) -> NotChanged {
-    let text = format!("{error}: read the membership, and ask again");
+    let text = format!("{error}: check the membership and retry");
     let code = match error {
         RaftError::APIError(
             ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),

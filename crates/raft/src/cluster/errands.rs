@@ -178,7 +178,7 @@ impl Runner {
                     CallFailed::Broken { .. } => NotRun::Unknown(failed.to_string()),
                     _ => NotRun::Unsent(failed.to_string()),
                 }),
-                () = &mut deposed => Err(NotRun::Unknown("another node leads now".to_owned())),
+                () = &mut deposed => Err(NotRun::Unknown("the leader has changed".to_owned())),
                 batch = store.outbox.next(), if may_send => {
                     in_flight.push_back(send(peer, batch));
                     continue;
@@ -199,10 +199,10 @@ impl Runner {
             let metrics = metrics.borrow_watched();
             let leader = metrics.current_leader.ok_or_else(|| unsent("there is no leader"))?;
             if leader == self.node {
-                return Err(unsent("this node leads itself"));
+                return Err(unsent("this node is the leader"));
             }
             let member = metrics.membership_config.get_node(&leader);
-            let member = member.ok_or_else(|| unsent("the leader is no member"))?;
+            let member = member.ok_or_else(|| unsent("the leader is not a member"))?;
             (leader, metrics.vote.leader_id.term, member.raft.clone())
         };
         if self.leader.as_ref().is_none_or(|(known, at, _)| (*known, *at) != (id, term)) {
@@ -212,7 +212,7 @@ impl Runner {
         tokio::select! {
             biased;
             connected = peer.connect() => connected.map_err(|failed| unsent(&failed.to_string())),
-            () = deposed(&self.raft, id) => Err(unsent("another node leads now")),
+            () = deposed(&self.raft, id) => Err(unsent("the leader has changed")),
         }
     }
 }
@@ -234,7 +234,7 @@ fn complete(batch: Vec<Waiting>, result: Result<Together, NotRun>) {
             }
             return;
         }
-        Ok(_) => NotRun::Unknown("the leader answers something else".to_owned()),
+        Ok(_) => NotRun::Unknown("unexpected response from the leader".to_owned()),
         Err(failure) => failure,
     };
     for waiting in batch {

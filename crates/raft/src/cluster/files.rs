@@ -53,7 +53,7 @@ pub enum FilesError {
         error: std::io::Error,
     },
     /// A file is not what it should be.
-    #[error("{}: {reason}: replace this node (remove it from the members, start it empty, add it again)", path.display())]
+    #[error("{}: {reason}: replace this node (remove it from the cluster, start it empty, and add it again)", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -253,7 +253,7 @@ impl Files {
     /// Where the hint is written.
     pub(crate) fn committed_hint(&self) -> Result<Hint, FilesError> {
         let path = self.dir.join(COMMITTED);
-        let is_there = self.disk.exists(&path).map_err(io(&path, "look for"))?;
+        let is_there = self.disk.exists(&path).map_err(io(&path, "check for"))?;
         let mode = if is_there { OpenMode::Write } else { OpenMode::CreateNew };
         let file = self.disk.open(&path, mode).map_err(io(&path, "open"))?;
         Ok(Hint { file, path })
@@ -279,20 +279,20 @@ pub(crate) fn read_json<T: DeserializeOwned>(
     disk: &dyn Disk,
     path: &Path,
 ) -> Result<Option<T>, FilesError> {
-    if !disk.exists(path).map_err(io(path, "look for"))? {
+    if !disk.exists(path).map_err(io(path, "check for"))? {
         return Ok(None);
     }
     let damaged = |reason: String| FilesError::Damaged { path: path.to_owned(), reason };
     let file = disk.open(path, OpenMode::Read).map_err(io(path, "open"))?;
     let len = file.len().map_err(io(path, "read"))?;
     if len > BYTES_MAX {
-        return Err(damaged(format!("{len} bytes are too many")));
+        return Err(damaged(format!("the file is too large ({len} bytes)")));
     }
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(0)];
     let read = file.read_at(&mut bytes, 0).map_err(io(path, "read"))?;
     bytes.truncate(read);
     let parsed = serde_json::from_slice(&bytes);
-    parsed.map(Some).map_err(|error| damaged(format!("it does not parse: {error}")))
+    parsed.map(Some).map_err(|error| damaged(format!("cannot parse it: {error}")))
 }
 
 /// Replaces a small file of a directory whole and durably.
@@ -363,7 +363,7 @@ pub(crate) fn own_payload(bytes: &[u8]) -> Result<Payload, String> {
                 serde_json::from_slice(json).map_err(|error| error.to_string())?;
             Ok(Payload::Membership(members.membership()?))
         }
-        _ => Err("it is no entry of a cluster".to_owned()),
+        _ => Err("it is not a cluster entry".to_owned()),
     }
 }
 

@@ -63,7 +63,7 @@ impl FromStr for DiskId {
     fn from_str(text: &str) -> Result<Self, String> {
         let digits = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let number = digits.then(|| u128::from_str_radix(text, 16).ok()).flatten();
-        number.map(Self).ok_or_else(|| format!("{text:?} is no id of a directory"))
+        number.map(Self).ok_or_else(|| format!("{text:?} is not a valid directory ID"))
     }
 }
 
@@ -275,7 +275,7 @@ impl Identity {
     /// A leader counts on this node.
     pub(crate) fn called(&self) {
         if self.refused.lock().take().is_some() {
-            tracing::info!("the cluster knows this directory now");
+            tracing::info!("the cluster has accepted this data directory");
         }
     }
 
@@ -471,7 +471,7 @@ impl Identity {
             {
                 Ok(Ok(())) => written = now,
                 Ok(Err(error)) | Err(error) => {
-                    tracing::error!("how far other members have come is not written down: {error}");
+                    tracing::error!("cannot save the progress of other members: {error}");
                 }
             }
         }
@@ -505,8 +505,9 @@ impl Identity {
     fn strange(&self, from: u64) -> String {
         let node = self.node;
         format!(
-            "the directory of node {node} holds entries of a cluster that does not know the directory of node {from} which calls it: they may be of two \
-             histories, as after QUEEN_RAFT_FORCE_RECOVER. If node {from} is right, stop node {node}, start it with an empty directory and \
+            "the data directory of node {node} belongs to a cluster that does not know the directory of the \
+             calling node {from}: their histories may have diverged, for example after QUEEN_RAFT_FORCE_RECOVER. \
+             If node {from} has the correct data, stop node {node}, start it with an empty directory and \
              QUEEN_RAFT_JOIN=true, then add it"
         )
     }
@@ -514,17 +515,20 @@ impl Identity {
     fn outdated(&self, from: u64) -> String {
         let node = self.node;
         format!(
-            "node {from} calls another directory of node {node} than the one that is a member now. If node {from} was away while node {node} was replaced, the \
-             leader tells it. If node {node} has gone on alone since (QUEEN_RAFT_FORCE_RECOVER), what node {from} holds was given up: stop node {from}, start \
-             it with an empty directory and QUEEN_RAFT_JOIN=true, then add it"
+            "node {from} expects an outdated data directory of node {node}. If node {from} was offline while node \
+             {node} was replaced, the leader will update it. If node {node} was recovered with \
+             QUEEN_RAFT_FORCE_RECOVER, the data of node {from} is obsolete: stop node {from}, start it with an \
+             empty directory and QUEEN_RAFT_JOIN=true, then add it"
         )
     }
 
     fn not_meant(&self, meant: DiskId) -> String {
         let (node, disk) = (self.node, self.store.disk);
         format!(
-            "node {node} of this cluster is the directory {meant}, and this one is {disk}: it does not hold what node {node} has promised, so it serves nobody. \
-             Remove the node through a healthy one (DELETE /api/v1/system/raft/membership/members/{node}), then add it again (POST .../learners, POST .../promote)"
+            "the cluster expects data directory {meant} for node {node}, but this one is {disk}: it lacks the \
+             data that node {node} acknowledged, so the node does not serve requests. Remove the node through a \
+             healthy one (DELETE /api/v1/system/raft/membership/members/{node}), then add it again (POST \
+             .../learners, POST .../promote)"
         )
     }
 }
@@ -555,15 +559,18 @@ fn note(seen: &mut BTreeMap<DiskId, Sighting>, disk: DiskId, now: Sighting) -> N
 
 fn emptied(node: u64) -> String {
     format!(
-        "node {node} calls from an empty directory that this cluster does not know, and nobody listens to it. If it was a member, remove it through a healthy \
-         node first (DELETE /api/v1/system/raft/membership/members/{node}); then add it (POST .../learners, POST .../promote)"
+        "node {node} has an empty data directory that this cluster does not know, so its requests are rejected. \
+         If it was a member, remove it through a healthy node first (DELETE \
+         /api/v1/system/raft/membership/members/{node}); then add it (POST .../learners, POST .../promote)"
     )
 }
 
 fn older(node: u64) -> String {
     format!(
-        "the directory of node {node} is an older copy: the cluster has seen it with more. It serves nobody, and does not vote. \
-         Remove the node through a healthy one (DELETE /api/v1/system/raft/membership/members/{node}), start it empty, add it again (POST .../learners, POST .../promote)"
+        "the data directory of node {node} is an older copy: it lacks data that the node had earlier. The node \
+         does not serve requests or vote. Remove the node through a healthy one (DELETE \
+         /api/v1/system/raft/membership/members/{node}), start it empty, and add it again (POST .../learners, \
+         POST .../promote)"
     )
 }
 

@@ -338,7 +338,7 @@ impl Cluster {
             successor = Some(to);
             std::thread::park_timeout(HAND_OVER_EVERY);
         }
-        tracing::warn!("nobody took the lead in time: the others will elect");
+        tracing::warn!("leadership transfer timed out: the other nodes will hold an election");
     }
 
     /// Takes this member out of its cluster's business at once, because it cannot go on: a leader that only called the others
@@ -349,7 +349,7 @@ impl Cluster {
             let raft = self.raft.clone();
             runtime.spawn(async move {
                 if let Err(error) = raft.shutdown().await {
-                    tracing::warn!("the consensus library did not end in order: {error}");
+                    tracing::warn!("the consensus library did not shut down cleanly: {error}");
                 }
             });
         }
@@ -378,7 +378,7 @@ impl Cluster {
         self.shared.stopped.send_replace(true);
         let ended = tokio::time::timeout(END_MAX, self.raft.shutdown()).await;
         if !matches!(ended, Ok(Ok(()))) {
-            tracing::warn!("the consensus library did not end in order");
+            tracing::warn!("the consensus library did not shut down cleanly");
         }
     }
 

@@ -90,7 +90,7 @@ impl Caller {
 
     fn reached(&self, target: u64) {
         if self.silent.lock().remove(&target) {
-            tracing::info!(node = target, "the member answers again");
+            tracing::info!(node = target, "the member is reachable again");
         }
     }
 
@@ -109,14 +109,14 @@ impl Caller {
 pub(crate) enum CallFailed {
     #[error("cannot reach node {target} at {address}: {error}")]
     Unreachable { target: u64, address: String, error: io::Error },
-    #[error("node {target} at {address} refused this node's QUEEN_RAFT_TOKEN or number: {reason}")]
+    #[error("node {target} at {address} refused this node's QUEEN_RAFT_TOKEN or node ID: {reason}")]
     Refused { target: u64, address: String, reason: String },
-    #[error("node {target} at {address} is not called: {reason}")]
+    #[error("not connecting to node {target} at {address}: {reason}")]
     NotWelcome { target: u64, address: String, reason: String },
     /// Before a leader has named its directory, nothing is asked of a member.
-    #[error("the membership does not name the directory of node {target} yet")]
+    #[error("the membership has no data directory ID for node {target} yet")]
     Unnamed { target: u64 },
-    #[error("node {target} does not answer: {error}")]
+    #[error("node {target} is not responding: {error}")]
     Broken { target: u64, error: io::Error },
     #[error("node {target}: {reason}")]
     Remote { target: u64, reason: String },

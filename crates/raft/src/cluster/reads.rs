@@ -34,7 +34,7 @@ pub(crate) struct ReadIndex {
 
 impl Default for ReadIndex {
     fn default() -> Self {
-        let nothing = Err("nothing was asked yet".to_owned());
+        let nothing = Err("no request was sent yet".to_owned());
         Self { wanted: watch::Sender::new(0), answered: watch::Sender::new((0, nothing)) }
     }
 }
@@ -90,7 +90,7 @@ impl Asker {
             let metrics = metrics.borrow_watched();
             let leader = metrics.current_leader.ok_or("there is no leader")?;
             let member = metrics.membership_config.get_node(&leader);
-            (leader, member.ok_or("the leader is no member that is known here")?.raft.clone())
+            (leader, member.ok_or("the leader is not a known member")?.raft.clone())
         };
         if id == self.node {
             return confirmed(&self.raft, &self.caller.store, self.caller.timing.lease())

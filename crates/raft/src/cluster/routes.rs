@@ -27,7 +27,7 @@ pub(crate) struct Routes {
 
 /// A partition that nobody knows: the entry cannot be written.
 #[derive(Debug, thiserror::Error)]
-#[error("entry {index} appends to partition {partition}, which nobody made")]
+#[error("entry {index} appends to unknown partition {partition}")]
 pub(crate) struct Unknown {
     index: EntryIndex,
     partition: PartitionId,

@@ -134,7 +134,7 @@ impl fmt::Debug for Tasks {
 fn text_of(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-    text.unwrap_or_else(|| "a panic without a text".to_owned())
+    text.unwrap_or_else(|| "a panic without a message".to_owned())
 }
 
 /// Begins a task in the group of the calling one, if it has one.

@@ -97,7 +97,7 @@ impl Server {
                     });
                 }
                 Err(error) => {
-                    tracing::warn!("the raft port takes no connection: {error}");
+                    tracing::warn!("cannot accept a connection on the raft port: {error}");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -190,7 +190,7 @@ impl Server {
         let taken = match self.intake.take(link, asked).await {
             Ok(taken) => taken,
             Err(reason) => {
-                tracing::warn!("snapshot: not taken: {reason}");
+                tracing::warn!("snapshot: rejected: {reason}");
                 let refused = frame(kind::ERROR, |out| out.extend_from_slice(reason.as_bytes()));
                 return link.write_all(&refused).await;
             }
@@ -243,19 +243,19 @@ impl Server {
 
     /// Who greets, and how.
     fn check(&self, (kind, mut body): (u8, Bytes)) -> Result<(u64, Greeting), String> {
-        let malformed = |_: WireError| "the greeting is malformed".to_owned();
+        let malformed = |_: WireError| "the handshake is malformed".to_owned();
         if kind != kind::HELLO || !body.starts_with(&MAGIC) {
-            return Err("this is no greeting of this version".to_owned());
+            return Err("unsupported handshake or protocol version".to_owned());
         }
         drop(body.split_to(MAGIC.len()));
         let from = u64_of(&mut body).map_err(malformed)?;
         let to = u64_of(&mut body).map_err(malformed)?;
         let token = blob_of(&mut body).map_err(malformed)?;
         if !is_same(&token, self.token.as_bytes()) {
-            return Err(format!("node {from} has another QUEEN_RAFT_TOKEN"));
+            return Err(format!("node {from} has a different QUEEN_RAFT_TOKEN"));
         }
         if to != self.node {
-            return Err(format!("node {from} looks for node {to}, this is node {}", self.node));
+            return Err(format!("node {from} expected node {to}, but this is node {}", self.node));
         }
         Ok((from, Greeting::decode(body).map_err(malformed)?))
     }
@@ -270,7 +270,7 @@ impl Server {
                     .map_err(|error| error.to_string())
                     .and_then(|written| written.map_err(|error| error.to_string()))
                 {
-                    tracing::error!("starts of other members are not written down: {error}");
+                    tracing::error!("cannot record the restarts of other members: {error}");
                 }
             });
         }
@@ -293,7 +293,7 @@ impl Server {
                 };
                 // What a snapshot covers was acknowledged with it, and is not in the log before the next start.
                 if self.store.is_staged.load(Ordering::Acquire) {
-                    return Err("this node restarts to load a snapshot".to_owned());
+                    return Err("this node is restarting to load a snapshot".to_owned());
                 }
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                     self.hear(&seen);
@@ -320,7 +320,7 @@ impl Server {
             }
             kind::FOUNDED => {
                 if self.store.is_staged.load(Ordering::Acquire) {
-                    return Err("this node restarts to load a snapshot".to_owned());
+                    return Err("this node is restarting to load a snapshot".to_owned());
                 }
                 let vote = Vote::new(0, self.node);
                 // The entry that founds is the same on every listed node: with it alone, nothing has happened.
@@ -339,7 +339,7 @@ impl Server {
                 let answers = run_all(&*self.errands, told(Together::decode(body))?).await;
                 Ok(frame(kind::ANSWER, |out| answers.put(out)))
             }
-            other => Err(format!("call {other} is unknown to this version")),
+            other => Err(format!("request type {other} is unknown to this version")),
         }
     }
 }

@@ -124,7 +124,7 @@ pub enum ClusterError {
     Files(#[from] FilesError),
     /// The directory is another node's.
     #[error(
-        "the directory was used by node {found}, this is node {node}: QUEEN_RAFT_NODE_ID is wrong, or the directory"
+        "the data directory belongs to node {found}, but this is node {node}: check QUEEN_RAFT_NODE_ID and QUEEN_RAFT_DIR"
     )]
     OtherNode {
         /// Whose it is.
@@ -134,7 +134,10 @@ pub enum ClusterError {
     },
     /// The store holds entries that were applied without a cluster.
     #[error(
-        "{} is missing, but the store has applied entry {applied}: the directory is that of a node alone, a restored backup, or has lost that file. If other members of the cluster run, replace this node (docs/cluster.md). If none does, `queen promote-dir` makes a cluster of it; so does a start with QUEEN_RAFT_FORCE_RECOVER set to this node's number",
+        "{} is missing, but the store has applied entry {applied}: this is a single-node directory or a restored \
+         backup, or the file was lost. If other cluster members are running, replace this node (docs/cluster.md). \
+         Otherwise convert the directory with `queen promote-dir`, or start with QUEEN_RAFT_FORCE_RECOVER set to \
+         this node's ID",
         path.display()
     )]
     Local {
@@ -152,13 +155,13 @@ pub enum ClusterError {
         error: std::io::Error,
     },
     /// A thread or a timer of the runtime.
-    #[error("the runtime of the cluster does not start: {0}")]
+    #[error("cannot start the cluster runtime: {0}")]
     Runtime(std::io::Error),
     /// The directory cannot be forced to go on alone.
     #[error("QUEEN_RAFT_FORCE_RECOVER: {0}")]
     NotForced(String),
     /// The library refuses what it finds.
-    #[error("the consensus log does not open: {0}")]
+    #[error("cannot open the consensus log: {0}")]
     Log(String),
 }
 
@@ -430,7 +433,7 @@ impl Running<'_> {
         if let Some(address) = self.address() {
             if self.options.token.is_empty() && !address.ip().is_loopback() {
                 tracing::warn!(
-                    "QUEEN_RAFT_TOKEN is not set: anybody who reaches the raft port may vote and write the log"
+                    "QUEEN_RAFT_TOKEN is not set: anyone who can reach the raft port can vote and write to the log"
                 );
             }
             let listening = self.caller.network.listen(address).await;
@@ -501,7 +504,7 @@ impl Running<'_> {
 }
 
 /// What a node says that founds nothing.
-const JOINS: &str = "this fresh node joins an existing cluster: it waits to be added";
+const JOINS: &str = "this fresh node joins an existing cluster: waiting to be added";
 
 /// An empty node that is to found a cluster with those that are listed, or to learn that there is one.
 struct Founder {
@@ -537,7 +540,7 @@ impl Founder {
         members.entry(self.node).or_default();
         if let Err(error) = self.raft.initialize(members).await {
             // Another one was faster, and has spoken to this one already.
-            tracing::info!("no cluster is founded here: {error}");
+            tracing::info!("cannot initialize the cluster: {error}");
         }
     }
 
@@ -573,7 +576,7 @@ impl Founder {
                 say = Instant::now() + SAY_EVERY;
                 let reasons = reasons.join("; ");
                 tracing::warn!(
-                    "a cluster is founded when every node of QUEEN_RAFT_PEERS has answered once; not yet: {reasons}"
+                    "waiting for every node in QUEEN_RAFT_PEERS to respond before forming the cluster: {reasons}"
                 );
             }
             tokio::time::sleep(ASK_EVERY).await;
@@ -624,7 +627,7 @@ async fn follow_roles(raft: &Raft, core: &Core) -> String {
             core.tell(Event::Role(role));
         }
         if metrics.changed().await.is_err() {
-            return "the consensus library has ended".to_owned();
+            return "the consensus library has exited".to_owned();
         }
     }
 }

@@ -471,7 +471,7 @@ impl RaftLogReader<Types> for Reader {
             match self.some(start, end, READ_BYTES_MAX).await {
                 Err(error) if is_unreadable(&error) => {
                     tracing::debug!(
-                        "another member waits for entry {}: {error}",
+                        "another member is waiting for entry {}: {error}",
                         entry_index(start)
                     );
                     self.shared.unsent.send_replace(Some(Unsent::Entry(entry_index(start))));
@@ -519,7 +519,8 @@ fn log_entry(stored: StoredEntry) -> io::Result<LogEntry> {
     let invalid = |reason: String| {
         io::Error::new(io::ErrorKind::InvalidData, format!("entry {index}: {reason}"))
     };
-    let raft = raft_index(index).ok_or_else(|| invalid("it has no place".to_owned()))?;
+    let raft = raft_index(index)
+        .ok_or_else(|| invalid("its position in the log is unknown".to_owned()))?;
     let payload = if super::files::is_own(&bytes) {
         own_payload(&bytes).map_err(invalid)?
     } else {
@@ -545,9 +546,9 @@ fn filled(entry: Entry, messages: &[queen_qlog::StoredMessage]) -> Result<Entry,
         messages.iter().map(|message| ((message.partition, message.base), message)).collect();
     with_payloads(entry, |place| {
         let key = appends.get(place);
-        let message = key
-            .and_then(|key| by_place.get(key))
-            .ok_or_else(|| WireError::Entry("an append of it has no message record".to_owned()))?;
+        let message = key.and_then(|key| by_place.get(key)).ok_or_else(|| {
+            WireError::Entry("one of its appends has no message record".to_owned())
+        })?;
         Ok((message.compressed, Bytes::clone(&message.payload)))
     })
 }

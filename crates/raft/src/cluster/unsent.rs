@@ -145,7 +145,8 @@ impl Cluster {
         let Some(next) = view.successor(EntryIndex(0)) else { return false };
         *last = Some(Instant::now());
         tracing::warn!(
-            "a client needs what cannot be read here: node {next} takes the lead and may have it sound"
+            "data requested by a client is unreadable on this node: transferring leadership to node {next}, which \
+             may have an intact copy"
         );
         // A library that has ended leads nobody.
         drop(self.raft.trigger().transfer_leader(next).await);
@@ -161,12 +162,12 @@ impl Cluster {
 fn tell(what: Unsent, next: Option<u64>) {
     if let Some(next) = next {
         tracing::error!(
-            "another node needs {what}, and it cannot be read here: node {next} takes the lead and sends it"
+            "another node needs {what}, which is unreadable on this node: transferring leadership to node {next} to send it"
         );
     } else {
         tracing::error!(
-            "another node needs {what}, it cannot be read here, and no other voter that answers has it sound: that node stays \
-             behind until one does"
+            "another node needs {what}, which is unreadable on this node, and no reachable voter has an intact \
+             copy: that node cannot catch up until one does"
         );
     }
 }

@@ -37,15 +37,15 @@ pub(crate) const HEAD_LEN: usize = 12;
 pub(crate) enum WireError {
     #[error("the message ends early")]
     Short,
-    #[error("the message has {0} bytes too many")]
+    #[error("the message has {0} trailing bytes")]
     Long(usize),
     #[error("{what} {found} is unknown")]
     Unknown { what: &'static str, found: u64 },
-    #[error("an entry does not decode: {0}")]
+    #[error("cannot decode an entry: {0}")]
     Entry(String),
-    #[error("a text is not UTF-8")]
+    #[error("a string is not UTF-8")]
     Text,
-    #[error("a membership cannot be: {0}")]
+    #[error("invalid membership: {0}")]
     Membership(String),
 }
 
@@ -236,7 +236,10 @@ pub(crate) fn with_payloads(
         let raw_len = raw_len.and_then(|len| u32::try_from(len).ok());
         let fits = |len: u32| compressed || len as usize == bytes.len();
         let raw_len = raw_len.filter(|len| fits(*len)).ok_or_else(|| {
-            WireError::Entry(format!("an append of partition {} has other messages", append.id))
+            WireError::Entry(format!(
+                "an append to partition {} does not match its messages",
+                append.id
+            ))
         })?;
         append.payload = AppendPayload::Stored { bytes, compressed, raw_len };
     }

@@ -79,8 +79,9 @@ enum Failure {
     #[error(transparent)]
     Unknown(#[from] Unknown),
     #[error(
-        "the leader has other entries above {last} than this node has carried out, up to {applied}: what one of the two \
-         acknowledged is not in the other. Stop the cluster and keep all directories; docs/cluster.md says what then"
+        "the leader's entries after {last} conflict with those that this node has applied, up to {applied}: \
+         acknowledged writes differ between the two. Stop the cluster, keep all data directories, and see \
+         docs/cluster.md"
     )]
     CarriedOut { last: EntryIndex, applied: EntryIndex },
 }

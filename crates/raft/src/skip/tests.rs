@@ -129,9 +129,9 @@ fn what_is_not_meant_or_was_built_upon_stays() {
     let sim = filled();
     let before = start(&sim, &[]).unwrap();
     for (named, reason) in [
-        ("3:0123456789abcdef", "the entry there has the digest"),
-        ("2", "was planned by a node that had carried it out"),
-        ("1", "this node has carried it out"),
+        ("3:0123456789abcdef", "the entry at that index has the digest"),
+        ("2", "was planned by a node that had applied it"),
+        ("1", "this node has already applied it"),
     ] {
         let refused = start(&sim, &[named]).unwrap_err();
         assert!(refused.contains(named) && refused.contains(reason), "{refused}");

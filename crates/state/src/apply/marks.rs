@@ -12,14 +12,14 @@ use crate::tables::State;
 impl State {
     /// Moves a partition's marks; one that would go back stays.
     pub(super) fn move_marks(&mut self, moved: &Watermark) -> Result<(), String> {
-        let row = self.partitions.get(moved.id).ok_or("the partition is not there")?;
+        let row = self.partitions.get(moved.id).ok_or("the partition does not exist")?;
         let (queue, next) = (row.queue, row.next_offset());
         if moved.log_start > next {
             return Err(format!("the log would start at {}, it ends at {next}", moved.log_start));
         }
         self.drop_addresses_below(moved.id, moved.log_start);
         self.touch(&RowKey::Partition(moved.id));
-        let row = self.partitions.get_mut(moved.id).ok_or("the partition is not there")?;
+        let row = self.partitions.get_mut(moved.id).ok_or("the partition does not exist")?;
         let newest = (row.last_offset, row.last_created);
         let marks = row.marks.get_or_insert_default();
         let rises = moved.log_start.0 > marks.log_start;

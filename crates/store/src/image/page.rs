@@ -87,7 +87,7 @@ impl Pages {
     /// Notes a page that is listed as free; it may lie behind the file's end.
     pub(super) fn meet_free(&mut self, number: u64, last: u64) -> Result<(), StoreError> {
         if number < 2 || number > last {
-            return Err(self.damage(format!("lists page {number} as free, which it does not have")));
+            return Err(self.damage(format!("lists nonexistent page {number} as free")));
         }
         if number < self.count {
             return self.meet(number);
@@ -98,7 +98,9 @@ impl Pages {
 
     fn read_into(&mut self, number: u64, last: u64, page: &mut [u8]) -> Result<(), StoreError> {
         if number > last {
-            return Err(self.damage(format!("refers to page {number} behind its last one, {last}")));
+            return Err(
+                self.damage(format!("refers to page {number} beyond its last page, {last}"))
+            );
         }
         if number >= self.count {
             return Err(self.damage("is shorter than its last page"));

@@ -51,11 +51,11 @@ pub(super) fn walk(
         && found.leaf_pages == tree.leaf_pages
         && found.overflow_pages == tree.overflow_pages;
     if !same {
-        return Err(walk.pages.damage("has a tree with another number of pages than it says"));
+        return Err(walk.pages.damage("has a tree with an incorrect page count"));
     }
     if found.rows != tree.rows {
         let (found, says) = (found.rows, tree.rows);
-        return Err(walk.pages.damage(format!("has a tree with {found} rows that says {says}")));
+        return Err(walk.pages.damage(format!("has a tree with {found} rows, expected {says}")));
     }
     Ok(())
 }

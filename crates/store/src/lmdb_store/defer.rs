@@ -362,7 +362,11 @@ impl LmdbStore {
         })?;
         self.deferred.writes = 0;
         self.deferred.merging = std::mem::take(&mut self.deferred.keys);
-        tracing::debug!(rows = order.len(), bytes = self.deferred.bytes, "merge of changes begins");
+        tracing::debug!(
+            rows = order.len(),
+            bytes = self.deferred.bytes,
+            "merging deferred changes"
+        );
         Ok(Merge { first, end: next, bytes: self.deferred.bytes, order, at: 0 })
     }
 

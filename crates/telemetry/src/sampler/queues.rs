@@ -39,7 +39,7 @@ impl<A: Api> QueueSampler<A> {
         let history = Arc::clone(&self.history);
         let kept = tokio::task::spawn_blocking(move || history.add(minute, rows)).await;
         if let Ok(Err(error)) = kept {
-            warn!("what happened to the queues is not kept: {error}");
+            warn!("cannot save queue metrics history: {error}");
         }
     }
 

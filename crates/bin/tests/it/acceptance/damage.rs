@@ -277,7 +277,7 @@ fn damage_is_told_with_a_backup_and_can_be_accepted() {
         assert!(health["damage"].as_str().unwrap().contains(&name), "{health}");
         let (found, said) = back_up(&node, &backups.path().join(format!("after-{number}.tar")));
         assert_eq!(found, Some(code), "{value}: {said}");
-        assert!(said.contains(&name) && said.contains("the backup has it too"), "{said}");
+        assert!(said.contains(&name) && said.contains("the backup contains it"), "{said}");
     }
 }
 
@@ -323,7 +323,10 @@ fn acceptance_4_a_sealed_file_or_a_layout_file_that_is_gone() {
     let logs = queue_logs(dir.path());
     let sealed = log_files(dir.path(), &logs[0]).remove(0);
     std::fs::remove_file(&sealed).unwrap();
-    refuses(dir.path(), &["acknowledged records are missing", sealed.to_str().unwrap(), "is gone"]);
+    refuses(
+        dir.path(),
+        &["acknowledged records are missing", sealed.to_str().unwrap(), "does not exist"],
+    );
 
     let layouts: [(&str, &[_]); 2] = [("LANES", &[]), ("SHARDS", &[("QUEEN_QLOG_SHARDS", "2")])];
     for (name, layout) in layouts {

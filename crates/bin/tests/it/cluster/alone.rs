@@ -46,7 +46,7 @@ fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
     for node in [1, 2] {
         std::fs::remove_dir_all(trio.dir(node)).unwrap();
     }
-    for (value, words) in [("2", "this is node 1"), ("one", "is no node's number")] {
+    for (value, words) in [("2", "this is node 1"), ("one", "is not a valid node ID")] {
         let log = trio.try_start(0, &[(FORCE.0, value)]).unwrap_err();
         assert!(log.contains("FATAL: ") && log.contains(words), "{log}");
     }
@@ -64,7 +64,7 @@ fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
     // Once more changes nothing.
     trio.kill(0);
     trio.restart_with(0, &[FORCE]);
-    trio.wait_for_line(0, "is the only member already");
+    trio.wait_for_line(0, "is already the only member");
     trio.wait_for_health(0, 200);
     assert_eq!(marker(&trio), forced);
     push(&trio, 0, 31);
@@ -77,7 +77,7 @@ fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
     // The others go on without it.
     trio.leader();
     let log = trio.try_start(0, &[FORCE]).unwrap_err();
-    assert!(log.contains("goes on without this node"), "{log}");
+    assert!(log.contains("the cluster is still available"), "{log}");
     trio.kill(1);
     trio.kill(2);
     let log = trio.try_start(0, &[FORCE]).unwrap_err();
@@ -109,7 +109,7 @@ fn a_cluster_is_restored_from_a_copy_of_any_of_its_nodes() {
     }
     copy(kept.path(), &trio.dir(0));
     let log = trio.try_start(0, &[]).unwrap_err();
-    assert!(log.contains("the directory was used by node 2, this is node 1"), "{log}");
+    assert!(log.contains("directory belongs to node 2, but this is node 1"), "{log}");
     trio.restart_with(0, &[FORCE]);
     trio.wait_for_health(0, 200);
     trio.kill(0);
@@ -150,9 +150,9 @@ fn the_directory_of_a_node_alone_becomes_a_clusters() {
     node.kill();
     let (code, said) = promote();
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("its only member"), "{said}");
+    assert!(said.contains("of a one-member cluster"), "{said}");
     let (code, said) = promote();
-    assert!(code == Some(1) && said.contains("a cluster's already"), "{said}");
+    assert!(code == Some(1) && said.contains("already belongs to a cluster member"), "{said}");
 
     let untold = [("QUEEN_RAFT_PEERS", ""), ("QUEEN_RAFT_LISTEN", "")];
     trio.restart_with(0, &untold);
@@ -247,7 +247,7 @@ fn a_history_that_was_given_up_is_not_gone_on_with() {
     for node in [1, 2] {
         trio.restart_with(node, &[JOIN]);
         changed(&trio, 0, "POST", "/learners", &at(&trio, node));
-        trio.wait_for_line(node, "two histories");
+        trio.wait_for_line(node, "histories may have diverged");
         let ids = format!("{{\"ids\":[{}]}}", node + 1);
         let path = "/api/v1/system/raft/membership/promote";
         let (status, answer) = trio.call(0, "POST", path, &ids);

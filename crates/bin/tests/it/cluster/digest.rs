@@ -58,7 +58,7 @@ fn a_node_whose_rows_are_not_those_of_the_others_stops() {
         || format!("it goes on: {:?}", trio.health(odd)),
     );
     let (status, health) = trio.health(odd);
-    assert!(status == 503 && health["reason"].as_str().unwrap().contains("not that of the others"));
+    assert!(status == 503 && health["reason"].as_str().unwrap().contains("has diverged"));
     push(&trio, (odd + 1) % 3, 9);
     trio.kill(odd);
     trio.stop();

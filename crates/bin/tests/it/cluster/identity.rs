@@ -55,10 +55,10 @@ fn an_empty_directory_under_an_old_number_serves_nobody_and_never_counts() {
     std::fs::remove_dir_all(trio.dir(lost)).unwrap();
     trio.restart(lost);
     let advice = format!("DELETE /api/v1/system/raft/membership/members/{}", lost + 1);
-    wait_until_refused(&trio, lost, &["does not hold what", &advice]);
+    wait_until_refused(&trio, lost, &["it lacks the data that", &advice]);
     trio.wait_for_line(lost, &advice);
     // The healthy ones say the same of it.
-    trio.wait_for_line(leader, &format!("node {} calls from an empty directory", lost + 1));
+    trio.wait_for_line(leader, &format!("node {} has an empty data directory", lost + 1));
     push(&trio, leader, 20);
     counts_for_nobody(&mut trio, lost, 21);
     wait_until_refused(&trio, lost, &[&advice]);
@@ -122,9 +122,9 @@ fn a_cluster_is_founded_when_every_listed_node_has_answered() {
     for node in [0, 1] {
         let (status, health) = trio.health(node);
         assert_eq!((status, &health["raft"]["term"]), (503, &json!(0)), "{health}");
-        assert!(health["reason"].as_str().unwrap().contains("every node of QUEEN_RAFT_PEERS"));
+        assert!(health["reason"].as_str().unwrap().contains("all nodes in QUEEN_RAFT_PEERS"));
     }
-    trio.wait_for_line(0, "not yet: cannot reach node 3");
+    trio.wait_for_line(0, "forming the cluster: cannot reach node 3");
     assert_eq!(trio.health(0).0, 503);
     trio.restart(2);
     trio.leader();
@@ -148,8 +148,8 @@ fn lost_disks_found_no_cluster_while_somebody_refuses_them() {
     for node in [0, 1] {
         trio.restart_with(node, &[("QUEEN_RAFT_TOKEN", "another")]);
     }
-    trio.wait_for_line(0, "not yet: node 3 at");
-    trio.wait_for_line(1, "not yet: node 3 at");
+    trio.wait_for_line(0, "forming the cluster: node 3 at");
+    trio.wait_for_line(1, "forming the cluster: node 3 at");
     assert_eq!((trio.health(0).0, trio.applied(0)), (503, 0));
 
     // They ask several times a second; the third says so once a minute.

@@ -66,14 +66,14 @@ fn a_node_alone_leaves_out_what_it_cannot_apply() {
     let index = poison(dir.path());
     let refused = Program::start(dir.path(), &[]).unwrap_err();
     assert!(
-        refused.contains("FATAL: ") && refused.contains("queue nowhere is not there"),
+        refused.contains("FATAL: ") && refused.contains("queue nowhere does not exist"),
         "{refused}"
     );
     let skip = advice(&refused);
     let wrong = format!("{index}:0123456789abcdef");
     for (value, reason) in [
-        (&*wrong, "the entry there has the digest"),
-        ("1", "this node has carried it out"),
+        (&*wrong, "the entry at that index has the digest"),
+        ("1", "this node has already applied it"),
         ("one", "apply.failure"),
     ] {
         let refused = Program::start(dir.path(), &[(SKIP, value)]).unwrap_err();

@@ -86,12 +86,12 @@ fn an_ack_that_is_refused_is_said() {
     let relay = Relay::new(fresh.node.address(), &[Fate::Pass, Fate::Busy(503)]);
     let done = run(&relay.url(), &["pop", "q"], b"");
     assert_eq!(done.code, Some(0), "{done:?}");
-    assert!(done.said.contains("cannot do this now (503"), "{done:?}");
+    assert!(done.said.contains("is temporarily unavailable (503"), "{done:?}");
     assert_eq!(fresh.run(&["pop", "q"]).out, "");
 
     fresh.push("q", "p", &["2"]);
     let relay = Relay::new(fresh.node.address(), &[Fate::Pass, Fate::Page(500)]);
     let done = run(&relay.url(), &["pop", "q"], b"");
     assert!(done.out.ends_with("\t2\n"), "{done:?}");
-    assert!(done.failed().contains("printed but not settled"), "{done:?}");
+    assert!(done.failed().contains("printed but not acknowledged"), "{done:?}");
 }

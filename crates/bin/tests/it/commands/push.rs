@@ -43,7 +43,7 @@ fn a_message_from_the_command_line() {
     }
     let refused = push(&["hello"]);
     assert_eq!(refused.out, "");
-    assert!(refused.failed().contains("no JSON") && refused.failed().contains("--text"));
+    assert!(refused.failed().contains("not valid JSON") && refused.failed().contains("--text"));
 }
 
 #[test]
@@ -81,7 +81,10 @@ fn a_bad_line_stops_with_its_number() {
         assert!(done.failed().starts_with(expected), "{done:?}");
         assert_eq!(payloads(&fresh, "q"), ["1", "2"]);
     };
-    check(b"1\n2\n{\"a\"\n4\n", "line 3 is no JSON (EOF while parsing an object at column 4)");
+    check(
+        b"1\n2\n{\"a\"\n4\n",
+        "line 3 is not valid JSON (EOF while parsing an object at column 4)",
+    );
     check(b"1\n\n2\n\xff\n4\n", "line 4 is not UTF-8");
 }
 
@@ -96,7 +99,7 @@ fn what_is_sent_again_has_the_same_ids_and_is_stored_once() {
         push.write("2\n3\n");
         let first = relay.next().body;
         let remark = push.remark();
-        assert!(remark.contains("trying for 120 seconds"), "{remark}");
+        assert!(remark.contains("retrying for 120 seconds"), "{remark}");
         assert_eq!(ids(&first), ids(&relay.next().body));
         let (status, out) = push.end();
         assert!(status.success(), "{fate:?}");
@@ -117,7 +120,7 @@ fn a_push_goes_on_when_its_node_was_restarted() {
     assert!(node.stop().0.success());
     push.write("3\n");
     let remark = push.remark();
-    assert!(remark.contains("does not answer any more"), "{remark}");
+    assert!(remark.contains("stopped responding"), "{remark}");
     let node = Program::start(dir.path(), &[]).unwrap();
     relay.point_to(Some(node.address()));
     push.write("4\n");

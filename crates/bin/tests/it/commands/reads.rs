@@ -33,7 +33,7 @@ fn queues_and_their_partitions() {
     assert!(lines.iter().any(|line| line.starts_with(r"wild\u{1b}[2J\nname  ")), "{table:?}");
     let rows = fresh.run(&["queues", "orders", "--json"]).json();
     assert_eq!(rows.as_array().unwrap().len(), 2);
-    assert!(fresh.run(&["queues", "other"]).failed().starts_with("there is no queue other: "));
+    assert!(fresh.run(&["queues", "other"]).failed().starts_with("queue other not found: "));
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn groups_and_their_cursors() {
     let rows = fresh.run(&["groups", WILD, "--json"]).json();
     assert_eq!((&rows[0]["queue"], &rows[0]["partition"]), (&"orders".into(), &"a".into()));
     assert_eq!((&rows[0]["offsetLag"], &rows[0]["leaseActive"]), (&2.into(), &false.into()));
-    assert!(fresh.run(&["groups", "other"]).failed().starts_with("there is no group other: "));
+    assert!(fresh.run(&["groups", "other"]).failed().starts_with("group other not found: "));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn dead_letters_are_listed_replayed_and_purged() {
     let expected = "replayed to queue orders, partition again, offset 0, transactionId dlq:";
     assert_eq!(replayed.printed(), format!("{expected}{id}\n"));
     let gone = fresh.run(&["dlq", "replay", &id]);
-    assert!(gone.failed().starts_with(&format!("there is no dead letter {id}: ")), "{gone:?}");
+    assert!(gone.failed().starts_with(&format!("dead letter {id} not found: ")), "{gone:?}");
     let elsewhere = fresh.run(&["dlq", "--json", "other"]).json();
     let id = elsewhere[0]["id"].as_str().unwrap();
     let replayed = fresh.run(&["dlq", "replay", id, "--queue", "orders"]);
@@ -120,7 +120,9 @@ fn dead_letters_are_listed_replayed_and_purged() {
     );
 
     let asked = fresh.run(&["dlq", "purge", "orders"]);
-    assert!(asked.failed().starts_with("1 dead letter of queue orders would be deleted"));
+    assert!(
+        asked.failed().starts_with("1 dead letter of queue orders would be permanently deleted")
+    );
     let other = fresh.run(&["dlq", "purge", "orders", "--group", "h", "--yes"]);
     assert_eq!(other.printed(), "deleted 0\n");
     assert_eq!(fresh.run(&["dlq", "purge", "orders", "--yes"]).printed(), "deleted 1\n");
@@ -136,9 +138,6 @@ fn a_copy_that_lies_there_already_is_not_made_again() {
     let copy = format!("dlq:{id}");
     assert_eq!(fresh.run(&["push", "orders", "1", "--id", &copy]).code, Some(0));
     let replayed = fresh.run(&["dlq", "replay", id]);
-    assert!(
-        replayed.failed().starts_with("a copy lies there already (queue orders"),
-        "{replayed:?}"
-    );
+    assert!(replayed.failed().starts_with("a copy already exists (queue orders"), "{replayed:?}");
     assert_eq!(fresh.run(&["dlq", "--json"]).json().as_array().unwrap().len(), 1);
 }

@@ -109,9 +109,9 @@ fn a_tail_from_a_time() {
     let refused = fresh.run(&["tail", "q", "--from", "2026-13-45"]);
     assert!(refused.failed().starts_with("--from 2026-13-45: "), "{refused:?}");
     assert_eq!(fresh.run(&["tail", "q", "--from", "now"]).code, Some(2));
-    assert!(fresh.run(&["tail", "r"]).failed().starts_with("there is no queue r: "));
+    assert!(fresh.run(&["tail", "r"]).failed().starts_with("queue r not found: "));
     let pinned = fresh.run(&["tail", "r", "--partition", "a"]);
-    assert!(pinned.failed().starts_with("there is no queue r: "), "{pinned:?}");
+    assert!(pinned.failed().starts_with("queue r not found: "), "{pinned:?}");
 }
 
 /// Its next line might never come.
@@ -167,7 +167,7 @@ fn a_tail_waits_in_the_fetch_and_survives_a_restart() {
     relay.point_to(None);
     assert!(node.stop().0.success());
     let remark = tail.remark();
-    assert!(remark.contains("trying for 120 seconds"), "{remark}");
+    assert!(remark.contains("retrying for 120 seconds"), "{remark}");
     let node = Program::start(dir.path(), &[]).unwrap();
     relay.point_to(Some(node.address()));
     push(&node, "\"\u{9b}2J\"");
@@ -190,7 +190,7 @@ fn a_tail_of_a_queue_that_was_made_again_begins_again() {
     }
     // It must not meet the moment between: then the queue is not there.
     relay.point_to(None);
-    assert!(tail.remark().contains("does not answer any more"));
+    assert!(tail.remark().contains("stopped responding"));
     fresh.node.ask("DELETE", "/api/v1/resources/queues/q", "");
     fresh.push("q", "p", &["\"a\"", "\"b\""]);
     relay.point_to(Some(fresh.node.address()));

@@ -58,7 +58,7 @@ fn an_option_counts_more_than_the_variable() {
         assert_eq!(done.printed(), "deleted 0\n");
     }
     let misplaced = run(&url, &["dlq", "q", "purge", "q"], b"");
-    assert!(misplaced.failed().starts_with("what belongs to replay or purge"), "{misplaced:?}");
+    assert!(misplaced.failed().starts_with("put arguments after the subcommand"), "{misplaced:?}");
     assert_eq!(run(&url, &["dlq", "--", "purge"], b"").printed(), "no dead letters\n");
 }
 
@@ -67,9 +67,9 @@ fn what_is_no_node_is_named() {
     let fresh = Fresh::new(&[]);
     for command in COMMANDS {
         for (status, expected) in [
-            (200, "does not answer as a queen node does"),
-            (404, "it is no queen node"),
-            (302, "answers with a redirect (302)"),
+            (200, "which may not be a queen node"),
+            (404, "it is not a queen node"),
+            (302, "returned a redirect (302)"),
         ] {
             let relay = Relay::new(fresh.node.address(), &[Fate::Page(status)]);
             let done = run(&relay.url(), command, b"");
@@ -100,20 +100,20 @@ fn a_token_is_asked_for_and_never_shown() {
     };
     for command in COMMANDS {
         let done = ask("", command);
-        assert!(done.failed().contains("asks for a token (Authentication required)"), "{done:?}");
+        assert!(done.failed().contains("requires a token (Authentication required)"), "{done:?}");
         let done = ask(&token("another secret that is long enough", "admin"), command);
-        assert!(done.failed().contains("does not accept the token"), "{done:?}");
+        assert!(done.failed().contains("rejected the token"), "{done:?}");
     }
     let reader = token(SECRET, "read-only");
     assert_eq!(ask(&reader, &["queues"]).printed(), "no queues\n");
     let done = ask(&reader, &["push", "q", "1"]);
-    assert!(done.failed().contains("does not allow this (Insufficient permissions)"), "{done:?}");
+    assert!(done.failed().contains("denied permission (Insufficient permissions)"), "{done:?}");
     let worker = token(SECRET, "read-write");
     assert_eq!(ask(&worker, &["push", "q", "1"]).printed(), "pushed 1, duplicates 0\n");
     let done = run(&url, &["queues", "--token", &worker], b"");
     assert!(done.printed().contains("\nq "), "{done:?}");
     let broken = ask("two\nlines", &["queues"]);
-    assert!(broken.failed().contains("characters that no token has"), "{broken:?}");
+    assert!(broken.failed().contains("contains invalid characters"), "{broken:?}");
     assert!(!ask(&worker, &["queues", "--help"]).out.contains("eyJ"));
 }
 
@@ -161,7 +161,7 @@ fn https_is_spoken_with_the_certificates_of_the_system() {
     };
     assert_eq!(ask(&certificate).printed(), "pushed 1, duplicates 0\n");
     let none = ask(&format!("{keys}/tls.pem"));
-    assert!(none.failed().contains("needs root certificates"), "{none:?}");
+    assert!(none.failed().contains("no root certificates found"), "{none:?}");
     let unknown = run(&url, &["queues"], b"");
     assert!(unknown.failed().contains("ertificate"), "{unknown:?}");
 }

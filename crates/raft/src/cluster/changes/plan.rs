@@ -25,10 +25,7 @@ pub(super) type Todo = ChangeMembers<u64, Member>;
 pub(super) fn plan(view: &View, change: &Change, rules: Rules) -> Result<Option<Todo>, NotChanged> {
     let checked = Checked::new(view, rules);
     if !view.is_committed {
-        return not(
-            "in_flight",
-            "the last change of the membership is not committed yet: ask again",
-        );
+        return not("in_flight", "the previous membership change is not committed yet: retry");
     }
     if let [before, _, ..] = view.voters.as_slice() {
         // The request that was interrupted may be retried: it finishes the change.
@@ -75,7 +72,7 @@ impl<'a> Checked<'a> {
         not(
             "in_flight",
             format!(
-                "a change is half done: finish it with PUT /api/v1/system/raft/membership/voters {{\"voters\":[{}]}}",
+                "a membership change is incomplete: finish it with PUT /api/v1/system/raft/membership/voters {{\"voters\":[{}]}}",
                 list.join(",")
             ),
         )
@@ -84,7 +81,7 @@ impl<'a> Checked<'a> {
     fn add_learner(&self, id: u64, at: &Member) -> Result<Option<Todo>, NotChanged> {
         match self.members.get(&id) {
             Some(member) if member.is_voter => {
-                not("already_voter", format!("node {id} is a voter already"))
+                not("already_voter", format!("node {id} is already a voter"))
             }
             Some(member) if (&member.at.raft, &member.at.http) == (&at.raft, &at.http) => Ok(None),
             Some(member) => not(
@@ -97,14 +94,14 @@ impl<'a> Checked<'a> {
 
     fn promote(&self, ids: &BTreeSet<u64>, force: bool) -> Result<Option<Todo>, NotChanged> {
         if ids.is_empty() {
-            return not("bad_request", "nothing to promote: name the learners in \"ids\"");
+            return not("bad_request", "nothing to promote: list the learners in \"ids\"");
         }
         let new: BTreeSet<u64> = ids.difference(&self.voters).copied().collect();
         for id in &new {
             let Some(member) = self.members.get(id) else {
                 return not(
                     "not_a_learner",
-                    format!("node {id} is no member: add it as a learner first"),
+                    format!("node {id} is not a member: add it as a learner first"),
                 );
             };
             self.check_caught_up(member, force)?;
@@ -120,13 +117,13 @@ impl<'a> Checked<'a> {
 
     fn set_voters(&self, wanted: &BTreeSet<u64>, force: bool) -> Result<Option<Todo>, NotChanged> {
         if wanted.is_empty() {
-            return not("last_voter", "a cluster needs a voter");
+            return not("last_voter", "a cluster needs at least one voter");
         }
         for id in wanted.difference(&self.voters) {
             let Some(member) = self.members.get(id) else {
                 return not(
                     "not_a_member",
-                    format!("node {id} is no member: add it as a learner first"),
+                    format!("node {id} is not a member: add it as a learner first"),
                 );
             };
             self.check_caught_up(member, force)?;
@@ -156,15 +153,14 @@ impl<'a> Checked<'a> {
 
     fn check_caught_up(&self, member: &MemberView, force: bool) -> Result<(), NotChanged> {
         let id = member.node;
-        let behind =
-            |why: String| not("learner_behind", format!("node {id} {why}: ask again later"));
+        let behind = |why: String| not("learner_behind", format!("node {id} {why}: retry later"));
         if force {
             return Ok(());
         }
         let Some(matched) = member.matched else {
             let at = &member.at.raft;
             return behind(format!(
-                "holds nothing of the log yet (if that stays so: its log says why, or nobody listens at {at})"
+                "has not replicated any entries yet (if this persists, check its log and that it listens at {at})"
             ));
         };
         let lag = self.view.last.0.saturating_sub(matched.0);
@@ -175,7 +171,7 @@ impl<'a> Checked<'a> {
             ));
         }
         if !self.is_live(member) {
-            return behind(format!("has not answered within {:?}", self.rules.live_within));
+            return behind(format!("has not responded within {:?}", self.rules.live_within));
         }
         Ok(())
     }
@@ -187,12 +183,12 @@ impl<'a> Checked<'a> {
             return Ok(());
         };
         let (id, at) = (member.node, &member.at.raft);
-        not("learner_behind", format!("node {id} was never reached at {at}: ask again later"))
+        not("learner_behind", format!("node {id} was never reached at {at}: retry later"))
     }
 
     fn check_majorities(&self, after: &BTreeSet<u64>) -> Result<(), NotChanged> {
-        self.check_majority(&self.voters, "that are")?;
-        self.check_majority(after, "that would be")
+        self.check_majority(&self.voters, "before the change")?;
+        self.check_majority(after, "after the change")
     }
 
     fn check_majority(&self, voters: &BTreeSet<u64>, which: &str) -> Result<(), NotChanged> {
@@ -204,7 +200,7 @@ impl<'a> Checked<'a> {
         not(
             "no_quorum",
             format!(
-                "{live} of the voters {which} ({voters:?}) are live, {needed} are needed: bring them back first"
+                "only {live} of the voters {which} ({voters:?}) are live, but {needed} are needed: bring the others back first"
             ),
         )
     }

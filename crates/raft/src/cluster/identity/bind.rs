@@ -69,9 +69,12 @@ impl Binder {
             };
             let Ok(changed) = tokio::time::timeout(NAME_MAX, changed).await else { continue };
             match changed {
-                Ok(()) => tracing::info!("the membership names directories: {}", names.join(", ")),
+                Ok(()) => tracing::info!(
+                    "recorded data directory IDs in the membership: {}",
+                    names.join(", ")
+                ),
                 // It lost the lead, or the membership has changed: it is looked at again.
-                Err(error) => tracing::debug!("no directory was named: {error}"),
+                Err(error) => tracing::debug!("cannot record data directory IDs: {error}"),
             }
         }
     }

@@ -135,7 +135,7 @@ impl Peer {
         least: Option<LogId>,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let Some(snapshots) = &self.caller.snapshots else {
-            let none = io::Error::other("this node gives no snapshots");
+            let none = io::Error::other("this node does not send snapshots");
             return Err(StreamingError::Unreachable(Unreachable::new(&none)));
         };
         let target = self.target;

@@ -165,7 +165,7 @@ fn open(mut body: Bytes, sum: u64) -> io::Result<(u8, Bytes)> {
         return Err(invalid("a frame's checksum does not match".to_owned()));
     }
     if let Some((&kind::PACKED, packed)) = body.split_first() {
-        body = unpack(packed).ok_or_else(|| invalid("a packed frame does not open".to_owned()))?;
+        body = unpack(packed).ok_or_else(|| invalid("cannot decompress a frame".to_owned()))?;
     }
     let kind = body.split_to(1);
     Ok((kind.first().copied().unwrap_or_default(), body))

@@ -68,7 +68,7 @@ impl Intake {
         };
         if self.store.is_staged.load(Ordering::Acquire) {
             // What waits is named in a durable file, and must stay as it is.
-            return Err("a snapshot waits for this node's next start".to_owned());
+            return Err("a snapshot is pending until this node restarts".to_owned());
         }
         let mut session = Session::new(link, request.is_extended);
         let result = self.receive(&mut session, request, !turn.needs_full).await;
@@ -94,7 +94,7 @@ impl Intake {
         session.send(accept).await?;
         let head = Head::decode(session.receive_kind(kind::SNAPSHOT_HEAD).await?)?;
         if head.vote != request.vote {
-            return Err(TransferError::invalid("the snapshot's head has another vote"));
+            return Err(TransferError::invalid("the snapshot header has a different vote"));
         }
         let (index, bytes) = (entry_index(head.covers.index), head.bytes);
         tracing::info!(index = index.0, bytes, "snapshot: receiving");
@@ -116,7 +116,7 @@ impl Intake {
         if decided.await.map_err(|_| gone.to_owned())? {
             Ok(Taken::Staged(vote))
         } else {
-            tracing::info!("snapshot: not needed, the log holds what it covers");
+            tracing::info!("snapshot: not needed, the log already has its entries");
             Ok(Taken::Known(vote))
         }
     }

@@ -86,7 +86,7 @@ pub fn load_staged(
         swap(disk, dir, node, pending)?;
         for marker in [PENDING, SWAPPING] {
             let path = dir.join(marker);
-            if disk.exists(&path).map_err(FilesError::io(&path, "look for"))? {
+            if disk.exists(&path).map_err(FilesError::io(&path, "check for"))? {
                 disk.remove_file(&path).map_err(FilesError::io(&path, "remove"))?;
             }
             disk.sync_dir(dir).map_err(FilesError::io(dir, "sync"))?;
@@ -104,10 +104,10 @@ fn begin(disk: &dyn Disk, dir: &Path) -> Result<Option<Pending>, FilesError> {
     let snapshots = dir.join(SNAPSHOTS);
     let is_plain = pending.staged.starts_with("recv-") && !pending.staged.contains('/');
     let staged = snapshots.join(&pending.staged);
-    let is_there = is_plain
-        && disk.exists(&staged.join("store")).map_err(FilesError::io(&staged, "look into"))?;
+    let is_there =
+        is_plain && disk.exists(&staged.join("store")).map_err(FilesError::io(&staged, "list"))?;
     if !is_there {
-        let reason = format!("what it names is not in {}", staged.display());
+        let reason = format!("the snapshot that it refers to is not in {}", staged.display());
         return Err(FilesError::Damaged { path, reason });
     }
     let replaced = snapshots.join(REPLACED);
@@ -123,11 +123,11 @@ fn swap(disk: &Arc<dyn Disk>, dir: &Path, node: u64, pending: &Pending) -> Resul
     let (staged, replaced) = (snapshots.join(&pending.staged), snapshots.join(REPLACED));
     for name in NAMES {
         let from = staged.join(name);
-        if !disk.exists(&from).map_err(FilesError::io(&from, "look for"))? {
+        if !disk.exists(&from).map_err(FilesError::io(&from, "check for"))? {
             continue;
         }
         let to = dir.join(name);
-        if disk.exists(&to).map_err(FilesError::io(&to, "look for"))? {
+        if disk.exists(&to).map_err(FilesError::io(&to, "check for"))? {
             rename(&**disk, (dir, &replaced), name)?;
         }
         rename(&**disk, (&staged, dir), name)?;
@@ -164,7 +164,7 @@ fn rename(disk: &dyn Disk, (from, to): (&Path, &Path), name: &str) -> Result<(),
 
 /// Removes a directory with everything in it; nothing is done when it is missing.
 pub(crate) fn remove_tree(disk: &dyn Disk, dir: &Path) -> Result<(), FilesError> {
-    if !disk.exists(dir).map_err(FilesError::io(dir, "look for"))? {
+    if !disk.exists(dir).map_err(FilesError::io(dir, "check for"))? {
         return Ok(());
     }
     for entry in disk.list(dir).map_err(FilesError::io(dir, "list"))? {

@@ -222,7 +222,7 @@ async fn what_was_carried_out_is_never_removed() {
         tokio::task::yield_now().await;
     }
     let told = told.lock().clone();
-    assert!(told.len() == 1 && told[0].contains("other entries above 2"), "{told:?}");
+    assert!(told.len() == 1 && told[0].contains("entries after 2 conflict"), "{told:?}");
     drop(store);
     let mut store = open(dir.path());
     let state = store.get_log_state().await.unwrap();
