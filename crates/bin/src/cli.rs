@@ -181,7 +181,11 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Config { markdown: true }) => print(&show::markdown())?,
         Some(Command::Config { markdown: false }) => {
             let environment = command_settings(&flags)?;
-            print(&show::table(&queen_host::memory::fitted_settings(&environment)?, &environment))?;
+            let settings = queen_host::memory::fitted_settings(&environment)?;
+            for warning in crate::warnings::ineffective(&settings, &environment) {
+                client::note(&warning);
+            }
+            print(&show::table(&settings, &environment))?;
         }
     }
     Ok(ExitCode::SUCCESS)

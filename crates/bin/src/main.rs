@@ -7,6 +7,7 @@ mod cli;
 mod node;
 mod runtime;
 mod start;
+mod warnings;
 
 use std::process::ExitCode;
 

@@ -113,7 +113,8 @@ fn announce(settings: &Settings, environment: &Environment) {
     for (area, line) in show::areas(settings) {
         info!("{area}: {line}");
     }
-    for warning in environment.warnings() {
+    let ineffective = crate::warnings::ineffective(settings, environment);
+    for warning in environment.warnings().into_iter().chain(ineffective) {
         warn!("{warning}");
     }
 }
@@ -323,15 +324,8 @@ fn app_options(
         body_timeout: BODY_TIMEOUT,
         default_timeout: Duration::from_millis(settings.default_timeout_ms),
         statement_timeout: Duration::from_millis(settings.statement_timeout_ms),
-        subscribe_default: SubscribeDefault::known(&settings.subscription_mode).unwrap_or_else(
-            || {
-                let mode = &settings.subscription_mode;
-                tracing::warn!(
-                    "unknown DEFAULT_SUBSCRIPTION_MODE {mode:?} is treated as all: use new or all"
-                );
-                SubscribeDefault::All
-            },
-        ),
+        subscribe_default: SubscribeDefault::known(&settings.subscription_mode)
+            .unwrap_or(SubscribeDefault::All),
         auth: None,
         tenancy_header: settings.tenancy_header,
         hosts: hosts(settings),

@@ -10,7 +10,7 @@ use figment::providers::{Format, Toml};
 use figment::value::{Dict, Value};
 
 use crate::TABLE;
-use crate::names::{LIKENESS_MIN, is_setting, nearest};
+use crate::names::{LIKENESS_MIN, is_setting, nearest, spellings};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -67,14 +67,8 @@ fn collect(
             continue;
         }
         // A section is a prefix of its keys, or only a heading from the reference page.
-        let is_heading = TABLE.iter().any(|row| {
-            row.area == section
-                && spellings(key)
-                    .iter()
-                    .any(|name| row.names.contains(&name.trim_end_matches("_FILE")))
-        });
-        let spellings =
-            [spellings(&path), spellings(if is_heading { key } else { &path })].concat();
+        let spellings: Vec<String> =
+            spellings(&path).into_iter().chain(below_heading(section, key)).collect();
         let Some(name) = spellings.iter().find(|name| is_setting(name)) else {
             bail!("unknown setting {path:?}; {}", hint(key, &spellings));
         };
@@ -102,11 +96,14 @@ fn hint(key: &str, spellings: &[String]) -> String {
     }
 }
 
-/// The variables that a key may stand for.
-fn spellings(key: &str) -> [String; 2] {
-    let name = key.to_ascii_uppercase().replace(['.', '-'], "_");
-    let name = if name == "DATA_DIR" { "RAFT_DIR".to_owned() } else { name };
-    [format!("QUEEN_{name}"), name]
+/// The setting that a key names below a heading of the reference page, where its subsystem's prefix is optional.
+fn below_heading(heading: &str, key: &str) -> Option<String> {
+    let is_listed = |name: &String| {
+        let name = name.trim_end_matches("_FILE");
+        TABLE.iter().any(|row| row.area == heading && row.names.contains(&name))
+    };
+    let prefixes = ["", "raft_", "qlog_", "jwt_"];
+    prefixes.into_iter().flat_map(|prefix| spellings(&format!("{prefix}{key}"))).find(is_listed)
 }
 
 fn text_of(value: &Value) -> Option<String> {

@@ -27,7 +27,22 @@ pub(crate) fn is_misspelt(name: &str) -> bool {
     let is_like = || bare.len() >= MEANT_LEN_MIN && nearest(bare, LIKENESS_OF_OTHERS_MIN).is_some();
     !is_setting(name)
         && !OF_CLIENT.contains(&name)
-        && (bare.starts_with("QUEEN_") || is_setting(bare) || is_like())
+        && (bare.starts_with("QUEEN_")
+            || is_setting(bare)
+            || respelled(bare).is_some()
+            || is_like())
+}
+
+/// The variables that a key of the settings file may stand for.
+pub(crate) fn spellings(key: &str) -> [String; 2] {
+    let name = key.to_ascii_uppercase().replace(['.', '-'], "_");
+    let name = if name == "DATA_DIR" { "RAFT_DIR".to_owned() } else { name };
+    [format!("QUEEN_{name}"), name]
+}
+
+/// The setting that a variable would name as a key of the file, where the `QUEEN_` prefix is optional.
+pub(crate) fn respelled(variable: &str) -> Option<String> {
+    spellings(variable.trim_start_matches("QUEEN_")).into_iter().find(|name| is_setting(name))
 }
 
 /// The setting whose name is so like this one that it may be meant.

@@ -9,7 +9,7 @@ use anyhow::{Context, anyhow, bail};
 use figment::value::{Dict, Map};
 use figment::{Figment, Metadata, Profile, Provider};
 
-use crate::names::{LIKENESS_MIN, is_misspelt, is_setting, nearest};
+use crate::names::{LIKENESS_MIN, is_misspelt, is_setting, nearest, respelled};
 use crate::values::Parse;
 use crate::{Setting, TABLE, file, normalize, units};
 
@@ -162,7 +162,10 @@ impl Environment {
 
     /// Says which settings are set that this build does not know, and what may be meant by each.
     fn unknown(&self) -> Option<String> {
-        let named = |name: &String| match nearest(name, LIKENESS_MIN) {
+        let named = |name: &String| match respelled(name)
+            .as_deref()
+            .or_else(|| nearest(name, LIKENESS_MIN))
+        {
             Some(meant) => format!("{} (did you mean {meant}?)", name.escape_debug()),
             None => name.escape_debug().to_string(),
         };

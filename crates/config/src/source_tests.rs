@@ -41,6 +41,27 @@ fn flags_override_the_environment_which_overrides_the_file() {
 }
 
 #[test]
+fn a_variable_with_the_wrong_prefix_is_named() {
+    for (name, meant) in [
+        ("QUEEN_JWT_ENABLED", "JWT_ENABLED"),
+        ("QUEEN_PORT", "PORT"),
+        ("QUEEN_DATA_DIR", "QUEEN_RAFT_DIR"),
+        ("BIND_ADDR", "QUEEN_BIND_ADDR"),
+    ] {
+        let (_, warnings) = one(name, "1").unwrap();
+        assert!(warnings.contains(&format!("{name} (did you mean {meant}?)")), "{warnings}");
+    }
+}
+
+#[test]
+fn a_key_below_a_heading_needs_no_prefix() {
+    let text = "[cluster]\nlog_keep = 7\n[storage]\ndisk_high_pct = 91\nlanes = 2";
+    let (settings, sources) = load(&[], &with_file(text).1).unwrap();
+    assert_eq!((settings.disk_high_pct, settings.lanes), (91, 2));
+    assert!(sources.is_filled("QUEEN_RAFT_LOG_KEEP"));
+}
+
+#[test]
 fn an_empty_variable_does_not_erase_a_value_of_the_file() {
     for name in ["JWT_ISSUER", "QUEEN_RAFT_TOKEN", "QUEEN_ENCRYPTION_KEY", "QUEEN_ALLOWED_HOSTS"] {
         let (_dir, flags) = with_file(format!("{name} = '{}'", "a".repeat(64)));
@@ -72,7 +93,7 @@ fn mistakes_in_a_file_are_named_without_its_secrets() {
         ("port = 'x'", "PORT=\"x\""),
         ("[raft]\nport = 7400", "unknown setting \"raft.port\""),
         ("jwt_audience = ['a', 'b']", "not a list"),
-        ("[cluster]\nnode_id = 2", "did you mean raft_node_id?"),
+        ("[server]\nnode_id = 2", "did you mean raft_node_id?"),
         ("[jwt]\nport = 2", "did you mean port?"),
         ("port =\u{a0}1", "no-break space"),
         ("data_dir = 'a'\nraft_dir = 'b'", "set twice"),

@@ -288,7 +288,7 @@ settings! {
         slow_command_ms: u64 = ["QUEEN_RAFT_SLOW_COMMAND_MS"], "50", (0, 3_600_000), "ms",
             "Log commands that take longer than this; 0 disables the log line";
         txn_window_min_s: u64 = ["QUEEN_RAFT_TXN_WINDOW_MIN_S"], "900", (0, 31_536_000), "s",
-            "Minimum time that a transactionId is remembered, regardless of the queue's deduplication window";
+            "Minimum time that the hash of a transactionId stays on disk. Pushes are deduplicated only within the queue's `dedupWindowSeconds`";
         answer_at_commit: bool = ["QUEEN_RAFT_ANSWER_AT_COMMIT"], "true", ANY, "",
             "Accepted and ignored: a response is always sent after its entry is applied on this node";
     }

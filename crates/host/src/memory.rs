@@ -89,9 +89,6 @@ pub fn start_guard(
     });
     let Some(limit_bytes) = limit_bytes(settings) else { return Ok(None) };
     let (soft_pct, hard_pct) = (settings.memory_soft_pct, settings.memory_hard_pct);
-    if soft_pct > hard_pct {
-        tracing::warn!("QUEEN_MEMGUARD_SOFT_PCT has no effect above QUEEN_MEMGUARD_HARD_PCT");
-    }
     if limit_bytes < 32 << 20 {
         tracing::warn!(
             "a memory limit of {limit_bytes} bytes is too low to accept writes: QUEEN_MEMORY_LIMIT_BYTES is in bytes"

@@ -23,3 +23,15 @@ fn a_command_refuses_the_flags_that_it_would_ignore() {
         assert_eq!(queen(arguments, &[]).status.code(), Some(2));
     }
 }
+
+#[test]
+fn config_warns_about_values_that_have_no_effect() {
+    for (name, value) in [
+        ("DEFAULT_SUBSCRIPTION_MODE", "nwe"),
+        ("QUEEN_MEMGUARD_SOFT_PCT", "95"),
+        ("QUEEN_RAFT_DISK_LOW_PCT", "99"),
+    ] {
+        let output = queen(&["config"], &[(name, value)]);
+        assert!(output.status.success() && text(&output.stderr).contains(name), "{output:?}");
+    }
+}
