@@ -6,6 +6,7 @@ mod traps;
 mod unused;
 mod words;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -55,37 +56,65 @@ pub(crate) fn check() -> anyhow::Result<()> {
     report(findings)
 }
 
-/// Pages that the program prints, and the command that prints each.
-const GENERATED: [(&str, &str); 2] = [("docs/config.md", "config"), ("docs/http.md", "api")];
+/// A directory that contains only generated pages.
+const API_DIR: &str = "docs/api";
 
-fn page(binary: &Path, command: &str) -> anyhow::Result<String> {
-    let mut process = Command::new(binary);
-    process.env_clear().args([command, "--markdown"]);
-    shell::must(&mut process, Duration::from_mins(1))
+/// The pages that the program generates, by their path in the workspace.
+fn generated(binary: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+    let run = |command: &mut Command| shell::must(command.env_clear(), Duration::from_mins(1));
+    let scratch = shell::Scratch::new("docs")?;
+    run(Command::new(binary).args(["api", "--markdown-dir"]).arg(scratch.path().join("docs")))?;
+    let mut pages: BTreeMap<_, _> =
+        files::read(scratch.path())?.into_iter().map(|file| (file.name, file.text)).collect();
+    let settings = run(Command::new(binary).args(["config", "--markdown"]))?;
+    pages.insert("docs/config.md".to_owned(), settings);
+    Ok(pages)
 }
 
-/// Whether the generated pages are what the program prints.
+/// The pages in [`API_DIR`] that the program does not generate.
+fn stale(root: &Path, pages: &BTreeMap<String, String>) -> anyhow::Result<Vec<String>> {
+    let dir = root.join(API_DIR);
+    let found = if dir.is_dir() { files::read(&dir)? } else { Vec::new() };
+    let names = found.into_iter().map(|file| format!("{API_DIR}/{}", file.name));
+    Ok(names.filter(|name| !pages.contains_key(name)).collect())
+}
+
+/// Checks that the generated pages are up to date.
 pub(crate) fn check_generated(binary: &Path) -> anyhow::Result<()> {
+    report(outdated(&shell::root(), &generated(binary)?)?)
+}
+
+fn outdated(root: &Path, pages: &BTreeMap<String, String>) -> anyhow::Result<Vec<Finding>> {
     let mut findings = Vec::new();
-    for (file, command) in GENERATED {
-        let wanted = page(binary, command)?;
-        let found = fs::read_to_string(shell::root().join(file)).unwrap_or_default();
-        if wanted == found {
+    for (file, wanted) in pages {
+        let found = fs::read_to_string(root.join(file)).unwrap_or_default();
+        if *wanted == found {
             continue;
         }
         let mut pairs = wanted.lines().zip(found.lines());
         let line = pairs.position(|(wanted, found)| wanted != found);
         let line = line.unwrap_or_else(|| wanted.lines().count().min(found.lines().count()));
-        let text = "not what the program prints with `--markdown`; `cargo xtask fix` writes it";
+        let text = "generated page is out of date; run `cargo xtask fix`";
         findings.push(Finding::new(file, line + 1, text));
     }
-    report(findings)
+    for file in stale(root, pages)? {
+        findings.push(Finding::new(&file, 0, "not a generated page; `cargo xtask fix` deletes it"));
+    }
+    Ok(findings)
 }
 
-/// Writes the generated pages.
+/// Writes the generated pages and deletes stale ones.
 pub(crate) fn write_generated(binary: &Path) -> anyhow::Result<()> {
-    for (file, command) in GENERATED {
-        fs::write(shell::root().join(file), page(binary, command)?)?;
+    write_pages(&shell::root(), &generated(binary)?)
+}
+
+fn write_pages(root: &Path, pages: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    fs::create_dir_all(root.join(API_DIR))?;
+    for file in stale(root, pages)? {
+        fs::remove_file(root.join(file))?;
+    }
+    for (file, page) in pages {
+        fs::write(root.join(file), page)?;
     }
     Ok(())
 }
@@ -107,4 +136,21 @@ fn report(findings: impl IntoIterator<Item = Finding>) -> anyhow::Result<()> {
 fn array<'a>(value: &'a serde_json::Value, name: &str) -> anyhow::Result<&'a [serde_json::Value]> {
     let found = value.get(name).and_then(serde_json::Value::as_array);
     Ok(found.with_context(|| format!("cargo metadata without {name}"))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_and_stale_pages_are_reported_and_fixed() {
+        let root = shell::Scratch::new("pages").unwrap();
+        let page = |name: &str| BTreeMap::from([(format!("{API_DIR}/{name}"), "text".to_owned())]);
+        write_pages(root.path(), &page("old.md")).unwrap();
+        let findings = outdated(root.path(), &page("new.md")).unwrap();
+        let files: Vec<&str> = findings.iter().map(|finding| &*finding.file).collect();
+        assert_eq!(files, ["docs/api/new.md", "docs/api/old.md"]);
+        write_pages(root.path(), &page("new.md")).unwrap();
+        assert_eq!(outdated(root.path(), &page("new.md")).unwrap(), []);
+    }
 }

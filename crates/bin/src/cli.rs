@@ -1,7 +1,7 @@
 //! The command line: no argument starts the broker, everything else teaches.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -109,9 +109,12 @@ enum Command {
     },
     /// Print the OpenAPI document, as served at /api/v1/openapi.json.
     Api {
-        /// Print the reference page (docs/http.md) instead.
+        /// Print the API reference as Markdown instead.
         #[arg(long)]
         markdown: bool,
+        /// Write the API reference to DIR/http.md and DIR/api/, one page per subject.
+        #[arg(long, value_name = "DIR", conflicts_with = "markdown")]
+        markdown_dir: Option<PathBuf>,
     },
     /// Print a shell completion script.
     Completions {
@@ -176,8 +179,9 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
             written
                 .with_context(|| format!("cannot write the manual pages to {}", dir.display()))?;
         }
-        Some(Command::Api { markdown: true }) => print(&queen_http::api_markdown())?,
-        Some(Command::Api { markdown: false }) => print(&queen_http::api_document())?,
+        Some(Command::Api { markdown_dir: Some(dir), .. }) => write_api_pages(&dir)?,
+        Some(Command::Api { markdown: true, .. }) => print(&queen_http::api_markdown())?,
+        Some(Command::Api { markdown: false, .. }) => print(&queen_http::api_document())?,
         Some(Command::Config { markdown: true }) => print(&show::markdown())?,
         Some(Command::Config { markdown: false }) => {
             let environment = command_settings(&flags)?;
@@ -189,6 +193,16 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn write_api_pages(dir: &Path) -> anyhow::Result<()> {
+    for (name, page) in queen_http::api_pages() {
+        let file = dir.join(name);
+        std::fs::create_dir_all(file.parent().unwrap_or(dir))
+            .and_then(|()| std::fs::write(&file, page))
+            .with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    Ok(())
 }
 
 fn print(text: &str) -> anyhow::Result<()> {

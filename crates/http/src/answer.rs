@@ -39,7 +39,7 @@ type Pieces = mpsc::Receiver<Result<Bytes, String>>;
 
 /// An answer that ends before its length: the connection ends with it, so that its reader knows.
 #[derive(Debug, thiserror::Error)]
-#[error("the answer ends early: {0}")]
+#[error("the response is incomplete: {0}")]
 pub(crate) struct EndsEarly(String);
 
 impl AnswerBody {
@@ -61,7 +61,11 @@ impl AnswerBody {
         let Some(pieces) = &mut self.pieces else { return Poll::Ready(None) };
         let piece = match std::task::ready!(pieces.poll_recv(context)) {
             Some(Ok(piece)) if piece.len() as u64 <= self.left => piece,
-            Some(Ok(_)) => return Poll::Ready(Some(Err(EndsEarly("it is longer".to_owned())))),
+            Some(Ok(_)) => {
+                return Poll::Ready(Some(Err(EndsEarly(
+                    "the body is longer than its declared length".to_owned(),
+                ))));
+            }
             Some(Err(reason)) => return Poll::Ready(Some(Err(EndsEarly(reason)))),
             None if self.left == 0 => return Poll::Ready(None),
             None => {

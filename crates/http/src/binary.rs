@@ -28,25 +28,25 @@ pub(crate) fn messages_max(body_bytes_max: usize) -> usize {
 
 /// A body that breaks off, or says what cannot be.
 fn bad(what: &str) -> ApiError {
-    ApiError::bad_body(format!("the binary body is malformed: {what}"))
+    ApiError::bad_body(format!("malformed binary body: {what}"))
 }
 
 /// A number of this width.
 fn take_u32(reader: &mut Reader<'_>, what: &str) -> Result<u32, ApiError> {
-    reader.u32().ok_or_else(|| bad(&format!("it ends inside {what}")))
+    reader.u32().ok_or_else(|| bad(&format!("unexpected end of data in {what}")))
 }
 
 /// A text with its length.
 fn take_text<'a>(reader: &mut Reader<'a>, what: &str) -> Result<&'a str, ApiError> {
-    let ends = || bad(&format!("it ends inside {what}"));
+    let ends = || bad(&format!("unexpected end of data in {what}"));
     let len = reader.u16().ok_or_else(ends)?;
     let bytes = reader.take(usize::from(len)).ok_or_else(ends)?;
-    std::str::from_utf8(bytes).map_err(|_| bad(&format!("{what} is not UTF-8")))
+    std::str::from_utf8(bytes).map_err(|_| bad(&format!("{what} is not valid UTF-8")))
 }
 
 /// Bytes with their length.
 fn take_blob<'a>(reader: &mut Reader<'a>, what: &str) -> Result<&'a [u8], ApiError> {
-    let ends = || bad(&format!("it ends inside {what}"));
+    let ends = || bad(&format!("unexpected end of data in {what}"));
     let len = reader.u32().ok_or_else(ends)?;
     reader.take(len as usize).ok_or_else(ends)
 }
@@ -55,7 +55,7 @@ fn take_blob<'a>(reader: &mut Reader<'a>, what: &str) -> Result<&'a [u8], ApiErr
 fn take_place<'a>(reader: &mut Reader<'a>) -> Result<(&'a str, &'a str), ApiError> {
     let queue = take_text(reader, "a queue name")?;
     if queue.is_empty() {
-        return Err(bad("a group has no queue"));
+        return Err(bad("a group has an empty queue name"));
     }
     let partition = take_text(reader, "a partition name")?;
     Ok((queue, if partition.is_empty() { crate::routes::PARTITION_DEFAULT } else { partition }))
@@ -63,8 +63,8 @@ fn take_place<'a>(reader: &mut Reader<'a>) -> Result<(&'a str, &'a str), ApiErro
 
 /// Refuses what is not one JSON document, or is nested too deep.
 fn check_json(bytes: &[u8]) -> Result<(), ApiError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| bad("a payload is not UTF-8"))?;
+    let text = std::str::from_utf8(bytes).map_err(|_| bad("a payload is not valid UTF-8"))?;
     serde_json::from_str::<Raw<'_>>(text)
         .map(|_| ())
-        .map_err(|error| bad(&format!("a payload is not JSON: {error}")))
+        .map_err(|error| bad(&format!("a payload is not valid JSON: {error}")))
 }

@@ -121,7 +121,9 @@ pub(crate) fn check_coding(headers: &HeaderMap) -> Result<(), ApiError> {
     match (codings.next(), codings.next()) {
         (None, _) => Ok(()),
         (Some(coding), None) if known(coding) => Ok(()),
-        _ => Err(ApiError::body_broken("Transfer-Encoding: only `chunked` is read, and only once")),
+        _ => Err(ApiError::body_broken(
+            "unsupported Transfer-Encoding: use `chunked`, specified once",
+        )),
     }
 }
 

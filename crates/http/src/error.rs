@@ -197,13 +197,13 @@ impl ApiError {
 
     /// 403: a page of another site asked a browser for this.
     pub(crate) fn cross_site() -> Self {
-        let text = "requests that change something are not taken from another origin";
+        let text = "cross-origin requests that modify data are not allowed";
         Self::new(StatusCode::FORBIDDEN, Shape::Bare, text)
     }
 
     /// A request for a name that is not this node's.
     pub(crate) fn foreign_host() -> Self {
-        let text = "this node is not asked under that name: see QUEEN_ALLOWED_HOSTS";
+        let text = "the Host header is not allowed: add the host name to QUEEN_ALLOWED_HOSTS";
         Self::new(StatusCode::MISDIRECTED_REQUEST, Shape::Bare, text)
     }
 
@@ -220,7 +220,7 @@ impl ApiError {
     /// 405 of a route that exists for these other methods.
     pub(crate) fn method_not_allowed(allowed: &[&str]) -> Self {
         let (shape, allow) = (Shape::Coded("method_not_allowed"), allowed.join(", "));
-        let text = format!("this path has no such method: it has {allow}");
+        let text = format!("method not allowed for this path: use {allow}");
         Self { allow, ..Self::new(StatusCode::METHOD_NOT_ALLOWED, shape, text) }
     }
 
@@ -239,20 +239,20 @@ impl ApiError {
     /// 429: bodies in flight leave no room for this one.
     pub(crate) fn bodies_overloaded() -> Self {
         let shape = Shape::Coded("overloaded");
-        let text = "overloaded: too many request bodies are in flight";
+        let text = "overloaded: too many request bodies are in flight; retry later";
         Self::new(StatusCode::TOO_MANY_REQUESTS, shape, text).retry_after(1).closing()
     }
 
     /// 413: a call with more elements than it may have.
     pub(crate) fn too_many(what: &str, max: usize) -> Self {
-        let text = format!("at most {max} {what} in one call: send the rest in another");
+        let text = format!("too many {what}: the limit is {max} per request; split the request");
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, Shape::Coded("too_large"), text)
     }
 
     /// 413: the answer would have an element for each of the request, and be too large.
     pub(crate) fn answer_too_large(bytes: u64, max: u64) -> Self {
         let text = format!(
-            "nothing was done: the answer could have {bytes} bytes, and {max} are the most: send fewer at a time"
+            "the response could reach {bytes} bytes and the limit is {max}: nothing was changed; split the request"
         );
         Self::too_large(text)
     }
@@ -264,7 +264,7 @@ impl ApiError {
 
     /// 429: answers that their clients do not take leave no room for another.
     pub(crate) fn answers_overloaded() -> Self {
-        Self::overloaded("too many large answers wait for clients that do not read them")
+        Self::overloaded("too many large responses are waiting for slow clients; retry later")
     }
 
     /// 429: a tenant calls more often than it may.
@@ -282,7 +282,7 @@ impl ApiError {
 
     /// 503: a stop does not wait for a body; nothing of the request was accepted.
     pub(crate) fn stopping() -> Self {
-        let text = "the node is stopping; nothing of the request was accepted";
+        let text = "the node is shutting down and did not accept the request; retry it";
         Self::unavailable("retry", text.to_owned()).closing()
     }
 
@@ -333,7 +333,8 @@ impl ApiError {
 
     /// Says where timers are taken back whatever is refused.
     pub(crate) fn hinting_at_cancels(mut self) -> Self {
-        self.hint = Some("cancel with DELETE /api/v1/timers/{queue}/{timerKey}: it is not refused");
+        self.hint =
+            Some("cancel with DELETE /api/v1/timers/{queue}/{timerKey}, which is always allowed");
         self
     }
 

@@ -87,25 +87,27 @@ impl Forwarder {
                 if error.is_connect() {
                     return unsent(error.to_string());
                 }
-                unknown(format!("the leader at {address} does not answer: {error}"))
+                unknown(format!("the leader at {address} did not respond: {error}"))
             })?;
             let (parts, body) = answer.into_parts();
             let body = body.inspect_frame(|_| progress.record());
             let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|error| {
-                unknown(format!("the answer of the leader at {address} broke off: {error}"))
+                unknown(format!(
+                    "the response from the leader at {address} was interrupted: {error}"
+                ))
             })?;
             Ok((parts, body.to_bytes()))
         };
         let Some(answered) = progress.timeout(answer_max, asked).await else {
-            let text = format!("the leader at {address} has not answered within {answer_max:?}");
+            let text = format!("the leader at {address} did not respond within {answer_max:?}");
             return Err(NotForwarded::Unknown(ApiError::unavailable("timeout", text)));
         };
         let (answered, body) = answered?;
         if answered.headers.contains_key(UNPLACED) {
-            return Err(unsent("it does not lead, or not yet".to_owned()));
+            return Err(unsent("that node is not currently the leader".to_owned()));
         }
         if answered.headers.contains_key(UNKNOWN) {
-            return Err(unknown(format!("{address} lost the lead before the answer")));
+            return Err(unknown(format!("{address} lost leadership before it responded")));
         }
         let mut answer = Response::new(AnswerBody::from(body));
         *answer.status_mut() = answered.status;

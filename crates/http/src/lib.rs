@@ -59,7 +59,10 @@ pub use app::App;
 pub use gate::Gate;
 pub use guard::LoadLimits;
 pub use metrics::HttpMetrics;
-pub use openapi::{document_text as api_document, markdown as api_markdown};
+pub use openapi::{
+    Example as ApiExample, document_text as api_document, markdown as api_markdown,
+    pages as api_pages, transcripts as api_transcripts,
+};
 pub use options::{AppOptions, KvLimits, ServeOptions, Source, SubscribeDefault, TimerLimits};
 pub use queen_auth::{
     Accepted, Algorithm, AuthError, AuthOptions, Authenticator, Denied, Identity, JwksOptions,

@@ -22,13 +22,13 @@ const LOCK_OUTCOMES: [&str; 2] = ["ok", "refused"];
 const REASONS: [&str; 5] = ["bad_request", "forbidden", "too_large", "rate_limited", "unavailable"];
 
 const DESCRIPTIONS: [(&str, &str); 7] = [
-    ("queen_kv_ops_total", "operations on keys, by op and result: ok, lost"),
-    ("queen_kv_op_duration_milliseconds", "time of a call about keys, by the op in it"),
-    ("queen_kv_bytes_total", "bytes of calls about keys, by dir: in, out"),
-    ("queen_kv_read_rejected_total", "calls about keys that were refused, by reason"),
-    ("queen_timers_schedule_rejected_total", "calls about timers that were refused, by reason"),
-    ("queen_locks_ops_total", "operations on locks, by op and outcome: ok, refused"),
-    ("queen_locks_op_duration_milliseconds", "time of an operation on a lock, by op"),
+    ("queen_kv_ops_total", "KV operations, by op and result (ok, lost)"),
+    ("queen_kv_op_duration_milliseconds", "Duration of KV requests, by op"),
+    ("queen_kv_bytes_total", "Bytes in KV requests and responses, by dir (in, out)"),
+    ("queen_kv_read_rejected_total", "Rejected KV requests, by reason"),
+    ("queen_timers_schedule_rejected_total", "Rejected timer requests, by reason"),
+    ("queen_locks_ops_total", "Lock operations, by op and outcome (ok, refused)"),
+    ("queen_locks_op_duration_milliseconds", "Duration of lock operations, by op"),
 ];
 
 const HERE: Metadata<'static> = Metadata::new("queen", Level::INFO, None);

@@ -1,6 +1,9 @@
 //! The OpenAPI document. utoipa derives it from the handlers and their types; the route table adds paths and access levels.
 
+mod examples;
 mod page;
+mod subjects;
+mod types;
 
 use std::sync::LazyLock;
 
@@ -10,27 +13,30 @@ use serde_json::{Value, json};
 use utoipa::OpenApi;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::tag::TagBuilder;
 use utoipa::openapi::{
     Content, HttpMethod, ObjectBuilder, Paths, Ref, Required, ResponseBuilder, Type,
 };
 
 use crate::routes::{Handlers, Op, RouteSpec, TABLE};
-pub use page::markdown;
+pub use examples::{Example, transcripts};
+pub use page::{markdown, pages};
+use subjects::SUBJECTS;
 
 /// Failures that every route may answer, and what they mean.
 const FAILURES: &[(u16, &str)] = &[
-    (400, "the request is not this route's shape"),
-    (401, "no token, or one that is not accepted"),
-    (403, "the token's role does not reach this route, or the page that asks is another site's"),
-    (405, "the path has no such method"),
-    (413, "a body, a name or the number of elements over its limit"),
+    (400, "The request is malformed, or a parameter is invalid"),
+    (401, "The token is missing or invalid"),
+    (403, "The token lacks the required role, or a browser sent the request from another origin"),
+    (405, "The path does not support this method"),
+    (413, "The body, a name or the number of items exceeds its limit"),
     (
         429,
-        "too many bytes of writes wait, or of answers that nobody reads; Retry-After says when to come again",
+        "The node is overloaded by pending writes or unread responses. Retry after `Retry-After` seconds",
     ),
-    (500, "a fault of the broker"),
-    (503, "the node is not serving, or no answer came in time"),
-    (507, "the disk is full for writes that grow storage"),
+    (500, "Internal error"),
+    (503, "The node is not ready, or the request timed out"),
+    (507, "The disk is full, so writes that need more storage are rejected"),
 ];
 
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| Bytes::from(document().to_string()));
@@ -65,6 +71,10 @@ fn document() -> Value {
             );
         }
     }
+    let tags = SUBJECTS.iter().map(|subject| {
+        TagBuilder::new().name(subject.tag).description(Some(subject.description)).build()
+    });
+    document.tags = Some(tags.collect());
     let bearer = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).bearer_format("JWT").build();
     document
         .components
@@ -109,21 +119,26 @@ fn method(spec: &RouteSpec) -> HttpMethod {
 /// For a route that shares the handler of another: that route, and its own summary.
 fn variant_of(op: Op) -> Option<(Op, &'static str)> {
     Some(match op {
-        Op::PopPartition => (Op::PopQueue, "Takes messages of one partition."),
-        Op::RetryMessage => (Op::ReplayLetter, "Replays the dead letter of a message."),
-        Op::SeekPartition => (Op::Seek, "Moves a group's cursor on one partition."),
-        Op::DeleteGroupOnQueue => (Op::DeleteGroup, "Removes a group's cursors on one queue."),
-        Op::StatusQueues => (Op::Queues, "The same as `/api/v1/resources/queues`."),
-        Op::Page => (Op::PageFile, "The dashboard."),
+        Op::PopPartition => (Op::PopQueue, "Pop messages from one partition."),
+        Op::RetryMessage => (Op::ReplayLetter, "Replay the dead letter of a message."),
+        Op::SeekPartition => (Op::Seek, "Seek a group in one partition."),
+        Op::DeleteGroupOnQueue => (Op::DeleteGroup, "Delete a group from one queue."),
+        Op::StatusQueues => (Op::Queues, "List queues (alias)."),
+        Op::Page => (Op::PageFile, "Get the dashboard."),
         _ => return None,
     })
 }
 
+/// The route whose handler serves this one: the route itself, unless it is a variant or a second path.
+fn primary(spec: &RouteSpec) -> &RouteSpec {
+    let op = variant_of(spec.op).map_or(spec.op, |(op, _)| op);
+    TABLE.iter().find(|other| other.op == op).unwrap_or(spec)
+}
+
 /// The description of a route's handler.
 pub(crate) fn described<'a>(derived: &'a Paths, spec: &RouteSpec) -> Option<&'a Operation> {
-    let op = variant_of(spec.op).map_or(spec.op, |(op, _)| op);
-    let first = TABLE.iter().find(|other| other.op == op)?;
-    derived.get_path_operation(first.path, method(first))
+    let primary = primary(spec);
+    derived.get_path_operation(primary.path, method(primary))
 }
 
 /// Adds what follows from the route table.
@@ -131,6 +146,8 @@ fn completed(mut operation: Operation, spec: &RouteSpec) -> Operation {
     operation.operation_id = Some(operation_id(spec));
     if let Some((_, summary)) = variant_of(spec.op) {
         operation.summary = Some(summary.to_owned());
+    } else if spec.path == "/api/v1/ack/batch" {
+        operation.summary = Some("Acknowledge a batch.".to_owned());
     }
     let names = spec.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let names = names.map(|name| {

@@ -6,6 +6,7 @@ use percent_encoding::percent_decode_str;
 use queen_record::ids::Micros;
 
 use crate::time;
+use crate::warning::quoted;
 
 /// A parameter that cannot be read; the text names it.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,7 +41,7 @@ impl<'a> Query<'a> {
         let Some((_, raw)) = self.0.iter().rev().find(|(found, _)| found == name) else {
             return Ok(None);
         };
-        let value = decode(raw).ok_or_else(|| BadQuery(format!("{name} is not UTF-8")))?;
+        let value = decode(raw).ok_or_else(|| BadQuery(format!("{name} is not valid UTF-8")))?;
         Ok(Some(value))
     }
 
@@ -57,7 +58,7 @@ impl<'a> Query<'a> {
             None => (false, value.strip_prefix('+').unwrap_or(&value)),
         };
         if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(BadQuery(format!("{name} must be an integer")));
+            return Err(BadQuery(format!("{name} must be an integer, got {}", quoted(&value))));
         }
         let limit = if negative { i64::MIN } else { i64::MAX };
         Ok(Some(value.parse().unwrap_or(limit)))
@@ -69,7 +70,9 @@ impl<'a> Query<'a> {
             None => Ok(None),
             Some("true") => Ok(Some(true)),
             Some("false") => Ok(Some(false)),
-            Some(_) => Err(BadQuery(format!("{name} must be true or false"))),
+            Some(other) => {
+                Err(BadQuery(format!("{name} must be true or false, got {}", quoted(other))))
+            }
         }
     }
 
@@ -101,7 +104,7 @@ mod tests {
         assert_eq!(query.text("b").unwrap().unwrap(), "x y+%20");
         assert_eq!(query.text("c").unwrap().unwrap(), "");
         assert_eq!(query.text("z").unwrap(), None);
-        assert_eq!(query.text("d"), Err(BadQuery("d is not UTF-8".into())));
+        assert_eq!(query.text("d"), Err(BadQuery("d is not valid UTF-8".into())));
         assert_eq!(query.filled("e").unwrap(), None);
     }
 

@@ -47,7 +47,7 @@ impl KvRates {
         // Nothing that holds the lock can leave the figures half changed.
         let mut rates = rates.lock().unwrap_or_else(PoisonError::into_inner);
         rates.check(now, tenant, 1).map_err(|retry_after_s| {
-            let text = format!("this tenant may {what} no more keys now: come again later");
+            let text = format!("KV {what} rate limit exceeded for this tenant: retry later");
             ApiError::rate_limited(text, retry_after_s)
         })?;
         rates.spend(now, tenant, 1);

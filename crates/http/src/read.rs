@@ -29,11 +29,11 @@ pub(crate) const RAW_DEPTH_MAX: usize = 124;
 /// Reads a whole body as one `T`.
 pub(crate) fn body<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, ApiError> {
     // Checked once here, so that values taken over unread are known to be text too.
-    let text = std::str::from_utf8(bytes)
-        .map_err(|error| ApiError::bad_body(format!("the body is not UTF-8: {error}")))?;
-    serde_json::from_str(text).map_err(|error| {
-        ApiError::bad_body(format!("the body is not what this route takes: {error}"))
-    })
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        ApiError::bad_body(format!("the request body is not valid UTF-8: {error}"))
+    })?;
+    serde_json::from_str(text)
+        .map_err(|error| ApiError::bad_body(format!("invalid request body: {error}")))
 }
 
 /// A body without its byte-order mark. UTF-16, which Windows PowerShell writes, is converted to UTF-8.
@@ -45,7 +45,7 @@ pub(crate) fn without_bom(body: Bytes) -> Result<Bytes, ApiError> {
         _ => return Ok(body),
     };
     let invalid =
-        || ApiError::bad_body("the body is not UTF-8, and not valid UTF-16 of at most 1 MiB");
+        || ApiError::bad_body("the request body must be UTF-8, or UTF-16 of at most 1 MiB");
     // The converted copy is outside the budget for bodies.
     let (pairs, []) = units.as_chunks::<2>() else { return Err(invalid()) };
     if units.len() > 1 << 20 {

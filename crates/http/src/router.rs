@@ -67,7 +67,8 @@ fn select(routes: &[Route], request: &Request, names: Option<RawPathParams>) -> 
             ["GET", "POST", "PUT", "DELETE"].into_iter().filter(|method| of(method).is_some());
         return Err(ApiError::method_not_allowed(&allowed.collect::<Vec<_>>()));
     };
-    let names = names.ok_or_else(|| ApiError::bad_request("a name in the path is not UTF-8"))?;
+    let names =
+        names.ok_or_else(|| ApiError::bad_request("a path parameter is not valid UTF-8"))?;
     let names = names.iter().map(|(_, name)| name.to_owned()).chain(route.names.clone());
     Ok(Route { spec: route.spec, names: names.collect() })
 }

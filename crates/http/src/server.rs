@@ -95,9 +95,11 @@ pub async fn serve<A: Api>(
                 };
                 tokio::spawn(connection.run(stream));
             }
-            Err(error) if is_of_one_connection(&error) => debug!(%error, "connection not accepted"),
+            Err(error) if is_of_one_connection(&error) => {
+                debug!(%error, "failed to accept a connection")
+            }
             Err(error) => {
-                warn!(%error, "cannot accept connections now");
+                warn!(%error, "cannot accept connections");
                 tokio::time::sleep(ACCEPT_BACK_OFF).await;
             }
         }
@@ -107,7 +109,10 @@ pub async fn serve<A: Api>(
     let all_closed = permits.acquire_many(slots.total);
     if tokio::time::timeout(options.stop_timeout, all_closed).await.is_err() {
         let left = slots.total as usize - permits.available_permits();
-        warn!(connections = left, "connections are dropped: their requests did not finish in time");
+        warn!(
+            connections = left,
+            "closing connections whose requests did not finish before the shutdown timeout"
+        );
         phase.send_replace(Phase::Dropping);
     }
 }
@@ -164,7 +169,7 @@ impl<A: Api> Connection<A> {
         let (kind, started) = (&slot, &first_request);
         if let Err(error) = stream.set_nodelay(true) {
             // The client is gone already; the first read says so too.
-            debug!(%error, "TCP_NODELAY not set");
+            debug!(%error, "failed to set TCP_NODELAY");
         }
         let activity = Arc::new(Activity::default());
         let deadlines = Deadlines {
@@ -217,7 +222,7 @@ impl<A: Api> Connection<A> {
                 }
                 result = &mut connection => {
                     if let Err(error) = result {
-                        debug!(error = %error, "connection ended");
+                        debug!(error = %error, "connection closed");
                     }
                     break;
                 }

@@ -56,7 +56,7 @@ impl Serialize for Digits {
     }
 }
 
-/// The id of a partition.
+/// A partition ID.
 #[derive(ToSchema)]
 #[serde(untagged)]
 #[expect(dead_code, reason = "only its schema is used")]

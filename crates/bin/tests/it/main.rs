@@ -3,6 +3,7 @@
 
 mod acceptance;
 mod analytics;
+mod api_examples;
 mod auth;
 mod backup;
 mod client;

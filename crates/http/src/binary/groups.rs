@@ -36,15 +36,16 @@ impl<'b> GroupReader<'b> {
     /// Counts messages against the limit.
     pub(crate) fn count(&mut self, messages: u32) -> Result<(), ApiError> {
         let left = self.messages_left.checked_sub(messages as usize);
-        self.messages_left = left.ok_or_else(|| bad("it holds more messages than a body may"))?;
+        self.messages_left = left.ok_or_else(|| bad("too many messages: split the request"))?;
         Ok(())
     }
 
     /// Decompresses one zstd frame of exactly `len` bytes.
     pub(crate) fn unpack(&mut self, packed: &[u8], len: usize) -> Result<Bytes, ApiError> {
         let left = self.bytes_left.checked_sub(len);
-        self.bytes_left =
-            left.ok_or_else(|| bad("it decompresses to more than a body may have"))?;
+        self.bytes_left = left.ok_or_else(|| {
+            bad("the decompressed size exceeds the body limit: split the request")
+        })?;
         self.unpacked += len;
         self.budget.grow(&mut self.room, self.unpacked)?;
         decompress_exact(packed, len).map(Bytes::from).map_err(|error| bad(&error.to_string()))
@@ -56,14 +57,14 @@ impl<'b> GroupReader<'b> {
         body: &Bytes,
         reader: &mut Reader<'_>,
     ) -> Result<Vec<FramedGroup>, ApiError> {
-        let count = take_u32(reader, "the number of groups")?;
+        let count = take_u32(reader, "the group count")?;
         let mut groups = Vec::new();
         for _ in 0..count {
             let (queue, partition) = take_place(reader)?;
-            let messages = take_u32(reader, "a number of messages")?;
+            let messages = take_u32(reader, "a message count")?;
             if messages == 0 {
                 // Its names and its place in the list would cost more than its bytes.
-                return Err(bad("a group holds no messages"));
+                return Err(bad("a group contains no messages"));
             }
             self.count(messages)?;
             let packed = body.slice_ref(take_blob(reader, "a group")?);
@@ -75,7 +76,7 @@ impl<'b> GroupReader<'b> {
             groups.push(FramedGroup { queue, partition, frames, packed });
         }
         if !reader.rest().is_empty() {
-            return Err(bad("bytes follow the last group"));
+            return Err(bad("unexpected data after the last group"));
         }
         Ok(groups)
     }
@@ -87,7 +88,7 @@ fn check_frames(frames: &[u8], count: u32) -> Result<(), ApiError> {
     for frame in Frames::new(frames) {
         let frame = frame.map_err(|error| bad(&error.to_string()))?;
         if frame.flags != 0 {
-            return Err(bad("a message has flags that are the broker's"));
+            return Err(bad("a message sets flags that are reserved for the broker"));
         }
         if frame.transaction_id.is_empty() {
             return Err(bad("a message has no transactionId"));
@@ -95,5 +96,9 @@ fn check_frames(frames: &[u8], count: u32) -> Result<(), ApiError> {
         check_json(frame.data)?;
         found = found.saturating_add(1);
     }
-    if found == count { Ok(()) } else { Err(bad("a group holds another number of messages")) }
+    if found == count {
+        Ok(())
+    } else {
+        Err(bad(&format!("a group declares {count} messages but contains {found}")))
+    }
 }

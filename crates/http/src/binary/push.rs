@@ -42,17 +42,19 @@ impl BinaryPush {
     /// Reads the head and decompresses the content.
     pub(crate) fn open(body: &Bytes, limits: &mut GroupReader<'_>) -> Result<Self, ApiError> {
         let mut reader = Reader::new(body.get(MAGIC.len()..).unwrap_or_default());
-        let flags = reader.u8().ok_or_else(|| bad("it ends before its flags"))?;
+        let flags = reader.u8().ok_or_else(|| bad("unexpected end of data before the flags"))?;
         if flags & !(PACKED | COUNTS | WITH_IDS | FRAMED) != 0 {
-            return Err(bad("it has unknown flags"));
+            return Err(bad("unknown flags are set"));
         }
         if flags & (WITH_IDS | FRAMED) == WITH_IDS | FRAMED {
-            return Err(bad("framed messages carry their transactionIds themselves"));
+            return Err(bad(
+                "the transactionId flag must not be set: framed messages contain their own IDs",
+            ));
         }
         if flags & PACKED == 0 {
             return Ok(Self { flags, content: body.slice_ref(reader.rest()) });
         }
-        let len = take_u32(&mut reader, "the raw length")?;
+        let len = take_u32(&mut reader, "the uncompressed length")?;
         let content = limits.unpack(reader.rest(), len as usize)?;
         Ok(Self { flags, content })
     }
@@ -73,11 +75,11 @@ impl BinaryPush {
         if self.flags & FRAMED != 0 {
             return limits.groups(&self.content, &mut reader).map(Binary::Framed);
         }
-        let count = take_u32(&mut reader, "the number of groups")?;
+        let count = take_u32(&mut reader, "the group count")?;
         let mut items = Vec::new();
         for _ in 0..count {
             let (queue, partition) = take_place(&mut reader)?;
-            let messages = take_u32(&mut reader, "a number of messages")?;
+            let messages = take_u32(&mut reader, "a message count")?;
             limits.count(messages)?;
             for _ in 0..messages {
                 let id = match self.flags & WITH_IDS {
@@ -97,7 +99,7 @@ impl BinaryPush {
             }
         }
         if !reader.rest().is_empty() {
-            return Err(bad("bytes follow the last message"));
+            return Err(bad("unexpected data after the last message"));
         }
         Ok(Binary::Items(items))
     }

@@ -32,11 +32,11 @@ impl BinaryTransaction {
 
     pub(crate) fn read(body: &Bytes, limits: &mut GroupReader<'_>) -> Result<Self, ApiError> {
         let mut reader = Reader::new(body.get(MAGIC.len()..).unwrap_or_default());
-        let flags = reader.u8().ok_or_else(|| bad("it ends before its flags"))?;
+        let flags = reader.u8().ok_or_else(|| bad("unexpected end of data before the flags"))?;
         if flags & !COUNTS != 0 {
-            return Err(bad("it has unknown flags"));
+            return Err(bad("unknown flags are set"));
         }
-        let head = body.slice_ref(take_blob(&mut reader, "the head")?);
+        let head = body.slice_ref(take_blob(&mut reader, "the JSON header")?);
         let groups = limits.groups(body, &mut reader)?;
         Ok(Self { head, groups, wants_counts: flags & COUNTS != 0 })
     }

@@ -9,7 +9,7 @@ impl ApiError {
     /// 404 of a depth, which is the only route of these that may say so: to its clients any other one means a broker that has no
     /// ephemeral queues.
     pub(crate) fn no_ephemeral_queue(queue: &str) -> Self {
-        let text = format!("there is no ephemeral queue {queue:?}");
+        let text = format!("ephemeral queue {queue:?} does not exist");
         Self::new(StatusCode::NOT_FOUND, Shape::Coded("ephemeral_queue_not_found"), text)
     }
 

@@ -34,7 +34,7 @@ impl Forwarder {
     ) -> Result<Bytes, String> {
         let mut request = Request::new(Progress::new().upload(Bytes::new()));
         let uri = format!("http://{address}{path}").parse::<Uri>();
-        *request.uri_mut() = uri.map_err(|error| format!("{address} is no address: {error}"))?;
+        *request.uri_mut() = uri.map_err(|error| format!("invalid address {address}: {error}"))?;
         if let Some(right) = headers.get(AUTHORIZATION) {
             request.headers_mut().insert(AUTHORIZATION, right.clone());
         }
@@ -44,13 +44,13 @@ impl Forwarder {
         attempt::mark(request.headers_mut());
         let response = timeout(SILENCE_MAX, self.0.request(request))
             .await
-            .map_err(|_| format!("{address} has not answered within {SILENCE_MAX:?}"))?
+            .map_err(|_| format!("{address} did not respond within {SILENCE_MAX:?}"))?
             .map_err(|error| format!("{address} cannot be reached: {error}"))?;
         if response.status() != StatusCode::OK {
-            return Err(format!("{address} answers {}", response.status()));
+            return Err(format!("{address} responded with status {}", response.status()));
         }
         let body = read_body(Limited::new(response.into_body(), bytes_max)).await;
-        body.map_err(|error| format!("the response of {address} is incomplete: {error}"))
+        body.map_err(|error| format!("the response from {address} is incomplete: {error}"))
     }
 }
 
@@ -61,8 +61,8 @@ async fn read_body<B: Body<Error: Error + Send + Sync + 'static>>(
     let collect = body.inspect_frame(|_| progress.record()).collect();
     let collected = timeout(BODY_TIME_MAX, progress.timeout(SILENCE_MAX, collect))
         .await
-        .map_err(|_| format!("still arriving after {BODY_TIME_MAX:?}"))?
-        .ok_or_else(|| format!("no data for {SILENCE_MAX:?}"))?;
+        .map_err(|_| format!("the transfer did not finish within {BODY_TIME_MAX:?}"))?
+        .ok_or_else(|| format!("no data received for {SILENCE_MAX:?}"))?;
     Ok(collected.map_err(|error| error.to_string())?.to_bytes())
 }
 
@@ -88,6 +88,6 @@ mod tests {
     async fn a_response_may_be_slow_but_not_silent_or_endless() {
         assert_eq!(read(20, 200).await, Ok(20));
         assert_eq!(read(1, 2000).await.unwrap_err(), "no data for 1.5s");
-        assert_eq!(read(1000, 200).await.unwrap_err(), "still arriving after 30s");
+        assert_eq!(read(1000, 200).await.unwrap_err(), "the transfer did not finish within 30s");
     }
 }

@@ -23,21 +23,29 @@ const ELEMENT_JSON_MAX: u64 = 400;
 /// Characters of a batch's status that are copied to each item.
 const STATUS_CHARS_MAX: usize = 32;
 
-/// Settles messages.
+/// Acknowledge messages.
 ///
-/// `consumerGroup` must be that of the pop.
-/// `status` is `completed` (the default), `failed`, `retry` or `dlq`, in any case. `nack` and `error` mean `failed`; an unknown word gets
-/// a [warning](input.md#ack-status). `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack.
-/// `"answer":"counts"` returns three counts and the first error instead of the list. An acknowledgment is a commit:
-/// everything before it in the batch is done. `failed` brings the message and all above it back, and after `retryLimit` of
-/// them files it as a dead letter; `retry` brings it back without charge; `dlq` files it at once. Of an `error` the first 8
-/// KiB are kept with a dead letter. **Without `leaseId` nothing is checked against a lease**: it settles whatever lease is
-/// there. Look at `success` of every element: a refused one is answered 200 as well, and `error` says why. At most 131,072
-/// in a call: more are refused with 413 before any is settled.
+/// Reports the result of processing. `consumerGroup` must be the group that popped the message. An ack commits a position: all
+/// earlier messages in the batch count as completed.
+///
+/// | `status` (case-insensitive) | effect |
+/// | --- | --- |
+/// | `completed` (default) | The message is done. |
+/// | `failed`, `nack`, `error` | The message and all later ones are redelivered. After `retryLimit` retries it becomes a dead letter. |
+/// | `retry` | The message is redelivered, and the attempt does not count as a failure. |
+/// | `dlq` | The message becomes a dead letter immediately. |
+///
+/// - **Check `success` in every result.** A rejected ack also returns 200, with the reason in `error`.
+/// - **Without `leaseId` the lease is not checked**, and the ack applies to whichever lease is current.
+/// - An unknown status produces a [warning](input.md#ack-status).
+/// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack.
+/// - A dead letter keeps the first 8 KiB of the ack's `error`.
+/// - In a batch, `"answer":"counts"` returns three counts and the first error instead of the list.
+/// - A request with more than 131,072 acks is rejected with 413, and none is applied.
 #[utoipa::path(
     post, path = "/api/v1/ack", tag = "messages",
     request_body = AckRequest<'static>,
-    responses((status = 200, body = AckResponse, description = "one element per acknowledgment in order, or counts")),
+    responses((status = 200, body = AckResponse, description = "The result of each ack in request order, or counts")),
 )]
 pub(crate) async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.ack_requests, 1);
@@ -99,7 +107,10 @@ pub(crate) fn request(body: &[u8]) -> Result<Request, ApiError> {
     let mut named = named.map(|group| &*group.0).filter(|group| !group.is_empty());
     let group = shared::group(named.next());
     if named.any(|other| other != group) {
-        warn(format!("a batch has one consumerGroup: using {}", quoted(&group)));
+        warn(format!(
+            "all acks in a batch must have the same consumerGroup: using {}",
+            quoted(&group)
+        ));
     }
     let delays = delays(items.iter().map(|item| item.delay));
     Ok(Request {
@@ -204,7 +215,7 @@ impl<'a> Body<'a> {
                     || error.is_some()
                 {
                     warn(
-                        "ignored transactionId, partitionId, leaseId or error beside acknowledgments: set them on each item",
+                        "ignored top-level transactionId, partitionId, leaseId or error: set them on each item of acknowledgments",
                     );
                 }
                 // A status for the whole batch must not be read as "completed".
@@ -272,7 +283,9 @@ impl Acknowledgment<'_> {
         let owned = |text: Text<'_>| text.0.into_owned();
         let error = self.error.and_then(|raw| reason(raw.0));
         if error.is_some() && self.status.is_none() {
-            warn("an ack with error but without status completes the message: add status failed");
+            warn(
+                "an ack with error but without status completes the message: set status to failed to retry it",
+            );
         }
         let status = self.status.map_or(AckStatus::Completed, |text| status(&text.0));
         if self.delay.is_some() && !matches!(status, AckStatus::Failed | AckStatus::Retry) {

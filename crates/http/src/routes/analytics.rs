@@ -32,22 +32,22 @@ async fn told<A: Api>(call: &Call<'_, A>, range: Range) -> Result<(Vec<Told>, Ga
     Ok((told, gaps))
 }
 
-/// Processor, memory and log of each node over a time.
+/// Get CPU, memory and log history.
 ///
-/// Each node keeps a row a minute of what it did and was like, in `local.db`, and who is asked asks the others, which have
-/// 1.5 seconds. Steps are 1, 5, 15, 60 or 360 minutes wide for a time of up to an hour, 6 hours, a day, a week, or more.
-/// What this version does not measure is `null`.
+/// Each node stores one row of metrics per minute in `local.db`. The node that receives the request collects the rows of the other nodes,
+/// with a timeout of 1.5 seconds. The interval is 1, 5, 15, 60 or 360 minutes for a time range of up to an hour, 6 hours, a day, a week,
+/// or longer, respectively. Values that this version does not measure are `null`.
 #[utoipa::path(
-    get, path = "/api/v1/analytics/system-metrics", tag = "node",
+    get, path = "/api/v1/analytics/system-metrics", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
-        ("hostname" = Option<String>, Query, description = "only the node of this name"),
-        ("workerId" = Option<i64>, Query, description = "a node has one worker, 0"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        ("hostname" = Option<String>, Query, description = "Filter by node host name"),
+        ("workerId" = Option<i64>, Query, description = "Filter by worker. Each node has one worker, with ID 0"),
     ),
     responses(
-        (status = 200, body = SystemMetricsResponse<'static>, description = "a series for each node"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 200, body = SystemMetricsResponse<'static>, description = "A time series for each node"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
 pub(crate) async fn system<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -197,22 +197,22 @@ pub(crate) struct LevelSummary {
     last: u64,
 }
 
-/// What the nodes did over a time, all together.
+/// Get request and message history, summed over all nodes.
 ///
-/// Each node keeps a row a minute of what it did and was like, in `local.db`, and who is asked asks the others, which have
-/// 1.5 seconds. Steps are 1, 5, 15, 60 or 360 minutes wide for a time of up to an hour, 6 hours, a day, a week, or more.
-/// What this version does not measure is `null`.
+/// Each node stores one row of metrics per minute in `local.db`. The node that receives the request collects the rows of the other nodes,
+/// with a timeout of 1.5 seconds. The interval is 1, 5, 15, 60 or 360 minutes for a time range of up to an hour, 6 hours, a day, a week,
+/// or longer, respectively. Values that this version does not measure are `null`.
 #[utoipa::path(
-    get, path = "/api/v1/analytics/worker-metrics", tag = "node",
+    get, path = "/api/v1/analytics/worker-metrics", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
-        ("hostname" = Option<String>, Query, description = "only the node of this name"),
-        ("workerId" = Option<i64>, Query, description = "a node has one worker, 0"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        ("hostname" = Option<String>, Query, description = "Filter by node host name"),
+        ("workerId" = Option<i64>, Query, description = "Filter by worker. Each node has one worker, with ID 0"),
     ),
     responses(
-        (status = 200, body = WorkerMetricsResponse<'static>, description = "the newest step first"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 200, body = WorkerMetricsResponse<'static>, description = "The time series, newest first"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
 pub(crate) async fn worker<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {

@@ -8,12 +8,15 @@ use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::routes::schemas::ErrorResponse;
 
-/// Streams a backup of everything that was answered before, as a tar whose last member holds the sums; `queen backup` takes it.
+/// Download a backup.
+///
+/// Streams a tar archive that includes every write acknowledged before the request. The last file in the archive contains the
+/// checksums. `queen backup` uses this route.
 #[utoipa::path(
-    post, path = "/api/v1/backup", tag = "node",
+    post, path = "/api/v1/backup", tag = "administration",
     responses(
-        (status = 200, content_type = "application/x-tar", description = "all of it; cut short, it is none"),
-        (status = 409, body = ErrorResponse, description = "`backup_running`: one at a time"),
+        (status = 200, content_type = "application/x-tar", description = "The archive. A truncated download is not a valid backup"),
+        (status = 409, body = ErrorResponse, description = "`backup_running`: another backup is in progress"),
     ),
 )]
 pub(crate) async fn take<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {

@@ -17,27 +17,27 @@ use crate::wire::{self, Id, Payload, TimeMicros, TimeMillis};
 const LIMIT_DEFAULT: usize = 200;
 const LIMIT_MAX: usize = 1000;
 
-/// A page of messages, newest first.
+/// List messages.
 ///
-/// A page is shorter than `limit` when its messages are large (16 MiB as JSON): go on at `offset` plus the messages that
-/// came.
+/// Returns messages newest first, without leasing them. A page is limited to 16 MiB of JSON, so it can have fewer than `limit`
+/// messages. To get the next page, add the number of returned messages to `offset`.
 ///
-/// `damaged` is there when stored messages cannot be read: offsets `from` to `to` of a partition, how many of them are left
-/// out of this page, and the place on the disk. Go on at `offset` plus those as well.
+/// `damaged` is present when stored messages cannot be read. Each entry gives the partition, the offsets `from` and `to`, the
+/// number of messages omitted from this page, and the location on disk. Add the omitted messages to `offset` too.
 #[utoipa::path(
     get, path = "/api/v1/messages", tag = "messages",
     params(
-        ("queue" = Option<String>, Query, description = "only of this queue"),
-        ("partition" = Option<String>, Query, description = "only of this partition"),
-        ("namespace" = Option<String>, Query, description = "only of queues with this label"),
-        ("task" = Option<String>, Query, description = "only of queues with this label"),
-        ("status" = Option<MessageState>, Query, description = "only these"),
-        ("from" = Option<String>, Query, description = "at or after this time; one hour ago by default"),
-        ("to" = Option<String>, Query, description = "before this time; now by default"),
-        ("limit" = Option<i64>, Query, description = "rows at most, 1 to 1000, 200 by default"),
-        ("offset" = Option<i64>, Query, description = "rows to skip"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("partition" = Option<String>, Query, description = "Filter by partition"),
+        ("namespace" = Option<String>, Query, description = "Filter by namespace"),
+        ("task" = Option<String>, Query, description = "Filter by task"),
+        ("status" = Option<MessageState>, Query, description = "Filter by status"),
+        ("from" = Option<String>, Query, description = "Start of the time range, inclusive. Default: one hour ago"),
+        ("to" = Option<String>, Query, description = "End of the time range, exclusive. Default: now"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 200"),
+        ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
-    responses((status = 200, body = MessagesResponse<'static>, description = "a page")),
+    responses((status = 200, body = MessagesResponse<'static>, description = "One page of results")),
 )]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let query = &call.query;

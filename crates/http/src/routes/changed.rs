@@ -11,15 +11,17 @@ use crate::routes::shared::{Entries, UNKNOWN_QUEUE, count, entries};
 use crate::time;
 use crate::wire::{self, Id, TimeMicros};
 
-/// Partitions that were written lately.
+/// List recently changed partitions.
 ///
-/// Partitions in the order they were made; `next` goes on where a page ended. `safeTime` is read before anything else:
-/// every message at or below it is in what this node can show, so the next pass may begin with it as `since`. A page may be
-/// shorter than `limit` and have a `next` all the same: the rows of an answer have 8 MiB.
+/// Returns partitions in creation order. Use `next` to request the following page. A response is limited to 8 MiB of rows, so a page
+/// can have fewer than `limit` rows and still have a `next`.
+///
+/// `safeTime` is taken before the partitions are read. Every message up to and including that time is visible on this node, so
+/// you can pass it as `since` in the next scan.
 #[utoipa::path(
-    post, path = "/api/v1/partitions/changed", tag = "reads by offset",
+    post, path = "/api/v1/partitions/changed", tag = "fetch",
     request_body = ChangedRequest<'static>,
-    responses((status = 200, body = ChangedResponse<'static>, description = "one page per entry")),
+    responses((status = 200, body = ChangedResponse<'static>, description = "One page for each entry in the request")),
 )]
 pub(crate) async fn changed<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body = read::body::<Lenient<ChangedRequest<'_>>>(body)?.0;
@@ -127,7 +129,8 @@ pub(crate) struct ChangedEntry<'a> {
 impl ChangedEntry<'_> {
     fn into_query(self) -> Result<ChangedQuery, ApiError> {
         let queue = self.queue.map(|queue| queue.0).filter(|queue| !queue.is_empty());
-        let queue = queue.ok_or_else(|| ApiError::bad_request("every entry needs a queue"))?;
+        let queue =
+            queue.ok_or_else(|| ApiError::bad_request("queue is required in every entry"))?;
         let since = self.since.map(|since| {
             time::parse(&since.0)
                 .ok_or_else(|| ApiError::bad_request(time::invalid("since", &since.0)))

@@ -59,32 +59,32 @@ const NAMES: &[&str] = &[
     "retentionSinkHoldMaxSeconds",
 ];
 
-/// Makes a queue or changes its options.
+/// Create or configure a queue.
 ///
-/// `merge` (the default) keeps every option that is not named, `replace` puts it back to its default; `null` does so in
-/// both. An option that is unknown or has no effect gets a [warning](input.md#warnings).
+/// With `mode` set to `merge` (the default), omitted options keep their values. With `replace`, they are reset to their defaults.
+/// In both modes, `null` resets an option. An option that is unknown or has no effect produces a [warning](input.md#warnings).
 ///
-/// | option | default | meaning |
+/// | option | default | description |
 /// | --- | --- | --- |
-/// | `leaseTime` | 300 s (60 for a queue born from its first use) | how long a pop holds messages |
-/// | `retryLimit` | 3 | `failed` acknowledgments that bring a message back before the next one files it |
-/// | `retryDelay`, `retryBackoff`, `retryDelayMax`, `retryJitter`, `maxDeliveries` | | see [Retries](retries.md) |
-/// | `deadLetterQueue`, `dlqAfterMaxRetries` | true | file what is exhausted when either is true; else it is dropped |
-/// | `dedupWindowSeconds` | 3600 | how long a `transactionId` is remembered; 0 is off |
-/// | `delayedProcessing` | 0 s | a message can be popped this long after its push |
-/// | `windowBuffer` | 0 s | a partition accumulates messages this long, counted from its oldest undelivered one |
-/// | `encryptionEnabled` | false | payloads are encrypted on the disk, on a node that has a key |
-/// | `namespace`, `task` | the first two dotted parts of the name, or none | labels for pops by labels |
-/// | `retentionEnabled` | false | switch for the next two |
-/// | `retentionSeconds` | 0 (off) | messages older than this are removed, consumed or not |
-/// | `completedRetentionSeconds` | 0 (off) | messages older than this are removed once every group has passed them; a group that is subscribed and has not read a partition holds it, and without any group none goes |
-/// | `maxWaitTimeSeconds` | 0 (off) | messages older than this are removed, whatever `retentionEnabled` says |
-/// | `retentionSinkHold`, `retentionSinkHoldMaxSeconds` | none, one week | with a name, the two retentions remove nothing that is younger than the maximum |
-/// | `priority`, `ttl`, `maxSize`, `minPopWaitTime` | | stored and shown only |
+/// | `leaseTime` | 300 (60 for a queue created by its first use) | Lease duration of a pop, in seconds. |
+/// | `retryLimit` | 3 | Number of `failed` acks that cause a redelivery. The next one dead-letters the message. |
+/// | `retryDelay`, `retryBackoff`, `retryDelayMax`, `retryJitter`, `maxDeliveries` | | See [Retries](retries.md). |
+/// | `deadLetterQueue`, `dlqAfterMaxRetries` | true | If either is true, a message that runs out of retries becomes a dead letter. Otherwise it is dropped. |
+/// | `dedupWindowSeconds` | 3600 | How long a `transactionId` is remembered for deduplication. 0 disables it. |
+/// | `delayedProcessing` | 0 | Seconds after its push before a message can be popped. |
+/// | `windowBuffer` | 0 | Seconds for which a partition accumulates messages, counted from its oldest undelivered message. |
+/// | `encryptionEnabled` | false | Encrypt payloads at rest, if the node has a key. |
+/// | `namespace`, `task` | the first two dot-separated parts of the name, if any | Labels for `GET /api/v1/pop`. |
+/// | `retentionEnabled` | false | Enables `retentionSeconds` and `completedRetentionSeconds`. |
+/// | `retentionSeconds` | 0 (off) | Remove messages older than this, consumed or not. |
+/// | `completedRetentionSeconds` | 0 (off) | Remove messages older than this once every group has consumed them. A subscribed group that has not read a partition blocks removal there. Without any group, nothing is removed. |
+/// | `maxWaitTimeSeconds` | 0 (off) | Remove messages older than this, regardless of `retentionEnabled`. |
+/// | `retentionSinkHold`, `retentionSinkHoldMaxSeconds` | none, one week | While a hold name is set, the two retention options remove no message younger than the maximum. |
+/// | `priority`, `ttl`, `maxSize`, `minPopWaitTime` | | Stored and returned, but have no effect. |
 #[utoipa::path(
     post, path = "/api/v1/configure", tag = "queues",
     request_body = ConfigureRequest,
-    responses((status = 200, body = ConfigureResponse<'static>, description = "as it is now")),
+    responses((status = 200, body = ConfigureResponse<'static>, description = "The queue's options after the change")),
 )]
 pub(crate) async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let Request { queue, patch, retry, replace, named } = request(body)?;
@@ -292,7 +292,9 @@ impl<'a> Named<'a> {
             Patch::Reset => Patch::Reset,
             // A number that a stored option has no room for is named as such.
             Patch::Set(wide) => Patch::Set(i32::try_from(wide).map_err(|_| {
-                ApiError::bad_request(format!("{name} must be an integer of at most 32 bits"))
+                ApiError::bad_request(format!(
+                    "{name} must be an integer of at most 32 bits, got {wide}"
+                ))
             })?),
         })
     }

@@ -22,22 +22,22 @@ use crate::wire::{self, Digits, Id, Payload, TimeMicros};
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
-/// A page of dead letters, newest failure first.
+/// List dead letters.
 ///
-/// A page is shorter than `limit` when its letters are large (16 MiB as JSON): go on at `offset` plus the letters that
-/// came.
+/// Returns the most recent failure first. A page is limited to 16 MiB of JSON, so it can have fewer than `limit` dead letters. To get
+/// the next page, add the number of returned dead letters to `offset`.
 #[utoipa::path(
     get, path = "/api/v1/dlq", tag = "dead letters",
     params(
-        ("queue" = Option<String>, Query, description = "only of this queue"),
-        ("consumerGroup" = Option<String>, Query, description = "only of this group"),
-        ("partition" = Option<String>, Query, description = "only of this partition"),
-        ("from" = Option<String>, Query, description = "only failed at or after this time"),
-        ("to" = Option<String>, Query, description = "only failed before this time"),
-        ("limit" = Option<i64>, Query, description = "rows of a page, 1 to 1000, 100 by default"),
-        ("offset" = Option<i64>, Query, description = "rows to skip"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
+        ("partition" = Option<String>, Query, description = "Filter by partition"),
+        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
+        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
+        ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
-    responses((status = 200, body = DeadLettersResponse<'static>, description = "a page")),
+    responses((status = 200, body = DeadLettersResponse<'static>, description = "One page of results")),
 )]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let query = page_query(call)?;
@@ -130,18 +130,20 @@ pub(crate) struct DeadLetterRow<'a> {
     retry_count: u32,
 }
 
-/// Pushes a copy of a dead letter and removes the letter, in one step.
+/// Replay a dead letter.
 ///
-/// The copy goes to the end of its partition, or of the queue and partition that the body names, with the `transactionId`
-/// `dlq:<dead letter id>`. `duplicate` means that such a copy is there already: nothing was written and the letter stays.
+/// Atomically pushes a copy of the message and deletes the dead letter. The copy is appended to the original partition, or to the queue
+/// and partition in the request body. Its `transactionId` is `dlq:<dead letter id>`.
+///
+/// The result `duplicate` means that this copy already exists. In that case nothing is written and the dead letter is kept.
 #[utoipa::path(
     post, path = "/api/v1/dlq/{id}/replay", tag = "dead letters",
     request_body = Option<ReplayRequest<'static>>,
     responses(
-        (status = 200, body = ReplayResponse<'static>, description = "moved, or found there already"),
-        (status = 400, body = ErrorResponse, description = "an empty name"),
-        (status = 404, body = ReplayGone, description = "no such dead letter"),
-        (status = 409, body = ReplayRefused<'static>, description = "refused"),
+        (status = 200, body = ReplayResponse<'static>, description = "The message was replayed, or its copy already exists"),
+        (status = 400, body = ErrorResponse, description = "The queue or partition name is empty"),
+        (status = 404, body = ReplayGone, description = "The dead letter does not exist"),
+        (status = 409, body = ReplayRefused<'static>, description = "The replay was rejected"),
     ),
 )]
 pub(crate) async fn replay<A: Api>(
@@ -261,7 +263,7 @@ pub(crate) struct ReplayedCopy<'a> {
 
 // Where a replay goes.
 #[derive(Debug, Default, Deserialize, ToSchema)]
-#[serde(expecting = "an object with \"queue\" and \"partition\", or nothing")]
+#[serde(expecting = "an object with \"queue\" and \"partition\", or an empty body")]
 pub(crate) struct ReplayRequest<'a> {
     #[serde(borrow)]
     queue: Option<Text<'a>>,
@@ -280,21 +282,24 @@ impl ReplayRequest<'_> {
     }
 }
 
-/// Deletes the dead letters of a queue that the same GET lists; without `limit` and `offset`, those of all pages.
+/// Delete dead letters.
+///
+/// Deletes the dead letters of one queue that `GET /api/v1/dlq` lists with the same parameters. Without `limit` and `offset`, it
+/// deletes all pages.
 #[utoipa::path(
     delete, path = "/api/v1/dlq", tag = "dead letters",
     params(
-        ("queue" = Option<String>, Query, description = "only of this queue"),
-        ("consumerGroup" = Option<String>, Query, description = "only of this group"),
-        ("partition" = Option<String>, Query, description = "only of this partition"),
-        ("from" = Option<String>, Query, description = "only failed at or after this time"),
-        ("to" = Option<String>, Query, description = "only failed before this time"),
-        ("limit" = Option<i64>, Query, description = "rows of a page, 1 to 1000, 100 by default"),
-        ("offset" = Option<i64>, Query, description = "rows to skip"),
+        ("queue" = Option<String>, Query, description = "Queue name. Required"),
+        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
+        ("partition" = Option<String>, Query, description = "Filter by partition"),
+        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
+        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
+        ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
     responses(
-        (status = 200, body = PurgeResponse<'static>, description = "gone"),
-        (status = 400, body = ErrorResponse, description = "no queue is named, or a filter is empty"),
+        (status = 200, body = PurgeResponse<'static>, description = "The dead letters were deleted"),
+        (status = 400, body = ErrorResponse, description = "`queue` is missing, or a filter is empty"),
     ),
 )]
 pub(crate) async fn purge<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -304,7 +309,7 @@ pub(crate) async fn purge<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError
     };
     let (queue, group) = (filter.queue.clone(), filter.group.clone());
     let Some(queue) = queue else {
-        let message = "name the queue whose dead letters are to be deleted";
+        let message = "set the queue parameter to the queue whose dead letters you want to delete";
         return refused("queue is required", message);
     };
     if let Some(name) = empty_filter(call) {
@@ -355,12 +360,14 @@ pub(crate) struct PurgeRefused<'a> {
     message: &'a str,
 }
 
-/// Removes the dead letters of one message; a live message stays.
+/// Delete the dead letters of a message.
+///
+/// The message itself stays in its queue.
 #[utoipa::path(
     delete, path = "/api/v1/messages/{partition}/{transactionId}", tag = "dead letters",
     responses(
-        (status = 200, body = DeleteMessageResponse<'static>, description = "gone"),
-        (status = 404, body = ErrorResponse, description = "no dead letter of such a message"),
+        (status = 200, body = DeleteMessageResponse<'static>, description = "The dead letters were deleted"),
+        (status = 404, body = ErrorResponse, description = "The message has no dead letter"),
     ),
 )]
 pub(crate) async fn delete_of_message<A: Api>(

@@ -17,19 +17,19 @@ use crate::wire::{self, Id};
 const BUSY_DEFAULT: usize = 610;
 const BUSY_MAX: usize = 5000;
 
-/// What is left to do on a queue.
+/// Get the backlog of a queue.
 ///
-/// With `group`: what that group has left, partitions it has never read included. Without: the most that any named group
-/// has left in each partition; queue mode counts where no named group takes any.
+/// With `group`, returns that group's backlog, including partitions that it has never read. Without `group`, returns the largest
+/// backlog of any named group in each partition. The queue-mode backlog is used where no named group consumes.
 #[utoipa::path(
     get, path = "/api/v1/resources/queues/{queue}/depth", tag = "queues",
     params(
-        ("group" = Option<String>, Query, description = "for this group; without it for the slowest of each partition"),
-        ("limit" = Option<i64>, Query, description = "partitions to list, 1 to 10,000; by default as many as fit in 16 MiB. Totals cover all partitions"),
+        ("group" = Option<String>, Query, description = "Consumer group. Default: the slowest group in each partition"),
+        ("limit" = Option<i64>, Query, description = "Maximum number of partitions to list, 1 to 10,000. Default: as many as fit in 16 MiB. Totals always cover all partitions"),
     ),
     responses(
-        (status = 200, body = DepthResponse<'static>, description = "the backlog"),
-        (status = 404, body = ErrorResponse, description = "not there"),
+        (status = 200, body = DepthResponse<'static>, description = "The backlog"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
 pub(crate) async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
@@ -105,14 +105,14 @@ pub(crate) struct BacklogCounts {
     ready: u64,
 }
 
-/// The partitions with the most pending messages.
+/// List the partitions with the most pending messages.
 #[utoipa::path(
     get, path = "/api/v1/resources/partitions", tag = "queues",
     params(
-        ("queue" = Option<String>, Query, description = "only of this queue"),
-        ("limit" = Option<i64>, Query, description = "rows at most"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("limit" = Option<i64>, Query, description = "Maximum number of partitions"),
     ),
-    responses((status = 200, body = BusyResponse<'static>, description = "most pending first")),
+    responses((status = 200, body = BusyResponse<'static>, description = "Partitions, ordered by pending messages, highest first")),
 )]
 pub(crate) async fn busy<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let queue = call.query.filled("queue")?.map(Cow::into_owned);

@@ -54,24 +54,23 @@ fn group(name: Option<&str>) -> Result<&str, ApiError> {
     Ok(name)
 }
 
-/// Adds messages to a partition, all or none.
+/// Push ephemeral messages.
 ///
-/// What an ephemeral queue holds is in the memory of one node: no disk, no copy, no duplicates known, no dead letters. It
-/// is gone with a stop, a crash and a change of the leader, which serves these queues in a cluster. Only what `configure`
-/// declares is kept. A queue is made by its first use, and goes when it was empty and unused for
-/// `QUEEN_EPHEMERAL_IMPLICIT_IDLE_S`. At most 10,000 messages in one push.
+/// Appends up to 10,000 messages to one partition, atomically.
 ///
-/// ```json
-/// {"queue":"presence","partition":"room-7","messages":[{"payload":{"user":"a","typing":true}}]}
-/// ```
+/// An ephemeral queue keeps its messages in the memory of one node, which in a cluster is the leader. There is no persistence,
+/// replication, deduplication or dead-letter queue. Messages are lost on shutdown, crash or leader change. Only the options set
+/// with `configure` are durable.
+///
+/// A queue is created on first use, and removed after it has been empty and idle for `QUEEN_EPHEMERAL_IMPLICIT_IDLE_S`.
 #[utoipa::path(
-    post, path = "/api/v1/ephemeral/push", tag = "ephemeral",
+    post, path = "/api/v1/ephemeral/push", tag = "ephemeral queues",
     request_body = EphemeralPushRequest<'static>,
     responses(
-        (status = 201, body = EphemeralPushed, description = "added"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
-        (status = 429, body = ErrorResponse, description = "`queue_full`: more than the queue may hold; `rate_limited`: more messages a second than may be pushed"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+        (status = 201, body = EphemeralPushed, description = "The messages were added"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
+        (status = 429, body = ErrorResponse, description = "`queue_full`: the queue's size limit is reached. `rate_limited`: the limit on messages per second is exceeded"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
 pub(crate) fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
@@ -92,28 +91,29 @@ pub(crate) struct EphemeralPushed {
     pushed: usize,
 }
 
-/// Takes messages.
+/// Pop ephemeral messages.
 ///
-/// Each group gets every message; the pops of one group share them. A new group begins at the oldest message that is still
-/// there, and a message goes once every group that has ever taken from the queue is done with it; without any group nothing
-/// goes but by the queue's bounds and its `ttlSeconds`. What is not acknowledged within `leaseSeconds` comes again with
-/// `attempts` one higher, until `retryLimit` of them. An answer has at most 8 MiB of payloads, and one message beyond.
+/// Every group receives every message, and the consumers in a group share them. A new group starts at the oldest remaining message.
+///
+/// A message is removed once every group that has ever popped from the queue is done with it. If there is no group, only the
+/// queue's size limits and `ttlSeconds` remove messages. A message that is not acknowledged within `leaseSeconds` is redelivered with
+/// `attempts` incremented, up to `retryLimit` deliveries. A response has at most 8 MiB of payloads plus one message.
 #[utoipa::path(
-    get, path = "/api/v1/ephemeral/pop", tag = "ephemeral",
+    get, path = "/api/v1/ephemeral/pop", tag = "ephemeral queues",
     params(
-        ("queue" = Option<String>, Query, description = "the queue; it is made when it is not there"),
-        ("partition" = Option<String>, Query, description = "only from this one; without, from all in the order of their names"),
-        ("group" = Option<String>, Query, description = "who consumes; without it queue mode"),
-        ("batch" = Option<i64>, Query, description = "messages at most, 1 to 10000, 1 by default"),
-        ("wait" = Option<bool>, Query, description = "stay open until there is a message"),
-        ("timeout" = Option<i64>, Query, description = "milliseconds of that wait, at most 300000, 30000 by default"),
-        ("autoAck" = Option<bool>, Query, description = "nothing to acknowledge: delivered is done"),
-        ("commitOnDelivery" = Option<bool>, Query, description = "the same"),
+        ("queue" = Option<String>, Query, description = "Queue name. The queue is created if it does not exist"),
+        ("partition" = Option<String>, Query, description = "Pop only from this partition. Default: all partitions, in name order"),
+        ("group" = Option<String>, Query, description = "Consumer group. Default: queue mode"),
+        ("batch" = Option<i64>, Query, description = "Maximum number of messages, 1 to 10000. Default: 1"),
+        ("wait" = Option<bool>, Query, description = "Long-poll until a message is available"),
+        ("timeout" = Option<i64>, Query, description = "Long-poll timeout in milliseconds, up to 300000. Default: 30000"),
+        ("autoAck" = Option<bool>, Query, description = "Complete messages on delivery, so that no ack is needed"),
+        ("commitOnDelivery" = Option<bool>, Query, description = "Alias of `autoAck`"),
     ),
     responses(
-        (status = 200, body = EphemeralPopped<'static>, description = "messages, or none"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+        (status = 200, body = EphemeralPopped<'static>, description = "The messages. The list can be empty"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
 pub(crate) async fn pop<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -188,18 +188,20 @@ pub(crate) struct EphemeralMessage<'a> {
     payload: Payload<'a>,
 }
 
-/// Settles messages.
+/// Acknowledge ephemeral messages.
 ///
-/// `failed` and `retry` bring a message back, unless it was delivered `retryLimit` times: then it is dropped, and the
-/// outcome is `acked`. `stale` is an id from before a stop or another leader, `unknown` one that the group does not hold.
-/// No outcome is a failure of the call.
+/// The statuses `failed` and `retry` cause a redelivery. A message that has already been delivered `retryLimit` times is dropped
+/// instead, with the outcome `acked`.
+///
+/// The outcome `stale` means that the ID predates a restart or leader change. `unknown` means that the group has no lease on the
+/// message. No outcome makes the request fail.
 #[utoipa::path(
-    post, path = "/api/v1/ephemeral/ack", tag = "ephemeral",
+    post, path = "/api/v1/ephemeral/ack", tag = "ephemeral queues",
     request_body = EphemeralAckRequest<'static>,
     responses(
-        (status = 200, body = EphemeralAcked<'static>, description = "one element per acknowledgment in order"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+        (status = 200, body = EphemeralAcked<'static>, description = "The outcome of each ack, in request order"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
 pub(crate) async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -249,27 +251,27 @@ pub(crate) enum AckOutcome {
     Unknown,
 }
 
-/// Declares a queue with its options.
+/// Configure an ephemeral queue.
 ///
-/// Sets all options: one that is left out has its default again. A number outside its range is moved to the nearer end; an
-/// unknown option refuses the call.
+/// Declares the queue and replaces all of its options: omitted options are reset to their defaults. Out-of-range numbers are
+/// clamped. An unknown option is an error.
 ///
-/// | option | default | at most | meaning |
+/// | option | default | maximum | description |
 /// | --- | --- | --- | --- |
-/// | `maxBytes` | `QUEEN_EPHEMERAL_QUEUE_MAX_BYTES` | the same | bytes of payloads that the queue holds |
-/// | `maxLength` | `QUEEN_EPHEMERAL_QUEUE_MAX_LENGTH` | the same | messages that it holds |
-/// | `policy` | `reject` | | `reject` refuses a push beyond that; with `dropOldest` the oldest messages of its partition go |
-/// | `ttlSeconds` | none | | older messages go, consumed or not; 0 is none |
-/// | `leaseSeconds` | `QUEEN_EPHEMERAL_LEASE_S` | 86400 | how long a pop holds messages |
-/// | `retryLimit` | `QUEEN_EPHEMERAL_RETRY_LIMIT` | 1000 | deliveries of a message to a group |
-/// | `windowBuffer` | none | 60000 `ms`, 10000 `count` | a waiting pop that finds fewer than `count` messages waits `ms` longer |
+/// | `maxBytes` | `QUEEN_EPHEMERAL_QUEUE_MAX_BYTES` | the default | Limit on payload bytes in the queue. |
+/// | `maxLength` | `QUEEN_EPHEMERAL_QUEUE_MAX_LENGTH` | the default | Limit on messages in the queue. |
+/// | `policy` | `reject` | | When a push would exceed a limit, `reject` fails it and `dropOldest` drops the oldest messages of its partition. |
+/// | `ttlSeconds` | none | | Drop messages older than this, consumed or not. 0 disables it. |
+/// | `leaseSeconds` | `QUEEN_EPHEMERAL_LEASE_S` | 86400 | Lease duration of a pop. |
+/// | `retryLimit` | `QUEEN_EPHEMERAL_RETRY_LIMIT` | 1000 | Maximum deliveries of a message to one group. |
+/// | `windowBuffer` | none | 60000 `ms`, 10000 `count` | A long poll that finds fewer than `count` messages waits `ms` milliseconds for more. |
 #[utoipa::path(
-    post, path = "/api/v1/ephemeral/configure", tag = "ephemeral",
+    post, path = "/api/v1/ephemeral/configure", tag = "ephemeral queues",
     request_body = EphemeralQueueRequest<'static>,
     responses(
-        (status = 201, body = EphemeralConfigured<'static>, description = "with all its options"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+        (status = 201, body = EphemeralConfigured<'static>, description = "The queue with all of its options"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
 pub(crate) async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -334,14 +336,16 @@ pub(crate) struct WindowBuffer {
     count: u32,
 }
 
-/// Drops all that a queue holds; its declaration stays.
+/// Clear an ephemeral queue.
+///
+/// Drops all messages and keeps the configuration.
 #[utoipa::path(
-    post, path = "/api/v1/ephemeral/reset", tag = "ephemeral",
+    post, path = "/api/v1/ephemeral/reset", tag = "ephemeral queues",
     request_body = EphemeralQueueRequest<'static>,
     responses(
-        (status = 200, body = EphemeralReset<'static>, description = "so many messages are gone"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+        (status = 200, body = EphemeralReset<'static>, description = "The number of dropped messages"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
 pub(crate) fn reset<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -357,13 +361,15 @@ pub(crate) struct EphemeralReset<'a> {
     dropped: u64,
 }
 
-/// Removes a queue with its messages and its declaration.
+/// Delete an ephemeral queue.
+///
+/// Deletes the messages and the configuration.
 #[utoipa::path(
-    delete, path = "/api/v1/ephemeral/queue/{queue}", tag = "ephemeral",
+    delete, path = "/api/v1/ephemeral/queue/{queue}", tag = "ephemeral queues",
     responses(
-        (status = 200, body = EphemeralDeleted, description = "whether it was there, and whether it had been declared"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+        (status = 200, body = EphemeralDeleted, description = "Whether the queue existed, and whether it was declared with `configure`"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
 pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
@@ -380,12 +386,12 @@ pub(crate) struct EphemeralDeleted {
     declared: bool,
 }
 
-/// The ephemeral queues.
+/// List ephemeral queues.
 #[utoipa::path(
-    get, path = "/api/v1/ephemeral/queues", tag = "ephemeral",
+    get, path = "/api/v1/ephemeral/queues", tag = "ephemeral queues",
     responses(
-        (status = 200, body = EphemeralQueueList<'static>, description = "in the order of their names; `cellBytes` is the memory of all queues of the node"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+        (status = 200, body = EphemeralQueueList<'static>, description = "The queues, ordered by name. `cellBytes` is the memory used by all ephemeral queues on the node"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
 pub(crate) async fn queues<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -449,18 +455,17 @@ fn tier(is_declared: bool) -> Tier {
     if is_declared { Tier::Declared } else { Tier::Implicit }
 }
 
-/// What is left in a queue.
+/// Get the backlog of an ephemeral queue.
 ///
-/// No other operation on ephemeral queues answers 404. `skipped` are messages that were dropped before the group reached
-/// them.
+/// `skipped` counts messages that were dropped before the group reached them. This is the only ephemeral route that returns 404.
 #[utoipa::path(
-    get, path = "/api/v1/ephemeral/queues/{queue}/depth", tag = "ephemeral",
-    params(("group" = Option<String>, Query, description = "for this group; without, everything that the queue holds")),
+    get, path = "/api/v1/ephemeral/queues/{queue}/depth", tag = "ephemeral queues",
+    params(("group" = Option<String>, Query, description = "Consumer group. Default: count all messages in the queue")),
     responses(
-        (status = 200, body = EphemeralDepth<'static>, description = "partitions that hold a message, and every group that has taken some"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: what cannot be meant"),
-        (status = 404, body = ErrorResponse, description = "`ephemeral_queue_not_found`"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: they have all the memory that they may have; `owner_moved`: the lead, and with it what they held, went meanwhile; `ephemeral_forward_failed`: the leader does not answer; `ephemeral_disabled`: switched off; or as everywhere"),
+        (status = 200, body = EphemeralDepth<'static>, description = "The non-empty partitions, and every group that has popped from the queue"),
+        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
+        (status = 404, body = ErrorResponse, description = "`ephemeral_queue_not_found`: the queue does not exist"),
+        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
 pub(crate) async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {

@@ -22,16 +22,20 @@ use crate::wire::{self, Payload, TimeMicros};
 /// Payload bytes of an entry that names no bound.
 const ENTRY_BYTES_DEFAULT: i64 = 1024 * 1024;
 
-/// Reads messages by offset, without lease or cursor.
+/// Fetch messages by offset.
 ///
-/// Takes no lease and moves no cursor. `maxWaitMs` (up to 30000) waits until `minBytes` can be read. A partition that
-/// nobody wrote to has no records; a queue that is not there is `UNKNOWN_TOPIC_OR_PARTITION`, an offset outside the bounds
-/// `OFFSET_OUT_OF_RANGE`. Records before a damaged one come as they are, and whoever goes on from there gets
-/// `CORRUPT_MESSAGE`.
+/// Reads messages without taking a lease or moving a cursor. With `maxWaitMs` (up to 30000), the request waits until `minBytes` are
+/// available. A partition that has never been written to returns no records.
+///
+/// | error in a result | cause |
+/// | --- | --- |
+/// | `UNKNOWN_TOPIC_OR_PARTITION` | The queue does not exist. |
+/// | `OFFSET_OUT_OF_RANGE` | The offset is outside the partition's range. |
+/// | `CORRUPT_MESSAGE` | The record at this offset is damaged. A fetch from an earlier offset returns the records before it. |
 #[utoipa::path(
-    post, path = "/api/v1/fetch", tag = "reads by offset",
+    post, path = "/api/v1/fetch", tag = "fetch",
     request_body = FetchBody<'static>,
-    responses((status = 200, body = FetchResponse<'static>, description = "one result per entry")),
+    responses((status = 200, body = FetchResponse<'static>, description = "One result for each entry in the request")),
 )]
 pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let mut request = request(call.tenant, body)?;
@@ -141,11 +145,11 @@ fn positive(number: i64) -> u64 {
 const EARLIEST: Micros = Micros(i64::MIN + 1);
 const LATEST: Micros = Micros(i64::MAX - 1);
 
-/// The first offset at or after a time.
+/// Find the first offset at or after a time.
 #[utoipa::path(
-    post, path = "/api/v1/fetch/offsets", tag = "reads by offset",
+    post, path = "/api/v1/fetch/offsets", tag = "fetch",
     request_body = OffsetsRequest<'static>,
-    responses((status = 200, body = OffsetsResponse<'static>, description = "one result per entry")),
+    responses((status = 200, body = OffsetsResponse<'static>, description = "One result for each entry in the request")),
 )]
 pub(crate) async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body = read::body::<Lenient<OffsetsRequest<'_>>>(body)?.0;
@@ -249,7 +253,10 @@ impl OffsetLookup<'_> {
         let (queue, partition) = Place { queue: self.queue, partition: self.partition }.names()?;
         let at = self.at.ok_or_else(|| ApiError::bad_request("timestamp is required"))?;
         let at = timestamp(at.0).ok_or_else(|| {
-            ApiError::bad_request("timestamp must be milliseconds since 1970 or a time")
+            ApiError::bad_request(format!(
+                "invalid timestamp {}: use milliseconds since 1970 or an RFC 3339 time",
+                crate::warning::quoted(at.0.trim_matches('"'))
+            ))
         })?;
         Ok(OffsetQuery { queue, partition, at })
     }

@@ -21,14 +21,16 @@ const LAGGING_SECONDS: u64 = 300;
 const LAG_SECONDS_DEFAULT: i64 = 3600;
 const KIND: &str = "queen";
 
-/// Every group on every queue.
+/// List consumer groups.
 ///
-/// One row for each group that has subscribed to the queue or has a cursor on it. `partitions` are those that it takes
-/// messages of, `partitionCursors` those that it has been to; `totalLag` and `partitionsWithLag` count the former.
-/// `Lagging` is more than 300 seconds behind, `Stable` has consumed something, `Dead` has not yet.
+/// Returns one row for each group and queue where the group has a subscription or a cursor. `partitions` counts the partitions that the
+/// group consumes, and `totalLag` and `partitionsWithLag` cover those. `partitionCursors` counts the partitions where it has a cursor.
+///
+/// The state is `Lagging` if the group is more than 300 seconds behind, `Stable` if it has consumed messages, and `Dead` if it has
+/// not consumed any yet.
 #[utoipa::path(
     get, path = "/api/v1/consumer-groups", tag = "consumer groups",
-    responses((status = 200, body = Vec<GroupRow<'static>>, description = "one row per group and queue")),
+    responses((status = 200, body = Vec<GroupRow<'static>>, description = "One row per group and queue")),
 )]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let groups = call.api()?.groups(call.tenant).await?;
@@ -100,12 +102,12 @@ pub(crate) enum GroupState {
     Dead,
 }
 
-/// One group's cursors.
+/// Get the cursors of a group.
 #[utoipa::path(
     get, path = "/api/v1/consumer-groups/{group}", tag = "consumer groups",
     responses(
-        (status = 200, body = BTreeMap<String, GroupCursors<'static>>, description = "by queue"),
-        (status = 404, body = ErrorResponse, description = "not there"),
+        (status = 200, body = BTreeMap<String, GroupCursors<'static>>, description = "The cursors, by queue"),
+        (status = 404, body = ErrorResponse, description = "The group does not exist"),
     ),
 )]
 pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Result<Answer, ApiError> {
@@ -163,14 +165,14 @@ pub(crate) struct GroupCursor<'a> {
     lease_active: bool,
 }
 
-/// Cursors that are far behind.
+/// List lagging cursors.
 #[utoipa::path(
     get, path = "/api/v1/consumer-groups/lagging", tag = "consumer groups",
     params(
-        ("minLagSeconds" = Option<i64>, Query, description = "how far, 3600 by default"),
-        ("limit" = Option<i64>, Query, description = "rows, 1 to 10,000; 1,000 by default"),
+        ("minLagSeconds" = Option<i64>, Query, description = "Minimum lag in seconds. Default: 3600"),
+        ("limit" = Option<i64>, Query, description = "Maximum number of rows, 1 to 10,000. Default: 1,000"),
     ),
-    responses((status = 200, body = Vec<LaggingRow<'static>>, description = "oldest first; a cut list starts with one row for each lagging group and queue, and has the header `Queen-Truncated: true`")),
+    responses((status = 200, body = Vec<LaggingRow<'static>>, description = "The cursors, oldest backlog first. A truncated list starts with one row for each lagging group and queue, and has the header `Queen-Truncated: true`")),
 )]
 pub(crate) async fn lagging<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let seconds = call.query.integer("minLagSeconds")?.unwrap_or(LAG_SECONDS_DEFAULT).max(0);

@@ -17,11 +17,13 @@ use crate::routes::schemas::ErrorResponse;
 use crate::wire;
 use crate::{time, warning};
 
-/// Removes a group's cursors on every queue, and its subscription.
+/// Delete a group.
+///
+/// Deletes the group's cursors and its subscription.
 #[utoipa::path(
     delete, path = "/api/v1/consumer-groups/{group}", tag = "consumer groups",
-    params(("deleteMetadata" = Option<bool>, Query, description = "false keeps the subscription")),
-    responses((status = 200, body = DeleteGroupResponse, description = "gone; a group that is not there is gone too")),
+    params(("deleteMetadata" = Option<bool>, Query, description = "Set to `false` to keep the subscription")),
+    responses((status = 200, body = DeleteGroupResponse, description = "The group was deleted, or did not exist")),
 )]
 pub(crate) async fn delete<A: Api>(
     call: &Call<'_, A>,
@@ -53,11 +55,13 @@ pub(crate) struct DeleteGroupResponse {
     queues: Vec<String>,
 }
 
-/// Sets where a registered group starts, on every queue.
+/// Change the start position of a group.
+///
+/// Sets the subscription time of an existing group on every queue.
 #[utoipa::path(
     post, path = "/api/v1/consumer-groups/{group}/subscription", tag = "consumer groups",
     request_body = PositionRequest<'static>,
-    responses((status = 200, body = SubscriptionResponse, description = "set")),
+    responses((status = 200, body = SubscriptionResponse, description = "The subscription was changed")),
 )]
 pub(crate) async fn resubscribe<A: Api>(
     call: &Call<'_, A>,
@@ -97,26 +101,24 @@ pub(crate) struct SubscriptionResponse {
     rows_updated: u64,
 }
 
-/// Moves a group's cursors to the end or to a time.
+/// Seek a group to a time or to the end.
 ///
-/// The target is in the body or in the query string. **Without either, the group goes to the end and everything unread is
-/// passed over**; `{}` is refused. A time goes before the first message at or after it, never below what is retained. Live
-/// leases end, and waiting pops look again.
+/// Give the target in the body or in the query string. **A request with no target seeks to the end and skips all unread messages.**
+/// The body `{}` is rejected.
 ///
-/// ```json
-/// {"timestamp":"2026-10-02T09:14:03.512887Z"}
-/// ```
+/// A seek to a time moves each cursor to just before the first message at or after that time, but not before the oldest retained
+/// message. Active leases are released, and waiting pops check for messages again.
 #[utoipa::path(
     post, path = "/api/v1/consumer-groups/{group}/queues/{queue}/seek", tag = "consumer groups",
     params(
-        ("timestamp" = Option<String>, Query, description = "a time, earliest or latest"),
-        ("toEnd" = Option<bool>, Query, description = "skip all messages"),
+        ("timestamp" = Option<String>, Query, description = "A time, `earliest` or `latest`"),
+        ("toEnd" = Option<bool>, Query, description = "Skip all messages"),
     ),
     request_body = Option<PositionRequest<'static>>,
     responses(
-        (status = 200, body = SeekResponse, description = "moved"),
-        (status = 400, body = ErrorResponse, description = "neither the end nor a time"),
-        (status = 404, body = ErrorResponse, description = "no such queue or partition"),
+        (status = 200, body = SeekResponse, description = "The cursors were moved"),
+        (status = 400, body = ErrorResponse, description = "The target is not `toEnd` or a valid time"),
+        (status = 404, body = ErrorResponse, description = "The queue or partition does not exist"),
     ),
 )]
 pub(crate) async fn seek<A: Api>(
@@ -232,11 +234,11 @@ fn refuse_unknown(quoted_name: Option<String>) -> Result<(), ApiError> {
 
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct PositionRequest<'a> {
-    /// For a subscription only, where it is required.
+    /// Required for a subscription change. Not used by a seek.
     #[serde(rename = "subscriptionTimestamp")]
     #[schema(value_type = Option<Name<'static>>)]
     subscription: Option<Raw<'a>>,
-    /// For a seek only, which needs this or `timestamp`.
+    /// Used only by a seek, which requires this field or `timestamp`.
     #[serde(rename = "toEnd")]
     #[schema(value_type = Option<bool>)]
     to_end: Option<Raw<'a>>,
@@ -247,7 +249,7 @@ pub(crate) struct PositionRequest<'a> {
 }
 
 impl<'de> Fields<'de> for PositionRequest<'de> {
-    const NAME: &'static str = "an object that says where to";
+    const NAME: &'static str = "an object with the target position";
 
     fn field<M: MapAccess<'de>>(&mut self, name: &str, map: &mut M) -> Result<(), M::Error> {
         match name {

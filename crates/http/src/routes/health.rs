@@ -11,18 +11,22 @@ use crate::call::Call;
 use crate::error::{Answer, ApiError};
 use crate::wire;
 
-/// Whether the node serves.
+/// Check readiness.
 ///
-/// `leader` says whether the node knows one, `role` whether it is it. `applied` and `commit` count entries. `lag` is how
-/// old what the node shows is, in ms, once it is more than 1,000 entries behind; above 2,000 ms it does not serve (both are
-/// settings). `quorumAckMs` is the time since a majority of the voters was heard of; a node alone has no such field. A
-/// leader whose entries have stopped committing responds 503, even while a majority answers its heartbeats. `damage` is
-/// what a read of the logs met last; it is the `reason` too, unless `QUEEN_DAMAGE_ACCEPTED` names the file.
+/// | field | description |
+/// | --- | --- |
+/// | `leader` | Whether the node knows a leader. `role` shows whether it is the leader itself. |
+/// | `applied`, `commit` | Indexes of the last applied and committed log entries. |
+/// | `lag` | Age of the node's state in milliseconds, once it is more than 1,000 entries behind. Above 2,000 ms the node is not ready. Both thresholds are configurable. |
+/// | `quorumAckMs` | Time since the last contact with a majority of voters. Absent on a single node. |
+/// | `damage` | The most recent corruption found by a log read. It is also the `reason` of a 503, unless `QUEEN_DAMAGE_ACCEPTED` names the file. |
+///
+/// A leader whose entries have stopped committing returns 503, even while a majority responds to its heartbeats.
 #[utoipa::path(
-    get, path = "/health", tag = "node",
+    get, path = "/health", tag = "monitoring",
     responses(
-        (status = 200, body = HealthResponse<'static>, description = "it does"),
-        (status = 503, body = HealthResponse<'static>, description = "it does not; reason says why"),
+        (status = 200, body = HealthResponse<'static>, description = "The node is ready to serve requests"),
+        (status = 503, body = HealthResponse<'static>, description = "The node is not ready. `reason` gives the cause"),
     ),
 )]
 pub(crate) fn health<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {

@@ -47,7 +47,9 @@ impl Range {
         let to = call.query.time("to")?.unwrap_or(now);
         let from = call.query.time("from")?.unwrap_or(Micros(to.0.saturating_sub(HOUR_US)));
         if from > to {
-            return Err(ApiError::bad_request("from is after to"));
+            return Err(ApiError::bad_request(
+                "invalid time range: from must not be later than to",
+            ));
         }
         Ok(Self { from, to, width: width(to.0.saturating_sub(from.0)) })
     }
@@ -177,20 +179,22 @@ async fn own<A>(call: &Call<'_, A>, range: Range) -> Result<Told, ApiError> {
     let read = tokio::task::spawn_blocking(move || rows.read(range.minutes(), range.width)).await;
     let rows = read.map_err(|_| ApiError::panicked())?;
     // Nobody needs a history: what cannot be read is as if it had not been written.
-    let rows = rows.inspect_err(|error| debug!("the history cannot be read: {error}"));
+    let rows = rows.inspect_err(|error| debug!("cannot read the metrics history: {error}"));
     Ok(Told { server, port, rows: rows.unwrap_or_default() })
 }
 
-/// What the node that is asked remembers of itself.
+/// Get this node's raw metrics history.
+///
+/// Nodes use this route to collect history from each other.
 #[utoipa::path(
-    get, path = "/api/v1/raft/history", tag = "node",
+    get, path = "/api/v1/raft/history", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
     ),
     responses(
-        (status = 200, body = NodeHistoryResponse, description = "rows that only another node of the same build understands"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 200, body = NodeHistoryResponse, description = "Rows in an internal format that only a node of the same build can read"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
 pub(crate) async fn rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -236,19 +240,21 @@ async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, A
         Ok::<_, std::io::Error>((steps.into_iter().map(own).collect::<Vec<QueueStep>>(), truncated))
     };
     let steps = tokio::task::spawn_blocking(read).await.map_err(|_| ApiError::panicked())?;
-    let steps = steps.inspect_err(|error| debug!("the queues' history cannot be read: {error}"));
+    let steps = steps.inspect_err(|error| debug!("cannot read the queue metrics history: {error}"));
     let (steps, truncated) = steps.unwrap_or((Vec::new(), true));
     Ok(QueuesTold { server, steps, truncated })
 }
 
-/// What this node remembers of the queues, as other nodes ask for it.
+/// Get this node's raw queue history.
+///
+/// Nodes use this route to collect history from each other.
 #[utoipa::path(
-    get, path = "/api/v1/raft/history/queues", tag = "node",
+    get, path = "/api/v1/raft/history/queues", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
     ),
-    responses((status = 200, body = QueueHistoryResponse, description = "per step its first minute and the queues with their numbers; they differ between versions")),
+    responses((status = 200, body = QueueHistoryResponse, description = "The first minute and the per-queue counters of each interval. The format differs between versions")),
 )]
 pub(crate) async fn queue_rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
@@ -324,7 +330,13 @@ async fn ask_others<A: Api, T: Send + 'static>(
             let Member { node, http, .. } = member;
             let told = forwarder.ask(&headers, &http, &path, bytes_max).await;
             let told = told.and_then(|told| read(&told));
-            (node, told.inspect_err(|error| debug!("no history of node {node}: {error}")).ok())
+            (
+                node,
+                told.inspect_err(|error| {
+                    debug!("cannot get the metrics history of node {node}: {error}")
+                })
+                .ok(),
+            )
         });
     }
     let mut others = Vec::new();

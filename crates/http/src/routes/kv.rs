@@ -31,23 +31,21 @@ pub(crate) fn is_about(op: Op) -> bool {
     matches!(op, Op::Kv | Op::KvGet | Op::KvPut | Op::KvDelete | Op::Locks) || is_browse
 }
 
-/// Reads and writes keys under conditions, all in one step.
+/// Run KV operations.
 ///
-/// Every `put`, `putIfAbsent` and `incr` says how long its key lives: `ttlSeconds`, or `forever: true`; a write that says
-/// neither is refused with `kv_expiry_not_specified`, so that no key is forgotten by accident. `expect` is the version that
-/// a key must have, 0 for none: where it has another, the operation does nothing and says what is there; with `required`
-/// nothing of the whole call is done. `incr` adds whole numbers and decimals exactly.
+/// Runs a list of reads and conditional writes atomically.
 ///
-/// ```json
-/// [{"op":"put","ns":"carts","key":"customer-42","value":{"items":2},"ttlSeconds":3600},
-///  {"op":"incr","ns":"totals","key":"orders","delta":1,"forever":true}]
-/// ```
+/// - Every `put`, `putIfAbsent` and `incr` must set `ttlSeconds` or `forever: true`, so that no key is kept forever by accident.
+///   Otherwise the request fails with `kv_expiry_not_specified`.
+/// - `expect` is the version that the key must have, or 0 if the key must not exist. On a mismatch the operation is skipped and
+///   returns the current value. With `required: true`, a mismatch cancels the whole request.
+/// - `incr` uses exact arithmetic for both integers and decimals.
 #[utoipa::path(
-    post, path = "/api/v1/kv", tag = "keys",
+    post, path = "/api/v1/kv", tag = "kv",
     request_body = KvRequest<'static>,
     responses(
-        (status = 200, body = KvResponse<'static>, description = "one element per operation in order; or a required condition is lost and nothing was done"),
-        (status = 400, body = ErrorResponse, description = "an operation that cannot be meant: `reason` says which way"),
+        (status = 200, body = KvResponse<'static>, description = "The result of each operation, in request order. If a required condition failed, that failure is returned and nothing was changed"),
+        (status = 400, body = ErrorResponse, description = "Invalid operation. `reason` identifies the problem"),
     ),
 )]
 pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -97,14 +95,14 @@ pub(crate) struct KvResults<'a> {
     results: Vec<KvIndexedResult<'a>>,
 }
 
-/// Reads a key.
+/// Get a key.
 ///
-/// A namespace matches `[a-z0-9][a-z0-9._-]{0,63}`.
+/// A namespace must match `[a-z0-9][a-z0-9._-]{0,63}`.
 #[utoipa::path(
-    get, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
+    get, path = "/api/v1/kv/{namespace}/{*key}", tag = "kv",
     responses(
-        (status = 200, body = KeyResponse<'static>, description = "the value; `found` is false for a missing key"),
-        (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
+        (status = 200, body = KeyResponse<'static>, description = "The value. `found` is false if the key does not exist"),
+        (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
 pub(crate) async fn get<A: Api>(
@@ -122,19 +120,15 @@ pub(crate) async fn get<A: Api>(
     Ok(answer)
 }
 
-/// Writes a key.
+/// Set a key.
 ///
-/// `ttlSeconds` or `forever: true` is needed.
-///
-/// ```json
-/// {"value":{"items":2},"ttlSeconds":3600}
-/// ```
+/// The body must set `ttlSeconds` or `forever: true`.
 #[utoipa::path(
-    put, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
+    put, path = "/api/v1/kv/{namespace}/{*key}", tag = "kv",
     request_body = KvPutRequest,
     responses(
-        (status = 200, body = KeyResponse<'static>, description = "the result; `applied` is false if `expect` did not match"),
-        (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
+        (status = 200, body = KeyResponse<'static>, description = "The result. `applied` is false if `expect` did not match"),
+        (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
 pub(crate) async fn put<A: Api>(
@@ -148,13 +142,13 @@ pub(crate) async fn put<A: Api>(
     Ok(one(call, op, "put").await?.1)
 }
 
-/// Removes a key.
+/// Delete a key.
 #[utoipa::path(
-    delete, path = "/api/v1/kv/{namespace}/{*key}", tag = "keys",
+    delete, path = "/api/v1/kv/{namespace}/{*key}", tag = "kv",
     request_body = Option<KvCondition>,
     responses(
-        (status = 200, body = KeyResponse<'static>, description = "the result; `applied` is false if `expect` did not match"),
-        (status = 400, body = ErrorResponse, description = "a query string, or a body that cannot be meant: `reason` says which way"),
+        (status = 200, body = KeyResponse<'static>, description = "The result. `applied` is false if `expect` did not match"),
+        (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
 pub(crate) async fn delete<A: Api>(
@@ -181,7 +175,7 @@ fn of_path<A: Api>(
 /// A condition in a query string would be a fence that nobody sees fall.
 fn check_path<A: Api>(call: &Call<'_, A>, namespace: &str, key: &str) -> Result<(), ApiError> {
     if !call.query.is_empty() {
-        let text = "this route takes no query string: put conditions into the body";
+        let text = "this route does not accept a query string: put conditions in the request body";
         return Err(ApiError::bad_kv("kv_no_query_string", text));
     }
     check_namespace(namespace).and_then(|()| check_key(namespace, key)).map_err(|bad| bad.at(0))

@@ -11,13 +11,13 @@ use crate::wire::{self, TimeMillis};
 
 const SECONDS_DEFAULT: i64 = 60;
 
-/// Extends every partition lease of a pop.
+/// Extend a lease.
 ///
-/// An empty body means 60 seconds. Nothing extended (expired, settled, unknown) is `success:false`.
+/// Extends the lease on every partition of a pop to `seconds` from now. An empty body means 60 seconds.
 #[utoipa::path(
     post, path = "/api/v1/lease/{lease}/extend", tag = "messages",
     request_body = Option<ExtendRequest>,
-    responses((status = 200, body = ExtendResponse, description = "extended, or success false")),
+    responses((status = 200, body = ExtendResponse, description = "The new expiry time. `success` is false if the lease is expired, fully acknowledged or unknown")),
 )]
 pub(crate) async fn extend<A: Api>(
     call: &Call<'_, A>,

@@ -30,21 +30,21 @@ const NAMESPACE: &str = queen_model::LOCK_NAMESPACE;
 /// How often a free slot is tried that somebody else takes first.
 const TRIES: usize = 4;
 
-/// Acquires, renews, releases and shows locks and semaphores.
+/// Acquire, renew, release or inspect locks.
 ///
-/// A lock is a semaphore with a `limit` of one. Each operation is carried out by itself, and a caller that asks again with
-/// the same `owner` gets the same permit. `token` rises with each grant and renewal; `guard` is the condition that the
-/// permit still holds, to be sent in the `kv` of a transaction or of a call about keys. Nobody is queued: ask again.
+/// A lock is a semaphore with a `limit` of 1. The operations in a request are independent of each other.
 ///
-/// ```json
-/// [{"op":"acquire","name":"nightly","ttlSeconds":30,"owner":"worker-7"}]
-/// ```
+/// - `acquire` does not wait. If the lock is held, retry later.
+/// - Repeating an `acquire` with the same `owner` returns the same permit.
+/// - `token` is a fencing token that increases with every grant and renewal.
+/// - `guard` is a KV condition that is true while the permit is held. Add it to a KV request, or to `kv` in a transaction, to write
+///   only while you hold the lock.
 #[utoipa::path(
-    post, path = "/api/v1/locks", tag = "keys",
+    post, path = "/api/v1/locks", tag = "locks",
     request_body = LockRequest<'static>,
     responses(
-        (status = 200, body = LocksResponse<'static>, description = "one element per operation in order"),
-        (status = 400, body = ErrorResponse, description = "an operation that cannot be meant: `reason` says which way"),
+        (status = 200, body = LocksResponse<'static>, description = "The result of each operation, in request order"),
+        (status = 400, body = ErrorResponse, description = "Invalid operation. `reason` identifies the problem"),
     ),
 )]
 pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -343,7 +343,7 @@ pub(crate) struct LockGuard {
     required: bool,
 }
 
-/// `reason` is `held`, `contended` or `lost`.
+/// If the operation did not succeed, `reason` is `held`, `contended` or `lost`.
 #[derive(Default, Serialize, ToSchema)]
 pub(crate) struct LockResult<'a> {
     index: usize,

@@ -28,19 +28,23 @@ const HOST_BYTES_MAX: usize = 255;
 const CHANGE_DEFAULT: i64 = 30_000;
 const CHANGE_MAX: i64 = 120_000;
 
-/// Who belongs to the cluster, as the leader knows it.
+/// Get the cluster membership.
 ///
-/// Any node answers: one that does not lead asks the leader. When that cannot be done the node answers what it knows
-/// itself, `source` is `follower`, nobody is `live` and `viewAgeMs` is the time since a leader called: the sign of a lost
-/// majority. `matched` is the last entry that the leader knows a member to hold, `lag` how many it is behind, `live`
-/// whether it answered the leader within `liveWithinMs`. `joint` is null, or the sets of voters that must agree while they
-/// change.
+/// Returns the leader's view. A follower forwards the request to the leader. If it cannot, it returns its own view: `source` is
+/// `follower`, no member is `live`, and `viewAgeMs` is the time since its last contact with a leader. This indicates a lost quorum.
+///
+/// | field | description |
+/// | --- | --- |
+/// | `matched` | The last log entry that the leader knows the member has. |
+/// | `lag` | The number of entries by which the member is behind. |
+/// | `live` | Whether the member responded to the leader within `liveWithinMs`. |
+/// | `joint` | During a change of voters, the voter sets that must all agree. Otherwise null. |
 #[utoipa::path(
     get, path = "/api/v1/system/raft/membership", tag = "cluster",
     responses(
-        (status = 200, body = MembershipResponse<'static>, description = "the leader's view, or this node's own"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = MembershipResponse<'static>, description = "The leader's view, or this node's own view"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
 pub(super) async fn view<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -61,64 +65,64 @@ pub(crate) struct MembershipResponse<'a> {
 /// 501 on a node alone, 503 while the node loads.
 pub(super) fn known<A: Api>(call: &Call<'_, A>) -> Result<Members, ApiError> {
     call.api()?.members().ok_or_else(|| {
-        let text = "this node is no member of a cluster (QUEEN_RAFT_REPLICATOR=openraft)";
+        let text = "this node is not part of a cluster: cluster mode requires QUEEN_RAFT_REPLICATOR=openraft";
         ApiError::not_ok(StatusCode::NOT_IMPLEMENTED, "unsupported", text)
     })
 }
 
-/// Adds a node that gets the log and does not vote.
+/// Add a learner.
 ///
-/// One change at a time, decided by the leader; what is so already is answered 200 and changes nothing. The codes of a
-/// refusal are in `docs/cluster.md`.
+/// A learner replicates the log but does not vote. The leader applies one membership change at a time. A change that is already in
+/// effect returns 200. [Cluster](cluster.md) lists the error codes.
 ///
-/// ```json
-/// {"id":3,"raft":"10.0.0.13:7400","http":"10.0.0.13:6632"}
+/// ```sh
+/// curl localhost:6632/api/v1/system/raft/membership/learners -d '{"id": 3, "raft": "10.0.0.13:7400", "http": "10.0.0.13:6632"}'
 /// ```
 #[utoipa::path(
     post, path = "/api/v1/system/raft/membership/learners", tag = "cluster",
-    params(("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default")),
+    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
     request_body = MembershipRequest<'static>,
     responses(
-        (status = 200, body = MembershipChanged<'static>, description = "changed, or so already"),
-        (status = 400, body = ErrorResponse, description = "`bad_request`"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
-        (status = 409, body = ErrorResponse, description = "refused for what the membership is: the code says why"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`: invalid request"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
+        (status = 409, body = ErrorResponse, description = "The change conflicts with the current membership. `code` gives the reason"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
         (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still be made"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still take effect"),
     ),
 )]
 pub(super) async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body: MembershipRequest<'_> = read(body)?;
-    let node = body.id.ok_or_else(|| bad("\"id\" is missing: the number of the node"))?;
+    let node = body.id.ok_or_else(|| bad("\"id\" is required: the ID of the node to add"))?;
     let raft = address("raft", body.raft)?;
     let http = address("http", body.http)?;
     change(call, MembersChange::AddLearner { node: number(node)?, raft, http }).await
 }
 
-/// Makes learners voters.
+/// Promote learners to voters.
 ///
-/// A learner that is more than `promoteMaxLag` entries behind, holds nothing or does not answer is refused,
-/// `learner_behind`; `force` passes over this check and no other.
+/// The request fails with `learner_behind` if a learner is more than `promoteMaxLag` entries behind, has no data or does not
+/// respond. `force` skips only this check.
 ///
-/// ```json
-/// {"ids":[3]}
+/// ```sh
+/// curl localhost:6632/api/v1/system/raft/membership/promote -d '{"ids": [3]}'
 /// ```
 #[utoipa::path(
     post, path = "/api/v1/system/raft/membership/promote", tag = "cluster",
     params(
-        ("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default"),
-        ("force" = Option<bool>, Query, description = "the same as in the body"),
+        ("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000"),
+        ("force" = Option<bool>, Query, description = "Same as `force` in the body"),
     ),
     request_body = MembershipRequest<'static>,
     responses(
-        (status = 200, body = MembershipChanged<'static>, description = "changed, or so already"),
-        (status = 400, body = ErrorResponse, description = "`bad_request`"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
-        (status = 409, body = ErrorResponse, description = "refused for what the membership is: the code says why"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`: invalid request"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
+        (status = 409, body = ErrorResponse, description = "The change conflicts with the current membership. `code` gives the reason"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
         (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still be made"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still take effect"),
     ),
 )]
 pub(super) async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -128,58 +132,61 @@ pub(super) async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<A
         nodes.insert(number(id)?);
     }
     if nodes.is_empty() {
-        return Err(bad("nothing to promote: name the learners in \"ids\""));
+        return Err(bad("nothing to promote: list the learners in \"ids\""));
     }
     let force = force(call, body.force)?;
     change(call, MembersChange::Promote { nodes, force }).await
 }
 
-/// Sets who votes; whoever did and is not named leaves.
+/// Set the voters.
 ///
-/// Also finishes a change that was left half done (`joint` is set): name the voters that the refusal names.
+/// Current voters that are not listed are removed from the cluster. This route also completes an interrupted change (`joint` is
+/// not null): send the voters that the error message lists.
 #[utoipa::path(
     put, path = "/api/v1/system/raft/membership/voters", tag = "cluster",
     params(
-        ("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default"),
-        ("force" = Option<bool>, Query, description = "the same as in the body"),
+        ("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000"),
+        ("force" = Option<bool>, Query, description = "Same as `force` in the body"),
     ),
     request_body = MembershipRequest<'static>,
     responses(
-        (status = 200, body = MembershipChanged<'static>, description = "changed, or so already"),
-        (status = 400, body = ErrorResponse, description = "`bad_request`"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
-        (status = 409, body = ErrorResponse, description = "refused for what the membership is: the code says why"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`: invalid request"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
+        (status = 409, body = ErrorResponse, description = "The change conflicts with the current membership. `code` gives the reason"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
         (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still be made"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still take effect"),
     ),
 )]
 pub(super) async fn set<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body: MembershipRequest<'_> = read(body)?;
     if body.voters.is_none() {
-        return Err(bad("\"voters\" is missing: the numbers of all that are to vote"));
+        return Err(bad("\"voters\" is required: the IDs of all nodes that should vote"));
     }
     let nodes = numbers("voters", body.voters)?;
     let force = force(call, body.force)?;
     change(call, MembersChange::SetVoters { nodes, force }).await
 }
 
-/// Removes a voter or a learner.
+/// Remove a voter or learner.
 #[utoipa::path(
     delete, path = "/api/v1/system/raft/membership/members/{id}", tag = "cluster",
-    params(("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default")),
+    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
     responses(
-        (status = 200, body = MembershipChanged<'static>, description = "changed, or so already"),
-        (status = 400, body = ErrorResponse, description = "`bad_request`"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
-        (status = 409, body = ErrorResponse, description = "refused for what the membership is: the code says why"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`: invalid request"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
+        (status = 409, body = ErrorResponse, description = "The change conflicts with the current membership. `code` gives the reason"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
         (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still be made"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still take effect"),
     ),
 )]
 pub(super) async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Result<Answer, ApiError> {
-    let node = id.parse().map_err(|_| bad("the member's number in the path is none"))?;
+    let node = id.parse().map_err(|_| {
+        bad(format!("invalid member ID {}: use a positive integer", crate::warning::quoted(id)))
+    })?;
     change(call, MembersChange::Remove { node: number(node)? }).await
 }
 
@@ -196,20 +203,21 @@ pub(crate) struct MembershipChanged<'a> {
     membership: Membership<'a>,
 }
 
-/// Compares the states of all members after one entry.
+/// Compare the state of all members.
 ///
-/// Every member counts its rows after the same entry, while it goes on. `ok` says whether all have answered and have the
-/// same; `digest` is null for one that did not answer within `timeoutMs`. A member whose rows are not those of a majority
-/// stops by itself. Members of different versions are not held against each other.
+/// Every member computes a digest of its state at the same log entry, while it continues to serve. `ok` is true if all members
+/// responded with the same digest. `digest` is null for a member that did not respond within `timeoutMs`.
+///
+/// A member whose state differs from the majority stops itself. Members that run different versions are not compared.
 #[utoipa::path(
     post, path = "/api/v1/system/raft/digest", tag = "cluster",
-    params(("timeoutMs" = Option<i64>, Query, description = "milliseconds for the change, 1 to 120000, 30000 by default")),
+    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
     responses(
-        (status = 200, body = DigestResponse, description = "what each member has after the entry `index`"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = DigestResponse, description = "Each member's digest at the log entry `index`"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
         (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the leader has not counted its rows in time"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the leader did not compute its digest in time"),
     ),
 )]
 pub(super) async fn compare<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -289,7 +297,7 @@ pub(crate) fn check_tenant(op: Op, tenant: Tenant) -> Result<(), ApiError> {
             | Op::SetEphemeralSwitch
     );
     if (is_about(op) || is_of_all) && tenant != Tenant::DEFAULT {
-        let text = "this is the operator's: ask without x-queen-tenant";
+        let text = "this route is for operators: send the request without x-queen-tenant";
         return Err(ApiError::not_ok(StatusCode::FORBIDDEN, "forbidden", text));
     }
     Ok(())
@@ -324,13 +332,13 @@ fn force<A>(call: &Call<'_, A>, given: Option<bool>) -> Result<bool, ApiError> {
 }
 
 fn number(id: u64) -> Result<u64, ApiError> {
-    if id == 0 { Err(bad("members are numbered from 1")) } else { Ok(id) }
+    if id == 0 { Err(bad("invalid member ID 0: IDs start at 1")) } else { Ok(id) }
 }
 
 fn numbers(name: &str, ids: Option<List<u64, IDS_MAX>>) -> Result<BTreeSet<u64>, ApiError> {
     let Some(ids) = ids else { return Ok(BTreeSet::new()) };
     if ids.is_too_long {
-        return Err(bad(format!("{name}: at most {IDS_MAX}")));
+        return Err(bad(format!("too many IDs in {name}: the limit is {IDS_MAX}")));
     }
     ids.items.into_iter().map(number).collect()
 }
@@ -348,7 +356,7 @@ fn address(name: &str, given: Option<Text<'_>>) -> Result<String, ApiError> {
     if is_address { Ok(given) } else { Err(bad(format!("\"{name}\" must be host:port"))) }
 }
 
-/// Adding takes `id` (or `nodeId`), `raft` and `http`. Promoting takes `ids` or `id`. Setting the voters takes `voters`.
+/// To add a learner, set `id` (or `nodeId`), `raft` and `http`. To promote, set `ids` or `id`. To set the voters, set `voters`.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct MembershipRequest<'a> {
     id: Option<u64>,

@@ -13,12 +13,14 @@ use crate::routes::schemas::ErrorResponse;
 use crate::routes::shared::{self, MessageState, Mode, Options, options};
 use crate::wire::{self, Id, Payload, TimeMicros};
 
-/// One message with everything around it.
+/// Get a message.
+///
+/// Returns one message with its status and related details. `partition` in the path is the partition ID.
 #[utoipa::path(
     get, path = "/api/v1/messages/{partition}/{transactionId}", tag = "messages",
     responses(
-        (status = 200, body = MessageResponse<'static>, description = "the message"),
-        (status = 404, body = ErrorResponse, description = "not there"),
+        (status = 200, body = MessageResponse<'static>, description = "The message"),
+        (status = 404, body = ErrorResponse, description = "The message does not exist"),
     ),
 )]
 pub(crate) async fn detail<A: Api>(

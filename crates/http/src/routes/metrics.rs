@@ -19,10 +19,10 @@ use crate::routes::health::NodeState;
 use crate::wire;
 use queues::Series;
 
-/// Counts for people.
+/// Get basic counters as JSON.
 #[utoipa::path(
-    get, path = "/metrics", tag = "node",
-    responses((status = 200, body = MetricsResponse, description = "counts")),
+    get, path = "/metrics", tag = "monitoring",
+    responses((status = 200, body = MetricsResponse, description = "The counters")),
 )]
 pub(crate) fn json<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let stats = &call.options.stats;
@@ -76,10 +76,12 @@ pub(crate) struct ProcessCpu {
     system: u64,
 }
 
-/// Metrics in the Prometheus text format.
+/// Get Prometheus metrics.
+///
+/// [Metrics](metrics.md) describes each series.
 #[utoipa::path(
-    get, path = "/metrics/prometheus", tag = "node",
-    responses((status = 200, content_type = "text/plain", description = "metrics")),
+    get, path = "/metrics/prometheus", tag = "monitoring",
+    responses((status = 200, content_type = "text/plain", description = "Metrics in the Prometheus text format")),
 )]
 pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
     let mut text = (call.options.prometheus)();
@@ -95,13 +97,13 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
     });
     series.gauge(
         "queen_queue_pop_lag_milliseconds",
-        "time from push to delivery in the last minute",
+        "Time from push to delivery, over the last minute",
         lags.collect(),
     );
     let conflated = served.iter().filter(|(.., row)| row.count(QueueCount::Conflated) > 0);
     series.gauge(
         "queen_queue_conflated_per_minute",
-        "messages left out for newer ones in the last minute",
+        "Messages skipped by conflation in the last minute",
         conflated
             .map(|(tenant, queue, row)| {
                 let labels = vec![("queue", queue.clone())];
@@ -119,7 +121,7 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
         let letters = api.dead_letter_counts().into_iter();
         series.gauge(
             "queen_dlq_depth_by_queue",
-            "dead letters of a queue",
+            "Dead letters in the queue",
             letters.map(|(tenant, queue, count)| (tenant, vec![("queue", queue)], count)).collect(),
         );
         lag::add(&mut series, api).await;
@@ -128,10 +130,10 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
     error::answer(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(text))
 }
 
-/// Whether the process runs.
+/// Check liveness.
 #[utoipa::path(
-    get, path = "/status", tag = "node",
-    responses((status = 200, body = ProcessStatus, description = "it runs")),
+    get, path = "/status", tag = "monitoring",
+    responses((status = 200, body = ProcessStatus, description = "The process is running")),
 )]
 pub(crate) fn status() -> Result<Answer, ApiError> {
     wire::ok(&ProcessStatus { status: "ok", engine: "raft" })
@@ -143,11 +145,13 @@ pub(crate) struct ProcessStatus {
     engine: &'static str,
 }
 
-/// Does nothing: figures are always fresh.
+/// Refresh statistics.
+///
+/// Does nothing, because statistics are always current.
 #[utoipa::path(
-    post, path = "/api/v1/stats/refresh", tag = "queues",
+    post, path = "/api/v1/stats/refresh", tag = "monitoring",
     request_body = Option<serde_json::Value>,
-    responses((status = 200, body = RefreshResponse, description = "done")),
+    responses((status = 200, body = RefreshResponse, description = "Success")),
 )]
 pub(crate) fn refresh() -> Result<Answer, ApiError> {
     wire::ok(&RefreshResponse { success: true, refreshed: false, engine: "raft" })

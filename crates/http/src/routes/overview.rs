@@ -10,10 +10,10 @@ use crate::routes::shared;
 use crate::routes::shared::TotalCounts;
 use crate::wire::{self, TimeMillis};
 
-/// Everything in one view.
+/// Get totals for all queues.
 #[utoipa::path(
-    get, path = "/api/v1/resources/overview", tag = "queues",
-    responses((status = 200, body = OverviewResponse, description = "sums")),
+    get, path = "/api/v1/resources/overview", tag = "monitoring",
+    responses((status = 200, body = OverviewResponse, description = "The totals")),
 )]
 pub(crate) async fn overview<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let view = call.api()?.overview(call.tenant).await?;
@@ -62,10 +62,10 @@ pub(crate) struct LagSpread {
     max: u64,
 }
 
-/// Sums by namespace.
+/// Get totals by namespace.
 #[utoipa::path(
     get, path = "/api/v1/resources/namespaces", tag = "queues",
-    responses((status = 200, body = NamespacesResponse<'static>, description = "sums")),
+    responses((status = 200, body = NamespacesResponse<'static>, description = "The totals")),
 )]
 pub(crate) async fn namespaces<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let rows = call.api()?.labels(call.tenant, Label::Namespace).await?;
@@ -91,10 +91,10 @@ pub(crate) struct NamespaceRow<'a> {
     label_totals: LabelTotals,
 }
 
-/// Sums by task.
+/// Get totals by task.
 #[utoipa::path(
     get, path = "/api/v1/resources/tasks", tag = "queues",
-    responses((status = 200, body = TasksResponse<'static>, description = "sums")),
+    responses((status = 200, body = TasksResponse<'static>, description = "The totals")),
 )]
 pub(crate) async fn tasks<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let rows = call.api()?.labels(call.tenant, Label::Task).await?;

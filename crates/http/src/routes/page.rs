@@ -12,13 +12,13 @@ use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::routes::schemas::ErrorResponse;
 
-/// What the dashboard is made of.
+/// Get a dashboard asset.
 #[utoipa::path(
-    get, path = "/assets/{*file}", tag = "node",
+    get, path = "/assets/{*file}", tag = "administration",
     responses(
-        (status = 200, description = "the file"),
-        (status = 304, description = "`If-None-Match` names it"),
-        (status = 404, body = ErrorResponse, description = "not there"),
+        (status = 200, description = "The file"),
+        (status = 304, description = "The file matches `If-None-Match`"),
+        (status = 404, body = ErrorResponse, description = "The file does not exist"),
     ),
 )]
 pub(crate) fn file<A>(call: &Call<'_, A>, path: &str) -> Result<Answer, ApiError> {
@@ -48,10 +48,10 @@ fn is_known(headers: &HeaderMap, etag: &str) -> bool {
     tags.any(|tag| tag == "*" || tag.strip_prefix("W/").unwrap_or(tag) == etag)
 }
 
-/// This description.
+/// Get the OpenAPI document.
 #[utoipa::path(
-    get, path = "/api/v1/openapi.json", tag = "node",
-    responses((status = 200, body = serde_json::Value, description = "an OpenAPI 3.1 document")),
+    get, path = "/api/v1/openapi.json", tag = "administration",
+    responses((status = 200, body = serde_json::Value, description = "An OpenAPI 3.1 document")),
 )]
 pub(crate) fn openapi() -> Answer {
     error::answer(StatusCode::OK, error::JSON, crate::openapi::text())

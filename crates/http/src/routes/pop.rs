@@ -36,35 +36,36 @@ pub(crate) fn nothing(op: Op, query: &Query<'_>) -> Result<Answer, ApiError> {
     if op == Op::EphemeralPop { ephemeral::nothing(query) } else { Ok(error::no_content()) }
 }
 
-/// Takes messages of a queue.
+/// Pop messages.
 ///
-/// The messages are held for `leaseSeconds` (the queue's `leaseTime` without it) and come again when nobody acknowledges
-/// them. A pop of a queue that is not there makes it, so that a named group can register and wait. The first pop of a group
-/// stores where it starts (`subscriptionMode`, `subscriptionFrom`: from now on without either) and whether it delivers only
-/// the newest message of a partition (`conflation`); later pops change neither. An answer has at most 8 MiB, escapes and
-/// names counted, and one message beyond: the rest is there for the next pop. Parameters beyond their range are moved to
-/// the nearer end, with a warning; one that is no number, or neither true nor false, is refused.
+/// Leases a batch of messages. Messages that are not acknowledged before the lease expires are redelivered.
+///
+/// - If the queue does not exist, it is created, so that a group can subscribe and wait before the first push.
+/// - A group's first pop stores its start position (`subscriptionMode`, `subscriptionFrom`) and its `conflation` setting. Later pops do
+///   not change them. **By default, a new group receives only messages pushed after its first pop.**
+/// - A response has at most 8 MiB plus one message, including names and JSON escapes. The rest stays available for the next pop.
+/// - An out-of-range parameter is clamped, with a warning. A malformed number or boolean is rejected.
 #[utoipa::path(
     get, path = "/api/v1/pop/queue/{queue}", tag = "messages",
     params(
-        ("consumerGroup" = Option<String>, Query, description = "who consumes; without it queue mode, one shared cursor"),
-        ("batch" = Option<i64>, Query, description = "messages at most, 1 to 10000, 200 by default"),
-        ("partitions" = Option<i64>, Query, description = "partitions at most, 1 to 64, 1 by default"),
-        ("wait" = Option<bool>, Query, description = "stay open until there is a message"),
-        ("timeout" = Option<i64>, Query, description = "milliseconds of that wait, 1 to 60000"),
-        ("leaseSeconds" = Option<i64>, Query, description = "how long the messages are held; the queue's leaseTime by default"),
-        ("commitOnDelivery" = Option<bool>, Query, description = "nothing to acknowledge: delivered is done"),
-        ("autoAck" = Option<bool>, Query, description = "an older name of commitOnDelivery"),
-        ("subscriptionMode" = Option<String>, Query, description = "start position of a new group: new or latest, all or earliest"),
-        ("subscriptionFrom" = Option<String>, Query, description = "start position of a new group: a time, earliest, latest or now"),
-        ("conflation" = Option<bool>, Query, description = "deliver only the newest message of a partition"),
-        ("autopilot" = Option<bool>, Query, description = "let the broker choose batch and partitions where they are left out"),
-        ("frames" = Option<bool>, Query, description = "answer with stored records, application/x-queen-pop"),
+        ("consumerGroup" = Option<String>, Query, description = "Consumer group. Default: queue mode, in which all consumers share one cursor"),
+        ("batch" = Option<i64>, Query, description = "Maximum number of messages, 1 to 10000. Default: 200"),
+        ("partitions" = Option<i64>, Query, description = "Maximum number of partitions, 1 to 64. Default: 1"),
+        ("wait" = Option<bool>, Query, description = "Long-poll until a message is available"),
+        ("timeout" = Option<i64>, Query, description = "Long-poll timeout in milliseconds, 1 to 60000"),
+        ("leaseSeconds" = Option<i64>, Query, description = "Lease duration in seconds. Default: the queue's `leaseTime`"),
+        ("commitOnDelivery" = Option<bool>, Query, description = "Complete messages on delivery, so that no ack is needed"),
+        ("autoAck" = Option<bool>, Query, description = "Older name of `commitOnDelivery`"),
+        ("subscriptionMode" = Option<String>, Query, description = "Start position for a new group: `new` or `latest`, `all` or `earliest`"),
+        ("subscriptionFrom" = Option<String>, Query, description = "Start position for a new group: a time, `earliest`, `latest` or `now`"),
+        ("conflation" = Option<bool>, Query, description = "Deliver only the newest message of each partition"),
+        ("autopilot" = Option<bool>, Query, description = "Let the broker choose `batch` and `partitions` if they are omitted"),
+        ("frames" = Option<bool>, Query, description = "Return stored records in the binary format `application/x-queen-pop`"),
     ),
     responses(
-        (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "messages, held under one lease; or none where the group's policy is shown"),
-        (status = 204, description = "nothing there"),
-        (status = 400, body = ErrorResponse, description = "a parameter that cannot be meant"),
+        (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the response reports the group's conflation policy"),
+        (status = 204, description = "No messages are available"),
+        (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
 pub(crate) async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Result<Answer, ApiError> {
@@ -144,30 +145,32 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
     json
 }
 
-/// Takes messages of every queue with these labels.
+/// Pop messages by namespace or task.
+///
+/// Pops from all queues that have the given labels. At least one of `namespace` and `task` is required.
 #[utoipa::path(
     get, path = "/api/v1/pop", tag = "messages",
     params(
-        ("namespace" = Option<String>, Query, description = "only queues of this namespace"),
-        ("task" = Option<String>, Query, description = "only queues of this task"),
-        ("consumerGroup" = Option<String>, Query, description = "who consumes"),
-        ("batch" = Option<i64>, Query, description = "messages at most, 1 to 10000"),
-        ("partitions" = Option<i64>, Query, description = "partitions at most, 1 to 64"),
-        ("wait" = Option<bool>, Query, description = "accepted for client libraries; this route does not wait"),
-        ("timeout" = Option<i64>, Query, description = "timeout of the request in milliseconds, up to 60000"),
-        ("leaseSeconds" = Option<i64>, Query, description = "how long the messages are held, 60 by default"),
-        ("commitOnDelivery" = Option<bool>, Query, description = "nothing to acknowledge"),
-        ("autoAck" = Option<bool>, Query, description = "an older name of commitOnDelivery"),
-        ("subscriptionMode" = Option<String>, Query, description = "where a new group starts"),
-        ("subscriptionFrom" = Option<String>, Query, description = "start position of a new group: a time, earliest, latest or now"),
-        ("conflation" = Option<bool>, Query, description = "deliver only the newest message of a partition"),
-        ("autopilot" = Option<bool>, Query, description = "let the broker choose batch and partitions where they are left out"),
-        ("frames" = Option<bool>, Query, description = "answer with stored records, application/x-queen-pop"),
+        ("namespace" = Option<String>, Query, description = "Filter by namespace"),
+        ("task" = Option<String>, Query, description = "Filter by task"),
+        ("consumerGroup" = Option<String>, Query, description = "Consumer group"),
+        ("batch" = Option<i64>, Query, description = "Maximum number of messages, 1 to 10000"),
+        ("partitions" = Option<i64>, Query, description = "Maximum number of partitions, 1 to 64"),
+        ("wait" = Option<bool>, Query, description = "Accepted for compatibility with client libraries. This route does not long-poll"),
+        ("timeout" = Option<i64>, Query, description = "Request timeout in milliseconds, up to 60000"),
+        ("leaseSeconds" = Option<i64>, Query, description = "Lease duration in seconds. Default: 60"),
+        ("commitOnDelivery" = Option<bool>, Query, description = "Complete messages on delivery, so that no ack is needed"),
+        ("autoAck" = Option<bool>, Query, description = "Older name of `commitOnDelivery`"),
+        ("subscriptionMode" = Option<String>, Query, description = "Start position for a new group: `new` or `latest`, `all` or `earliest`"),
+        ("subscriptionFrom" = Option<String>, Query, description = "Start position for a new group: a time, `earliest`, `latest` or `now`"),
+        ("conflation" = Option<bool>, Query, description = "Deliver only the newest message of each partition"),
+        ("autopilot" = Option<bool>, Query, description = "Let the broker choose `batch` and `partitions` if they are omitted"),
+        ("frames" = Option<bool>, Query, description = "Return stored records in the binary format `application/x-queen-pop`"),
     ),
     responses(
-        (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "messages, held under one lease; or none where the group's policy is shown"),
-        (status = 204, description = "nothing there"),
-        (status = 400, body = ErrorResponse, description = "a parameter that cannot be meant"),
+        (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the response reports the group's conflation policy"),
+        (status = 204, description = "No messages are available"),
+        (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
 pub(crate) async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -215,10 +218,12 @@ fn request<A>(call: &Call<'_, A>, target: PopTarget) -> Result<PopRequest, BadQu
     let group = shared::group(query.text("consumerGroup")?.as_deref());
     let conflation = query.boolean("conflation")?;
     if conflation == Some(true) && group == QUEUE_MODE {
-        return Err(BadQuery("conflation needs a consumerGroup".to_owned()));
+        return Err(BadQuery("conflation requires a consumerGroup".to_owned()));
     }
     if conflation == Some(true) && commit_on_delivery {
-        return Err(BadQuery("conflation cannot be combined with commit at delivery".to_owned()));
+        return Err(BadQuery(
+            "conflation cannot be combined with commitOnDelivery or autoAck".to_owned(),
+        ));
     }
     let subscribe = subscribe(query, &group, call.options.subscribe_default)?;
     Ok(PopRequest {

@@ -14,14 +14,13 @@ use crate::wire;
 /// Entries of one call at most.
 const ENTRIES_MAX: usize = 65_536;
 
-/// Where a group reads next.
+/// Get the next offsets of a group.
 ///
-/// An answer has at most 65,536 positions and 16 MiB: what would be more is refused, and fewer `entries` are to be asked
-/// for at a time.
+/// A response is limited to 65,536 positions and 16 MiB. If it would be larger, the request is rejected: ask for fewer `entries`.
 #[utoipa::path(
     post, path = "/api/v1/consumer-groups/positions", tag = "consumer groups",
     request_body = PositionsRequest<'static>,
-    responses((status = 200, body = PositionsResponse<'static>, description = "one entry per entry; all positions without entries")),
+    responses((status = 200, body = PositionsResponse<'static>, description = "One position for each entry in the request, or all positions if `entries` is omitted")),
 )]
 pub(crate) async fn positions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body = if read::is_empty(body) {
@@ -83,7 +82,7 @@ fn entries(raw: &str) -> Result<Vec<(String, String)>, ApiError> {
     let list: List<Lenient<Place<'_>>, ENTRIES_MAX> =
         serde_json::from_str(raw).map_err(|error| bad(error.to_string()))?;
     if list.is_too_long {
-        return Err(bad(format!("at most {ENTRIES_MAX}")));
+        return Err(bad(format!("the limit is {ENTRIES_MAX} per request")));
     }
     list.items.into_iter().map(|place| place.0.names()).collect()
 }

@@ -32,24 +32,22 @@ const ELEMENT_BYTES: usize = 220;
 /// Bytes of an answer's element at most, the names of its message aside.
 const ELEMENT_JSON_MAX: u64 = 400;
 
-/// Stores messages; each item has its own verdict.
+/// Push messages.
 ///
-/// A queue and a partition are made by the first push that names them; an item without `partition` goes to `Default`. An
-/// item whose `transactionId` its partition has seen within the queue's `dedupWindowSeconds` is answered `duplicate` with
-/// the first one's id and offset, and not stored again. A payload is any JSON value of at most 124 levels. A `traceId` of
-/// an item is not kept: pushes inside a transaction carry one. Items of one partition are stored together, those of
-/// different partitions each on their own. At most 131,072 items and an answer of 64 MiB: more is refused with 413 before
-/// any is stored.
+/// Stores messages and returns a result for each item. Queues and partitions are created on first use. The default partition is
+/// `Default`.
 ///
-/// The binary form begins with `QPB1`, has the content type `application/x-queen-push`, and may be compressed.
-///
-/// ```json
-/// {"items":[{"queue":"orders","partition":"customer-42","transactionId":"order-9137-paid","payload":{"orderId":9137}}]}
-/// ```
+/// - A payload is any JSON value, nested up to 124 levels.
+/// - If the partition has seen an item's `transactionId` within the queue's `dedupWindowSeconds`, the item is not stored again. Its
+///   status is `duplicate`, with the ID and offset of the original message.
+/// - Items for one partition are stored atomically. Different partitions succeed or fail independently.
+/// - An item's `traceId` is not stored. Only pushes in a transaction keep it.
+/// - A request is limited to 131,072 items and a 64 MiB response. A larger one is rejected with 413, and nothing is stored.
+/// - The binary format starts with `QPB1`, has the content type `application/x-queen-push`, and can be compressed.
 #[utoipa::path(
     post, path = "/api/v1/push", tag = "messages",
     request_body(content((PushRequest<'static> = "application/json"), ("application/x-queen-push"))),
-    responses((status = 201, body = PushResponse, description = "one element per item in order, or counts")),
+    responses((status = 201, body = PushResponse, description = "The result of each item in request order, or counts")),
 )]
 pub(crate) async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.push_requests, 1);
@@ -226,10 +224,10 @@ pub(crate) struct PushRequestItem<'a> {
     partition: Option<Text<'a>>,
     #[serde(rename = "transactionId")]
     pub(super) transaction_id: Option<Text<'a>>,
-    /// `null` is a payload, so this is not read as an option.
+    /// Any JSON value, including `null`.
     #[schema(value_type = serde_json::Value)]
     payload: Option<Raw<'a>>,
-    /// An older name of the payload, in transactions.
+    /// Older name of `payload`, accepted in transactions.
     #[serde(skip)]
     data: Option<Raw<'a>>,
     #[serde(rename = "traceId")]

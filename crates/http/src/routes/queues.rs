@@ -15,11 +15,11 @@ use crate::routes::shared::{self, PartitionCounts, QueueCounts, counts_gross, co
 use crate::routes::truncation;
 use crate::wire::{self, Id, TimeMicros};
 
-/// All queues, newest first.
+/// List queues.
 #[utoipa::path(
     get, path = "/api/v1/resources/queues", tag = "queues",
-    params(("stats" = Option<String>, Query, description = "lanes: names and sizes only")),
-    responses((status = 200, body = QueuesResponse<'static>, description = "the whole set")),
+    params(("stats" = Option<String>, Query, description = "Set to `lanes` to return only names and sizes")),
+    responses((status = 200, body = QueuesResponse<'static>, description = "All queues, newest first")),
 )]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let is_lanes = call.query.text("stats")?.as_deref() == Some("lanes");
@@ -126,13 +126,13 @@ pub(crate) struct Segments {
     messages: u64,
 }
 
-/// One queue with its partitions.
+/// Get a queue and its partitions.
 #[utoipa::path(
     get, path = "/api/v1/resources/queues/{queue}", tag = "queues",
-    params(("limit" = Option<i64>, Query, description = "partitions to list, 1 to 10,000; by default as many as fit in 16 MiB. Totals cover all partitions")),
+    params(("limit" = Option<i64>, Query, description = "Maximum number of partitions to list, 1 to 10,000. Default: as many as fit in 16 MiB. Totals always cover all partitions")),
     responses(
-        (status = 200, body = QueueResponse<'static>, description = "the queue"),
-        (status = 404, body = ErrorResponse, description = "not there"),
+        (status = 200, body = QueueResponse<'static>, description = "The queue"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
 pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
@@ -218,10 +218,10 @@ pub(crate) struct CursorTotals {
     batches_consumed: u64,
 }
 
-/// Removes a queue with everything in it.
+/// Delete a queue and all of its data.
 #[utoipa::path(
     delete, path = "/api/v1/resources/queues/{queue}", tag = "queues",
-    responses((status = 200, body = DeleteQueueResponse<'static>, description = "gone")),
+    responses((status = 200, body = DeleteQueueResponse<'static>, description = "The queue was deleted, or did not exist")),
 )]
 pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     let existed = call.api()?.delete_queue(call.tenant, queue.clone(), call.deadline()).await?;

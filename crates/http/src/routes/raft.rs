@@ -20,14 +20,14 @@ const BLOCK_BYTES_MAX: usize = 64 << 10;
 const STATUS: &str = "/api/v1/raft/status";
 const LIVENESS: &str = "/api/v1/raft/liveness";
 
-/// The node that is asked.
+/// Get this node's Raft status.
 ///
-/// `state` is `leader`, `follower`, `candidate`, `learner` or `shutdown`. What this version does not measure is `null`.
+/// `state` is `leader`, `follower`, `candidate`, `learner` or `shutdown`. Values that this version does not measure are `null`.
 #[utoipa::path(
     get, path = "/api/v1/raft/status", tag = "cluster",
     responses(
-        (status = 200, body = RaftStatusResponse<'static>, description = "its MemberStatus, and engine, clusterId, self, voters, singleNode"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = RaftStatusResponse<'static>, description = "The node's status and the identity of its cluster"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
 pub(super) fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -49,15 +49,16 @@ pub(crate) struct RaftStatusResponse<'a> {
     single_node: bool,
 }
 
-/// Every member as it tells of itself, asked at once.
+/// Get the status of every member.
 ///
-/// Answered by the node that is asked, leader or not. A member that does not answer has the `state` `unreachable`, and
-/// `error` says why. `matchIndex`, `heartbeatAgeMs` and `lagEntries` are the leader's, `null` without one.
+/// The node that receives the request queries all members in parallel, whether or not it is the leader. A member that does not
+/// respond within 1.5 seconds has the `state` `unreachable`, with the cause in `error`. `matchIndex`, `heartbeatAgeMs` and
+/// `lagEntries` come from the leader, and are `null` if there is none.
 #[utoipa::path(
     get, path = "/api/v1/raft/members", tag = "cluster",
     responses(
-        (status = 200, body = RaftMembersResponse<'static>, description = "by number; one that does not answer within 1.5 s is unreachable"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = RaftMembersResponse<'static>, description = "The members, ordered by ID"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
 pub(super) async fn members<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -96,17 +97,17 @@ pub(crate) struct RaftMembersResponse<'a> {
     #[schema(required)]
     leader_id: Option<u64>,
     term: u64,
-    /// The status that each member reports, with `matchIndex`, `heartbeatAgeMs` and `lagEntries`. An unreachable one has `error`.
+    /// The status reported by each member, plus `matchIndex`, `heartbeatAgeMs` and `lagEntries`. An unreachable member has `error`.
     members: Vec<Value>,
 }
 
-/// Who answered the leader when.
+/// Get each member's last contact with the leader.
 #[utoipa::path(
     get, path = "/api/v1/raft/liveness", tag = "cluster",
-    params(("askLeader" = Option<bool>, Query, description = "return the leader's view if it responds; viewLeaderId is null if it does not")),
+    params(("askLeader" = Option<bool>, Query, description = "Return the leader's view. `viewLeaderId` is null if the leader does not respond")),
     responses(
-        (status = 200, body = RaftLivenessResponse<'static>, description = "from memory; null is what this node does not know"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: a node alone"),
+        (status = 200, body = RaftLivenessResponse<'static>, description = "The view held in memory. Values that this node does not know are null"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
 pub(super) async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -177,8 +178,11 @@ async fn leader_liveness<A: Api>(call: &Call<'_, A>, members: &Members) -> Optio
     let leader = members.leader.filter(|leader| *leader != members.node)?;
     let address = &members.members.iter().find(|member| member.node == leader)?.http;
     let body = call.forwarder.ask(call.headers, address, LIVENESS, BLOCK_BYTES_MAX).await;
-    let body =
-        body.inspect_err(|error| tracing::debug!("no view from the leader: {error}")).ok()?;
+    let body = body
+        .inspect_err(|error| {
+            tracing::debug!("cannot get the liveness view from the leader: {error}")
+        })
+        .ok()?;
     let mut view: Value = serde_json::from_slice(&body).ok()?;
     if view.get("viewLeaderId")? != leader {
         return None;
@@ -364,9 +368,9 @@ pub(crate) struct Replication {
 /// What a member tells of itself.
 fn told_block(told: &[u8], member: &Member) -> Result<Map<String, Value>, String> {
     let mut told: Map<String, Value> = serde_json::from_slice(told)
-        .map_err(|error| format!("{} answers something else: {error}", member.http))?;
+        .map_err(|error| format!("unexpected response from {}: {error}", member.http))?;
     if told.get("nodeId") != Some(&json!(member.node)) {
-        return Err(format!("another node answers at {}", member.http));
+        return Err(format!("a different node is listening at {}", member.http));
     }
     for name in ["engine", "clusterId", "self", "voters", "singleNode"] {
         told.remove(name);

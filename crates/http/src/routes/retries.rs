@@ -96,10 +96,12 @@ pub(crate) enum RetrySource {
     None,
 }
 
-/// Lists partitions whose leases keep expiring without an ack.
+/// List stuck partitions.
+///
+/// A partition is stuck when its leases keep expiring without an ack.
 #[utoipa::path(
     get, path = "/api/v1/resources/stuck-partitions", tag = "queues",
-    responses((status = 200, body = StuckResponse<'static>, description = "up to 1,000 partitions; every queue and group has a row before any has a second")),
+    responses((status = 200, body = StuckResponse<'static>, description = "Up to 1,000 partitions. Every affected queue and group gets one row before any gets a second")),
 )]
 pub(super) fn stuck<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let stuck = call.api()?.stuck_partitions(Some(call.tenant), STUCK_MAX);

@@ -48,7 +48,8 @@ impl Place<'_> {
     pub(crate) fn names(self) -> Result<(String, String), ApiError> {
         let filled = |name: &str| !name.is_empty();
         let queue = self.queue.map(|queue| queue.0).filter(|queue| filled(queue));
-        let queue = queue.ok_or_else(|| ApiError::bad_request("every entry needs a queue"))?;
+        let queue =
+            queue.ok_or_else(|| ApiError::bad_request("queue is required in every entry"))?;
         let partition = self.partition.map(|partition| partition.0);
         let partition = partition.filter(|partition| filled(partition));
         let partition = partition.map_or_else(|| PARTITION_DEFAULT.to_owned(), Cow::into_owned);

@@ -43,23 +43,23 @@ pub(super) fn sum(rows: &[(u32, Row)], count: Count) -> u64 {
     rows.iter().map(|(_, row)| row.count(count)).sum()
 }
 
-/// Everything at a glance: throughput over a time, what waits, what failed.
+/// Get throughput, backlog and failures.
 ///
-/// Each node keeps a row a minute of what it did and was like, in `local.db`, and who is asked asks the others, which have
-/// 1.5 seconds. Steps are 1, 5, 15, 60 or 360 minutes wide for a time of up to an hour, 6 hours, a day, a week, or more.
-/// What this version does not measure is `null`.
+/// Each node stores one row of metrics per minute in `local.db`. The node that receives the request collects the rows of the other nodes,
+/// with a timeout of 1.5 seconds. The interval is 1, 5, 15, 60 or 360 minutes for a time range of up to an hour, 6 hours, a day, a week,
+/// or longer, respectively. Values that this version does not measure are `null`.
 #[utoipa::path(
-    get, path = "/api/v1/status", tag = "queues",
+    get, path = "/api/v1/status", tag = "monitoring",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
-        ("queue" = Option<String>, Query, description = "only this queue"),
-        ("namespace" = Option<String>, Query, description = "only queues of this namespace"),
-        ("task" = Option<String>, Query, description = "only queues of this task"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("namespace" = Option<String>, Query, description = "Filter by namespace"),
+        ("task" = Option<String>, Query, description = "Filter by task"),
     ),
     responses(
-        (status = 200, body = StatusResponse<'static>, description = "figures, the newest step first"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request names a tenant; or the token's role does not reach"),
+        (status = 200, body = StatusResponse<'static>, description = "The statistics, newest interval first"),
+        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
 pub(crate) async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -388,16 +388,16 @@ pub(crate) struct Worker<'a> {
     messages_processed: u64,
 }
 
-/// One queue with its partitions, in the words of older clients.
+/// Get a queue in the format of older clients.
 #[utoipa::path(
-    get, path = "/api/v1/status/queues/{queue}", tag = "queues",
+    get, path = "/api/v1/status/queues/{queue}", tag = "monitoring",
     params(
-        ("limit" = Option<i64>, Query, description = "partitions to list, 1 to 10,000; by default as many as fit in 16 MiB. Totals cover all partitions"),
-        ("includePartitions" = Option<bool>, Query, description = "false returns only the totals"),
+        ("limit" = Option<i64>, Query, description = "Maximum number of partitions to list, 1 to 10,000. Default: as many as fit in 16 MiB. Totals always cover all partitions"),
+        ("includePartitions" = Option<bool>, Query, description = "Set to `false` to return only the totals"),
     ),
     responses(
-        (status = 200, body = QueueStatusResponse<'static>, description = "the queue"),
-        (status = 404, body = ErrorResponse, description = "not there"),
+        (status = 200, body = QueueStatusResponse<'static>, description = "The queue"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
 pub(crate) async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
@@ -460,14 +460,14 @@ pub(crate) struct QueueStatusTotals {
     messages: QueueCounts,
 }
 
-/// How many messages there are, as a series of one point.
+/// Get message counts as a time series.
 #[utoipa::path(
-    get, path = "/api/v1/status/analytics", tag = "queues",
+    get, path = "/api/v1/status/analytics", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
     ),
-    responses((status = 200, body = StatusAnalyticsResponse, description = "now")),
+    responses((status = 200, body = StatusAnalyticsResponse, description = "A series with one point, the current counts")),
 )]
 pub(crate) async fn analytics<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;

@@ -28,16 +28,16 @@ const ELEMENT_JSON_MAX: u64 = 320;
 /// Bytes of a row of a query's state in an answer at most, its key and value aside.
 const ROW_JSON_MAX: u64 = 80;
 
-/// Registers a query of a stream processor.
+/// Register a query.
 ///
-/// `config_hash` stands for what the query does: a known `name` with another one is refused, and with `reset` it begins
-/// anew and all that it keeps is removed. `query_id` stays the same.
+/// `config_hash` identifies the query's definition. Registering an existing `name` with a different hash is rejected, unless `reset`
+/// is true. A reset deletes all of the query's state and keeps its `query_id`.
 #[utoipa::path(
     post, path = "/streams/v1/queries", tag = "streams",
     request_body = RegisterRequest<'static>,
     responses(
-        (status = 200, body = RegisterResponse, description = "it is known from now on"),
-        (status = 409, body = QueryConflict, description = "it is known, and did something else before"),
+        (status = 200, body = RegisterResponse, description = "The query is registered"),
+        (status = 409, body = QueryConflict, description = "The query is already registered with a different `config_hash`"),
     ),
 )]
 pub(crate) async fn register<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -46,8 +46,8 @@ pub(crate) async fn register<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<
     let done = call.api()?.register(call.tenant, query, call.deadline()).await?;
     match done {
         Registered::Differs(id) => {
-            let error = "config_hash mismatch: the query is known and did something else before; reset it, which \
-                removes all that it keeps, or give this one another name";
+            let error = "config_hash mismatch: this query is registered with a different configuration; set reset to true, which \
+                deletes its state, or use another name";
             wire::with_status(
                 StatusCode::CONFLICT,
                 &QueryConflict { success: false, query_id: Id(id), name, error },
@@ -84,16 +84,16 @@ pub(crate) struct RegisterResponse {
     reset: bool,
 }
 
-/// Shows what a query keeps for a partition.
+/// Get the state of a query in a partition.
 ///
-/// All conditions hold together. `ripe_at_or_before`, in milliseconds, leaves only values whose `windowEnd` is an integer
-/// not above it. A query that keeps more than 32 MiB for a partition is to be asked for some of the keys.
+/// A row must match all filters. `ripe_at_or_before` selects values whose `windowEnd` is an integer at or below the given time in
+/// milliseconds. If the partition has more than 32 MiB of state, request a subset of its keys.
 #[utoipa::path(
     post, path = "/streams/v1/state/get", tag = "streams",
     request_body = StateRequest<'static>,
     responses(
-        (status = 200, body = StateResponse<'static>, description = "in the order of the keys' bytes"),
-        (status = 404, body = ErrorResponse, description = "no such query or partition"),
+        (status = 200, body = StateResponse<'static>, description = "The state rows, in byte order of their keys"),
+        (status = 404, body = ErrorResponse, description = "The query or partition does not exist"),
     ),
 )]
 pub(crate) async fn state<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -136,18 +136,21 @@ pub(crate) struct StateRow<'a> {
     updated_at: TimeMicros,
 }
 
-/// Commits what a query keeps, pushes and has consumed, all or nothing.
+/// Commit a processing cycle.
 ///
-/// `ack` is about the batch that `leaseId` holds, not about single messages: with `release_lease` all of it is done;
-/// without, the first `count` messages are, and the rest comes back when the lease ends. Any `status` but `completed`,
-/// `success`, `acked`, `ok` gives the batch back. A lease that is over refuses the whole cycle. Without `ack` no lease is
-/// needed, and everything that is deleted must be there: so what is flushed from a window is pushed once.
+/// Atomically updates the query's state, pushes its output and acknowledges its input.
+///
+/// - `ack` applies to the batch leased by `leaseId`, not to individual messages. With `release_lease`, the whole batch is completed.
+///   Without it, the first `count` messages are completed, and the rest are redelivered when the lease expires.
+/// - Any `status` other than `completed`, `success`, `acked` or `ok` returns the batch to the queue.
+/// - If the lease has expired, the whole cycle is rejected.
+/// - A cycle without `ack` needs no lease, but every key that it deletes must exist. This ensures that a flushed window is pushed only once.
 #[utoipa::path(
     post, path = "/streams/v1/cycle", tag = "streams",
     request_body = CycleRequest<'static>,
     responses(
-        (status = 200, body = CycleResponse<'static>, description = "the end of the cycle; look at success"),
-        (status = 404, body = ErrorResponse, description = "no such query or partition"),
+        (status = 200, body = CycleResponse<'static>, description = "The result. Check `success`: a rejected cycle also returns 200"),
+        (status = 404, body = ErrorResponse, description = "The query or partition does not exist"),
     ),
 )]
 pub(crate) async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
@@ -233,8 +236,8 @@ pub(crate) struct CycleAckResult {
     dlq: bool,
 }
 
-const NO_QUERY: &str = "there is no such query: register it first";
-const NO_PARTITION: &str = "there is no such partition";
+const NO_QUERY: &str = "query not found: register it first";
+const NO_PARTITION: &str = "partition not found";
 
 fn pushed<'a>(item: &PushItem<'a>, push: &PushAnswer) -> CyclePush<'a> {
     CyclePush {

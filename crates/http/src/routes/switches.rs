@@ -15,34 +15,30 @@ use crate::routes::Op;
 use crate::routes::schemas::ErrorResponse;
 use crate::wire::{self, Null};
 
-/// Whether keys and timers are on.
+/// Get the KV and timer switches.
 #[utoipa::path(
-    get, path = "/api/v1/system/kv-timers", tag = "switches",
-    responses((status = 200, body = SwitchesResponse, description = "as this node's state has them, no older than the call")),
+    get, path = "/api/v1/system/kv-timers", tag = "administration",
+    responses((status = 200, body = SwitchesResponse, description = "The switches, including every change committed before the request")),
 )]
 pub(super) fn kv_timers<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     shown(call.api()?.flags())
 }
 
-/// Switches keys and timers off and on, on every node at once.
+/// Enable or disable KV and timers.
 ///
-/// All are on until somebody says otherwise, and what was said outlives restarts.
+/// A change applies to all nodes and persists across restarts. All switches are on by default.
 ///
-/// | switch | while it is off |
+/// | switch | effect when off |
 /// | --- | --- |
-/// | `kv` | keys are neither read nor written, and locks neither granted nor renewed: 503 `kv_disabled`, in a transaction 403. Keys can be deleted and locks released; keys expire |
-/// | `timersSchedule` | no timer is set: 503 `timers_disabled`, in a transaction 403. Timers can be looked at and taken back |
-/// | `timersFire` | timers stay when they are due, and are pushed once it is on again |
-///
-/// ```json
-/// {"timersFire":false}
-/// ```
+/// | `kv` | Reading or writing keys and acquiring or renewing locks fail with 503 `kv_disabled` (403 in a transaction). Keys can still be deleted and still expire, and locks can be released. |
+/// | `timersSchedule` | Scheduling fails with 503 `timers_disabled` (403 in a transaction). Timers can still be read and canceled. |
+/// | `timersFire` | Due timers stay pending, and fire when the switch is turned on again. |
 #[utoipa::path(
-    post, path = "/api/v1/system/kv-timers", tag = "switches",
+    post, path = "/api/v1/system/kv-timers", tag = "administration",
     request_body = SwitchesRequest,
     responses(
-        (status = 200, body = SwitchesResponse, description = "as they are now"),
-        (status = 400, body = ErrorResponse, description = "none is named, or it is no boolean"),
+        (status = 200, body = SwitchesResponse, description = "The switches after the change"),
+        (status = 400, body = ErrorResponse, description = "No switch is specified, or a value is not a boolean"),
     ),
 )]
 pub(super) async fn set_kv_timers<A: Api>(
@@ -57,16 +53,16 @@ pub(super) async fn set_kv_timers<A: Api>(
     ];
     let set: Vec<_> = given.into_iter().filter_map(|(flag, is_on)| Some((flag, is_on?))).collect();
     if set.is_empty() {
-        let text = "say what to switch: \"kv\", \"timersSchedule\" or \"timersFire\"";
+        let text = "specify at least one switch: \"kv\", \"timersSchedule\" or \"timersFire\"";
         return Err(ApiError::bad_request(text));
     }
     shown(call.api()?.set_flags(set, call.deadline()).await?)
 }
 
-/// Whether queues in memory are on.
+/// Get the ephemeral queue switch.
 #[utoipa::path(
-    get, path = "/api/v1/system/ephemeral", tag = "switches",
-    responses((status = 200, body = EphemeralSwitch, description = "as this node's state has it, no older than the call")),
+    get, path = "/api/v1/system/ephemeral", tag = "administration",
+    responses((status = 200, body = EphemeralSwitch, description = "The switch, including every change committed before the request")),
 )]
 pub(super) fn ephemeral<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let is_on = call.api()?.flags().is_on(Flag::Ephemeral);
@@ -81,16 +77,16 @@ pub(crate) struct EphemeralSwitch {
     mirrored: bool,
 }
 
-/// Switches queues in memory off and on, on every node at once.
+/// Enable or disable ephemeral queues.
 ///
-/// Off, they take and give nothing and none is declared: 503 `ephemeral_disabled`. What is there can be acknowledged,
-/// dropped and looked at.
+/// A change applies to all nodes. While the switch is off, push, pop and configure fail with 503 `ephemeral_disabled`. Existing messages can
+/// still be acknowledged, dropped and inspected.
 #[utoipa::path(
-    post, path = "/api/v1/system/ephemeral", tag = "switches",
+    post, path = "/api/v1/system/ephemeral", tag = "administration",
     request_body = SwitchesRequest,
     responses(
-        (status = 200, body = EphemeralSwitch, description = "as it is now"),
-        (status = 400, body = ErrorResponse, description = "`enabled` is missing, or no boolean"),
+        (status = 200, body = EphemeralSwitch, description = "The switch after the change"),
+        (status = 400, body = ErrorResponse, description = "`enabled` is missing or is not a boolean"),
     ),
 )]
 pub(super) async fn set_ephemeral<A: Api>(
@@ -98,7 +94,7 @@ pub(super) async fn set_ephemeral<A: Api>(
     body: &[u8],
 ) -> Result<Answer, ApiError> {
     let Some(is_on) = read::body::<Object<SwitchesRequest>>(body)?.0.enabled else {
-        return Err(ApiError::bad_request("\"enabled\" is missing: true or false"));
+        return Err(ApiError::bad_request("\"enabled\" is required: set it to true or false"));
     };
     let flags = call.api()?.set_flags(vec![(Flag::Ephemeral, is_on)], call.deadline()).await?;
     wire::ok(&EphemeralSwitch { ephemeral_enabled: flags.is_on(Flag::Ephemeral), mirrored: true })
@@ -149,7 +145,7 @@ pub(crate) struct SwitchesRequest {
     schedule: Option<bool>,
     #[serde(rename = "timersFire")]
     fire: Option<bool>,
-    /// For the ephemeral switch only, where it is required.
+    /// Required for the ephemeral queue switch. Not used otherwise.
     enabled: Option<bool>,
 }
 

@@ -27,26 +27,26 @@ pub(crate) fn is_about(op: Op) -> bool {
     matches!(op, Op::Timers | Op::TimerDelete | Op::Timer | Op::TimerPage)
 }
 
-/// Sets timers and takes them back.
+/// Schedule or cancel timers.
 ///
-/// A timer is a message that is pushed later, by the entry that removes it: once, whatever happens. `payload` is the
-/// message's JSON in base64 (anything else comes as `{"_raw_b64": …}`), `delayMs` counts from the broker's time, and the
-/// message is poppable not before. One `timerKey` is one timer of its queue: setting it again replaces it. `absent` means
-/// that none is pending, perhaps because it was pushed. A timer outlives its queue, and makes it again when it is due.
-/// Messages come in the order in which they are due; of hundreds that are due at once, in the order in which they were set.
-/// While the disk is full timers wait. What one call sets has at most `QUEEN_RAFT_ENTRY_MAX_BYTES`.
+/// A timer pushes a message after a delay. The push and the removal of the timer are atomic, so a timer fires exactly once.
 ///
-/// ```json
-/// [{"op":"schedule","queue":"reminders","timerKey":"order-17","delayMs":60000,"txn":"remind-17","payload":"eyJvcmRlciI6MTd9"}]
-/// ```
+/// - `payload` is the message's JSON, base64-encoded. Data that is not JSON is delivered as `{"_raw_b64": …}`.
+/// - `delayMs` is measured on the broker's clock. The message cannot be popped earlier.
+/// - `timerKey` identifies a timer within its queue. Scheduling the same key again replaces the timer.
+/// - The status `absent` means that no such timer is pending. It may have fired already.
+/// - Deleting a queue does not cancel its timers. A timer that fires creates the queue again.
+/// - Timers fire in order of due time. When hundreds are due at once, they fire in the order in which they were scheduled.
+/// - Timers do not fire while the disk is full.
+/// - The timers in one request are limited to `QUEEN_RAFT_ENTRY_MAX_BYTES` in total.
 #[utoipa::path(
     post, path = "/api/v1/timers", tag = "timers",
     request_body = TimerRequest<'static>,
     responses(
-        (status = 200, body = TimersResponse<'static>, description = "one element per operation in order"),
-        (status = 400, body = ErrorResponse, description = "an operation that cannot be meant: `reason` says which way"),
-        (status = 403, body = ErrorResponse, description = "due further away than `QUEEN_TIMERS_MAX_HORIZON_S`"),
-        (status = 413, body = ErrorResponse, description = "a payload or a name that is too long"),
+        (status = 200, body = TimersResponse<'static>, description = "The result of each operation, in request order"),
+        (status = 400, body = ErrorResponse, description = "Invalid operation. `reason` identifies the problem"),
+        (status = 403, body = ErrorResponse, description = "The delay exceeds `QUEEN_TIMERS_MAX_HORIZON_S`"),
+        (status = 413, body = ErrorResponse, description = "A payload or name is too long"),
     ),
 )]
 pub(crate) async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -90,11 +90,11 @@ fn refused(error: CallError, cancels: bool) -> ApiError {
     if cancels && is_for_sets { error.hinting_at_cancels() } else { error }
 }
 
-/// Takes a timer back.
+/// Cancel a timer.
 #[utoipa::path(
     delete, path = "/api/v1/timers/{queue}/{*key}", tag = "timers",
-    params(("txn" = Option<String>, Query, description = "shown again when there is no such timer")),
-    responses((status = 200, body = TimerOperationResult<'static>, description = "whether one was pending")),
+    params(("txn" = Option<String>, Query, description = "A value that is echoed in the response if the timer does not exist")),
+    responses((status = 200, body = TimerOperationResult<'static>, description = "Whether the timer was pending")),
 )]
 pub(crate) async fn cancel<A: Api>(
     call: &Call<'_, A>,
@@ -109,10 +109,10 @@ pub(crate) async fn cancel<A: Api>(
     wire::ok(&result_fields(&name, result))
 }
 
-/// Shows a timer and its payload.
+/// Get a timer.
 #[utoipa::path(
     get, path = "/api/v1/timers/{queue}/{*key}", tag = "timers",
-    responses((status = 200, body = TimerResponse<'static>, description = "a TimerRow with its `payload` in base64, or none")),
+    responses((status = 200, body = TimerResponse<'static>, description = "The timer with its `payload` in base64, if it exists")),
 )]
 pub(crate) async fn peek<A: Api>(
     call: &Call<'_, A>,
@@ -157,18 +157,18 @@ fn raw_of<'a>(row: &TimerRow, payload: &'a [u8]) -> Option<&'a str> {
     text.strip_prefix("{\"_raw_b64\":\"")?.strip_suffix("\"}")
 }
 
-/// Shows the timers of a queue in the order of their keys, or counts them.
+/// List or count the timers of a queue.
 #[utoipa::path(
     get, path = "/api/v1/timers/{queue}", tag = "timers",
     params(
-        ("after" = Option<String>, Query, description = "only keys above this one"),
-        ("limit" = Option<i64>, Query, description = "timers at most, 1 to 1000, 100 by default"),
-        ("mode" = Option<String>, Query, description = "`count` counts instead"),
-        ("prefix" = Option<String>, Query, description = "what the counted keys begin with, at most 128 bytes"),
+        ("after" = Option<String>, Query, description = "Return only keys after this one"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
+        ("mode" = Option<String>, Query, description = "Set to `count` to count timers instead of listing them"),
+        ("prefix" = Option<String>, Query, description = "Key prefix of the timers to count, up to 128 bytes"),
     ),
     responses(
-        (status = 200, body = TimerListResponse<'static>, description = "a page, or the count"),
-        (status = 400, body = ErrorResponse, description = "parameters that cannot be meant"),
+        (status = 200, body = TimerListResponse<'static>, description = "One page of timers in key order, or the count"),
+        (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
 pub(crate) async fn page<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
@@ -176,7 +176,7 @@ pub(crate) async fn page<A: Api>(call: &Call<'_, A>, queue: String) -> Result<An
         None => {}
         Some("count") => return count(call, queue).await,
         Some(mode) => {
-            let text = format!("{mode:?} is no mode; there is count");
+            let text = format!("unknown mode {mode:?}: use count, or omit mode to list timers");
             return Err(ApiError::bad_timers("timers_read_mode_unknown", text));
         }
     }
@@ -210,19 +210,23 @@ pub(crate) struct TimerList<'a> {
 async fn count<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     let refuse = |reason, text: &str| Err(ApiError::bad_timers(reason, text));
     if call.query.text("after")?.is_some() || call.query.text("limit")?.is_some() {
-        let text = "a count has no pages: leave after and limit out";
+        let text = "mode=count does not support paging: remove after and limit";
         return refuse("timers_count_page_parameters", text);
     }
     let prefix = match call.query.text("prefix")?.as_deref() {
         None | Some("") => {
-            let text = "say what the keys begin with: prefix";
+            let text = "prefix is required with mode=count";
             return refuse("timers_count_prefix_required", text);
         }
         Some(prefix) if prefix.contains('\0') => {
-            return refuse("timers_count_prefix_invalid", "prefix has a NUL");
+            return refuse(
+                "timers_count_prefix_invalid",
+                "prefix must not contain a NUL character",
+            );
         }
         Some(prefix) if prefix.len() > PREFIX_BYTES_MAX => {
-            let text = format!("prefix must have at most {PREFIX_BYTES_MAX} bytes");
+            let text =
+                format!("prefix is {} bytes long: the limit is {PREFIX_BYTES_MAX}", prefix.len());
             return refuse("timers_count_prefix_too_long", &text);
         }
         Some(prefix) => prefix.to_owned(),

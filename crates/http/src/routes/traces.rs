@@ -31,22 +31,23 @@ const NAMES_MAX: usize = 64;
 /// Bytes of a trace's element at most, its fields aside.
 const ELEMENT_JSON_MAX: u64 = 640;
 
-/// Notes something about a message.
+/// Record a trace.
 ///
-/// A trace is what an application says about a message: it can be found by the message and by each of its names, and is
-/// kept for `QUEEN_RAFT_TRACE_RETENTION_S`. The message need not exist, its partition must.
+/// A trace is an application event attached to a message. You can look it up by the message or by any of its names. It is kept for
+/// `QUEEN_RAFT_TRACE_RETENTION_S`. The partition must exist, but the message need not.
 #[utoipa::path(
     post, path = "/api/v1/traces", tag = "traces",
     request_body = TraceRequest<'static>,
     responses(
-        (status = 201, body = TraceCreated, description = "it is stored"),
-        (status = 400, body = ErrorResponse, description = "`transactionId` is missing, or a field cannot be meant"),
-        (status = 404, body = ErrorResponse, description = "no such partition"),
+        (status = 201, body = TraceCreated, description = "The trace was stored"),
+        (status = 400, body = ErrorResponse, description = "`transactionId` is missing, or a field is invalid"),
+        (status = 404, body = ErrorResponse, description = "The partition does not exist"),
     ),
 )]
 pub(crate) async fn post<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     if body.len() > TRACE_BYTES_MAX {
-        let text = format!("a trace of {} bytes; {TRACE_BYTES_MAX} are the most", body.len());
+        let text =
+            format!("the trace is {} bytes long: the limit is {TRACE_BYTES_MAX}", body.len());
         return Err(ApiError::too_large(text));
     }
     let given = read::body::<Object<TraceRequest<'_>>>(body)?.0;
@@ -78,14 +79,16 @@ pub(crate) struct TraceCreated {
     trace_id: Id,
 }
 
-/// Shows the traces of a message.
+/// List the traces of a message.
+///
+/// `partition` in the path is the partition ID.
 #[utoipa::path(
     get, path = "/api/v1/traces/{partition}/{*transactionId}", tag = "traces",
     params(
-        ("limit" = Option<i64>, Query, description = "traces at most, 1 to 1000, 200 by default"),
-        ("offset" = Option<i64>, Query, description = "traces that are passed over"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 200"),
+        ("offset" = Option<i64>, Query, description = "Number of traces to skip"),
     ),
-    responses((status = 200, body = TracesResponse<'static>, description = "newest first")),
+    responses((status = 200, body = TracesResponse<'static>, description = "The traces, newest first")),
 )]
 pub(crate) async fn of_message<A: Api>(
     call: &Call<'_, A>,
@@ -100,14 +103,14 @@ pub(crate) async fn of_message<A: Api>(
     page(call, of.map(|partition| TracesOf::Message(partition, transaction_id))).await
 }
 
-/// Shows the traces that have a name.
+/// List traces by name.
 #[utoipa::path(
     get, path = "/api/v1/traces/by-name/{*name}", tag = "traces",
     params(
-        ("limit" = Option<i64>, Query, description = "traces at most, 1 to 1000, 200 by default"),
-        ("offset" = Option<i64>, Query, description = "traces that are passed over"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 200"),
+        ("offset" = Option<i64>, Query, description = "Number of traces to skip"),
     ),
-    responses((status = 200, body = TracesResponse<'static>, description = "newest first")),
+    responses((status = 200, body = TracesResponse<'static>, description = "The traces, newest first")),
 )]
 pub(crate) async fn of_name<A: Api>(call: &Call<'_, A>, name: String) -> Result<Answer, ApiError> {
     page(call, Some(TracesOf::Name(name))).await
@@ -157,16 +160,16 @@ pub(crate) struct TracesResponse<'a> {
     pagination: Pagination,
 }
 
-/// Shows the names that traces have.
+/// List trace names.
 ///
-/// `message_count` is null for a name with more traces than one answer looks through.
+/// `message_count` is null if a name has too many traces to count in one request.
 #[utoipa::path(
     get, path = "/api/v1/traces/names", tag = "traces",
     params(
-        ("limit" = Option<i64>, Query, description = "names at most, 1 to 1000, 100 by default"),
-        ("offset" = Option<i64>, Query, description = "names that are passed over"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
+        ("offset" = Option<i64>, Query, description = "Number of names to skip"),
     ),
-    responses((status = 200, body = TraceNamesResponse<'static>, description = "in the order of their bytes")),
+    responses((status = 200, body = TraceNamesResponse<'static>, description = "The names, in byte order")),
 )]
 pub(crate) async fn names<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let (limit, offset) = window(call, PAGE_NAMES)?;
@@ -226,7 +229,7 @@ pub(crate) struct TraceRequest<'a> {
     #[serde(rename = "messageId")]
     message_id: Option<Text<'a>>,
     worker: Option<Text<'a>>,
-    /// Only in stored ones.
+    /// Present only in stored traces.
     #[serde(skip)]
     queue: Option<Text<'a>>,
     #[serde(skip)]
@@ -234,7 +237,7 @@ pub(crate) struct TraceRequest<'a> {
 }
 
 impl<'de> Fields<'de> for TraceRequest<'de> {
-    const NAME: &'static str = "a trace: an object with \"transactionId\" and \"partitionId\"";
+    const NAME: &'static str = "a trace object with \"transactionId\" and \"partitionId\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
@@ -266,7 +269,7 @@ impl TraceRequest<'_> {
     fn names(&self) -> Result<Vec<String>, ApiError> {
         let names = self.names.as_ref().map(|names| &*names.items).unwrap_or_default();
         if names.len() > NAMES_MAX {
-            let text = format!("a trace has at most {NAMES_MAX} names");
+            let text = format!("too many trace names: the limit is {NAMES_MAX}");
             return Err(ApiError::bad_request(text));
         }
         let names = names.iter().map(|name| &*name.0).filter(|name| !name.is_empty());

@@ -31,34 +31,29 @@ const ELEMENT_BYTES: usize = 150;
 /// Bytes of an answer's element at most, names aside.
 const ELEMENT_JSON_MAX: u64 = 320;
 
-/// Acknowledges, pushes, sets positions and writes keys, all or nothing.
+/// Commit a transaction.
 ///
-/// Decided in the order acks, pushes, positions; the first that fails rolls everything back, and nothing of it is visible,
-/// not for a moment. `reason` is then `rejected_ack`, `duplicate`, `queue_not_found`, `too_large`, `name_too_long`,
-/// `kv_precondition` or `bad_request`. A transaction whose acks of a partition only name messages that were done before is refused as well
-/// (`rejected_ack`): so one that committed and is sent again pushes nothing twice, even while its lease lives.
-/// **`requiredLeases` demands nothing by itself**: an ack without `leaseId` takes the one lease id that the body names,
-/// when it names exactly one, and every ack that has a lease is checked against it. A `position` sets the offset that a
-/// group reads next, or forgets its place with `null`, and ends its lease there; its `metadata` is at most 4,096 bytes.
-/// `kv` and `timers` are operations as their own routes take them, done with the rest or not at all. At most 131,072 acks
-/// and pushes, 16,384 positions and an answer of 64 MiB: more is refused, 413 or 400, before any of it is done.
+/// Applies acks, pushes, group positions, KV operations and timer operations atomically. Acks are checked first, then pushes, then positions.
+/// The first failure rolls everything back, and no partial result is ever visible. `reason` is then `rejected_ack`, `duplicate`,
+/// `queue_not_found`, `too_large`, `name_too_long`, `kv_precondition` or `bad_request`.
 ///
-/// The result of a key or timer operation also has the fields that its own route returns.
-///
-/// The binary form begins with `QTB1`: the JSON body without its pushes, and framed groups.
-///
-/// ```json
-/// {"operations":[
-/// {"type":"ack","transactionId":"order-7-paid","partitionId":"42","consumerGroup":"billing","leaseId":"01a0fcc5-7656-7000-8144-b8981abf548a"},
-/// {"type":"push","items":[{"queue":"receipts","partition":"c-1","transactionId":"r-7","payload":{"total":120.5}}]}]}
-/// ```
+/// - If all acks for a partition refer to messages that are already completed, the transaction fails with `rejected_ack`. Resending a
+///   committed transaction therefore pushes nothing twice, even while its lease is still active.
+/// - **`requiredLeases` is not a condition by itself.** If the body contains exactly one lease ID, acks without a `leaseId` use it. Every
+///   ack that has a lease ID is checked against that lease.
+/// - An entry in `positions` sets the next offset that a group reads, or clears its position with `null`, and releases the group's
+///   lease on that partition. Its `metadata` is limited to 4,096 bytes.
+/// - `kv` and `timers` take the same operations as the [KV](api/kv.md) and [timer](api/timers.md) routes, and their results include the same fields.
+/// - A transaction is limited to 131,072 acks and pushes, 16,384 positions and a 64 MiB response. A larger one is rejected with 413
+///   or 400, and nothing is applied.
+/// - The binary format starts with `QTB1` and contains the JSON body without its pushes, followed by framed message groups.
 #[utoipa::path(
-    post, path = "/api/v1/transaction", tag = "messages",
+    post, path = "/api/v1/transaction", tag = "transactions",
     request_body(content((TransactionRequest<'static> = "application/json"), ("application/x-queen-push"))),
     responses(
-        (status = 200, body = TransactionResponse<'static>, description = "the end of the transaction; look at success"),
-        (status = 400, body = ErrorResponse, description = "a part that cannot be meant"),
-        (status = 403, body = ErrorResponse, description = "`kv_disabled`, `timers_disabled`: switched off"),
+        (status = 200, body = TransactionResponse<'static>, description = "The result. Check `success`: a rolled-back transaction also returns 200"),
+        (status = 400, body = ErrorResponse, description = "Invalid operation"),
+        (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
     ),
 )]
 pub(crate) async fn transaction<A: Api>(
@@ -191,7 +186,7 @@ fn key_refused(id: &Uuid, refused: &KvRefused, before: usize) -> Answer {
     json.raw("{").field("transactionId").uuid(id).field("success").bool(false);
     json.fields(&kv::precondition(refused, before + refused.at));
     let error = format!(
-        "transaction rolled back: the condition of kv operation {} is lost: {}",
+        "transaction rolled back: the condition of kv operation {} failed: {}",
         refused.at,
         refused.lost.code()
     );

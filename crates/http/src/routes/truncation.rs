@@ -31,13 +31,13 @@ pub(super) fn with_header(mut response: Answer, truncated: bool) -> Answer {
     response
 }
 
-/// What is absent from a history that was gathered from all members.
+/// Describes data that is missing from a history collected from all members.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(crate) struct Gaps {
     /// Members that did not respond.
     #[serde(rename = "nodesMissing")]
     pub(super) nodes: BTreeSet<u64>,
-    /// Whether steps or queues were left out.
+    /// Whether intervals or queues were omitted.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) truncated: bool,
 }

@@ -429,7 +429,7 @@ async fn every_member_tells_of_itself() {
     assert_eq!(of("matchIndex"), [json!(721), json!(1055), json!(1055), Value::Null]);
     assert_eq!(of("lagEntries"), [json!(334), json!(0), json!(0), Value::Null]);
     assert_eq!(of("heartbeatAgeMs"), [json!(2), json!(2001), json!(0), Value::Null]);
-    assert_eq!(rows[3]["error"], format!("another node answers at {}", at(&stranger)));
+    assert_eq!(rows[3]["error"], format!("a different node is listening at {}", at(&stranger)));
     assert_eq!(
         (&rows[2]["log"], &rows[2]["durableIndex"]),
         (&json!({"files":4,"bytes":4096}), &json!(900))

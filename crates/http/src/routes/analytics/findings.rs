@@ -23,16 +23,18 @@ const ID_DIGITS: usize = 20;
 const QUEUES: i64 = 20;
 const QUEUES_MAX: i64 = 200;
 
-/// What the newest dead letters of a queue died of.
+/// Get the most frequent dead-letter errors.
+///
+/// Groups the newest dead letters of a queue by error. Errors that differ only in numbers, IDs and dates have the same signature.
 #[utoipa::path(
     get, path = "/api/v1/analytics/dlq-signatures", tag = "dead letters",
     params(
-        ("queue" = Option<String>, Query, description = "the queue; required"),
-        ("limit" = Option<i64>, Query, description = "letters that are looked at: 200, at most 1000"),
+        ("queue" = Option<String>, Query, description = "Queue name. Required"),
+        ("limit" = Option<i64>, Query, description = "Number of dead letters to sample. Default: 200, maximum: 1000"),
     ),
     responses(
-        (status = 200, body = SignaturesResponse<'static>, description = "errors that differ only in numbers, ids and dates are one signature; the eight most frequent are shown"),
-        (status = 400, body = ErrorResponse, description = "a parameter is missing or means nothing"),
+        (status = 200, body = SignaturesResponse<'static>, description = "The eight most frequent signatures"),
+        (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
 pub(crate) async fn signatures<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -195,16 +197,18 @@ fn is_date(text: &str) -> bool {
     })
 }
 
-/// How many partitions of each queue are still written to.
+/// Count active partitions.
+///
+/// Reports how many partitions of each queue are still being written to.
 #[utoipa::path(
-    get, path = "/api/v1/analytics/partition-liveness", tag = "queues",
+    get, path = "/api/v1/analytics/partition-liveness", tag = "analytics",
     params(
-        ("queue" = Option<String>, Query, description = "only this queue"),
-        ("namespace" = Option<String>, Query, description = "only queues of this namespace"),
-        ("task" = Option<String>, Query, description = "only queues of this task"),
-        ("limit" = Option<i64>, Query, description = "queues that are shown: 20, at most 200"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("namespace" = Option<String>, Query, description = "Filter by namespace"),
+        ("task" = Option<String>, Query, description = "Filter by task"),
+        ("limit" = Option<i64>, Query, description = "Maximum number of queues. Default: 20, maximum: 200"),
     ),
-    responses((status = 200, body = PartitionLivenessResponse<'static>, description = "those with the most partitions first")),
+    responses((status = 200, body = PartitionLivenessResponse<'static>, description = "Queues, ordered by partition count, highest first")),
 )]
 pub(crate) async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let [queue, namespace, task] =

@@ -66,15 +66,15 @@ pub(super) fn parked(row: &QueueRow) -> u64 {
     row.count(QueueCount::Parked) / row.count(QueueCount::Samples).max(1)
 }
 
-/// What was done with each queue over a time.
+/// Get operation counts by queue.
 #[utoipa::path(
-    get, path = "/api/v1/analytics/queue-ops", tag = "queues",
+    get, path = "/api/v1/analytics/queue-ops", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
-        ("queue" = Option<String>, Query, description = "only this queue"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
     ),
-    responses((status = 200, body = QueueOperationsResponse<'static>, description = "a row for each queue and step, oldest first")),
+    responses((status = 200, body = QueueOperationsResponse<'static>, description = "One row per queue and interval, oldest first")),
 )]
 pub(crate) async fn operations<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
@@ -165,15 +165,17 @@ pub(crate) struct OperationCounts {
     partitions_deleted: u64,
 }
 
-/// How long messages lay before they were delivered.
+/// Get delivery lag by queue.
+///
+/// Delivery lag is the time between the push of a message and its delivery.
 #[utoipa::path(
-    get, path = "/api/v1/analytics/queue-lag", tag = "queues",
+    get, path = "/api/v1/analytics/queue-lag", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
-        ("queue" = Option<String>, Query, description = "only this queue"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
     ),
-    responses((status = 200, body = Vec<QueueLagSample<'static>>, description = "newest first, without steps in which nothing was delivered; an incomplete list has the header `Queen-Truncated: true`")),
+    responses((status = 200, body = Vec<QueueLagSample<'static>>, description = "One row per queue and interval with deliveries, newest first. A truncated list has the header `Queen-Truncated: true`")),
 )]
 pub(crate) async fn lags<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
@@ -203,15 +205,15 @@ pub(crate) struct QueueLagSample<'a> {
     bucket_time: TimeSeconds,
 }
 
-/// How many pops waited on each node.
+/// Count waiting pops by node.
 #[utoipa::path(
-    get, path = "/api/v1/analytics/queue-parked-replicas", tag = "queues",
+    get, path = "/api/v1/analytics/queue-parked-replicas", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
-        ("queue" = Option<String>, Query, description = "only this queue"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
     ),
-    responses((status = 200, body = ParkedResponse<'static>, description = "steps in which any waited")),
+    responses((status = 200, body = ParkedResponse<'static>, description = "The intervals in which at least one pop was waiting")),
 )]
 pub(crate) async fn parked_by_node<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let range = Range::of(call)?;
@@ -269,20 +271,20 @@ pub(crate) struct Replica<'a> {
     worker_id: u64,
 }
 
-/// Messages that were removed, and why.
+/// Count removed messages by cause.
 #[utoipa::path(
-    get, path = "/api/v1/analytics/retention", tag = "queues",
+    get, path = "/api/v1/analytics/retention", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
-        ("queue" = Option<String>, Query, description = "only this queue"),
-        ("groupBy" = Option<String>, Query, description = "`namespace`, `task` or `queue`"),
-        ("namespace" = Option<String>, Query, description = "only queues of this namespace; empty: those without one"),
-        ("task" = Option<String>, Query, description = "only queues of this task; empty: those without one"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("groupBy" = Option<String>, Query, description = "Group by `namespace`, `task` or `queue`"),
+        ("namespace" = Option<String>, Query, description = "Filter by namespace. An empty value selects queues without a namespace"),
+        ("task" = Option<String>, Query, description = "Filter by task. An empty value selects queues without a task"),
     ),
     responses(
-        (status = 200, body = RetentionResponse<'static>, description = "`rows` only with `groupBy`"),
-        (status = 400, body = ErrorResponse, description = "a parameter is missing or means nothing"),
+        (status = 200, body = RetentionResponse<'static>, description = "The counts. `rows` is present only with `groupBy`"),
+        (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
 pub(crate) async fn retention<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {

@@ -84,20 +84,20 @@ impl Labels {
     }
 }
 
-/// Who does the work: traffic, backlog and footprint by namespace, task or queue.
+/// Get traffic, backlog and storage by namespace, task or queue.
 #[utoipa::path(
-    get, path = "/api/v1/analytics/workload", tag = "queues",
+    get, path = "/api/v1/analytics/workload", tag = "analytics",
     params(
-        ("from" = Option<String>, Query, description = "a time; an hour before `to` without it"),
-        ("to" = Option<String>, Query, description = "a time; now without it"),
-        ("queue" = Option<String>, Query, description = "only this queue"),
-        ("groupBy" = Option<String>, Query, description = "`namespace`, `task` or `queue`"),
-        ("namespace" = Option<String>, Query, description = "only queues of this namespace; empty: those without one"),
-        ("task" = Option<String>, Query, description = "only queues of this task; empty: those without one"),
+        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
+        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("groupBy" = Option<String>, Query, description = "Group by `namespace`, `task` or `queue`"),
+        ("namespace" = Option<String>, Query, description = "Filter by namespace. An empty value selects queues without a namespace"),
+        ("task" = Option<String>, Query, description = "Filter by task. An empty value selects queues without a task"),
     ),
     responses(
-        (status = 200, body = WorkloadResponse<'static>, description = "`window` sums the time up, `series` has a value for each of `buckets`, `now` is what there is"),
-        (status = 400, body = ErrorResponse, description = "a parameter is missing or means nothing"),
+        (status = 200, body = WorkloadResponse<'static>, description = "`window` has totals for the time range, `series` has one value per entry of `buckets`, and `now` has current values"),
+        (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
 pub(crate) async fn workload<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {

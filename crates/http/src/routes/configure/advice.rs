@@ -24,7 +24,7 @@ pub(crate) fn problems(
     let rules = [
         ("ttl", ![0, QueueOptions::configured().ttl].contains(&options.ttl), "has no effect: to delete old messages, set retentionSeconds and retentionEnabled"),
         ("maxSize", options.max_queue_size != 0, "has no effect: the size of a queue is not limited"),
-        ("priority", options.priority != 0, "has no effect: queues are served in turn"),
+        ("priority", options.priority != 0, "has no effect: queues are served round-robin"),
         ("minPopWaitTime", options.min_pop_wait_time != 0, "has no effect: to collect larger batches, set windowBuffer"),
         ("leaseTime", options.lease_time < 1, "is below 1 and is treated as 1 second"),
         ("retryLimit", options.retry_limit < 0, "is negative and is treated as 0: a failed message is not retried"),

@@ -15,22 +15,24 @@ use crate::wire::{self, TimeMicros};
 /// Dead letters that one request replays.
 const REPLAY_MAX: usize = 10_000;
 
-/// Replays the dead letters that match a filter, oldest first in each partition.
+/// Replay dead letters in bulk.
+///
+/// Replays the dead letters that match the filters, oldest first within each partition.
 #[utoipa::path(
     post, path = "/api/v1/dlq/replay", tag = "dead letters",
     params(
-        ("queue" = Option<String>, Query, description = "required"),
-        ("consumerGroup" = Option<String>, Query, description = "only of this group"),
-        ("partition" = Option<String>, Query, description = "only of this partition"),
-        ("from" = Option<String>, Query, description = "only failed at or after this time"),
-        ("to" = Option<String>, Query, description = "only failed before this time"),
-        ("max" = Option<i64>, Query, description = "dead letters to replay at most; 10000 is the default and the limit"),
-        ("failedGroupOnly" = Option<bool>, Query, description = "deliver each copy only to the group that failed it"),
-        ("dryRun" = Option<bool>, Query, description = "count without replaying"),
+        ("queue" = Option<String>, Query, description = "Queue name. Required"),
+        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
+        ("partition" = Option<String>, Query, description = "Filter by partition"),
+        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
+        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        ("max" = Option<i64>, Query, description = "Maximum number of dead letters to replay. Default and maximum: 10000"),
+        ("failedGroupOnly" = Option<bool>, Query, description = "Deliver each copy only to the group in which it failed"),
+        ("dryRun" = Option<bool>, Query, description = "Count the matches without replaying them"),
     ),
     responses(
-        (status = 200, body = BulkReplayResponse, description = "repeat the request with this `to` while `remaining` is above 0"),
-        (status = 409, body = BulkReplayResponse, description = "one dead letter cannot be replayed"),
+        (status = 200, body = BulkReplayResponse, description = "The counts. While `remaining` is above 0, repeat the request with the returned `to`"),
+        (status = 409, body = BulkReplayResponse, description = "The replay stopped at a dead letter that cannot be replayed"),
     ),
 )]
 pub(crate) async fn replay<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -53,8 +55,9 @@ pub(crate) async fn replay<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
     {
         warn(format!("queue {} does not exist", quoted(&queue)));
     }
-    let error =
-        done.refusal.map(|reason| format!("stopped after {} replayed, at {reason}", done.replayed));
+    let error = done
+        .refusal
+        .map(|reason| format!("replay stopped after {} dead letters, at {reason}", done.replayed));
     let status = if error.is_some() { StatusCode::CONFLICT } else { StatusCode::OK };
     let response = BulkReplayResponse {
         success: error.is_none(),

@@ -19,7 +19,9 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), ApiError> {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control) {
         return Ok(());
     }
-    let text = format!("{what} must have 1 to {NAME_BYTES_MAX} bytes and no control characters");
+    let text = format!(
+        "{what} must be 1 to {NAME_BYTES_MAX} bytes long and contain no control characters"
+    );
     Err(ApiError::bad_request(text))
 }
 
@@ -37,7 +39,9 @@ impl<'a> EphemeralPushRequest<'a> {
     pub(super) fn read(body: &'a [u8]) -> Result<Self, ApiError> {
         let read = read::body::<Object<Self>>(body)?.0;
         if read.messages.as_ref().is_some_and(|messages| messages.is_too_long) {
-            let text = format!("at most {MESSAGES_MAX} messages in one push");
+            let text = format!(
+                "too many messages: the limit is {MESSAGES_MAX} per push; split the request"
+            );
             return Err(ApiError::bad_request(text));
         }
         Ok(read)
@@ -275,7 +279,7 @@ fn integer<'de, A: MapAccess<'de>>(map: &mut A) -> Result<Option<i64>, A::Error>
 
 fn unknown<E: Error>(name: &str) -> E {
     let shown: String = name.chars().take(40).collect();
-    E::custom(format_args!("there is no option {shown:?}"))
+    E::custom(format_args!("unknown option {shown:?}"))
 }
 
 #[cfg(test)]

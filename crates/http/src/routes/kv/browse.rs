@@ -15,12 +15,14 @@ use crate::wire::{self, Payload, TimeMicros};
 const ROWS: i64 = 100;
 const ROWS_MAX: i64 = 1000;
 
-/// The namespaces of keys; expired keys count until they are removed.
+/// List namespaces.
+///
+/// Key counts include expired keys that have not been removed yet.
 #[utoipa::path(
-    get, path = "/api/v1/resources/kv/namespaces", tag = "keys",
+    get, path = "/api/v1/resources/kv/namespaces", tag = "kv",
     responses(
-        (status = 200, body = KvNamespacesResponse<'static>, description = "in the order of their names"),
-        (status = 400, body = ErrorResponse, description = "a query string"),
+        (status = 200, body = KvNamespacesResponse<'static>, description = "The namespaces, ordered by name"),
+        (status = 400, body = ErrorResponse, description = "The request has a query string"),
     ),
 )]
 pub(crate) async fn namespaces<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
@@ -49,13 +51,13 @@ pub(crate) struct KvNamespaceRow<'a> {
     keys: u64,
 }
 
-/// A page of keys, to look through them.
+/// List the keys in a namespace.
 #[utoipa::path(
-    post, path = "/api/v1/resources/kv/list", tag = "keys",
+    post, path = "/api/v1/resources/kv/list", tag = "kv",
     request_body = KvListRequest<'static>,
     responses(
-        (status = 200, body = KvListResponse<'static>, description = "in the order of their bytes"),
-        (status = 400, body = ErrorResponse, description = "no such namespace can be, or a query string"),
+        (status = 200, body = KvListResponse<'static>, description = "One page of keys, in byte order"),
+        (status = 400, body = ErrorResponse, description = "The namespace is invalid, or the request has a query string"),
     ),
 )]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -127,7 +129,7 @@ fn check_query<A: Api>(call: &Call<'_, A>) -> Result<(), ApiError> {
     if call.query.is_empty() {
         return Ok(());
     }
-    Err(ApiError::bad_kv("kv_no_query_string", "this route takes no query string"))
+    Err(ApiError::bad_kv("kv_no_query_string", "this route does not accept a query string"))
 }
 
 #[derive(Debug, Default, Deserialize, ToSchema)]

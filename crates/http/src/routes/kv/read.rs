@@ -88,7 +88,8 @@ pub(crate) fn operations(body: &[u8]) -> Result<Ops<'_>, String> {
         return serde_json::from_str(text).map_err(|error| error.to_string());
     }
     let top: Object<Top<'_>> = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let none = || "the body is an array of operations, or has \"operations\"".to_owned();
+    let none =
+        || "the body must be an array of operations or an object with \"operations\"".to_owned();
     top.0.operations.ok_or_else(none)
 }
 
@@ -106,7 +107,7 @@ pub(crate) fn riders(raw: &RawValue, limits: KvLimits) -> Result<KvOps, ApiError
 
 fn checked(raw: Ops<'_>, limits: KvLimits, rides: bool) -> Result<KvOps, ApiError> {
     if raw.is_too_long || raw.items.len() > limits.ops_max {
-        let text = format!("at most {} operations in one call", limits.ops_max);
+        let text = format!("too many operations: the limit is {} per request", limits.ops_max);
         return Err(ApiError::bad_kv("kv_too_many_ops", text));
     }
     let (mut ops, mut names) = (Vec::with_capacity(raw.items.len()), Vec::new());
@@ -120,14 +121,15 @@ fn checked(raw: Ops<'_>, limits: KvLimits, rides: bool) -> Result<KvOps, ApiErro
         };
         let place = (op.namespace.clone(), op.key().to_owned());
         if op.is_write() && !written.insert(place) {
-            let text = "one key is written or checked at most once in a call";
+            let text = "a key can be written or checked only once per request";
             return Err(Bad::new("kv_duplicate_key_in_call", text).at(at));
         }
         ops.push(op);
         names.push(name);
     }
     if keys > limits.keys_max {
-        let text = format!("at most {} keys in one call, not {keys}", limits.keys_max);
+        let text =
+            format!("too many keys: the limit is {} per request, got {keys}", limits.keys_max);
         return Err(ApiError::bad_kv("kv_too_many_keys", text));
     }
     Ok(KvOps { ops, names })
@@ -150,9 +152,16 @@ impl<'de> Fields<'de> for Top<'de> {
     }
 }
 
-/// `op` is `get` (`key`), `getMany` (`keys`), `getPrefix` (`prefix`; optionally `after`, `limit`, `keysOnly`), `put` or
-/// `putIfAbsent` (`key`, `value`), `delete` (`key`), `incr` (`key`, `delta`; optionally `min`, `max`) or `check` (`key`,
-/// `expect`). A put or an `incr` also needs `ttlSeconds` or `forever`.
+/// The fields of an operation depend on `op`:
+///
+/// | `op` | required | optional |
+/// | --- | --- | --- |
+/// | `get`, `delete` | `key` | |
+/// | `getMany` | `keys` | |
+/// | `getPrefix` | `prefix` | `after`, `limit`, `keysOnly` |
+/// | `put`, `putIfAbsent` | `key`, `value`, and `ttlSeconds` or `forever` | |
+/// | `incr` | `key`, `delta`, and `ttlSeconds` or `forever` | `min`, `max` |
+/// | `check` | `key`, `expect` | |
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct KvOperation<'a> {
     #[schema(value_type = String)]
@@ -197,7 +206,7 @@ pub(crate) struct KvOperation<'a> {
 }
 
 impl<'de> Fields<'de> for KvOperation<'de> {
-    const NAME: &'static str = "an operation: an object with \"op\"";
+    const NAME: &'static str = "an operation object with \"op\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         self.names_place |= matches!(name, "op" | "ns" | "namespace" | "key");
@@ -232,20 +241,20 @@ fn operation(raw: &RawValue, limits: KvLimits, rides: bool) -> Result<(KvOp, &'s
     let named = given.op.map(|raw| scalar(raw).unwrap_or_default()).unwrap_or_default();
     let known = ["get", "getMany", "getPrefix", "put", "putIfAbsent", "delete", "incr", "check"];
     let Some(name) = known.into_iter().find(|known| *known == named) else {
-        let text = format!("{named:?} is no operation; there are {}", known.join(", "));
+        let text = format!("unknown operation {named:?}: use one of {}", known.join(", "));
         return Err(Bad::new("kv_unknown_op", text));
     };
     if given.names_tenant {
-        let text = "the tenant comes with the caller's right, never with an operation";
+        let text = "an operation cannot set the tenant: it is determined by the request";
         return Err(Bad::new("kv_tenant_not_an_input", text));
     }
     if name == "getPrefix" && rides {
-        let text = "a transaction reads no page: ask for it in a call of its own";
+        let text = "getPrefix is not allowed in a transaction: use POST /api/v1/kv";
         return Err(Bad::new("kv_get_prefix_not_allowed_in_transaction", text));
     }
     let prefix = given.prefix.and_then(scalar).unwrap_or_default();
     if name == "getPrefix" && prefix.is_empty() {
-        return Err(Bad::new("kv_prefix_required", "getPrefix needs a prefix that is not empty"));
+        return Err(Bad::new("kv_prefix_required", "getPrefix requires a non-empty prefix"));
     }
     let namespace = given.namespace.and_then(scalar).unwrap_or_default();
     check_namespace(&namespace)?;
@@ -257,7 +266,7 @@ fn operation(raw: &RawValue, limits: KvLimits, rides: bool) -> Result<(KvOp, &'s
         "getMany" => KvAction::GetMany { keys: keys(&namespace, given.keys)? },
         "getPrefix" => {
             let after = given.after.map(|raw| {
-                let text = "after must be the key that the page before ended with";
+                let text = "after must be a string: pass the last key of the previous page";
                 scalar(raw).ok_or_else(|| Bad::new("kv_bad_request", text))
             });
             KvAction::GetPrefix {
@@ -291,7 +300,7 @@ fn single(
             let Some(expect) = expect(given)? else {
                 return Err(Bad::new(
                     "kv_bad_expect",
-                    "check needs expect: the version, 0 for none",
+                    "check requires expect: a version, or 0 if the key must not exist",
                 ));
             };
             KvAction::Check { key, expect }
@@ -299,7 +308,7 @@ fn single(
         "incr" => {
             let expires = expiry(given)?;
             if given.expect.is_some() {
-                let text = "incr takes no expect: bound it with min and max";
+                let text = "incr does not support expect: use min and max to limit the value";
                 return Err(Bad::new("kv_bad_request", text));
             }
             let number = |name: &str, raw: Option<&RawValue>| match raw {
@@ -310,7 +319,7 @@ fn single(
                 }),
             };
             let Some(delta) = number("delta", given.delta)? else {
-                return Err(Bad::new("kv_bad_request", "incr needs delta, a number"));
+                return Err(Bad::new("kv_bad_request", "incr requires a numeric delta"));
             };
             let (min, max) = (number("min", given.min)?, number("max", given.max)?);
             KvAction::Incr { key, delta, min, max, expires }
@@ -321,7 +330,7 @@ fn single(
             let mut expect = expect(given)?;
             if put == "putIfAbsent" {
                 if expect.is_some_and(|expect| expect != 0) {
-                    let text = "putIfAbsent expects no key: leave expect out, or put";
+                    let text = "putIfAbsent requires that the key does not exist: remove expect, or use put";
                     return Err(Bad::new("kv_bad_expect", text));
                 }
                 expect = Some(0);
@@ -375,9 +384,10 @@ fn body_of_path(body: &[u8]) -> Result<KvOperation<'_>, ApiError> {
     let bad = |text: String| ApiError::bad_kv("kv_bad_body", text);
     let text = std::str::from_utf8(body).map_err(|error| bad(error.to_string()))?;
     let given = serde_json::from_str::<Object<KvOperation<'_>>>(text);
-    let given = given.map_err(|error| bad(format!("the body is no object: {error}")))?.0;
+    let given =
+        given.map_err(|error| bad(format!("the request body must be a JSON object: {error}")))?.0;
     if given.names_place {
-        let text = "namespace and key stand in the path, the operation is the method";
+        let text = "the body must not set the namespace, key or operation: they come from the path and the method";
         return Err(ApiError::bad_kv("kv_field_in_path", text));
     }
     Ok(given)
@@ -400,11 +410,14 @@ pub(crate) fn check_namespace(namespace: &str) -> Result<(), Bad> {
 /// Refuses a key that cannot be stored under its namespace.
 pub(crate) fn check_key(namespace: &str, key: &str) -> Result<(), Bad> {
     if key.is_empty() || key.contains('\0') {
-        return Err(Bad::new("kv_bad_key", "a key has 1 to 512 bytes and no NUL"));
+        return Err(Bad::new(
+            "kv_bad_key",
+            "key must be 1 to 512 bytes long and contain no NUL character",
+        ));
     }
     let max = KEY_BYTES_MAX.min(STORED_BYTES_MAX - TENANT_BYTES - namespace.len() - 2);
     if key.len() > max {
-        let text = format!("a key of {} bytes, at most {max} in this namespace", key.len());
+        let text = format!("key is {} bytes long: the limit in this namespace is {max}", key.len());
         return Err(Bad::too_large("kv_key_too_large", text));
     }
     Ok(())
@@ -415,7 +428,10 @@ fn keys(namespace: &str, raw: Option<&RawValue>) -> Result<Vec<String>, Bad> {
     let bad = || Bad::new("kv_bad_request", "keys must be an array of strings");
     let list: List<&RawValue, OPS_READ_MAX> = serde_json::from_str(raw.get()).map_err(|_| bad())?;
     if list.is_too_long {
-        return Err(Bad::new("kv_too_many_keys", format!("more than {OPS_READ_MAX} keys")));
+        return Err(Bad::new(
+            "kv_too_many_keys",
+            format!("too many keys: the limit is {OPS_READ_MAX}"),
+        ));
     }
     let mut keys = Vec::with_capacity(list.items.len());
     for raw in list.items {
@@ -449,7 +465,7 @@ fn expiry(given: &KvOperation<'_>) -> Result<Expiry, Bad> {
             })
         }
         _ => {
-            let text = "say how long the key lives: ttlSeconds, or \"forever\":true";
+            let text = "specify the key's expiry: set either ttlSeconds or \"forever\":true";
             Err(Bad::new("kv_expiry_not_specified", text))
         }
     }
@@ -460,7 +476,13 @@ fn expect(given: &KvOperation<'_>) -> Result<Option<u64>, Bad> {
     let number = whole(raw.get()).and_then(|number| u64::try_from(number).ok());
     match number {
         Some(number) => Ok(Some(number)),
-        None => Err(Bad::new("kv_bad_expect", "expect must be a version, or 0 for no key")),
+        None => Err(Bad::new(
+            "kv_bad_expect",
+            format!(
+                "invalid expect {}: use a version, or 0 if the key must not exist",
+                crate::warning::quoted(raw.get())
+            ),
+        )),
     }
 }
 
@@ -475,11 +497,14 @@ fn boolean(name: &str, raw: &RawValue) -> Result<bool, Bad> {
 /// The value without blanks.
 fn value(given: &KvOperation<'_>, limits: KvLimits) -> Result<Vec<u8>, Bad> {
     let Some(raw) = given.value else {
-        return Err(Bad::new("kv_bad_request", "value is missing; null is one"));
+        return Err(Bad::new("kv_bad_request", "value is required (null is allowed)"));
     };
     let max = limits.value_bytes_max;
     let too_large = |bytes: usize| {
-        Bad::too_large("kv_value_too_large", format!("a value of {bytes} bytes, at most {max}"))
+        Bad::too_large(
+            "kv_value_too_large",
+            format!("value is {bytes} bytes long: the limit is {max}"),
+        )
     };
     if raw.get().len() > max {
         return Err(too_large(raw.get().len()));

@@ -112,7 +112,7 @@ pub(crate) fn result_fields<'a>(
     }
 }
 
-/// `reason` says why it was not applied: `exists`, `absent`, `version`, `limit` or `type`.
+/// If the write was not applied, `reason` is `exists`, `absent`, `version`, `limit` or `type`.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct KvWritten<'a> {
     op: &'a str,

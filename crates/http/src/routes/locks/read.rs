@@ -52,7 +52,7 @@ pub(super) fn call(body: &[u8]) -> Result<Vec<LockOp>, ApiError> {
     let ops: Ops<'_> =
         operations(body).map_err(|error| ApiError::bad_locks("locks_bad_body", error))?;
     if ops.is_too_long || ops.items.len() > OPS_MAX {
-        let text = format!("at most {OPS_MAX} operations in one call");
+        let text = format!("too many operations: the limit is {OPS_MAX} per request");
         return Err(ApiError::bad_locks("locks_too_many_ops", text));
     }
     let (mut read, mut names, mut slots) = (Vec::new(), BTreeSet::new(), 0);
@@ -66,20 +66,26 @@ pub(super) fn call(body: &[u8]) -> Result<Vec<LockOp>, ApiError> {
             LockAction::Renew { .. } | LockAction::Release { .. } => 1,
         };
         if !names.insert(op.name.clone()) {
-            let text = "a lock is named at most once in a call";
+            let text = "a lock can appear only once per request";
             return Err(refuse(("locks_duplicate_in_call", text.to_owned())));
         }
         read.push(op);
     }
     if slots > SLOTS_READ_MAX {
-        let text = format!("the call would read {slots} slots, at most {SLOTS_READ_MAX}");
+        let text = format!("the request would read {slots} slots: the limit is {SLOTS_READ_MAX}");
         return Err(ApiError::bad_locks("locks_too_many_keys", text));
     }
     Ok(read)
 }
 
-/// `op` is `acquire` (`ttlSeconds`; optionally `owner`, `limit`), `renew` (`token`, `ttlSeconds`; optionally `slot`,
-/// `owner`), `release` (`token`; optionally `slot`) or `get`.
+/// The fields of an operation depend on `op`:
+///
+/// | `op` | required | optional |
+/// | --- | --- | --- |
+/// | `acquire` | `name`, `ttlSeconds` | `owner`, `limit` |
+/// | `renew` | `name`, `token`, `ttlSeconds` | `slot`, `owner` |
+/// | `release` | `name`, `token` | `slot` |
+/// | `get` | `name` | |
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct LockOperation<'a> {
     #[schema(value_type = String)]
@@ -104,7 +110,7 @@ pub(crate) struct LockOperation<'a> {
 }
 
 impl<'de> Fields<'de> for LockOperation<'de> {
-    const NAME: &'static str = "an operation: an object with \"op\"";
+    const NAME: &'static str = "an operation object with \"op\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         self.names_tenant |= matches!(name, "tenant" | "tenantId" | "_tenant");
@@ -130,18 +136,19 @@ fn operation(raw: &RawValue) -> Result<LockOp, Bad> {
         Err(error) => return bad("locks_bad_request", error.to_string()),
     };
     if given.names_tenant {
-        let text = "the tenant comes with the caller's right, never with an operation";
+        let text = "an operation cannot set the tenant: it is determined by the request";
         return bad("locks_tenant_not_an_input", text);
     }
     let named = given.op.and_then(text).unwrap_or_default();
     if !["acquire", "renew", "release", "get"].contains(&&*named) {
-        let text = format!("{named:?} is no operation; there are acquire, renew, release, get");
+        let text = format!("unknown operation {named:?}: use acquire, renew, release or get");
         return bad("locks_unknown_op", text);
     }
     let name = given.name.and_then(text).unwrap_or_default();
     if !is_text(&name) || name.contains('#') {
-        let text =
-            format!("name must have 1 to {TEXT_BYTES_MAX} bytes, no # and no control character");
+        let text = format!(
+            "name must be 1 to {TEXT_BYTES_MAX} bytes long and contain no # or control characters"
+        );
         return bad("locks_bad_name", text);
     }
     let action = match &*named {
@@ -176,13 +183,18 @@ fn is_given(raw: Option<&RawValue>) -> Option<&RawValue> {
 
 fn ttl(given: &LockOperation<'_>) -> Result<i64, Bad> {
     let Some(raw) = is_given(given.ttl).filter(|_| given.forever.is_none()) else {
-        let text =
-            "say how long the lock lives if nobody renews it: ttlSeconds; none lives forever";
+        let text = "ttlSeconds is required: every lock expires unless it is renewed";
         return bad("locks_ttl_required", text);
     };
     match whole(raw.get()).filter(|seconds| (1..=i64::from(u32::MAX)).contains(seconds)) {
         Some(seconds) => Ok(seconds),
-        None => bad("locks_bad_ttl", "ttlSeconds must be an integer above 0 and below 4294967296"),
+        None => bad(
+            "locks_bad_ttl",
+            format!(
+                "ttlSeconds must be an integer from 1 to 4294967295, got {}",
+                crate::warning::quoted(raw.get())
+            ),
+        ),
     }
 }
 
@@ -192,17 +204,20 @@ fn owner(given: &LockOperation<'_>) -> Result<Option<String>, Bad> {
         return Ok(Some(owner));
     }
     let text =
-        format!("owner must be a text of 1 to {TEXT_BYTES_MAX} bytes without control characters");
+        format!("owner must be a string of 1 to {TEXT_BYTES_MAX} bytes without control characters");
     bad("locks_bad_owner", text)
 }
 
 fn token(given: &LockOperation<'_>) -> Result<u64, Bad> {
     let Some(raw) = is_given(given.token) else {
-        return bad("locks_token_required", "token is missing: acquire and renew answer it");
+        return bad(
+            "locks_token_required",
+            "token is required: use the token returned by acquire or renew",
+        );
     };
     match whole(raw.get()).and_then(|token| u64::try_from(token).ok()).filter(|token| *token > 0) {
         Some(token) => Ok(token),
-        None => bad("locks_bad_token", "token must be an integer above 0"),
+        None => bad("locks_bad_token", "token must be a positive integer"),
     }
 }
 

@@ -15,13 +15,13 @@ const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "stopped
 
 /// Adds all series that apply to this node.
 pub(super) fn add<A: Api>(series: &mut Series, call: &Call<'_, A>, health: &Health) {
-    series.single("queen_serving", "1 while /health responds 200", u8::from(health.serving));
+    series.single("queen_serving", "1 if /health returns 200", u8::from(health.serving));
     let roles = ROLES.map(|role| labelled("role", role, u8::from(role == health.role)));
     series.gauge("queen_raft_role", "1 for the current role of the node", roles.into());
-    series.single("queen_raft_term", "current election term", health.term);
+    series.single("queen_raft_term", "Current election term", health.term);
     series.single(
         "queen_raft_lag_entries",
-        "entries known to be committed and not yet applied on this node",
+        "Entries known to be committed but not yet applied on this node",
         health.committed.saturating_sub(health.applied),
     );
     if health.is_clustered {
@@ -41,12 +41,12 @@ fn quorum(series: &mut Series, health: &Health, uptime: Duration) {
     let age = health.quorum_ack.unwrap_or(unheard).as_secs_f64();
     series.gauge(
         "queen_raft_quorum_ack_seconds",
-        "since a majority of the voters was heard of",
+        "Time since the last contact with a majority of voters",
         vec![(Tenant::DEFAULT, Vec::new(), age)],
     );
     series.single(
         "queen_raft_has_leader",
-        "1 while the node leads a majority or is in contact with a leader",
+        "1 if the node is a leader with a quorum or is in contact with a leader",
         u8::from(health.has_leader),
     );
 }
@@ -54,17 +54,17 @@ fn quorum(series: &mut Series, health: &Health, uptime: Duration) {
 fn replication(series: &mut Series, stats: &ClusterStats) {
     series.single(
         "queen_raft_commit_stall_seconds",
-        "time for which this leader has been unable to commit",
+        "Time for which this leader has been unable to commit",
         stats.commit_stall.unwrap_or_default().as_secs_f64(),
     );
     series.counter(
         "queen_raft_leader_changes_total",
-        "leaders seen since the start, including the first",
+        "Leaders seen since startup, including the first",
         vec![(Tenant::DEFAULT, Vec::new(), stats.leader_changes)],
     );
     series.counter(
         "queen_raft_traffic_bytes_total",
-        "bytes exchanged with other nodes over raft connections",
+        "Bytes exchanged with other nodes over Raft connections",
         traffic(None, &stats.traffic).collect(),
     );
 }
@@ -76,7 +76,7 @@ fn peers(series: &mut Series, peers: &[PeerStats], members: &Members) {
     };
     series.gauge(
         "queen_raft_peer_round_trip_seconds",
-        "recent round-trip time to a peer",
+        "Recent round-trip time to the peer",
         peers.iter().map(round_trip).collect(),
     );
     let others = members.members.iter().filter(|member| member.node != members.node);
@@ -90,12 +90,12 @@ fn peers(series: &mut Series, peers: &[PeerStats], members: &Members) {
     });
     series.gauge(
         "queen_raft_peer_lag_entries",
-        "entries of the leader's log that a peer has not confirmed",
+        "Entries in the leader's log that the peer has not confirmed",
         lags.collect(),
     );
     series.counter(
         "queen_raft_peer_traffic_bytes_total",
-        "bytes exchanged with a peer over raft connections",
+        "Bytes exchanged with the peer over Raft connections",
         peers.iter().flat_map(|peer| traffic(Some(peer.node), &peer.traffic)).collect(),
     );
 }

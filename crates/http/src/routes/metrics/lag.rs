@@ -18,14 +18,14 @@ pub(super) async fn add(series: &mut Series, api: &impl Api) {
         groups(series, &report);
         series.single(
             "queen_backlog_stats_age_seconds",
-            "age of the oldest backlog figure",
+            "Age of the oldest backlog statistic",
             report.age_seconds,
         );
         is_complete = !report.exceeds_cursor_limit && report.groups.len() <= SERIES_MAX;
     }
     series.single(
         "queen_consumer_group_lag_complete",
-        "1 if this scrape has the lag of every consumer group",
+        "1 if this scrape includes the lag of every consumer group",
         u8::from(is_complete),
     );
 }
@@ -40,19 +40,19 @@ fn queues(series: &mut Series, report: &LagReport) {
         };
     series.gauge(
         "queen_queue_waiting_messages",
-        "pending messages of a queue, with or without a group",
+        "Pending messages in the queue, with or without a consumer group",
         of(|queue| queue.pending),
     );
     series.gauge(
         "queen_queue_oldest_wait_seconds",
-        "age of the oldest pending message of a queue",
+        "Age of the oldest pending message in the queue",
         of(|queue| queue.lag_seconds),
     );
 }
 
 fn groups(series: &mut Series, report: &LagReport) {
-    const MESSAGES: &str = "messages that a group has not consumed";
-    const SECONDS: &str = "age of the oldest message that a group has not consumed";
+    const MESSAGES: &str = "Messages that the group has not consumed";
+    const SECONDS: &str = "Age of the oldest message that the group has not consumed";
     let of = |lag_min: u64, value: fn(&GroupSummary) -> u64| {
         let shown = report.groups.iter().filter(|(_, group)| group.lag >= lag_min);
         largest_first(shown.map(|(tenant, group)| {
@@ -70,7 +70,7 @@ fn groups(series: &mut Series, report: &LagReport) {
     series.gauge("queen_consumer_group_lag_seconds", SECONDS, of(0, |group| group.lag_seconds));
     series.gauge(
         "queen_consumer_group_partitions_behind",
-        "partitions in which a group has pending messages",
+        "Partitions in which the group has pending messages",
         of(0, |group| group.with_lag),
     );
 }

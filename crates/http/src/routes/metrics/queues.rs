@@ -57,7 +57,7 @@ impl Series {
     pub(super) fn into_text(mut self) -> String {
         self.single(
             LEFT_OUT,
-            "series of queues beyond the first thousand of a family",
+            "Per-queue series omitted because a metric family is limited to 1000",
             self.left_out,
         );
         self.text

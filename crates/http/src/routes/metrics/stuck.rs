@@ -11,7 +11,7 @@ pub(super) fn add(series: &mut Series, api: &impl Api) {
     let stuck = api.stuck_partitions(None, NAMED_MAX);
     series.single(
         "queen_stuck_partitions",
-        "partitions whose leases keep expiring, once for each group",
+        "Partitions whose leases keep expiring, counted once per group",
         stuck.total,
     );
     let rows = stuck.rows.into_iter().map(|row| {
@@ -20,7 +20,7 @@ pub(super) fn add(series: &mut Series, api: &impl Api) {
     });
     series.gauge(
         "queen_stuck_partition_expired_leases",
-        "leases that expired without progress, for the first 100 of queen_stuck_partitions",
+        "Leases that expired without progress, for the first 100 stuck partitions",
         rows.collect(),
     );
 }

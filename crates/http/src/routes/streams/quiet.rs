@@ -18,17 +18,19 @@ use crate::wire::{self, Digits, Id, PartitionNumber, TimeMicros, TimeMillis};
 
 const CLAIM_PARTITIONS_MAX: usize = 1000;
 
-/// Leases source partitions that the query has read to the end, so that it can close their windows.
+/// Claim idle partitions.
 ///
-/// Takes 1 to 1,000 partitions for 1 to 600 seconds (30 by default), as the group `streams.<query name>` by default. A
-/// cycle with `"ack":{"leaseId":...,"status":"completed","count":0,"transactionId":""}` releases its partition without
-/// moving the cursor. If the lease is lost, the whole cycle is refused with the reason `bad_lease`.
+/// Leases source partitions that the query has read to the end, so that it can close their windows. A request claims 1 to 1,000
+/// partitions for 1 to 600 seconds (default: 30). The default group is `streams.<query name>`.
+///
+/// A cycle with `"ack":{"leaseId":...,"status":"completed","count":0,"transactionId":""}` releases its partition without
+/// moving the cursor. If the lease is lost, the whole cycle is rejected with the reason `bad_lease`.
 #[utoipa::path(
     post, path = "/streams/v1/claim", tag = "streams",
     request_body = ClaimRequest<'static>,
     responses(
-        (status = 200, body = ClaimResponse<'static>, description = "the status of each partition"),
-        (status = 404, body = ErrorResponse, description = "no such query"),
+        (status = 200, body = ClaimResponse<'static>, description = "The status of each partition"),
+        (status = 404, body = ErrorResponse, description = "The query does not exist"),
     ),
 )]
 pub(crate) async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
@@ -37,8 +39,9 @@ pub(crate) async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Ans
     let ids = ids.and_then(|ids| {
         ids.items.iter().map(|raw| partition_id(raw.0)).collect::<Option<Vec<_>>>()
     });
-    let ids =
-        ids.ok_or_else(|| ApiError::bad_request("partition_ids must be 1 to 1000 partition ids"))?;
+    let ids = ids.ok_or_else(|| {
+        ApiError::bad_request("partition_ids must be an array of 1 to 1000 partition ids")
+    })?;
     let lease_seconds =
         clamp("lease_seconds", body.lease_seconds.map_or(30, |seconds| seconds.0), 1, 600);
     let group = body.group.map(|group| group.0.into_owned()).filter(|group| !group.is_empty());
@@ -104,13 +107,13 @@ pub(crate) enum ClaimStatus {
     Missing,
 }
 
-/// Lists the partitions in which a query has state.
+/// List the partitions in which a query has state.
 #[utoipa::path(
     post, path = "/streams/v1/state/partitions", tag = "streams",
     request_body = StatePartitionsRequest<'static>,
     responses(
-        (status = 200, body = StatePartitionsResponse<'static>, description = "up to `limit` partitions (1,000; at most 10,000) by id. Pass `next` as `after` until it is null"),
-        (status = 404, body = ErrorResponse, description = "no such query"),
+        (status = 200, body = StatePartitionsResponse<'static>, description = "Up to `limit` partitions (default: 1,000, maximum: 10,000), ordered by ID. Pass `next` as `after` until it is null"),
+        (status = 404, body = ErrorResponse, description = "The query does not exist"),
     ),
 )]
 pub(crate) async fn partitions<A: Api>(
@@ -168,10 +171,10 @@ pub(crate) struct StatePartitionRow<'a> {
     updated_at: TimeMicros,
 }
 
-/// Lists the queries with their open and overdue windows.
+/// List queries with their open and overdue windows.
 #[utoipa::path(
     get, path = "/streams/v1/queries", tag = "streams",
-    responses((status = 200, body = QueriesResponse<'static>, description = "the queries. Only a state value with a `windowEnd` can be overdue; `exact` is false beyond 200,000 rows")),
+    responses((status = 200, body = QueriesResponse<'static>, description = "The queries. Only a state value with a `windowEnd` can be overdue. `exact` is false above 200,000 rows")),
 )]
 pub(crate) async fn queries<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let queries = call.api()?.stream_queries(call.tenant, window_end).await?;

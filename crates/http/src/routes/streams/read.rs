@@ -216,7 +216,7 @@ impl<'a> CycleRequest<'a> {
     pub(super) fn outputs(&self) -> Result<Vec<PushItem<'_>>, ApiError> {
         let outputs = self.outputs.as_ref().map(|outputs| &*outputs.items).unwrap_or_default();
         let missing =
-            || ApiError::bad_request("every one of push_items needs a queue and a payload");
+            || ApiError::bad_request("queue and payload are required in every item of push_items");
         outputs.iter().map(|output| output.0.0.of_transaction().ok_or_else(missing)).collect()
     }
 
@@ -243,7 +243,7 @@ impl<'a> CycleRequest<'a> {
     }
 }
 
-/// `type` is `upsert`, which needs a `value`, or `delete`.
+/// `type` is `upsert`, which requires `value`, or `delete`.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct StateOperation<'a> {
     #[serde(rename = "type")]
@@ -251,7 +251,7 @@ pub(crate) struct StateOperation<'a> {
     kind: Option<Text<'a>>,
     #[schema(value_type = String)]
     key: Option<Text<'a>>,
-    /// `null` is a value.
+    /// Any JSON value, including `null`.
     value: Option<Raw<'a>>,
 }
 
@@ -272,15 +272,16 @@ impl<'de> Fields<'de> for StateOperation<'de> {
 impl StateOperation<'_> {
     fn checked(&self) -> Result<StateOp, ApiError> {
         let key = self.key.as_ref().map(|key| key.0.clone().into_owned());
-        let key = key.ok_or_else(|| ApiError::bad_request("every one of state_ops needs a key"))?;
+        let key =
+            key.ok_or_else(|| ApiError::bad_request("key is required in every item of state_ops"))?;
         match (self.kind.as_ref().map(|kind| &*kind.0), self.value) {
             (Some("upsert"), Some(value)) => {
                 Ok(StateOp::Put { key, value: Bytes::copy_from_slice(value.0.as_bytes()) })
             }
-            (Some("upsert"), None) => Err(ApiError::bad_request("an upsert needs a value")),
+            (Some("upsert"), None) => Err(ApiError::bad_request("value is required for an upsert")),
             (Some("delete"), _) => Ok(StateOp::Delete { key }),
             _ => Err(ApiError::bad_request(
-                "the type of a state operation is \"upsert\" or \"delete\"",
+                "the type of a state operation must be \"upsert\" or \"delete\"",
             )),
         }
     }
@@ -314,7 +315,7 @@ pub(crate) struct CycleAck<'a> {
 }
 
 impl<'de> Fields<'de> for CycleAck<'de> {
-    const NAME: &'static str = "an acknowledgment of a batch, or null";
+    const NAME: &'static str = "a batch acknowledgment or null";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
@@ -339,8 +340,7 @@ impl CycleAck<'_> {
         }
         // Without it nobody knows how much of the batch is done.
         let count = self.count.and_then(|count| u64::try_from(count.0).ok());
-        let text =
-            "ack.count says how many messages are done: it is needed where release_lease is false";
+        let text = "ack.count is required when release_lease is false: set it to the number of completed messages";
         count.map(BatchStep::Messages).ok_or_else(|| ApiError::bad_request(text))
     }
 }

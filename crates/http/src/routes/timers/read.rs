@@ -81,7 +81,8 @@ pub(crate) fn riders(raw: &RawValue) -> Result<TimerOps, ApiError> {
 fn checked(raw: Ops<'_>, limits: Option<TimerLimits>) -> Result<TimerOps, ApiError> {
     let most = limits.map_or(usize::MAX, |limits| limits.ops_max);
     if raw.is_too_long || raw.items.len() > most {
-        let text = format!("at most {} operations in one call", most.min(OPS_READ_MAX));
+        let text =
+            format!("too many operations: the limit is {} per request", most.min(OPS_READ_MAX));
         return Err(ApiError::bad_timers("timers_too_many_ops", text));
     }
     let (mut read, mut places, mut left) = (TimerOps::default(), BTreeSet::new(), UNPACKED_MAX);
@@ -95,7 +96,7 @@ fn checked(raw: Ops<'_>, limits: Option<TimerLimits>) -> Result<TimerOps, ApiErr
         };
         let (op, sent) = operation(raw, limits, &mut left).map_err(refuse)?;
         if !places.insert((op.queue.clone(), op.key.clone())) {
-            let text = "a timer is named at most once in a call".to_owned();
+            let text = "a timer can appear only once per request".to_owned();
             return Err(refuse(Bad::Request("timers_duplicate_key_in_call", text)));
         }
         read.ops.push(op);
@@ -104,7 +105,7 @@ fn checked(raw: Ops<'_>, limits: Option<TimerLimits>) -> Result<TimerOps, ApiErr
     Ok(read)
 }
 
-/// `op` is `schedule` or `reschedule`, which need `delayMs`, `txn` and a base64 `payload`, or `cancel`.
+/// `op` is `schedule`, `reschedule` or `cancel`. The first two require `delayMs`, `txn` and a base64 `payload`.
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct TimerOperation<'a> {
     #[schema(value_type = String)]
@@ -133,7 +134,7 @@ pub(crate) struct TimerOperation<'a> {
 }
 
 impl<'de> Fields<'de> for TimerOperation<'de> {
-    const NAME: &'static str = "an operation: an object with \"op\"";
+    const NAME: &'static str = "an operation object with \"op\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         if OWNED.contains(&name) || name.starts_with('_') {
@@ -173,23 +174,23 @@ fn operation(
     if let Some(name) = &given.owned {
         let text = match &**name {
             "deliverAt" | "deliver_at" | "delaySeconds" | "delay_seconds" => {
-                format!("{name} is not taken: say delayMs, the milliseconds from now")
+                format!("{name} is not supported: use delayMs, the delay in milliseconds from now")
             }
-            _ => format!("{name} is the broker's to write"),
+            _ => format!("{name} is set by the broker: remove it"),
         };
         return bad("timers_server_owned_field", text);
     }
     let named = text(given.op).unwrap_or_default();
     if !["schedule", "reschedule", "cancel"].contains(&&*named) {
-        let text = format!("{named:?} is no operation; there are schedule, reschedule, cancel");
+        let text = format!("unknown operation {named:?}: use schedule, reschedule or cancel");
         return bad("timers_bad_op", text);
     }
     let is_named = |name: &String| !name.is_empty() && !name.contains('\0');
     let Some(queue) = text(given.queue).filter(is_named) else {
-        return bad("timers_queue_required", "queue must be a text that is not empty");
+        return bad("timers_queue_required", "queue must be a non-empty string");
     };
     let Some(key) = text(given.key).filter(is_named) else {
-        return bad("timers_bad_op", "timerKey must be a text that is not empty");
+        return bad("timers_bad_op", "timerKey must be a non-empty string");
     };
     let txn = text(given.txn);
     if named == "cancel" {
@@ -199,11 +200,11 @@ fn operation(
     let Some(transaction_id) = txn.filter(|txn| !txn.is_empty()) else {
         return bad(
             "timers_bad_op",
-            "txn must be a text that is not empty: the transactionId of the message",
+            "txn must be a non-empty string: it becomes the transactionId of the message",
         );
     };
     if transaction_id.len() > TRANSACTION_ID_BYTES_MAX {
-        let text = format!("txn must have at most {TRANSACTION_ID_BYTES_MAX} bytes");
+        let text = format!("txn must be at most {TRANSACTION_ID_BYTES_MAX} bytes long");
         return bad("timers_bad_op", text);
     }
     for (name, raw) in [("payloadZstd", given.zstd), ("encrypted", given.encrypted)] {
@@ -212,14 +213,15 @@ fn operation(
         }
     }
     if given.encrypted.is_some_and(|raw| raw.get() == "true") {
-        let text = "a payload is encrypted by its queue's option, never by its sender";
+        let text =
+            "a timer cannot be marked as encrypted: set encryptionEnabled on the queue instead";
         return bad("timers_encrypted_conflict", text);
     }
     let (payload, is_raw) = payload(&given, limits, left)?;
     let partition = match given.partition {
         Some(raw) if raw.get() != "null" => {
             let Some(name) = text(Some(raw)).filter(is_named) else {
-                return bad("timers_bad_op", "partition must be a text that is not empty");
+                return bad("timers_bad_op", "partition must be a non-empty string");
             };
             Some(name)
         }
@@ -244,13 +246,13 @@ fn delay(raw: Option<&RawValue>, limits: Option<TimerLimits>) -> Result<i64, Bad
         return bad("timers_delay_required", "delayMs must be a number");
     };
     if micros.abs() > DELAY_US_MAX {
-        return bad("timers_delay_required", "delayMs is no time that will ever be");
+        return bad("timers_delay_required", "delayMs is out of range");
     }
     let micros = micros as i64;
     match limits.map(|limits| limits.horizon_s) {
         Some(horizon) if micros > horizon.saturating_mul(1_000_000) => {
             let text =
-                format!("delayMs reaches further than {horizon} s (QUEEN_TIMERS_MAX_HORIZON_S)");
+                format!("delayMs exceeds the limit of {horizon} s (QUEEN_TIMERS_MAX_HORIZON_S)");
             Err(Bad::TooFar(text))
         }
         _ => Ok(micros),
@@ -264,15 +266,15 @@ fn payload(
     left: &mut u64,
 ) -> Result<(Bytes, bool), Bad> {
     let Some(encoded) = text(given.payload) else {
-        return bad("timers_payload_required", "payload must be a text in base64");
+        return bad("timers_payload_required", "payload must be a base64 string");
     };
     let Ok(mut bytes) = STANDARD.decode(&*encoded) else {
-        return bad("timers_payload_not_base64", "payload is no base64");
+        return bad("timers_payload_not_base64", "payload is not valid base64");
     };
     let most = limits.map_or(usize::MAX, |limits| limits.payload_bytes_max);
     let too_large = |bytes: u64| {
         Err(Bad::TooLarge(format!(
-            "a payload of {bytes} bytes, at most {most} (QUEEN_TIMERS_MAX_PAYLOAD_BYTES)"
+            "payload is {bytes} bytes long: the limit is {most} (QUEEN_TIMERS_MAX_PAYLOAD_BYTES)"
         )))
     };
     if given.zstd.is_some_and(|raw| raw.get() == "true") {
@@ -283,7 +285,7 @@ fn payload(
         }
         let Some(rest) = left.checked_sub(size) else {
             return Err(Bad::TooLarge(format!(
-                "the payloads of one call have more than {UNPACKED_MAX} bytes, unpacked"
+                "the decompressed payloads exceed {UNPACKED_MAX} bytes: split the request"
             )));
         };
         *left = rest;

@@ -74,7 +74,9 @@ impl<'a> Bundle<'a> {
         array::<List<Raw<'_>, 1>>("kv", top.kv)?;
         let kv = top.kv.map_or(Ok(KvOps::default()), |raw| kv::riders(raw, limits))?;
         if positions.is_too_long {
-            return Err(ApiError::bad_request(format!("at most {POSITIONS_MAX} positions")));
+            return Err(ApiError::bad_request(format!(
+                "too many positions: the limit is {POSITIONS_MAX} per transaction"
+            )));
         }
         Ok(Self { operations, required, positions: positions.items, kv, timers })
     }
@@ -118,7 +120,7 @@ impl<'a> Bundle<'a> {
         let positions =
             self.positions.iter().map(SetPosition::set).collect::<Result<Vec<_>, _>>()?;
         if order.is_empty() && positions.is_empty() && !others {
-            return Err("the transaction has no parts".to_owned());
+            return Err("the transaction is empty: add at least one operation".to_owned());
         }
         Ok(Shape { acks, ack_ids, items, positions, order })
     }
@@ -262,7 +264,7 @@ impl<'de> Fields<'de> for Operation<'de> {
                     "push" => Kind::Push,
                     other => {
                         return Err(Error::custom(format_args!(
-                            "an operation is \"ack\" or \"push\", not {other:?}"
+                            "unknown operation type {other:?}: use \"ack\" or \"push\""
                         )));
                     }
                 };
@@ -335,7 +337,7 @@ impl Operation<'_> {
 
     fn ack(&self) -> Result<(&str, TransactionAck), String> {
         let Some(id) = &self.transaction_id else {
-            return Err("an ack has no transactionId".to_owned());
+            return Err("transactionId is required in every ack".to_owned());
         };
         let item = ack::Acknowledgment {
             transaction_id: Some(lent(id)),
@@ -351,7 +353,7 @@ impl Operation<'_> {
     }
 
     fn put_items<'t>(&'t self, to: &mut Vec<PushItem<'t>>) -> Result<(), String> {
-        let missing = || "a push has no queue or no payload".to_owned();
+        let missing = || "queue and payload are required in every push".to_owned();
         if let Some(items) = &self.items {
             for item in &items.items {
                 to.push(item.0.of_transaction().ok_or_else(missing)?);
@@ -412,10 +414,12 @@ impl SetPosition<'_> {
     fn set(&self) -> Result<PositionSet, String> {
         use push::filled;
 
-        let queue = filled(self.queue.as_ref()).ok_or("a position names no queue")?;
-        let raw = self.offset.ok_or("a position has no offset; null forgets the group's place")?;
+        let queue = filled(self.queue.as_ref()).ok_or("queue is required in every position")?;
+        let raw = self.offset.ok_or(
+            "offset is required in every position: use null to clear the group's position",
+        )?;
         let offset: Option<u64> = serde_json::from_str(raw.0)
-            .map_err(|_| format!("offset {} is not a whole number from 0 or null", raw.0))?;
+            .map_err(|_| format!("invalid offset {}: use a non-negative integer or null", raw.0))?;
         let mode = filled(self.mode.as_ref()).map(SubscribeDefault::parse);
         Ok(PositionSet {
             queue: queue.to_owned(),

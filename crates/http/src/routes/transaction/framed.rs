@@ -107,9 +107,9 @@ pub(crate) fn shape<'b>(
     others: bool,
 ) -> Result<Result<Shape<'b>, String>, ApiError> {
     match head.shape(others || !groups.is_empty()) {
-        Ok(Shape { items, .. }) if !items.is_empty() => {
-            Err(ApiError::bad_request("the head of a binary transaction has no pushes"))
-        }
+        Ok(Shape { items, .. }) if !items.is_empty() => Err(ApiError::bad_request(
+            "the JSON header of a binary transaction must not contain pushes: send them as framed groups",
+        )),
         shape => Ok(shape),
     }
 }
