@@ -245,7 +245,7 @@ impl ApiError {
 
     /// 413: a call with more elements than it may have.
     pub(crate) fn too_many(what: &str, max: usize) -> Self {
-        let text = format!("too many {what}: the limit is {max} per request; split the request");
+        let text = format!("the limit is {max} {what} per request: split the request");
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, Shape::Coded("too_large"), text)
     }
 

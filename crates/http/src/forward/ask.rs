@@ -87,7 +87,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_response_may_be_slow_but_not_silent_or_endless() {
         assert_eq!(read(20, 200).await, Ok(20));
-        assert_eq!(read(1, 2000).await.unwrap_err(), "no data for 1.5s");
+        assert_eq!(read(1, 2000).await.unwrap_err(), "no data received for 1.5s");
         assert_eq!(read(1000, 200).await.unwrap_err(), "the transfer did not finish within 30s");
     }
 }

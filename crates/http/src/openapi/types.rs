@@ -105,7 +105,9 @@ impl<'a> Types<'a> {
             if items(&schema["required"]).iter().any(|required| required == name) {
                 format!("{name}: {shown}")
             } else {
-                format!("{name}?: {}", shown.trim_start_matches("null|").trim_end_matches("|null"))
+                let shown = shown.trim_start_matches("null|").trim_start_matches("null\n| ");
+                let shown = shown.trim_end_matches("|null").trim_end_matches("\n| null");
+                format!("{name}?: {shown}")
             }
         });
         let others =

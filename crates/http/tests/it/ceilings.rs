@@ -63,13 +63,13 @@ async fn an_answer_that_would_be_too_large_is_refused_before_anything_is_done() 
     let name = "n".repeat(260);
     let item = format!(r#"{{"queue":"{name}","payload":1}}"#);
     let push = list(r#"{"items":["#, &item, COUNT, "]}");
-    assert_too_large(&node.post("/api/v1/push", &push).await, "nothing was done");
+    assert_too_large(&node.post("/api/v1/push", &push).await, "nothing was changed");
     let ack = format!(r#"{{"transactionId":"{name}"}}"#);
     let acks = list(r#"{"acknowledgments":["#, &ack, COUNT, "]}");
-    assert_too_large(&node.post("/api/v1/ack/batch", &acks).await, "nothing was done");
+    assert_too_large(&node.post("/api/v1/ack/batch", &acks).await, "nothing was changed");
     let ack = format!(r#"{{"type":"ack","transactionId":"{name}"}}"#);
     let transaction = list(r#"{"operations":["#, &ack, COUNT, "]}");
-    assert_too_large(&node.post("/api/v1/transaction", &transaction).await, "nothing was done");
+    assert_too_large(&node.post("/api/v1/transaction", &transaction).await, "nothing was changed");
     assert!(node.fake.pushed.lock().unwrap().is_empty());
     assert!(node.fake.acked.lock().unwrap().is_empty());
     assert!(node.fake.transactions.lock().unwrap().is_empty());
