@@ -195,7 +195,7 @@ impl Node<'_> {
         match self.settings.replicator {
             Replicator::Local => info!(%address, took_ms, "serving"),
             Replicator::Openraft => {
-                info!(%address, took_ms, "node opened: /health reports when it is ready");
+                info!(%address, took_ms, "node opened: /health reports when it is serving");
             }
         }
 

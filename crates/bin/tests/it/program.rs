@@ -6,6 +6,9 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
+/// A test fails instead of hanging when an expected log line does not come.
+const SILENCE_MAX: std::time::Duration = std::time::Duration::from_mins(1);
+
 /// A node over a directory. Killed when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Program {
@@ -40,7 +43,9 @@ impl Program {
         });
         let mut program = Self { child, lines, log: Vec::new(), address: String::new() };
         loop {
-            let Ok(line) = program.lines.recv() else { return Err(program.log.join("\n")) };
+            let Ok(line) = program.lines.recv_timeout(SILENCE_MAX) else {
+                return Err(program.log.join("\n"));
+            };
             if let Some((_, rest)) = line.split_once("serving address=") {
                 program.address.push_str(rest.split(' ').next().unwrap());
             } else if line.starts_with('{') && line.contains("\"serving\"") {
@@ -90,7 +95,7 @@ impl Program {
 
     /// Waits until it logs a line with this text, or ends.
     pub(crate) fn wait_for_line(&mut self, text: &str) {
-        while let Ok(line) = self.lines.recv() {
+        while let Ok(line) = self.lines.recv_timeout(SILENCE_MAX) {
             let is_found = line.contains(text);
             self.log.push(line);
             if is_found {
