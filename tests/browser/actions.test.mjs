@@ -25,9 +25,9 @@ const group = async (name, of) =>
 
 test("a queue is made", async () => {
   await dash.go("queues");
-  await page.getByRole("button", { name: "Make a queue" }).click();
+  await page.getByRole("button", { name: "Create queue" }).click();
   await dialog().getByLabel("Name", { exact: true }).fill("made.here");
-  await dialog().getByRole("button", { name: "Make it" }).click();
+  await dialog().getByRole("button", { name: "Create" }).click();
   await page.getByRole("heading", { name: "made.here", level: 1 }).waitFor();
   assert.equal((await queue("made.here")).name, "made.here");
 });
@@ -37,10 +37,10 @@ test("only changed options are sent, and null for a default", async () => {
   await dash.go("queues");
   await dash.go("queues", "made.here");
   await page.getByText("1 min 17 s").waitFor();
-  await page.getByRole("button", { name: "Change options" }).click();
-  await dialog().getByLabel("Duplicates are known for", { exact: true }).fill("60");
-  await dialog().getByLabel("Remove old messages", { exact: true }).check();
-  await dialog().getByRole("button", { name: "Retries: back to the default" }).click();
+  await page.getByRole("button", { name: "Edit options" }).click();
+  await dialog().getByLabel("Deduplication window", { exact: true }).fill("60");
+  await dialog().getByLabel("Enable retention", { exact: true }).check();
+  await dialog().getByRole("button", { name: "Retry limit: reset to default" }).click();
   const sent = page.waitForRequest((request) => request.url().endsWith("/configure"));
   await dialog().getByRole("button", { name: "Save" }).click();
   const body = (await sent).postDataJSON();
@@ -48,7 +48,7 @@ test("only changed options are sent, and null for a default", async () => {
     queue: "made.here",
     options: { retryLimit: null, dedupWindowSeconds: 60, retentionEnabled: true },
   });
-  await page.getByText("The options of made.here are saved.").waitFor();
+  await page.getByText("Saved the options for made.here.").waitFor();
   const { options } = await queue("made.here");
   assert.deepEqual(
     [options.retryLimit, options.dedupWindowSeconds, options.retentionEnabled, options.leaseTime],
@@ -57,17 +57,17 @@ test("only changed options are sent, and null for a default", async () => {
 });
 
 test("a push shows the broker's verdict", async () => {
-  await page.getByRole("button", { name: "Push a message" }).click();
+  await page.getByRole("button", { name: "Push message" }).click();
   await dialog().getByLabel("Partition", { exact: true }).fill("p");
-  await dialog().getByLabel("transactionId", { exact: true }).fill("by-hand");
+  await dialog().getByLabel("Transaction ID", { exact: true }).fill("by-hand");
   await dialog().getByLabel("Payload", { exact: true }).fill("{ nothing");
   await dialog().getByRole("button", { name: "Push" }).click();
-  await dialog().getByText("The payload is no JSON.").waitFor();
+  await dialog().getByText("The payload is not valid JSON.").waitFor();
   await dialog().getByLabel("Payload", { exact: true }).fill('{"id": 12345678901234567890, "price": 1.50}');
   await dialog().getByRole("button", { name: "Push" }).click();
   await dialog().getByText("Stored in p at offset 0.").waitFor();
   await dialog().getByRole("button", { name: "Push" }).click();
-  await dialog().getByText("A duplicate").waitFor();
+  await dialog().getByText("Duplicate:").waitFor();
   await page.keyboard.press("Escape");
   assert.equal((await messages("made.here")).length, 1);
 });
@@ -93,30 +93,30 @@ test("a group is moved to the end, and back to a time", async () => {
   assert.equal((await group("reader", "moves")).totalLag, 4);
   await dash.go("consumers", "reader");
   const move = () =>
-    page.getByRole("table", { name: "Consumer groups" }).getByRole("button", { name: "Move", exact: true }).click();
+    page.getByRole("table", { name: "Consumer groups" }).getByRole("button", { name: "Seek", exact: true }).click();
   await move();
-  await dialog().getByLabel("Where", { exact: true }).selectOption("end");
-  await dialog().getByRole("button", { name: "Move", exact: true }).click();
-  await page.getByText("reader was moved in 2 partitions of moves.").waitFor();
+  await dialog().getByLabel("Seek to", { exact: true }).selectOption("end");
+  await dialog().getByRole("button", { name: "Seek", exact: true }).click();
+  await page.getByText("Updated the position of reader in 2 partitions of moves.").waitFor();
   assert.equal((await group("reader", "moves")).totalLag, 0);
   await move();
-  await dialog().getByRole("button", { name: "Move", exact: true }).click();
-  await dialog().getByText("Say to which time.").waitFor();
+  await dialog().getByRole("button", { name: "Seek", exact: true }).click();
+  await dialog().getByText("Enter a time.").waitFor();
   await dialog().getByLabel("Time", { exact: true }).fill("2020-01-01T00:00:01");
   await dialog().getByLabel("Partition", { exact: true }).fill("p1");
-  await dialog().getByRole("button", { name: "Move", exact: true }).click();
-  await page.getByText("reader was moved in 1 partition of moves.").waitFor();
+  await dialog().getByRole("button", { name: "Seek", exact: true }).click();
+  await page.getByText("Updated the position of reader in 1 partition of moves.").waitFor();
   assert.equal((await group("reader", "moves")).totalLag, 2);
 });
 
 test("a group is removed after a question", async () => {
-  const remove = page.getByRole("table", { name: "Consumer groups" }).getByRole("button", { name: "Remove" });
+  const remove = page.getByRole("table", { name: "Consumer groups" }).getByRole("button", { name: "Delete" });
   await remove.click();
   await dialog().getByRole("button", { name: "Cancel" }).click();
   assert.ok(await group("reader", "moves"));
   await remove.click();
-  await dialog().getByRole("button", { name: "Remove the group" }).click();
-  await page.getByText("reader is gone from moves.").waitFor();
+  await dialog().getByRole("button", { name: "Delete group" }).click();
+  await page.getByText("Deleted consumer group reader from moves.").waitFor();
   assert.equal(await group("reader", "moves"), undefined);
 });
 
@@ -125,8 +125,8 @@ test("a dead letter is replayed, once", async () => {
   await page.getByRole("table", { name: "Dead letters" }).getByRole("button", { name: "Replay" }).click();
   await dialog().getByLabel("Partition", { exact: true }).fill("second-try");
   await dialog().getByRole("button", { name: "Replay" }).click();
-  await page.getByText("Replayed into shop.orders / second-try, at offset 0.").waitFor();
-  await page.getByText("There is none. That is how it should be.").waitFor();
+  await page.getByText("Replayed to shop.orders / second-try at offset 0.").waitFor();
+  await page.getByText("No dead letters found.").waitFor();
   assert.equal((await letters("shop.orders")).length, 0);
   const copies = (await messages("shop.orders")).filter((message) => message.partition === "second-try");
   assert.deepEqual(
@@ -142,34 +142,34 @@ test("dead letters are removed only of a queue that was chosen", async () => {
     await ack("g", message, "dlq", "broken");
   }
   await dash.go("dead-letters");
-  await page.getByText("To remove all of a queue, choose the queue first.").waitFor();
-  assert.equal(await page.getByRole("button", { name: "Remove all of them" }).count(), 0);
+  await page.getByText("Select a queue to replay or delete in bulk.").waitFor();
+  assert.equal(await page.getByRole("button", { name: "Delete matching" }).count(), 0);
   await page.getByLabel("Queue").fill("first");
-  await page.getByRole("button", { name: "Look" }).click();
-  await page.getByRole("button", { name: "Remove all of them" }).click();
-  await dialog().getByRole("button", { name: "Remove them" }).click();
-  await page.getByText("1 dead letter of first removed.").waitFor();
+  await page.getByRole("button", { name: "Search" }).click();
+  await page.getByRole("button", { name: "Delete matching" }).click();
+  await dialog().getByRole("button", { name: "Delete" }).click();
+  await page.getByText("Deleted 1 dead letter of first.").waitFor();
   assert.deepEqual([(await letters("first")).length, (await letters("second")).length], [0, 1]);
 });
 
 test("a timer is taken back", async () => {
   await timer("late", "soon", "t-1", 1);
   await dash.go("timers", "late");
-  await page.getByRole("button", { name: "Take back" }).click();
-  await dialog().getByRole("button", { name: "Take it back" }).click();
-  await page.getByText("soon was taken back.").waitFor();
+  await page.getByRole("table", { name: "Timers" }).getByRole("button", { name: "Delete" }).click();
+  await dialog().getByRole("button", { name: "Delete timer" }).click();
+  await page.getByText("Deleted timer soon.").waitFor();
   assert.equal((await api("GET", "api/v1/timers/late/soon")).found, false);
 });
 
 test("a queue is deleted only under its name", async () => {
   await dash.go("queues", "second");
-  await page.getByRole("button", { name: "Delete" }).click();
-  await dialog().getByLabel("Type its name to go on", { exact: true }).fill("first");
-  await dialog().getByRole("button", { name: "Delete the queue" }).click();
-  await dialog().getByText("This is another name.").waitFor();
+  await page.locator(".head").getByRole("button", { name: "Delete" }).click();
+  await dialog().getByLabel("Type the queue name to confirm", { exact: true }).fill("first");
+  await dialog().getByRole("button", { name: "Delete queue" }).click();
+  await dialog().getByText("The name does not match.").waitFor();
   assert.equal((await queue("second")).name, "second");
-  await dialog().getByLabel("Type its name to go on", { exact: true }).fill("second");
-  await dialog().getByRole("button", { name: "Delete the queue" }).click();
+  await dialog().getByLabel("Type the queue name to confirm", { exact: true }).fill("second");
+  await dialog().getByRole("button", { name: "Delete queue" }).click();
   await page.getByRole("heading", { name: "Queues", level: 1 }).waitFor();
   assert.equal((await queue("second")).error, "Queue not found");
 });

@@ -18,24 +18,24 @@ before(async () => {
 after(() => dash?.close());
 
 test("it is added", async () => {
-  await page.getByRole("button", { name: "Add a node" }).click();
-  const dialog = page.getByRole("dialog", { name: "Add a node" });
-  await dialog.getByLabel("Number").fill("3");
-  await dialog.getByLabel("Address for the other nodes").fill(third.raft);
-  await dialog.getByLabel("Address for clients").fill(third.http);
-  await dialog.getByRole("button", { name: "Add it" }).click();
-  await page.getByText("Node 3 is added.").waitFor();
+  await page.getByRole("button", { name: "Add node" }).click();
+  const dialog = page.getByRole("dialog", { name: "Add node" });
+  await dialog.getByLabel("Node ID").fill("3");
+  await dialog.getByLabel("Raft address").fill(third.raft);
+  await dialog.getByLabel("HTTP address").fill(third.http);
+  await dialog.getByRole("button", { name: "Add" }).click();
+  await page.getByText("Added node 3 as a learner.").waitFor();
   assert.deepEqual((await membership()).learners, [3]);
 });
 
 test("it votes once it has caught up", async () => {
-  await until(dash, async () => (await page.getByRole("button", { name: "Let it vote" }).count()) > 0, "the learner");
-  await page.getByRole("button", { name: "Let it vote" }).click();
-  const dialog = page.getByRole("dialog", { name: "Let node 3 vote?" });
+  await until(dash, async () => (await page.getByRole("button", { name: "Promote" }).count()) > 0, "the learner");
+  await page.getByRole("button", { name: "Promote" }).click();
+  const dialog = page.getByRole("dialog", { name: "Promote node 3 to voter?" });
   // The notice goes by itself: it is waited for from before the first click on.
-  const told = page.getByText("Node 3 votes, with 1, 2.").waitFor();
+  const told = page.getByText("Promoted node 3. Voters: 1, 2, 3.").waitFor();
   // While an answer is awaited the button is off; on again, the leader has refused.
-  const asks = dialog.locator("button:not([aria-disabled=true])", { hasText: "Let it vote" });
+  const asks = dialog.locator("button:not([aria-disabled=true])", { hasText: "Promote" });
   await until(
     dash,
     async () => {

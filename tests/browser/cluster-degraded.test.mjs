@@ -16,13 +16,13 @@ after(() => dash?.close());
 const shown = (text) => until(dash, async () => (await dash.page.getByText(text).count()) > 0, text);
 
 test("the overview reports the missing node", async () => {
-  await shown("1 node of 3 does not answer");
-  assert.equal(await dash.page.locator("h1").innerText(), "Something is wrong.");
+  await shown("1 of 3 nodes is unreachable");
+  assert.equal(await dash.page.locator("h1").innerText(), "Critical issue detected");
 });
 
 test("the system page warns and marks the node", async () => {
   await dash.go("system");
-  await shown("2 of 3 nodes that vote answer. One more that is lost stops all writes.");
+  await shown("2 of 3 voters reachable. One more failure will stop all writes.");
   await dash.page.getByRole("row", { name: /^3 / }).getByText("unreachable", { exact: true }).waitFor();
   assert.deepEqual(dash.trouble, []);
 });

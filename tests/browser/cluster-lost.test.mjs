@@ -18,7 +18,7 @@ after(() => dash?.close());
 test("the overview says that something is wrong", async () => {
   await until(
     dash,
-    async () => /does not serve|is wrong/.test(await page.locator("h1").innerText()),
+    async () => /Node unavailable|Critical issue/.test(await page.locator("h1").innerText()),
     "that it does not serve",
   );
   await page.screenshot({ path: join(process.env.QUEEN_PICTURES, "lost-light-desktop.png"), fullPage: true });
@@ -33,7 +33,7 @@ test("the system page shows who is away, and no node is removed", async () => {
     "two nodes that do not answer",
   );
   await page.getByRole("row", { name: /^3 / }).getByRole("button", { name: "Remove" }).click();
-  await page.getByRole("dialog").getByRole("button", { name: "Remove the node" }).click();
-  await page.getByText("The cluster does not commit a write").waitFor();
+  await page.getByRole("dialog").getByRole("button", { name: "Remove node" }).click();
+  await page.getByText("The test write failed").waitFor();
   assert.deepEqual(dash.trouble, []);
 });

@@ -27,16 +27,16 @@ test("all three are shown", async () => {
 });
 
 test("all hold the same", async () => {
-  await page.getByRole("button", { name: "Compare what they hold" }).click();
-  await page.getByText("All 3 nodes hold the same after entry").waitFor();
+  await page.getByRole("button", { name: "Check consistency" }).click();
+  await page.getByText("All 3 nodes are consistent at entry").waitFor();
 });
 
 test("the third is removed", async () => {
   await page.getByRole("row", { name: /^3 / }).getByRole("button", { name: "Remove" }).click();
   const dialog = page.getByRole("dialog", { name: "Remove node 3 from the cluster?" });
-  await dialog.getByText("Nodes 1 and 2 will vote; 2 nodes of 2 must run for a write.").waitFor();
-  await dialog.getByRole("button", { name: "Remove the node" }).click();
-  await page.getByText("Node 3 is out. 1, 2 vote.").waitFor();
+  await dialog.getByText("Remaining voters: 1, 2. Writes will require 2 of 2 nodes.").waitFor();
+  await dialog.getByRole("button", { name: "Remove node" }).click();
+  await page.getByText("Removed node 3. Voters: 1, 2.").waitFor();
   assert.deepEqual((await membership()).voters, [1, 2]);
   assert.deepEqual(dash.trouble, []);
 });

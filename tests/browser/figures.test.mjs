@@ -21,19 +21,19 @@ after(() => dash?.close());
 
 test("the overview says what waits and what needs somebody", async () => {
   const waiting = known.waiting + 3 + 3;
-  await until(dash, async () => (await figure(page, "Waiting").innerText()) === number(waiting), "what waits");
-  assert.equal(await figure(page, "In work").innerText(), "2");
+  await until(dash, async () => (await figure(page, "Pending").innerText()) === number(waiting), "what waits");
+  assert.equal(await figure(page, "In flight").innerText(), "2");
   assert.equal(await figure(page, "Dead letters").innerText(), "1");
-  await page.getByRole("link", { name: "Nobody reads audit" }).waitFor();
+  await page.getByRole("link", { name: "audit has no consumer group" }).waitFor();
   await page.getByRole("link", { name: "1 dead letter in shop.orders" }).waitFor();
-  assert.match(await page.locator("h1").innerText(), /2 things need attention/);
+  assert.match(await page.locator("h1").innerText(), /2 issues need attention/);
   const comb = await page.locator("svg.comb").getAttribute("aria-label");
   assert.match(comb, /^610 partitions/);
   assert.equal(await page.locator("svg.comb path").count(), 610);
 });
 
 test("the charts follow what is pushed", async () => {
-  const chart = page.getByRole("img", { name: /^Messages a second/ });
+  const chart = page.getByRole("img", { name: /^Messages per second/ });
   await until(
     dash,
     async () => {
@@ -47,11 +47,11 @@ test("the charts follow what is pushed", async () => {
 test("the list of queues has their counts", async () => {
   await dash.go("queues");
   await page.getByRole("link", { name: "flights" }).waitFor();
-  assert.equal(await cell(page, "Queues", "flights", "Kept"), number(known.messages));
+  assert.equal(await cell(page, "Queues", "flights", "Stored"), number(known.messages));
   assert.equal(await cell(page, "Queues", "flights", "Partitions"), number(known.partitions));
-  assert.equal(await cell(page, "Queues", "flights", "Waiting"), number(known.waiting));
-  assert.equal(await cell(page, "Queues", "shop.orders", "In work"), "2");
-  assert.equal(await cell(page, "Queues", "shop.orders", "Dead"), "1");
+  assert.equal(await cell(page, "Queues", "flights", "Pending"), number(known.waiting));
+  assert.equal(await cell(page, "Queues", "shop.orders", "In flight"), "2");
+  assert.equal(await cell(page, "Queues", "shop.orders", "Dead letters"), "1");
   await page.getByRole("searchbox").fill("ORD");
   await page.getByRole("link", { name: "flights" }).waitFor({ state: "detached" });
   await page.getByRole("link", { name: "shop.orders" }).waitFor();
@@ -59,25 +59,25 @@ test("the list of queues has their counts", async () => {
 
 test("a queue shows its partitions, its groups and its options", async () => {
   await dash.go("queues", "shop.orders");
-  await page.getByRole("table", { name: "Partitions" }).waitFor();
-  assert.equal(await figure(page, "Waiting").innerText(), "3");
-  assert.equal(await cell(page, "Partitions", "customer-1", "Waiting"), "2");
-  assert.equal(await cell(page, "Partitions", "customer-2", "In work"), "2");
-  assert.match(await cell(page, "Consumer groups", "packing", "Partitions"), / of 2$/);
+  await page.getByRole("table", { name: "Partitions", exact: true }).waitFor();
+  assert.equal(await figure(page, "Pending").innerText(), "3");
+  assert.equal(await cell(page, "Partitions", "customer-1", "Pending"), "2");
+  assert.equal(await cell(page, "Partitions", "customer-2", "In flight"), "2");
+  assert.match(await cell(page, "Consumer groups", "packing", "Lagging partitions"), / of 2$/);
   await dash.go("queues", "flights");
-  await page.getByText(`The fullest 25 of ${number(known.partitions)} partitions.`).waitFor();
+  await page.getByText(`Showing the top 25 of ${number(known.partitions)} partitions by backlog.`).waitFor();
 });
 
 test("groups show how far they are behind", async () => {
   await dash.go("consumers");
   await page.getByRole("table", { name: "Consumer groups" }).waitFor();
-  assert.equal(await cell(page, "Consumer groups", "billing", "Left to read"), number(known.waiting));
-  assert.equal(await cell(page, "Consumer groups", "boards", "Left to read"), "0");
+  assert.equal(await cell(page, "Consumer groups", "billing", "Lag"), number(known.waiting));
+  assert.equal(await cell(page, "Consumer groups", "boards", "Lag"), "0");
   await dash.go("consumers", "packing");
-  await page.getByRole("table", { name: "Partitions" }).waitFor();
-  assert.equal(await cell(page, "Partitions", "customer-2", "Now"), "in work");
+  await page.getByRole("table", { name: "Partitions", exact: true }).waitFor();
+  assert.equal(await cell(page, "Partitions", "customer-2", "Lease"), "in flight");
   await dash.go("consumers", "billing");
-  await page.getByText(`It has a place in ${number(known.partitions)} partitions`).waitFor();
+  await page.getByText(`This group reads ${number(known.partitions)} partitions`).waitFor();
 });
 
 test("messages are found by partition and state, and shown whole", async () => {
@@ -86,7 +86,7 @@ test("messages are found by partition and state, and shown whole", async () => {
   await rows.first().waitFor();
   assert.equal(await rows.count(), 6);
   await page.getByLabel("State").selectOption("dead_letter");
-  await page.getByRole("button", { name: "Look" }).click();
+  await page.getByRole("button", { name: "Search" }).click();
   await page.getByRole("button", { name: "order-4" }).waitFor({ state: "detached" });
   await page.getByRole("button", { name: "order-1" }).click();
   const dialog = page.getByRole("dialog", { name: "order-1" });
@@ -94,8 +94,8 @@ test("messages are found by partition and state, and shown whole", async () => {
   await dialog.getByText("card refused: the bank does not answer").waitFor();
   await page.keyboard.press("Escape");
   await dash.go("messages", "flights");
-  await page.getByRole("button", { name: "Further" }).click();
-  await page.getByRole("button", { name: "Back" }).waitFor();
+  await page.getByRole("button", { name: "Next" }).click();
+  await page.getByRole("button", { name: "Previous" }).waitFor();
   assert.equal(await rows.count(), 50);
 });
 
@@ -112,8 +112,8 @@ test("keys show their values and stand in no address", async () => {
   await page.getByRole("table", { name: "Keys" }).waitFor();
   assert.equal(await cell(page, "Namespaces", "stock", "Keys"), "3");
   assert.equal(await cell(page, "Keys", "tea", "Value"), '{"left":12}');
-  await page.getByLabel("Key begins with").fill("honey");
-  await page.getByRole("button", { name: "Look" }).click();
+  await page.getByLabel("Key prefix").fill("honey");
+  await page.getByRole("button", { name: "Search" }).click();
   await page.getByRole("button", { name: "tea" }).waitFor({ state: "detached" });
   await page.getByRole("button", { name: "honey/dark" }).click();
   await page.getByRole("dialog", { name: "honey/dark" }).locator("pre", { hasText: "null" }).waitFor();
@@ -137,13 +137,13 @@ test("traces are found by name and by message", async () => {
   await dash.go("traces");
   await page.getByRole("button", { name: "parcel-6" }).click();
   await page.getByRole("table", { name: "Traces", exact: true }).waitFor();
-  assert.equal(await cell(page, "Traces", "order-6", "Noted"), '{"step":"packed"}');
+  assert.equal(await cell(page, "Traces", "order-6", "Data"), '{"step":"packed"}');
   await dash.go("messages", "shop.orders");
   await page.getByRole("button", { name: "order-6" }).click();
-  await page.getByRole("link", { name: "Its traces" }).click();
-  await page.getByRole("heading", { name: "Traces of order-6" }).waitFor();
+  await page.getByRole("link", { name: "View traces" }).click();
+  await page.getByRole("heading", { name: "Traces for order-6" }).waitFor();
   await page.getByRole("table", { name: "Traces", exact: true }).waitFor();
-  assert.equal(await cell(page, "Traces", "order-6", "Noted"), '{"step":"packed"}');
+  assert.equal(await cell(page, "Traces", "order-6", "Data"), '{"step":"packed"}');
 });
 
 test("what an older node does not have is said", async () => {
@@ -151,26 +151,26 @@ test("what an older node does not have is said", async () => {
   await page.route("**/api/v1/traces/names", (route) => route.fulfill({ status: 404, json: body }));
   await dash.go("system");
   await dash.go("traces");
-  await page.getByText("This node does not have what this page shows").waitFor();
+  await page.getByText("This node's version does not support this feature.").waitFor();
 });
 
 test("the system page knows its node", async () => {
   await dash.go("system");
-  await page.getByText("This node is alone").waitFor();
+  await page.getByText("Single node").waitFor();
   const health = await (await fetch(`${process.env.QUEEN_URL}/health`)).json();
   assert.equal(await figure(page, "Role").innerText(), "leader");
   assert.equal(await figure(page, "Version").innerText(), health.version);
-  await page.getByRole("button", { name: "Does it commit?" }).click();
-  await page.getByText("A write was committed within").waitFor();
+  await page.getByRole("button", { name: "Test write" }).click();
+  await page.getByText("Test write committed in").waitFor();
 });
 
 test("what the node did is remembered", async () => {
   await dash.go("history");
-  const chart = page.getByRole("img", { name: /^Messages a second/ });
+  const chart = page.getByRole("img", { name: /^Messages per second/ });
   const pushed = /pushed: [^,]+ now, [1-9]/;
   await until(dash, async () => pushed.test(await chart.getAttribute("aria-label")), "a rate of pushes");
   await page.getByRole("img", { name: /^Memory\. resident: \d/ }).waitFor();
-  await page.getByRole("link", { name: "week" }).click();
+  await page.getByRole("link", { name: "7 days" }).click();
   await until(dash, async () => pushed.test(await chart.getAttribute("aria-label")), "the same of a week");
 });
 
@@ -183,7 +183,7 @@ test("what went through each queue is remembered", async () => {
   // A queue without one of its own has the first part of its name.
   await page.getByRole("cell", { name: /^shop *1 queue$/ }).waitFor();
   await dash.go("queues", "flights");
-  const chart = page.getByRole("img", { name: /^Messages a second/ });
+  const chart = page.getByRole("img", { name: /^Messages per second/ });
   const flown = /pushed: [^,]+ now, [1-9]/;
   await until(dash, async () => flown.test(await chart.getAttribute("aria-label")), "the pushes of one queue");
 });

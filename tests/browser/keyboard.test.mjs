@@ -42,7 +42,7 @@ test("push", async () => {
   await reach("Messages");
   await press("Enter");
   await page.getByRole("heading", { name: "Messages", level: 1 }).waitFor();
-  await reach("Push a message");
+  await reach("Push message");
   await press("Enter");
   await reach("Queue");
   await type("typed");
@@ -81,26 +81,26 @@ test("replay", async () => {
   await page.getByRole("dialog").waitFor();
   await reach("Replay");
   await press("Enter");
-  await page.getByText("Replayed into shop.orders / customer-1").waitFor();
+  await page.getByText("Replayed to shop.orders / customer-1").waitFor();
   assert.equal((await api("GET", "api/v1/dlq")).total, 0);
 });
 
 test("seek", async () => {
   await dash.go("consumers", "packing");
-  await page.getByRole("table", { name: "Partitions" }).waitFor();
-  await reach("Move");
+  await page.getByRole("table", { name: "Partitions", exact: true }).waitFor();
+  await reach("Seek");
   await press("Enter");
-  await reach("Where");
+  await reach("Seek to");
   await press("ArrowDown");
-  await reach("Move");
+  await reach("Seek");
   await press("Enter");
-  await page.getByText("packing was moved in").waitFor();
+  await page.getByText("Updated the position of packing in").waitFor();
   const [row] = await api("GET", "api/v1/consumer-groups");
   assert.equal(row.totalLag, 0);
 });
 
 test("a page that is news to the eye is news to the ear", async () => {
   await dash.go("keys");
-  assert.equal(await page.evaluate(() => document.activeElement.innerText), "Keys");
+  assert.equal(await page.evaluate(() => document.activeElement.innerText), "Key/value");
   assert.deepEqual(dash.trouble, []);
 });

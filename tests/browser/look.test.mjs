@@ -33,11 +33,11 @@ const PAGES = {
 };
 
 const DIALOGS = {
-  push: [["messages"], "Push a message"],
-  options: [["queues", "shop.orders"], "Change options"],
+  push: [["messages"], "Push message"],
+  options: [["queues", "shop.orders"], "Edit options"],
   message: [["messages", "shop.orders"], "order-2"],
   letter: [["dead-letters"], "order-1"],
-  seek: [["consumers", "packing"], "Move"],
+  seek: [["consumers", "packing"], "Seek"],
   delete: [["queues", "shop.orders"], "Delete"],
 };
 

@@ -28,40 +28,40 @@ after(() => dash?.close());
 async function use(text) {
   await page.getByRole("button", { name: "Token" }).click();
   await page.getByRole("dialog").getByLabel("Token").fill(text);
-  await page.getByRole("dialog").getByRole("button", { name: "Use it" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Save" }).click();
   await page.getByRole("dialog").waitFor({ state: "detached" });
 }
 
 test("without a token the page says so", async () => {
   await dash.go("queues");
-  await page.getByText("The broker asks who you are.").waitFor();
+  await page.getByText("Not authenticated.").waitFor();
   await page.getByText("Authentication required").waitFor();
 });
 
 test("a token that may read shows everything and changes nothing", async () => {
   await use(`Bearer ${token("read-only")}`);
   await page.getByRole("link", { name: "guarded" }).click();
-  await page.getByRole("button", { name: "Push a message" }).click();
+  await page.getByRole("button", { name: "Push message" }).click();
   await page.getByRole("dialog").getByLabel("Payload").fill("2");
   await page.getByRole("dialog").getByRole("button", { name: "Push" }).click();
-  await page.getByRole("dialog").getByText("it needs the role read-write").waitFor();
+  await page.getByRole("dialog").getByText("requires the read-write role").waitFor();
   await page.keyboard.press("Escape");
-  assert.match(await figure(page, "Kept").innerText(), /^1\b/);
+  assert.match(await figure(page, "Stored").innerText(), /^1\b/);
   const { total } = await api("GET", "api/v1/messages?queue=guarded", undefined, { token: token("read-only") });
   assert.equal(total, 1);
 });
 
 test("one that may write does", async () => {
   await use(token("read-write"));
-  await page.getByRole("button", { name: "Push a message" }).click();
+  await page.getByRole("button", { name: "Push message" }).click();
   await page.getByRole("dialog").getByLabel("Payload").fill("2");
   await page.getByRole("dialog").getByRole("button", { name: "Push" }).click();
   await page.getByText("Stored in Default at offset 1.").waitFor();
   await page.keyboard.press("Escape");
   await page.getByRole("button", { name: "Delete" }).click();
-  await page.getByRole("dialog").getByLabel("Type its name to go on").fill("guarded");
-  await page.getByRole("dialog").getByRole("button", { name: "Delete the queue" }).click();
-  await page.getByText("it needs the role admin").waitFor();
+  await page.getByRole("dialog").getByLabel("Type the queue name to confirm").fill("guarded");
+  await page.getByRole("dialog").getByRole("button", { name: "Delete queue" }).click();
+  await page.getByText("requires the admin role").waitFor();
   await page.keyboard.press("Escape");
 });
 

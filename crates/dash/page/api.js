@@ -31,7 +31,7 @@ export async function call(method, path, { body, signal, exact = false, accept =
     text = await answer.text();
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new Failure(0, "The node does not answer.");
+    throw new Failure(0, "The node is not responding.");
   }
   const warning = answer.headers.get("queen-warning");
   if (warning) document.dispatchEvent(new CustomEvent("queen-warning", { detail: { warning, method } }));
@@ -64,7 +64,7 @@ function keepDigits(_, value, context) {
 /** A name as one segment of a path. */
 export function segment(name) {
   // Browsers take these two for steps in the path, whatever their spelling.
-  if (name === "." || name === "..") throw new Failure(0, `A browser cannot ask for something called “${name}”.`);
+  if (name === "." || name === "..") throw new Failure(0, `Browsers cannot use the name “${name}” in a URL. Use the CLI or the API instead.`);
   return encodeURIComponent(name);
 }
 

@@ -72,7 +72,7 @@ function turn() {
   fold(false);
   document.title = page ? `${page.title(names)} · Queen` : "Queen";
   if (page) page.open(main, names, life.signal);
-  else main.append(head("There is no such page"));
+  else main.append(head("Page not found"));
   if (isFirst) return;
   window.scrollTo(0, 0);
   main.querySelector("h1").focus({ preventScroll: true });
@@ -89,17 +89,17 @@ function paint(colours) {
 }
 
 function askToken() {
-  dialog("Token", (close) =>
+  dialog("Access token", (close) =>
     form({
       fields: [
         h(
           "p",
           null,
-          "For a broker with authentication. It is kept by this tab until it is closed, and sent to this node only.",
+          "Required if authentication is enabled. The token is stored until you close this tab, and is sent only to this node.",
         ),
-        field("Token", area("token", token.get(), { rows: "5" }), "Left empty, none is sent."),
+        field("Token", area("token", token.get(), { rows: "5" }), "Leave empty to remove the token."),
       ],
-      action: "Use it",
+      action: "Save",
       cancel: close,
       send: (values) => {
         token.set(values.token.trim().replace(/^Bearer\s+/i, ""));
@@ -114,8 +114,8 @@ function askToken() {
 function state() {
   const { health, failures, series } = node;
   const name = /server="((?:[^"\\]|\\.)*)"/.exec(series?.labels("queen_build_info") ?? "")?.[1];
-  if (!health) return failures.health ? badge("no answer", "bad") : badge("looking");
-  const word = health.status === "healthy" ? health.raft.role : "does not serve";
+  if (!health) return failures.health ? badge("unreachable", "bad") : badge("connecting");
+  const word = health.status === "healthy" ? health.raft.role : "unavailable";
   return [badge(word, health.status === "healthy" ? "good" : "bad"), name && h("span", { class: "name" }, name)];
 }
 

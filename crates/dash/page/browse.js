@@ -6,10 +6,10 @@ import { button, missing } from "./parts.js";
 
 /** How far back to look. */
 export const SINCES = [
-  ["3600", "the last hour"],
-  ["86400", "the last day"],
-  ["604800", "the last week"],
-  ["", "any time"],
+  ["3600", "Last hour"],
+  ["86400", "Last 24 hours"],
+  ["604800", "Last 7 days"],
+  ["", "All time"],
 ];
 
 /** The time that many seconds ago; the beginning of all times for none. */
@@ -34,11 +34,11 @@ export function pages(life, load, draw) {
   const places = [undefined];
   let round = 0;
   let next;
-  const newer = button("Back", () => {
+  const newer = button("Previous", () => {
     places.pop();
     look();
   });
-  const older = button("Further", () => {
+  const older = button("Next", () => {
     places.push(next);
     look();
   });

@@ -79,7 +79,7 @@ export function chart({ title, note, lines, format, unit = "number", minutes = 5
   const said = (samples) => {
     const parts = lines.map(({ key, name }) => {
       const known = samples.map((sample) => sample[key]).filter((value) => value !== null && value !== undefined);
-      return `${name}: ${format(known.at(-1))} now, ${format(known.length > 0 ? Math.max(...known) : null)} at most`;
+      return `${name}: ${format(known.at(-1))} now, ${format(known.length > 0 ? Math.max(...known) : null)} peak`;
     });
     return `${title}. ${parts.join("; ")}.`;
   };

@@ -6,7 +6,7 @@ import { bytes, rate, span } from "./format.js";
 /** What goes through; `more` are the rest of a chart's options. */
 export const flow = (more) =>
   chart({
-    title: "Messages a second",
+    title: "Messages per second",
     format: rate,
     lines: [
       { key: "pushed", name: "pushed" },
@@ -19,12 +19,12 @@ export const flow = (more) =>
 /** How long messages waited until somebody took them. */
 export const delay = (more) =>
   chart({
-    title: "From push to delivery",
+    title: "Delivery latency",
     format: span,
     unit: "seconds",
     lines: [
-      { key: "mean", name: "on average" },
-      { key: "most", name: "the longest" },
+      { key: "mean", name: "average" },
+      { key: "most", name: "maximum" },
     ],
     ...more,
   });
@@ -32,10 +32,10 @@ export const delay = (more) =>
 /** What the logs take. */
 export const disk = (more) =>
   chart({
-    title: "Queue logs on the disk",
+    title: "Queue log size",
     format: bytes,
     unit: "bytes",
-    lines: [{ key: "log", name: "bytes" }],
+    lines: [{ key: "log", name: "on disk" }],
     ...more,
   });
 

@@ -29,15 +29,15 @@ export function comb(open) {
     const full = rows.filter((row) => row.pending > 0);
     drawing.setAttribute(
       "aria-label",
-      `${of(rows.length, "partition")}, messages wait in ${count(full.length)}, ${count(most)} at most in one.`,
+      `${of(rows.length, "partition")}, ${count(full.length)} with pending messages, at most ${count(most)} per partition.`,
     );
     show(
       drawing,
       rows.map((row, at) => cell(row, most, size, [at % columns, Math.floor(at / columns)], open)),
     );
-    const among = truncated ? `the first ${count(walked)}; the others were not examined` : count(walked);
-    const left = walked > rows.length ? `The fullest ${count(rows.length)} of ${among}. ` : "";
-    show(legend, left, "Waiting in a partition: ", h("span", { class: "shades" }, "0 ", scale(), ` ${count(most)}`));
+    const among = truncated ? `the first ${count(walked)} scanned` : count(walked);
+    const left = walked > rows.length ? `Showing the ${count(rows.length)} largest backlogs of ${among}. ` : "";
+    show(legend, left, "Pending per partition: ", h("span", { class: "shades" }, "0 ", scale(), ` ${count(most)}`));
   }
 
   return { element, draw };
@@ -62,8 +62,8 @@ function cell(row, most, size, [column, line], open) {
     [-wide, high / 2],
     [-wide, -high / 2],
   ];
-  const wait = row.lagSeconds ? `, the oldest for ${span(row.lagSeconds)}` : "";
-  const text = `${row.queue} / ${row.partition}: ${count(row.pending)} waiting${wait}`;
+  const wait = row.lagSeconds ? `, oldest ${span(row.lagSeconds)}` : "";
+  const text = `${row.queue} / ${row.partition}: ${count(row.pending)} pending${wait}`;
   const d = `M${points.map(([a, b]) => `${(x + a).toFixed(1)} ${(y + b).toFixed(1)}`).join("L")}Z`;
   return s("path", { class: `shade-${shade(row.pending, most)}`, d, onclick: () => open(row) }, s("title", null, text));
 }

@@ -6,10 +6,10 @@ import { about, count, group as named, of } from "./format.js";
 import { choice, confirm, field, form, open, text } from "./forms.js";
 import { badge, bar, button, link, say, table } from "./parts.js";
 
-const STATES = { Lagging: ["behind", "bad"], Stable: ["reading", "good"], Dead: ["has read nothing", "fair"] };
+const STATES = { Lagging: ["lagging", "bad"], Stable: ["consuming", "good"], Dead: ["nothing consumed", "fair"] };
 
 const state = (row) =>
-  row.totalLag === 0 ? badge("has read all", "good") : badge(...(STATES[row.state] ?? [row.state]));
+  row.totalLag === 0 ? badge("caught up", "good") : badge(...(STATES[row.state] ?? [row.state]));
 
 /** A table of rows of `consumer-groups`; `changed()` is called after an action. */
 export function groups(rows, { empty, changed, withQueue = true }) {
@@ -28,10 +28,10 @@ export function groups(rows, { empty, changed, withQueue = true }) {
         ],
       },
       withQueue && { title: "Queue", more: true, cell: (row) => link(row.queueName, "queues", row.queueName) },
-      { title: "Left to read", number: true, cell: (row) => bar(count(row.totalLag), row.totalLag / most) },
-      { title: "Behind", number: true, cell: (row) => (row.totalLag > 0 ? about(row.maxTimeLag) : "0 s") },
+      { title: "Lag", number: true, cell: (row) => bar(count(row.totalLag), row.totalLag / most) },
+      { title: "Time lag", number: true, cell: (row) => (row.totalLag > 0 ? about(row.maxTimeLag) : "0 s") },
       {
-        title: "Partitions",
+        title: "Lagging partitions",
         number: true,
         more: true,
         cell: (row) => `${count(row.partitionsWithLag)} of ${count(row.partitions)}`,
@@ -43,8 +43,8 @@ export function groups(rows, { empty, changed, withQueue = true }) {
           h(
             "div",
             { class: "row-actions" },
-            button("Move", () => seek(row, changed), "quiet"),
-            button("Remove", () => remove(row, changed), "quiet"),
+            button("Seek", () => seek(row, changed), "quiet"),
+            button("Delete", () => remove(row, changed), "quiet"),
           ),
       },
     ].filter(Boolean),
@@ -57,42 +57,42 @@ export function seek({ name, queueName, totalLag }, changed, partition = "") {
   const to = choice(
     "to",
     [
-      ["time", "to a time"],
-      ["end", "to the end: pass over everything unread"],
+      ["time", "Timestamp"],
+      ["end", "Latest (skip all pending messages)"],
     ],
     "time",
   );
   const timeField = field(
     "Time",
     at,
-    "By your clock. Reading goes on with the first message at or after it, so what was read since comes again.",
+    "Local time. The group resumes at the first message at or after this time, even if it has already consumed it.",
   );
   to.onchange = () => {
     timeField.hidden = to.value === "end";
   };
-  open(`Move ${named(name)} on ${queueName}`, (close) =>
+  open(`Seek ${named(name)} on ${queueName}`, (close) =>
     form({
       fields: [
         h(
           "p",
           null,
-          `${of(totalLag ?? 0, "message")} left to read. Messages that are in work now will be delivered again.`,
+          `Current lag: ${of(totalLag ?? 0, "message")}. A seek cancels active leases, so in-flight messages may be redelivered.`,
         ),
-        field("Where", to),
+        field("Seek to", to),
         timeField,
-        field("Partition", text("partition", partition), "Left empty, all partitions."),
+        field("Partition", text("partition", partition), "Leave empty to seek all partitions."),
       ],
-      action: "Move",
+      action: "Seek",
       cancel: close,
       send: async (values) => {
         const isEnd = values.to === "end";
-        if (!isEnd && !values.at) return h("p", { class: "missing" }, "Say to which time.");
+        if (!isEnd && !values.at) return h("p", { class: "missing" }, "Enter a time.");
         const one = values.partition ? `/partitions/${segment(values.partition)}` : "";
         const path = `api/v1/consumer-groups/${segment(name)}/queues/${segment(queueName)}${one}/seek`;
         const body = isEnd ? { toEnd: true } : { timestamp: new Date(values.at).toISOString() };
         const moved = await call("POST", path, { body });
         close();
-        say(`${named(name)} was moved in ${of(moved.partitionsUpdated, "partition")} of ${queueName}.`);
+        say(`Updated the position of ${named(name)} in ${of(moved.partitionsUpdated, "partition")} of ${queueName}.`);
         changed();
         return undefined;
       },
@@ -102,15 +102,15 @@ export function seek({ name, queueName, totalLag }, changed, partition = "") {
 
 function remove({ name, queueName }, changed) {
   confirm({
-    title: `Remove ${named(name)} from ${queueName}?`,
+    title: `Delete consumer group ${named(name)} from ${queueName}?`,
     about: [
-      "Its place in every partition is forgotten, and what it has in work is given up. Messages stay.",
-      "A consumer that asks again under this name begins as a new group.",
+      "This deletes the group's cursors and cancels its leases. Messages are not deleted.",
+      "A consumer that polls with this name again starts a new group.",
     ],
-    action: "Remove the group",
+    action: "Delete group",
     send: async () => {
       await call("DELETE", `api/v1/consumer-groups/${segment(name)}/queues/${segment(queueName)}`);
-      say(`${named(name)} is gone from ${queueName}.`);
+      say(`Deleted consumer group ${named(name)} from ${queueName}.`);
       changed();
     },
   });

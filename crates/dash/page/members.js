@@ -25,13 +25,13 @@ export const members = ({ members: rows, voters }, changed) =>
     label: "Nodes",
     rows,
     key: (row) => String(row.nodeId),
-    empty: "No member is known.",
+    empty: "No cluster members found.",
     columns: [
       {
         title: "Node",
         cell: (row) => [
           h("b", null, String(row.nodeId)),
-          row.local && " this one",
+          row.local && " (this node)",
           h("small", null, row.httpAddr ?? ""),
         ],
       },
@@ -40,7 +40,7 @@ export const members = ({ members: rows, voters }, changed) =>
         cell: (row) => [badge(row.state, STATES[row.state]), row.error && h("small", null, row.error)],
       },
       {
-        title: "Behind",
+        title: "Replication lag",
         number: true,
         cell: (row) =>
           row.lagEntries === null || row.lagEntries === undefined ? UNKNOWN : of(row.lagEntries, "entry", "entries"),
@@ -54,7 +54,7 @@ export const members = ({ members: rows, voters }, changed) =>
         more: true,
         cell: (row) => (row.host?.disk ? `${row.host.disk.usedPct} %` : UNKNOWN),
       },
-      { title: "Up", more: true, cell: (row) => span(row.uptimeSeconds) },
+      { title: "Uptime", more: true, cell: (row) => span(row.uptimeSeconds) },
       { title: "Version", more: true, cell: (row) => row.version ?? UNKNOWN },
       {
         title: h("span", { class: "unseen" }, "Actions"),
@@ -62,7 +62,7 @@ export const members = ({ members: rows, voters }, changed) =>
           h(
             "div",
             { class: "row-actions" },
-            row.role === "learner" && button("Let it vote", () => promote(row, changed), "quiet"),
+            row.role === "learner" && button("Promote", () => promote(row, changed), "quiet"),
             button("Remove", () => remove(row, voters, changed), "quiet"),
           ),
       },
@@ -78,10 +78,10 @@ async function probe() {
   } catch (error) {
     if (!(error instanceof Failure) && error.name !== "TimeoutError") throw error;
     if ([401, 403].includes(error.status)) throw error;
-    const why = error instanceof Failure ? error.message : `no answer within ${span(PROBE_MS / 1000)}`;
+    const why = error instanceof Failure ? error.message : `no response within ${span(PROBE_MS / 1000)}`;
     throw new Failure(
       0,
-      `The cluster does not commit a write (${why}). Bring back the nodes that are away; change nothing else.`,
+      `The test write failed (${why}). Restore the unreachable nodes before you make any other change.`,
     );
   }
   return (performance.now() - began) / 1000;
@@ -93,33 +93,33 @@ export function probing() {
   const ask = async () => {
     show(verdict, "Writing…");
     try {
-      show(verdict, `A write was committed within ${span(await probe())}.`);
+      show(verdict, `Test write committed in ${span(await probe())}.`);
     } catch (failure) {
       if (!(failure instanceof Failure)) throw failure;
       show(verdict, failure.message);
     }
   };
-  return h("p", { class: "probe" }, button("Does it commit?", ask), " ", verdict);
+  return h("p", { class: "probe" }, button("Test write", ask), " ", verdict);
 }
 
 function remove(row, voters, changed) {
   const left = voters.filter((id) => id !== row.nodeId);
   const votes =
     row.role === "voter"
-      ? `${left.length > 0 ? `Nodes ${left.join(" and ")}` : "Nobody"} will vote; ${of(Math.floor(left.length / 2) + 1, "node")} of ${count(left.length)} must run for a write.`
-      : "It does not vote, so nothing changes for the others.";
+      ? `Remaining voters: ${left.join(", ") || "none"}. Writes will require ${count(Math.floor(left.length / 2) + 1)} of ${of(left.length, "node")}.`
+      : "This node is a learner, so the quorum does not change.";
   confirm({
     title: `Remove node ${row.nodeId} from the cluster?`,
     about: [
       votes,
-      "To replace it: remove it here first. Then stop it, move its directory away, start it empty with QUEEN_RAFT_JOIN=true, and add it again.",
-      "Before anything is changed, a write is tried.",
+      "To replace the node, remove it here first. Then stop it, move its data directory aside, start it with QUEEN_RAFT_JOIN=true, and add it again.",
+      "A test write runs first. If it fails, the node is not removed.",
     ],
-    action: "Remove the node",
+    action: "Remove node",
     send: async () => {
       await probe();
       const { membership } = await call("DELETE", `${MEMBERSHIP}/members/${row.nodeId}`);
-      say(`Node ${row.nodeId} is out. ${membership.voters.join(", ")} vote.`);
+      say(`Removed node ${row.nodeId}. Voters: ${membership.voters.join(", ")}.`);
       changed();
     },
   });
@@ -127,14 +127,14 @@ function remove(row, voters, changed) {
 
 function promote(row, changed) {
   confirm({
-    title: `Let node ${row.nodeId} vote?`,
+    title: `Promote node ${row.nodeId} to voter?`,
     about:
-      "It counts in the majority from then on. The leader refuses while the node is still copying: ask again a few seconds later.",
-    action: "Let it vote",
+      "The node will count towards the quorum. If it is still catching up, the leader rejects the request; retry in a few seconds.",
+    action: "Promote",
     kind: "main",
     send: async () => {
       const { membership } = await call("POST", `${MEMBERSHIP}/promote`, { body: { ids: [row.nodeId] } });
-      say(`Node ${row.nodeId} votes, with ${membership.voters.filter((id) => id !== row.nodeId).join(", ")}.`);
+      say(`Promoted node ${row.nodeId}. Voters: ${membership.voters.join(", ")}.`);
       changed();
     },
   });
@@ -142,24 +142,24 @@ function promote(row, changed) {
 
 /** Opens the form that adds a node. */
 export function add(changed) {
-  open("Add a node", (close) =>
+  open("Add node", (close) =>
     form({
       fields: [
         h(
           "p",
           null,
-          "It gets the log and does not vote yet. Start it on an empty directory with QUEEN_RAFT_JOIN=true.",
+          "The node joins as a learner: it replicates the log but does not vote. Start it with an empty data directory and QUEEN_RAFT_JOIN=true.",
         ),
-        field("Number", text("id", "", { type: "number", min: "1", required: true })),
-        field("Address for the other nodes", text("raft", "", { required: true, placeholder: "10.0.0.13:7400" })),
-        field("Address for clients", text("http", "", { required: true, placeholder: "10.0.0.13:6632" })),
+        field("Node ID", text("id", "", { type: "number", min: "1", required: true })),
+        field("Raft address", text("raft", "", { required: true, placeholder: "10.0.0.13:7400" })),
+        field("HTTP address", text("http", "", { required: true, placeholder: "10.0.0.13:6632" })),
       ],
-      action: "Add it",
+      action: "Add",
       cancel: close,
       send: async ({ id, raft, http }) => {
         await call("POST", `${MEMBERSHIP}/learners`, { body: { id: Number(id), raft, http } });
         close();
-        say(`Node ${id} is added. Let it vote once it is no longer behind.`);
+        say(`Added node ${id} as a learner. Promote it once it has caught up.`);
         changed();
         return undefined;
       },
@@ -171,8 +171,8 @@ export function add(changed) {
 export async function compare() {
   const { ok, index, members: rows } = await call("POST", "api/v1/system/raft/digest");
   const silent = rows.filter((row) => row.digest === null).map((row) => row.nodeId);
-  if (ok) return `All ${count(rows.length)} nodes hold the same after entry ${count(index)}.`;
+  if (ok) return `All ${count(rows.length)} nodes are consistent at entry ${count(index)}.`;
   return silent.length > 0
-    ? `No answer from ${silent.join(", ")}.`
-    : "They differ. The one that is not like the majority stops by itself: replace it.";
+    ? `No response from node ${silent.join(", ")}.`
+    : "The nodes are inconsistent. The node that differs from the majority stops automatically; replace it.";
 }

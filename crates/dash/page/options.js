@@ -13,55 +13,67 @@ const OPTIONS = [
   [
     "Delivery",
     [
-      ["leaseTime", "Lease", SECONDS, 300, "How long a pop holds its messages."],
+      ["leaseTime", "Lease time", SECONDS, 300, "How long a consumer has to ack a message before it is redelivered."],
       [
         "retryLimit",
-        "Retries",
+        "Retry limit",
         NUMBER,
         3,
-        "Failed acknowledgments that bring a message back before the next one gives up on it.",
+        "Retries after failed acks. The next failure dead-letters the message.",
       ],
       ["retryDelay", "Retry delay", NUMBER, null, "Milliseconds before a failed message is redelivered."],
       ["retryBackoff", "Backoff multiplier", FACTOR, 1, "Each retry waits this many times longer: 1 to 100."],
-      ["retryDelayMax", "Longest retry delay", NUMBER, 0, "In milliseconds; 0 means one hour."],
-      ["retryJitter", "Jitter", FACTOR, 0, "Each delay is shortened at random by up to this share: 0 to 1."],
-      ["maxDeliveries", "Delivery limit", NUMBER, 0, "Dead-letters a message after this many deliveries; 0 is off."],
+      ["retryDelayMax", "Maximum retry delay", NUMBER, 0, "In milliseconds; 0 means one hour."],
+      ["retryJitter", "Jitter", FACTOR, 0, "Each delay is shortened at random by up to this fraction: 0 to 1."],
+      ["maxDeliveries", "Delivery limit", NUMBER, 0, "Dead-letters a message after this many deliveries; 0 disables."],
       [
         "deadLetterQueue",
-        "Keep dead letters",
+        "Dead-letter queue",
         SWITCH,
         true,
-        "What is given up on is kept when this or the next is on, else it is dropped.",
+        "Failed messages are dropped if both this option and the next are off.",
       ],
-      ["dlqAfterMaxRetries", "Keep dead letters after the last retry", SWITCH, true, ""],
+      ["dlqAfterMaxRetries", "Dead-letter after the last retry", SWITCH, true, ""],
       [
         "dedupWindowSeconds",
-        "Duplicates are known for",
+        "Deduplication window",
         SECONDS,
         3600,
-        "How long a transactionId is remembered; 0 is off.",
+        "How long a partition rejects a repeated transaction ID; 0 disables.",
       ],
-      ["delayedProcessing", "Delay", SECONDS, 0, "A message is delivered this long after its push."],
-      ["windowBuffer", "Batching window", SECONDS, 0, "Messages accumulate this long after the oldest one."],
+      ["delayedProcessing", "Delivery delay", SECONDS, 0, "Minimum time between push and delivery."],
+      ["windowBuffer", "Batching window", SECONDS, 0, "Delivery waits until the oldest pending message is this old."],
     ],
   ],
   [
     "Retention",
     [
-      ["retentionEnabled", "Remove old messages", SWITCH, false, "The switch for the next two."],
-      ["retentionSeconds", "Any, after", SECONDS, 0, "Removed whether they were read or not; 0 is never."],
-      ["completedRetentionSeconds", "Those that all groups have read, after", SECONDS, 0, "0 is never."],
-      ["maxWaitTimeSeconds", "Whatever the switch says, after", SECONDS, 0, "0 is never."],
-      ["retentionSinkHold", "Held for", TEXT, "", "With a name here nothing younger than the next value is removed."],
-      ["retentionSinkHoldMaxSeconds", "Held for at most", SECONDS, 604800, ""],
+      ["retentionEnabled", "Enable retention", SWITCH, false, "Required for the next two options."],
+      ["retentionSeconds", "Delete all messages after", SECONDS, 0, "Includes unconsumed messages; 0 disables."],
+      [
+        "completedRetentionSeconds",
+        "Delete completed messages after",
+        SECONDS,
+        0,
+        "Age at which messages that every group has consumed are deleted; 0 disables.",
+      ],
+      [
+        "maxWaitTimeSeconds",
+        "Maximum message age",
+        SECONDS,
+        0,
+        "Deletes older messages, consumed or not, even if retention is disabled; 0 disables.",
+      ],
+      ["retentionSinkHold", "Retention hold", TEXT, "", "Set a sink name to keep messages for the hold period."],
+      ["retentionSinkHoldMaxSeconds", "Retention hold period", SECONDS, 604800, "Does not override the maximum age."],
     ],
   ],
   [
     "Labels and storage",
     [
-      ["namespace", "Namespace", TEXT, null, "Consumers may ask for all queues of a namespace or task."],
+      ["namespace", "Namespace", TEXT, null, "Consumers can pop from all queues in a namespace or task."],
       ["task", "Task", TEXT, null, ""],
-      ["encryptionEnabled", "Encrypt payloads on the disk", SWITCH, false, "Needs a node that has a key."],
+      ["encryptionEnabled", "Encrypt payloads at rest", SWITCH, false, "Requires an encryption key on the node."],
     ],
   ],
 ];
@@ -89,7 +101,7 @@ export function edit(queue, current, changed) {
     );
   const draw = () => {
     const changes = wanted();
-    show(preview, Object.keys(changes).length > 0 ? `Will send ${JSON.stringify(changes)}` : "Nothing is changed yet.");
+    show(preview, Object.keys(changes).length > 0 ? `Changes: ${JSON.stringify(changes)}` : "No changes.");
   };
   for (const each of controls) each.onchange = draw;
   const groups = OPTIONS.map(([title, options]) =>
@@ -102,7 +114,7 @@ export function edit(queue, current, changed) {
   );
   draw();
   open(
-    `Options of ${queue}`,
+    `Options for ${queue}`,
     (close) =>
       form({
         fields: groups,
@@ -112,10 +124,10 @@ export function edit(queue, current, changed) {
         send: async () => {
           const options = wanted();
           if (Object.keys(options).length === 0)
-            return h("p", { class: "fair" }, "Nothing was changed, nothing was sent.");
+            return h("p", { class: "fair" }, "There are no changes to save.");
           await call("POST", "api/v1/configure", { body: { queue, options } });
           close();
-          say(`The options of ${queue} are saved.`);
+          say(`Saved the options for ${queue}.`);
           changed();
           return undefined;
         },
@@ -141,7 +153,7 @@ function control([name, label, kind, usual, hint], current) {
     own.onchange();
   };
   const reset = button(
-    "Default",
+    "Reset",
     () => {
       isReset = true;
       if (kind === SWITCH) input.checked = usual;
@@ -150,7 +162,7 @@ function control([name, label, kind, usual, hint], current) {
     },
     "quiet",
   );
-  reset.setAttribute("aria-label", `${label}: back to the default`);
+  reset.setAttribute("aria-label", `${label}: reset to default`);
   own.wanted = () => {
     if (isReset) return null;
     const value = { [SWITCH]: () => input.checked, [TEXT]: () => input.value }[kind]?.() ?? Number(input.value);

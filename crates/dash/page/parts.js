@@ -69,17 +69,17 @@ export function table({ label, columns, rows, key, empty }) {
 }
 
 const ROLES = {
-  401: "The broker asks who you are. Enter a token with “Token”, below the pages.",
-  403: (failure) => `Your token does not reach this: it needs the role ${failure.level}.`,
+  401: "Not authenticated. Select “Token” in the menu and enter an access token.",
+  403: (failure) => `Permission denied: this requires the ${failure.level} role.`,
 };
 
 /** Why there is nothing to see, in words that say what is missing. */
 export function missing(failure) {
   const known = ROLES[failure.status];
   const text = typeof known === "function" ? known(failure) : known;
-  if (text) return h("p", { class: "missing" }, text, h("small", null, `The node says: ${failure.message}`));
+  if (text) return h("p", { class: "missing" }, text, h("small", null, `Server response: ${failure.message}`));
   if (failure.code === "no_such_route") {
-    return h("p", { class: "missing" }, "This node does not have what this page shows: its version has no such route.");
+    return h("p", { class: "missing" }, "This node's version does not support this feature.");
   }
   return h("p", { class: "missing" }, failure.message);
 }

@@ -8,30 +8,30 @@ import { area, field, form, open, text } from "./forms.js";
 /** Opens the form; `given` fills it, `pushed()` is called after each message that was stored. */
 export function push(given = {}, pushed = () => {}) {
   const { queue = "", partition = "", payload = "{\n  \n}" } = given;
-  open(given.payload === undefined ? "Push a message" : "Push a copy", (close) =>
+  open(given.payload === undefined ? "Push message" : "Push a copy", (close) =>
     form({
       fields: [
         field("Queue", text("queue", queue, { required: true })),
         field(
           "Partition",
           text("partition", partition, { placeholder: "Default" }),
-          "Messages of one partition are delivered in order. The first push makes it.",
+          "Messages in a partition are delivered in order. The first push creates the partition.",
         ),
         field(
-          "transactionId",
+          "Transaction ID",
           text("transactionId"),
-          "What names this message: the same one again is not stored twice. Left empty, the broker makes one.",
+          "Used for deduplication. Leave empty to generate one.",
         ),
         field(
           "Payload",
           area("payload", payload, { required: true }),
-          "Any JSON value; it is stored as it stands here.",
+          "Any JSON value. It is stored exactly as entered.",
         ),
       ],
       action: "Push",
       cancel: close,
       send: async (values) => {
-        if (read(values.payload) === undefined) return h("p", { class: "missing" }, "The payload is no JSON.");
+        if (read(values.payload) === undefined) return h("p", { class: "missing" }, "The payload is not valid JSON.");
         const item = { queue: values.queue };
         if (values.partition) item.partition = values.partition;
         if (values.transactionId) item.transactionId = values.transactionId;
@@ -46,7 +46,7 @@ export function push(given = {}, pushed = () => {}) {
 }
 
 function said(answer, partition) {
-  const id = h("small", null, `transactionId ${answer.transaction_id}`);
+  const id = h("small", null, `Transaction ID: ${answer.transaction_id}`);
   switch (answer.status) {
     case "queued":
       return h("p", { class: "good" }, `Stored in ${partition} at offset ${count(answer.offset)}.`, id);
@@ -54,10 +54,10 @@ function said(answer, partition) {
       return h(
         "p",
         { class: "fair" },
-        `A duplicate: this transactionId is in ${partition} already, at offset ${count(answer.offset)}. Nothing was stored.`,
+        `Duplicate: this transaction ID already exists in ${partition} at offset ${count(answer.offset)}. The message was not stored.`,
         id,
       );
     default:
-      return h("p", { class: "missing" }, answer.error ?? "Refused.", h("small", null, answer.code ?? ""));
+      return h("p", { class: "missing" }, answer.error ?? "The push was rejected.", h("small", null, answer.code ?? ""));
   }
 }

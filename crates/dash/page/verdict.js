@@ -25,15 +25,15 @@ export function findings({ health, series, queues = [], groups, members, stuck }
 function ofNode(health, series) {
   const found = [];
   const add = (weight, text, about) => found.push({ weight, text, about, page: to("system") });
-  if (health?.raft?.apply?.failure) add(990, "An entry cannot be applied", health.raft.apply.failure.error);
+  if (health?.raft?.apply?.failure) add(990, "A log entry cannot be applied", health.raft.apply.failure.error);
   if (series?.("queen_raft_storage_full") === 1)
     add(
       980,
-      "The disk is too full for new messages",
-      "Pops and acks still work. Grow the disk, or let retention remove more.",
+      "Disk full: pushes are rejected",
+      "Pops and acks still work. Add disk space or shorten retention.",
     );
   const damaged = series?.("queen_raft_checksum_failures_total");
-  if (damaged > 0) add(970, "Damaged bytes were read", `${of(damaged, "time")}: a disk is failing.`);
+  if (damaged > 0) add(970, "Data corruption detected", `${of(damaged, "checksum failure")}. Check the disk.`);
   return found;
 }
 
@@ -57,18 +57,18 @@ function ofCluster(members) {
       {
         weight: 995,
         text: "The cluster has no leader",
-        about: "Nothing is written until a majority of the nodes runs. Bring back those that are away.",
+        about: "Writes are unavailable until a majority of the nodes is running. Restore the unreachable nodes.",
         page,
       },
     ];
   }
   if (state.live === null || state.live === state.voters) return [];
-  const away = of(state.voters - state.live, "node");
-  const about = state.live <= state.needed ? "One more that is lost stops all writes." : "The others go on without it.";
+  const away = count(state.voters - state.live);
+  const about = state.live <= state.needed ? "One more failure will stop all writes." : "The cluster still has a quorum.";
   return [
     {
       weight: WRONG,
-      text: `${away} of ${state.voters} ${state.voters - state.live === 1 ? "does" : "do"} not answer`,
+      text: `${away} of ${state.voters} nodes ${state.voters - state.live === 1 ? "is" : "are"} unreachable`,
       about,
       page,
     },
@@ -96,7 +96,7 @@ const ofGroups = (groups) =>
     .map((row) => ({
       weight: 500 + Math.log1p(row.maxTimeLag),
       text: `${group(row.name)} is ${span(row.maxTimeLag)} behind on ${row.queueName}`,
-      about: `${of(row.totalLag, "message")} in ${of(row.partitionsWithLag, "partition")} left to read.`,
+      about: `Lag: ${of(row.totalLag, "message")} in ${of(row.partitionsWithLag, "partition")}.`,
       page: to("consumers", row.name),
     }));
 
@@ -107,8 +107,8 @@ function ofQueues(queues, groups) {
     .filter((row) => row.messages.pending > 0 && read?.has(row.name) === false)
     .map((row) => ({
       weight: 300 + Math.log1p(row.messages.pending),
-      text: `Nobody reads ${row.name}`,
-      about: `${of(row.messages.pending, "message")} ${row.messages.pending === 1 ? "waits" : "wait"}, and no group has begun.`,
+      text: `${row.name} has no consumer group`,
+      about: `${of(row.messages.pending, "message")} pending.`,
       page: to("queues", row.name),
     }));
   const dead = queues
@@ -116,7 +116,7 @@ function ofQueues(queues, groups) {
     .map((row) => ({
       weight: 400 + Math.log1p(row.messages.deadLetter),
       text: `${of(row.messages.deadLetter, "dead letter")} in ${row.name}`,
-      about: "Their consumers gave up on them. Look at the errors, then replay or remove them.",
+      about: "Review the errors, then replay or delete the messages.",
       page: to("dead-letters", row.name),
     }));
   return [...unread, ...dead];
@@ -125,20 +125,20 @@ function ofQueues(queues, groups) {
 /** One sentence for all of it, and one that gives the reasons. `isKnown` says whether all was asked that `found` is made of. */
 export function verdict({ health, overview, failures, found, isKnown }) {
   if (!health && failures.health)
-    return ["This node does not answer.", "It may be starting, or gone. This page goes on asking."];
-  if (health && health.status !== "healthy") return ["This node does not serve.", health.reason ?? ""];
+    return ["Node unreachable", "The node may be starting or stopped. Retrying automatically."];
+  if (health && health.status !== "healthy") return ["Node unavailable", health.reason ?? ""];
   const held = overview
-    ? `${of(overview.partitions, "partition")} in ${of(overview.queues, "queue")}; ${wait(overview)}.`
-    : failures.overview && `What it holds cannot be shown: ${failures.overview.message}`;
-  if (found[0]?.weight >= WRONG) return ["Something is wrong.", held];
-  if (!health || !isKnown || !held) return ["Looking…", ""];
-  if (!overview) return ["This node serves.", held];
+    ? `${of(overview.partitions, "partition")} in ${of(overview.queues, "queue")}. ${wait(overview)}.`
+    : failures.overview && `Cannot load queue statistics: ${failures.overview.message}`;
+  if (found[0]?.weight >= WRONG) return ["Critical issue detected", held];
+  if (!health || !isKnown || !held) return ["Loading…", ""];
+  if (!overview) return ["Node available", held];
   if (found.length > 0)
-    return [`${count(found.length)} ${found.length === 1 ? "thing needs" : "things need"} attention.`, held];
-  return [overview.messages.pending > 0 ? "Work is getting done." : "All is quiet.", held];
+    return [`${count(found.length)} ${found.length === 1 ? "issue needs" : "issues need"} attention`, held];
+  return ["No issues detected", held];
 }
 
 const wait = ({ messages, lag }) =>
   messages.pending === 0
-    ? "nothing waits"
-    : `${of(messages.pending, "message")} ${messages.pending === 1 ? "waits" : "wait"}, the oldest for ${span(lag.time.max)}`;
+    ? "No pending messages"
+    : `${of(messages.pending, "message")} pending, the oldest for ${span(lag.time.max)}`;

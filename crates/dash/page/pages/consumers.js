@@ -19,14 +19,14 @@ function all(root, life) {
   let last = {};
   const filter = h("input", {
     type: "search",
-    placeholder: "Find a group or queue",
-    "aria-label": "Find a group or queue",
+    placeholder: "Filter by group or queue",
+    "aria-label": "Filter by group or queue",
     spellcheck: "false",
     oninput: () => draw(),
   });
   const list = h("div");
   root.append(
-    head("Consumers", "Consumer groups on each of their queues."),
+    head("Consumers", "Lag and activity of each consumer group, by queue."),
     h("div", { class: "filters" }, filter),
     list,
   );
@@ -36,10 +36,10 @@ function all(root, life) {
       const found = rows.filter((row) => `${named(row.name)}\n${row.queueName}`.toLowerCase().includes(wanted));
       return [
         groups(found.slice(0, ROWS_MAX), {
-          empty: rows.length === 0 ? "Nobody has read anything yet." : "Nothing has such a name.",
+          empty: rows.length === 0 ? "No consumer groups yet." : "No consumer groups match the filter.",
           changed: look,
         }),
-        found.length > ROWS_MAX && h("p", { class: "note" }, `The first ${count(ROWS_MAX)} of ${count(found.length)}.`),
+        found.length > ROWS_MAX && h("p", { class: "note" }, `Showing the first ${count(ROWS_MAX)} of ${count(found.length)}.`),
       ];
     });
   const look = watch(
@@ -56,9 +56,9 @@ function one(root, group, life) {
   const summary = h("div");
   const places = h("div");
   root.append(
-    head(named(group), link("All groups", "consumers")),
-    section("Its queues", summary),
-    section("Its partitions", places),
+    head(named(group), link("All consumer groups", "consumers")),
+    section("Queues", summary),
+    section("Partitions", places),
   );
   const load = async (signal) => {
     const rows = (await get("api/v1/consumer-groups", { signal })).filter((row) => row.name === group);
@@ -71,7 +71,7 @@ function one(root, group, life) {
     };
   };
   const look = watch(life, load, (state) => {
-    part(summary, state, ({ rows }) => groups(rows, { empty: "This group has no place in any queue.", changed: look }));
+    part(summary, state, ({ rows }) => groups(rows, { empty: "Consumer group not found.", changed: look }));
     part(places, { data: state.failure ? undefined : state.data }, (data) => cursors(data, group, look));
   });
 }
@@ -82,7 +82,7 @@ function cursors({ rows, cursors, detail }, group, changed) {
     return h(
       "p",
       { class: "empty" },
-      `It has a place in ${of(cursors, "partition")}: too many to list. Its queues above say how far it is.`,
+      `This group reads ${of(cursors, "partition")}, too many to list. See the totals for each queue above.`,
     );
   const all = Object.entries(detail).flatMap(([queue, { partitions }]) =>
     partitions.map((place) => ({ queue, ...place })),
@@ -94,14 +94,14 @@ function cursors({ rows, cursors, detail }, group, changed) {
       label: "Partitions",
       rows: all.slice(0, ROWS_MAX),
       key: (place) => JSON.stringify([place.queue, place.partition]),
-      empty: "None.",
+      empty: "No partitions.",
       columns: [
         { title: "Partition", cell: (place) => link(place.partition, "messages", place.queue, place.partition) },
         { title: "Queue", more: true, cell: (place) => link(place.queue, "queues", place.queue) },
-        { title: "Left to read", number: true, cell: (place) => bar(count(place.offsetLag), place.offsetLag / most) },
-        { title: "Behind", number: true, cell: (place) => span(place.timeLagSeconds) },
-        { title: "Read", number: true, more: true, cell: (place) => count(place.totalConsumed) },
-        { title: "Now", more: true, cell: (place) => (place.leaseActive ? badge("in work", "good") : "") },
+        { title: "Lag", number: true, cell: (place) => bar(count(place.offsetLag), place.offsetLag / most) },
+        { title: "Time lag", number: true, cell: (place) => span(place.timeLagSeconds) },
+        { title: "Consumed", number: true, more: true, cell: (place) => count(place.totalConsumed) },
+        { title: "Lease", more: true, cell: (place) => (place.leaseActive ? badge("in flight", "good") : "") },
         {
           title: h("span", { class: "unseen" }, "Actions"),
           cell: (place) =>
@@ -109,7 +109,7 @@ function cursors({ rows, cursors, detail }, group, changed) {
               "div",
               { class: "row-actions" },
               button(
-                "Move",
+                "Seek",
                 () =>
                   seek({ name: group, queueName: place.queue, totalLag: place.offsetLag }, changed, place.partition),
                 "quiet",
@@ -119,7 +119,7 @@ function cursors({ rows, cursors, detail }, group, changed) {
       ],
     }),
     all.length > ROWS_MAX &&
-      h("p", { class: "note" }, `The ${count(ROWS_MAX)} that are furthest behind, of ${count(all.length)}.`),
+      h("p", { class: "note" }, `Showing the top ${count(ROWS_MAX)} of ${count(all.length)} partitions by lag.`),
   ];
 }
 

@@ -15,16 +15,16 @@ const share = (value) => (value === null || value === undefined ? "–" : `${Mat
 
 export function open(root, [chosen = "hour"], life) {
   const [, minutes] = TIMES[chosen] ?? TIMES.hour;
-  const work = flow({ note: "through all nodes", minutes });
+  const work = flow({ note: "all nodes", minutes });
   const waits = delay({ minutes });
   const trouble = h("div");
   const nodes = h("div");
   root.append(
-    head("History", "What the nodes remember, a row a minute. One that was away remembers nothing of that time."),
+    head("History", "Metrics that each node records every minute. Gaps show when a node was down."),
     h(
       "p",
       { class: "actions" },
-      "Of the last",
+      "Time range:",
       Object.entries(TIMES).map(([name, [text]]) =>
         h("a", { href: to("history", name), "aria-current": name === chosen ? "true" : null }, text),
       ),
@@ -68,7 +68,7 @@ export function open(root, [chosen = "hour"], life) {
 /** What one node used. */
 function charts(minutes) {
   const all = [
-    chart({ title: "Processor", format: share, minutes, lines: [{ key: "cpu", name: "of one core" }] }),
+    chart({ title: "CPU", format: share, minutes, lines: [{ key: "cpu", name: "usage (100 % = one core)" }] }),
     chart({
       title: "Memory",
       format: bytes,

@@ -8,20 +8,20 @@ import { known, label, open as dialog, text } from "../forms.js";
 import { bar, facts, head, moment, part, section, table, when } from "../parts.js";
 import { watch } from "../watch.js";
 
-export const title = () => "Keys";
+export const title = () => "Key/value";
 
 const LIMIT = 100;
 
 export function open(root, _, life) {
   const spaces = h("div");
   const namespace = known("namespace", "", { required: true });
-  const prefix = text("prefix", "", { placeholder: "any" });
+  const prefix = text("prefix", "", { placeholder: "All keys" });
   const filters = h(
     "form",
     { class: "filters" },
     label("Namespace", namespace.input, namespace.list),
-    label("Key begins with", prefix),
-    h("button", { class: "main" }, "Look"),
+    label("Key prefix", prefix),
+    h("button", { class: "main" }, "Search"),
   );
   const load = async (after, signal) => {
     const body = { namespace: namespace.input.value, prefix: prefix.value, after, limit: LIMIT, includeExpired: true };
@@ -40,7 +40,7 @@ export function open(root, _, life) {
     choose();
   };
   root.append(
-    head("Keys", "What consumers and transactions keep beside their messages. Only to look at."),
+    head("Key/value", "A read-only view of the key/value store."),
     section("Namespaces", spaces),
     keysPart,
   );
@@ -66,7 +66,7 @@ function spacesOf(rows, pick) {
     label: "Namespaces",
     rows,
     key: (row) => row.namespace,
-    empty: "There is no key yet.",
+    empty: "No keys yet.",
     columns: [
       {
         title: "Namespace",
@@ -83,15 +83,15 @@ const keys = (rows, namespace) =>
     label: "Keys",
     rows,
     key: (row) => row.key,
-    empty: "No key is like this.",
+    empty: "No keys found.",
     columns: [
       {
         title: "Key",
         cell: (row) => h("button", { type: "button", class: "link", onclick: () => inspect(row, namespace) }, row.key),
       },
       { title: "Value", cell: (row) => h("code", { class: "glimpse" }, JSON.stringify(row.value).slice(0, 200)) },
-      { title: "Changed", more: true, cell: (row) => when(row.updatedAt) },
-      { title: "Ends", more: true, cell: (row) => (row.expiresAt ? when(row.expiresAt) : "never") },
+      { title: "Updated", more: true, cell: (row) => when(row.updatedAt) },
+      { title: "Expires", more: true, cell: (row) => (row.expiresAt ? when(row.expiresAt) : "never") },
     ],
   });
 
@@ -106,8 +106,8 @@ function inspect(row, namespace) {
         ["Namespace", namespace],
         ["Size", bytes(new TextEncoder().encode(JSON.stringify(row.value)).length)],
         ["Version", String(row.version)],
-        ["Changed", moment(row.updatedAt)],
-        ["Ends", row.expiresAt ? moment(row.expiresAt) : "never"],
+        ["Updated", moment(row.updatedAt)],
+        ["Expires", row.expiresAt ? moment(row.expiresAt) : "never"],
       ]),
     ],
     { side: true },

@@ -12,13 +12,13 @@ export const title = () => "Dead letters";
 const LIMIT = 50;
 
 export function open(root, [queue = ""], life) {
-  const queues = known("queue", queue, { placeholder: "any queue" });
+  const queues = known("queue", queue, { placeholder: "All queues" });
   const filters = h(
     "form",
     { class: "filters" },
     label("Queue", queues.input, queues.list),
-    label("Group", text("consumerGroup", "", { placeholder: "any" })),
-    h("button", { class: "main" }, "Look"),
+    label("Consumer group", text("consumerGroup", "", { placeholder: "All groups" })),
+    h("button", { class: "main" }, "Search"),
   );
   const purge = h("div", { class: "purge" });
   const reasons = h("div");
@@ -45,7 +45,7 @@ export function open(root, [queue = ""], life) {
     list.again();
   };
   root.append(
-    head("Dead letters", "Messages that their consumers gave up on, the latest first."),
+    head("Dead letters", "Messages that consumers failed to process, newest first."),
     filters,
     purge,
     reasons,
@@ -58,13 +58,16 @@ export function open(root, [queue = ""], life) {
 /** Errors that differ in numbers and ids only, counted together. */
 const signatures = ({ signatures: found, sample }) =>
   table({
-    label: "Why",
+    label: "Top errors",
     rows: found,
     key: (row) => row.text,
-    empty: "No reason is known.",
+    empty: "No errors recorded.",
     columns: [
-      { title: `Why, of the latest ${of(sample, "letter")}`, cell: (row) => h("span", { class: "brief" }, row.text) },
-      { title: "Letters", number: true, cell: (row) => bar(count(row.n), row.n / sample) },
+      {
+        title: `Top errors (last ${count(sample)} in this queue)`,
+        cell: (row) => h("span", { class: "brief" }, row.text),
+      },
+      { title: "Count", number: true, cell: (row) => bar(count(row.n), row.n / sample) },
     ],
   });
 
@@ -73,15 +76,15 @@ const letters = (rows, changed) =>
     label: "Dead letters",
     rows,
     key: (row) => row.id,
-    empty: "There is none. That is how it should be.",
+    empty: "No dead letters found.",
     columns: [
-      { title: "Given up", cell: (row) => when(row.failedAt) },
+      { title: "Failed", cell: (row) => when(row.failedAt) },
       {
-        title: "Message",
+        title: "Transaction ID",
         cell: (row) =>
           h("button", { type: "button", class: "link", onclick: () => inspect(row, changed) }, row.transactionId),
       },
-      { title: "Error", cell: (row) => h("span", { class: "brief" }, row.errorMessage || "no reason given") },
+      { title: "Error", cell: (row) => h("span", { class: "brief" }, row.errorMessage || "No error message") },
       { title: "Queue / partition", more: true, cell: (row) => `${row.queue} / ${row.partition}` },
       { title: "Group", more: true, cell: (row) => named(row.consumerGroup) },
       {
@@ -113,18 +116,18 @@ function inspect(row, changed) {
         ),
       ),
       h("h3", null, "Error"),
-      h("pre", { tabindex: "0" }, row.errorMessage || "no reason given"),
+      h("pre", { tabindex: "0" }, row.errorMessage || "No error message"),
       h("h3", null, "Payload"),
       h("pre", { tabindex: "0" }, pretty(row.payload)),
       facts([
         ["Queue", row.queue],
         ["Partition", row.partition],
         ["Offset", String(row.offset)],
-        ["Group", named(row.consumerGroup)],
+        ["Consumer group", named(row.consumerGroup)],
         ["Retries", count(row.retryCount)],
-        ["Given up", moment(row.failedAt)],
-        ["Pushed", moment(row.createdAt)],
-        ["Dead letter", row.id],
+        ["Failed at", moment(row.failedAt)],
+        ["Pushed at", moment(row.createdAt)],
+        ["Dead letter ID", row.id],
       ]),
     ],
     { side: true },
@@ -140,10 +143,10 @@ const recipients = () => field("Deliver to", choice("recipients", RECIPIENTS, "a
 
 /** A replay names the letter, not the message: a second one finds nothing to move. */
 function replay(row, changed) {
-  dialog("Replay a dead letter", (close) =>
+  dialog("Replay dead letter", (close) =>
     form({
       fields: [
-        h("p", null, "A copy goes to the end of the partition, and this letter is removed, in one step."),
+        h("p", null, "Appends a copy to the partition and deletes the dead letter, atomically."),
         field("Queue", text("queue", row.queue, { required: true })),
         field("Partition", text("partition", row.partition, { required: true })),
         recipients(),
@@ -157,12 +160,12 @@ function replay(row, changed) {
           return h(
             "p",
             { class: "fair" },
-            "Such a copy is there already: nothing was written, and the letter stays.",
+            "The partition already contains a replay of this message. The dead letter was kept.",
             h("small", null, `At offset ${count(done.replayedAs.offset)}.`),
           );
         }
         close();
-        say(`Replayed into ${done.queue} / ${done.partition}, at offset ${count(done.replayedAs.offset)}.`);
+        say(`Replayed to ${done.queue} / ${done.partition} at offset ${count(done.replayedAs.offset)}.`);
         changed();
         return undefined;
       },
@@ -173,16 +176,16 @@ function replay(row, changed) {
 function removal({ queue, consumerGroup }, total, changed) {
   if (total === 0) return null;
   if (!queue)
-    return h("p", { class: "note" }, `${of(total, "letter")}. To remove all of a queue, choose the queue first.`);
+    return h("p", { class: "note" }, `${of(total, "dead letter")}. Select a queue to replay or delete in bulk.`);
   const whose = consumerGroup ? `${named(consumerGroup)} on ${queue}` : queue;
   const ask = () =>
     confirm({
-      title: `Remove the dead letters of ${whose}?`,
-      about: `${of(total, "letter")} will be gone for good.`,
-      action: "Remove them",
+      title: `Delete dead letters of ${whose}?`,
+      about: `${of(total, "dead letter")} will be permanently deleted.`,
+      action: "Delete",
       send: async () => {
         const { deleted } = await call("DELETE", `api/v1/dlq${query({ queue, consumerGroup })}`);
-        say(`${of(deleted, "dead letter")} of ${whose} removed.`);
+        say(`Deleted ${of(deleted, "dead letter")} of ${whose}.`);
         changed();
       },
     });
@@ -200,6 +203,6 @@ function removal({ queue, consumerGroup }, total, changed) {
         changed();
       },
     });
-  const actions = [button("Redrive all", redrive), " ", button("Remove all of them", ask, "danger")];
-  return h("p", { class: "note" }, `${of(total, "letter")}. `, actions);
+  const actions = [button("Replay matching", redrive), " ", button("Delete matching", ask, "danger")];
+  return h("p", { class: "note" }, `${of(total, "dead letter")}. `, actions);
 }

@@ -13,21 +13,21 @@ export const title = () => "Messages";
 const LIMIT = 50;
 
 const STATES = {
-  pending: ["waiting", "fair"],
-  processing: ["in work", "fair"],
-  completed: ["done", "good"],
+  pending: ["pending", "fair"],
+  processing: ["in flight", "fair"],
+  completed: ["completed", "good"],
   dead_letter: ["dead letter", "bad"],
 };
 
 export function open(root, [queue = "", partition = ""], life) {
-  const queues = known("queue", queue, { "aria-label": "Queue", placeholder: "any queue" });
+  const queues = known("queue", queue, { "aria-label": "Queue", placeholder: "All queues" });
   const fields = [
     label("Queue", queues.input, queues.list),
-    label("Partition", text("partition", partition, { placeholder: "any" })),
-    label("State", choice("status", [["", "any"], ...Object.entries(STATES).map(([key, [word]]) => [key, word])], "")),
-    label("Pushed in", choice("since", SINCES, queue ? "" : "3600")),
+    label("Partition", text("partition", partition, { placeholder: "All partitions" })),
+    label("State", choice("status", [["", "All states"], ...Object.entries(STATES).map(([key, [word]]) => [key, word])], "")),
+    label("Time range", choice("since", SINCES, queue ? "" : "3600")),
   ];
-  const filters = h("form", { class: "filters" }, fields, h("button", { class: "main" }, "Look"));
+  const filters = h("form", { class: "filters" }, fields, h("button", { class: "main" }, "Search"));
   const list = pages(life, (offset, signal) => load(values(filters), offset, signal), draw);
   filters.onsubmit = (event) => {
     event.preventDefault();
@@ -36,8 +36,8 @@ export function open(root, [queue = "", partition = ""], life) {
   root.append(
     head(
       "Messages",
-      "Newest first. Looking takes no lease and moves no group.",
-      button("Push a message", () => push({ queue: values(filters).queue }, list.look), "main"),
+      "Browse or search stored messages. This does not affect consumers.",
+      button("Push message", () => push({ queue: values(filters).queue }, list.look), "main"),
     ),
     filters,
     list.element,
@@ -50,11 +50,11 @@ export function open(root, [queue = "", partition = ""], life) {
       label: "Messages",
       rows,
       key: (row) => row.id,
-      empty: "No message is like this. Look further back, or for another state.",
+      empty: "No messages found. Try a longer time range or another state.",
       columns: [
         { title: "Pushed", cell: (row) => when(row.createdAt) },
         {
-          title: "Message",
+          title: "Transaction ID",
           cell: (row) =>
             h("button", { type: "button", class: "link", onclick: () => inspect(row, list.look) }, row.transactionId),
         },
@@ -87,7 +87,7 @@ function unreadable({ queue, partition, from, to, error }) {
 
 /** Opens one message beside the page. */
 function inspect(row, pushed) {
-  const about = h("div", null, h("p", { class: "note" }, "Asking where the groups are…"));
+  const about = h("div", null, h("p", { class: "note" }, "Loading…"));
   dialog(
     row.transactionId,
     (close) => [
@@ -102,7 +102,7 @@ function inspect(row, pushed) {
           },
           "main",
         ),
-        link("Its traces", "traces", row.partitionId, row.transactionId),
+        link("View traces", "traces", row.partitionId, row.transactionId),
       ),
       h("h3", null, "Payload"),
       h("pre", { tabindex: "0" }, pretty(row.payload)),
@@ -110,13 +110,13 @@ function inspect(row, pushed) {
         ["Queue", row.queue],
         ["Partition", row.partition],
         ["Offset", String(row.offset)],
-        ["Pushed", moment(row.createdAt)],
-        ["Pushed by", row.producerSub],
-        ["Message id", row.id],
-        row.traceId && ["Trace", row.traceId],
-        row.isEncrypted && ["On the disk", "encrypted"],
+        ["Pushed at", moment(row.createdAt)],
+        ["Producer", row.producerSub],
+        ["Message ID", row.id],
+        row.traceId && ["Trace ID", row.traceId],
+        row.isEncrypted && ["Encrypted at rest", "yes"],
       ]),
-      h("h3", null, "Where the groups are"),
+      h("h3", null, "Consumer groups"),
       about,
     ],
     { side: true },
@@ -125,16 +125,16 @@ function inspect(row, pushed) {
 }
 
 function read({ consumerGroups, status, errorMessage, retryCount }) {
-  if (consumerGroups.length === 0) return h("p", { class: "note" }, "No group reads this partition.");
+  if (consumerGroups.length === 0) return h("p", { class: "note" }, "No consumer group reads this partition.");
   const state = (group) =>
-    group.consumed ? badge("past it", "good") : badge(group.leaseExpiresAt ? "in work" : "not yet", "fair");
+    group.consumed ? badge("consumed", "good") : badge(group.leaseExpiresAt ? "in flight" : "pending", "fair");
   return [
     facts(consumerGroups.map((group) => [named(group.name), state(group)])),
     status === "dead_letter" &&
       h(
         "p",
         { class: "missing" },
-        errorMessage || "Given up without a reason.",
+        errorMessage || "Dead-lettered without an error message.",
         h("small", null, `After ${of(retryCount, "retry", "retries")}.`),
       ),
   ];

@@ -22,13 +22,13 @@ export function open(root, _, life) {
   const reason = h("p", { class: "about" });
   const list = h("div");
   const numbers = h("div");
-  const work = flow({ note: "through this node" });
-  const waiting = chart({ title: "Waiting", format: short, lines: [{ key: "waiting", name: "messages" }] });
+  const work = flow({ note: "this node" });
+  const waiting = chart({ title: "Pending", format: short, lines: [{ key: "waiting", name: "messages" }] });
   const oldest = chart({
-    title: "Longest wait",
+    title: "Oldest pending message",
     format: span,
     unit: "seconds",
-    lines: [{ key: "wait", name: "the oldest unread message" }],
+    lines: [{ key: "wait", name: "age" }],
   });
   const cells = comb((row) => {
     location.hash = to("queues", row.queue);
@@ -39,7 +39,7 @@ export function open(root, _, life) {
     list,
     numbers,
     h("section", { class: "charts" }, work.element, waiting.element, oldest.element),
-    section("Where messages wait", cellsPart, cells.element),
+    section("Backlog by partition", cellsPart, cells.element),
   );
 
   const known = {};
@@ -77,7 +77,7 @@ export function open(root, _, life) {
         state,
         (data) =>
           data.partitions.length === 0 &&
-          h("p", { class: "empty" }, "There is no partition yet. The first push makes one."),
+          h("p", { class: "empty" }, "No partitions yet. Push a message to create one."),
       );
       cells.element.hidden = !state.data?.partitions.length || Boolean(state.failure);
       if (!cells.element.hidden) cells.draw(state.data);
@@ -102,7 +102,7 @@ function attention(found) {
         { class: "rest" },
         h("summary", null, `${count(rest.length)} more`),
         h("ul", { class: "attention" }, rest.slice(0, REST_MAX).map(item)),
-        rest.length > REST_MAX && h("p", { class: "note" }, `The first ${count(REST_MAX)} of ${count(rest.length)}.`),
+        rest.length > REST_MAX && h("p", { class: "note" }, `Showing the first ${count(REST_MAX)} of ${count(rest.length)}.`),
       ),
   ];
 }
@@ -110,10 +110,10 @@ function attention(found) {
 function totals(overview) {
   const { messages } = overview ?? {};
   return figures(
-    figure("Waiting", count(messages?.pending)),
-    figure("In work", count(messages?.processing)),
-    figure("Done and kept", count(messages?.completed)),
+    figure("Pending", count(messages?.pending)),
+    figure("In flight", count(messages?.processing)),
+    figure("Completed", count(messages?.completed)),
     figure("Dead letters", count(messages?.deadLetter)),
-    overview?.statsAge > 0 && figure("Figures are from", `${span(overview.statsAge)} ago`),
+    overview?.statsAge > 0 && figure("Updated", `${span(overview.statsAge)} ago`),
   );
 }

@@ -34,32 +34,32 @@ export function open(root, [queue], life) {
   });
   cells.element.hidden = true;
   const waiting = chart({
-    title: "Waiting",
+    title: "Pending",
     note: "since this page was opened",
     minutes: 1,
     format: short,
     lines: [
       { key: "waiting", name: "messages" },
-      { key: "leased", name: "in work" },
+      { key: "leased", name: "in flight" },
     ],
   });
-  const hour = { note: "in the last hour", minutes: 60 };
+  const hour = { note: "last hour", minutes: 60 };
   const work = flow(hour);
   const waits = delay(hour);
   let row;
   const actions = [
-    button("Push a message", () => push({ queue }, refresh), "main"),
+    button("Push message", () => push({ queue }, refresh), "main"),
     button(
-      "Change options",
+      "Edit options",
       () => row && edit(queue, editable(row), refresh),
     ),
     button("Delete", () => remove(queue, row), "danger"),
   ];
-  const links = h("span", null, link("Its messages", "messages", queue), " · ", link("Its dead letters", "dead-letters", queue));
+  const links = h("span", null, link("Browse messages", "messages", queue), " · ", link("Browse dead letters", "dead-letters", queue));
   const sections = [
     h("div", { class: "columns" }, h("section", { class: "charts" }, waiting.element), section("Options", options)),
     h("section", { class: "charts" }, work.element, waits.element),
-    section("Who reads it", readers),
+    section("Consumer groups", readers),
     section("Partitions", cells.element, places),
   ];
   root.append(head(queue, links, ...actions), numbers, ...sections);
@@ -96,7 +96,7 @@ export function open(root, [queue], life) {
         groups(
           rows.filter((each) => each.queueName === queue),
           {
-            empty: "No group reads it yet. One begins with its first pop.",
+            empty: "No consumer groups yet. A group is created by its first pop.",
             changed: refresh,
             withQueue: false,
           },
@@ -122,7 +122,7 @@ export function open(root, [queue], life) {
 async function load(queue, signal) {
   const { queues } = await get("api/v1/resources/queues", { signal });
   const row = queues.find((each) => each.name === queue);
-  if (!row) throw new Failure(404, "There is no queue of this name.");
+  if (!row) throw new Failure(404, "Queue not found.");
   if (row.partitions > PARTITIONS_MAX) {
     const busy = await get(`api/v1/resources/partitions${query({ queue, limit: CELLS_MAX })}`, { signal });
     return { ...busy, row, partitions: busy.partitions.map(({ partition, ...rest }) => ({ name: partition, ...rest })) };
@@ -138,12 +138,12 @@ async function load(queue, signal) {
 
 const totals = ({ messages, partitions, retainedBytes, createdAt }) =>
   figures(
-    figure("Waiting", count(messages.pending)),
-    figure("In work", count(messages.processing)),
-    figure("Kept", count(messages.total), bytes(retainedBytes)),
+    figure("Pending", count(messages.pending)),
+    figure("In flight", count(messages.processing)),
+    figure("Stored", count(messages.total), bytes(retainedBytes)),
     figure("Dead letters", count(messages.deadLetter)),
     figure("Partitions", count(partitions)),
-    figure("Made", when(createdAt)),
+    figure("Created", when(createdAt)),
   );
 
 /** The stored retryDelay is shown only if it is in effect. */
@@ -161,16 +161,16 @@ function described({ options, retryPolicy, warnings = [] }) {
   const differ = notable(options);
   return [
     facts([
-      ["Lease", span(options.leaseTime)],
-      ["Retries", count(options.retryLimit)],
+      ["Lease time", span(options.leaseTime)],
+      ["Retry limit", count(options.retryLimit)],
       ["Retry delay", retryDelay(retryPolicy)],
-      ...differ.filter(([label]) => label !== "Lease" && label !== "Retries"),
+      ...differ.filter(([label]) => label !== "Lease time" && label !== "Retry limit"),
     ]),
     ...warnings.map((warning) => h("p", { class: "fair" }, `Warning: ${warning}.`)),
     h(
       "p",
       { class: "note" },
-      differ.length > 0 ? "All others have their defaults." : "All options have their defaults.",
+      differ.length > 0 ? "All other options use their defaults." : "All options use their defaults.",
     ),
   ];
 }
@@ -183,37 +183,37 @@ function partitions({ row, partitions: rows, walked, truncated }, queue) {
       label: "Partitions",
       rows: rows.slice(0, ROWS_MAX),
       key: (each) => each.name,
-      empty: "It has no partition yet. The first push makes one.",
+      empty: "No partitions yet. Push a message to create one.",
       columns: [
         { title: "Partition", cell: (each) => link(each.name, "messages", queue, each.name) },
-        { title: "Waiting", number: true, cell: (each) => bar(count(each.pending), each.pending / most) },
-        { title: "In work", number: true, cell: (each) => count(each.processing) },
-        isWhole && { title: "Kept", number: true, more: true, cell: (each) => count(each.total) },
+        { title: "Pending", number: true, cell: (each) => bar(count(each.pending), each.pending / most) },
+        { title: "In flight", number: true, cell: (each) => count(each.processing) },
+        isWhole && { title: "Stored", number: true, more: true, cell: (each) => count(each.total) },
         isWhole && { title: "Size", number: true, more: true, cell: (each) => bytes(each.retainedBytes) },
         isWhole && { title: "Last message", more: true, cell: (each) => when(each.newestMessage) },
-        !isWhole && { title: "Oldest unread", cell: (each) => span(each.lagSeconds) },
+        !isWhole && { title: "Oldest pending", cell: (each) => span(each.lagSeconds) },
       ].filter(Boolean),
     }),
     row.partitions > ROWS_MAX &&
       h(
         "p",
         { class: "note" },
-        `The fullest ${count(Math.min(rows.length, ROWS_MAX))} of ${of(row.partitions, "partition")}.`,
-        truncated && ` Only the first ${count(walked)} were examined.`,
+        `Showing the top ${count(Math.min(rows.length, ROWS_MAX))} of ${of(row.partitions, "partition")} by backlog.`,
+        truncated && ` Only the first ${count(walked)} were scanned.`,
       ),
   ];
 }
 
 function remove(queue, row) {
   confirm({
-    title: `Delete ${queue}?`,
-    about: `Everything in it goes: ${of(row?.messages.total, "message")} in ${of(row?.partitions, "partition")}, its dead letters, and where its groups are. There is no way back.`,
-    fields: [field("Type its name to go on", text("name", "", { required: true }))],
-    action: "Delete the queue",
+    title: `Delete queue ${queue}?`,
+    about: `This deletes ${of(row?.messages.total, "message")} in ${of(row?.partitions, "partition")}, and the queue's dead letters and consumer group cursors. It cannot be undone.`,
+    fields: [field("Type the queue name to confirm", text("name", "", { required: true }))],
+    action: "Delete queue",
     send: async ({ name }) => {
-      if (!isTyped(name, queue)) throw new Failure(0, "This is another name.");
+      if (!isTyped(name, queue)) throw new Failure(0, "The name does not match.");
       await call("DELETE", `api/v1/resources/queues/${segment(queue)}`);
-      say(`${queue} is gone.`);
+      say(`Deleted queue ${queue}.`);
       location.hash = to("queues");
     },
   });

@@ -13,10 +13,10 @@ export const title = () => "Queues";
 const ROWS_MAX = 200;
 
 const ORDERS = {
-  name: ["by name", (a, b) => (a.name < b.name ? -1 : 1)],
-  waiting: ["most waiting", (a, b) => b.messages.pending - a.messages.pending],
-  size: ["largest", (a, b) => b.retainedBytes - a.retainedBytes],
-  newest: ["newest", (a, b) => (a.createdAt < b.createdAt ? 1 : -1)],
+  name: ["Sort by name", (a, b) => (a.name < b.name ? -1 : 1)],
+  waiting: ["Sort by pending", (a, b) => b.messages.pending - a.messages.pending],
+  size: ["Sort by size", (a, b) => b.retainedBytes - a.retainedBytes],
+  newest: ["Sort by newest", (a, b) => (a.createdAt < b.createdAt ? 1 : -1)],
 };
 
 export function open(root, _, life) {
@@ -24,15 +24,15 @@ export function open(root, _, life) {
   let order = "name";
   const filter = h("input", {
     type: "search",
-    placeholder: "Find a queue",
-    "aria-label": "Find a queue",
+    placeholder: "Filter by name",
+    "aria-label": "Filter by name",
     spellcheck: "false",
     oninput: () => draw(),
   });
   const orders = h(
     "select",
     {
-      "aria-label": "Order",
+      "aria-label": "Sort by",
       onchange: () => {
         order = orders.value;
         draw();
@@ -42,7 +42,7 @@ export function open(root, _, life) {
   );
   const list = h("div");
   root.append(
-    head("Queues", "A queue is made by its first push, or here.", button("Make a queue", make, "main")),
+    head("Queues", "The first push to a queue creates it automatically.", button("Create queue", make, "main")),
     h("div", { class: "filters" }, filter, orders),
     list,
   );
@@ -65,18 +65,18 @@ function rows(queues, wanted, order) {
       label: "Queues",
       rows: found.slice(0, ROWS_MAX),
       key: (row) => row.name,
-      empty: queues.length === 0 ? "There is no queue yet." : "No queue has such a name.",
+      empty: queues.length === 0 ? "No queues yet." : "No queues match the filter.",
       columns: [
         { title: "Queue", cell: (row) => link(row.name, "queues", row.name) },
         {
-          title: "Waiting",
+          title: "Pending",
           number: true,
           cell: (row) => bar(count(row.messages.pending), row.messages.pending / most),
         },
-        { title: "In work", number: true, more: true, cell: (row) => count(row.messages.processing) },
-        { title: "Kept", number: true, more: true, cell: (row) => count(row.messages.total) },
+        { title: "In flight", number: true, more: true, cell: (row) => count(row.messages.processing) },
+        { title: "Stored", number: true, more: true, cell: (row) => count(row.messages.total) },
         {
-          title: "Dead",
+          title: "Dead letters",
           number: true,
           cell: (row) =>
             row.messages.deadLetter > 0 ? link(count(row.messages.deadLetter), "dead-letters", row.name) : "0",
@@ -86,15 +86,15 @@ function rows(queues, wanted, order) {
       ],
     }),
     found.length > ROWS_MAX &&
-      h("p", { class: "note" }, `The first ${count(ROWS_MAX)} of ${of(found.length, "queue")}.`),
+      h("p", { class: "note" }, `Showing the first ${count(ROWS_MAX)} of ${of(found.length, "queue")}.`),
   ];
 }
 
 function make() {
-  dialog("Make a queue", (close) =>
+  dialog("Create queue", (close) =>
     form({
       fields: [field("Name", text("queue", "", { required: true }))],
-      action: "Make it",
+      action: "Create",
       cancel: close,
       send: async ({ queue }) => {
         await call("POST", "api/v1/configure", { body: { queue } });

@@ -21,25 +21,25 @@ export function open(root, _, life) {
   const changes = h(
     "div",
     { class: "actions", hidden: true },
-    button("Add a node", () => add(() => look())),
-    button("Compare what they hold", compared),
+    button("Add node", () => add(() => look())),
+    button("Check consistency", compared),
   );
   const log = disk();
   const memory = chart({
-    title: "Memory of this node",
-    note: "files that are mapped into it included",
+    title: "Memory",
+    note: "includes memory-mapped files",
     format: bytes,
     unit: "bytes",
     lines: [{ key: "memory", name: "resident" }],
   });
   let look;
   root.append(
-    head("System", "The node that you are talking to, and those beside it."),
+    head("System", "Status of this node and its cluster."),
     alarm,
     numbers,
     section("Nodes", nodes, h("div", { class: "actions" }, changes, probing())),
     h("section", { class: "charts" }, log.element, memory.element),
-    section("Inside this node", inner),
+    section("Node metrics", inner),
   );
   follow(life, () => {
     show(alarm, warning(quorum(node.members)));
@@ -62,7 +62,7 @@ const ALONE = () =>
   h(
     "p",
     { class: "empty" },
-    "This node is alone: no other has a copy of what it holds. Three or five nodes go on when one is lost.",
+    "Single node: data is not replicated. Run three or five nodes to tolerate a node failure.",
   );
 
 async function compared() {
@@ -80,26 +80,26 @@ function warning(state) {
   const alarm = (text) => h("p", { class: "alarm", role: "alert" }, text);
   if (!state.hasLeader)
     return alarm(
-      "There is no leader: nothing is written until a majority of the nodes runs. Bring back those that are away, and change nothing else.",
+      "The cluster has no leader. Writes are unavailable until a majority of the nodes is running. Restore the unreachable nodes before you make any other change.",
     );
   if (state.live === null || state.live === state.voters) return null;
-  const answer = `${count(state.live)} of ${of(state.voters, "node")} that vote answer.`;
-  return alarm(state.live <= state.needed ? `${answer} One more that is lost stops all writes.` : answer);
+  const answer = `${count(state.live)} of ${of(state.voters, "voter")} reachable.`;
+  return alarm(state.live <= state.needed ? `${answer} One more failure will stop all writes.` : answer);
 }
 
 function summary({ status, reason, version, raft }) {
   return [
     status !== "healthy" &&
-      h("p", { class: "alarm", role: "alert" }, `This node does not serve: ${reason ?? "it does not say why"}.`),
+      h("p", { class: "alarm", role: "alert" }, `This node is unavailable: ${reason ?? "no reason reported"}.`),
     figures(
       figure("Role", raft.role),
       figure(
-        "Applied",
+        "Applied index",
         count(raft.applied),
-        raft.commit > raft.applied ? `of ${of(raft.commit, "entry", "entries")}` : "entries, all of them",
+        raft.commit > raft.applied ? `of ${count(raft.commit)} committed` : "up to date",
       ),
       figure("Term", count(raft.term)),
-      figure("Up", span(node.series?.("queen_uptime_seconds") && Math.round(node.series("queen_uptime_seconds")))),
+      figure("Uptime", span(node.series?.("queen_uptime_seconds") && Math.round(node.series("queen_uptime_seconds")))),
       figure("Version", version),
     ),
     raft.apply?.failure &&
@@ -115,20 +115,20 @@ function figuresOf(series) {
   const both = (name) => {
     // Of nothing that happened lately the quantiles are 0.
     const [half, most] = [series(name, 'quantile="0.5"'), series(name, 'quantile="0.99"')];
-    return most ? `${span(half)}; one in a hundred takes ${span(most)}` : null;
+    return most ? `p50 ${span(half)}, p99 ${span(most)}` : null;
   };
   const isFull = series("queen_raft_storage_full");
   return facts([
-    ["Room on the disk", isFull === null ? null : isFull === 1 ? "too little: pushes are refused" : "enough"],
+    ["Disk space", isFull === null ? null : isFull === 1 ? "Full: pushes are rejected" : "OK"],
     [
       "Queue logs",
       `${bytes(series("queen_raft_log_storage", 'kind="bytes"'))} in ${of(series("queen_raft_log_storage", 'kind="files"'), "file")}`,
     ],
-    ["Syncing the logs", both("queen_raft_log_fsync_seconds")],
-    ["Applying an entry", both("queen_raft_apply_entry_seconds")],
-    ["Consumers that wait", count(series("queen_parked_long_polls"))],
-    ["Writes that wait", count(series("queen_raft_command_queue_depth"))],
-    ["Rows for the next checkpoint", count(series("queen_raft_store_ram_rows", 'kind="dirty"'))],
-    ["Damaged reads", count(series("queen_raft_checksum_failures_total"))],
+    ["Log fsync latency", both("queen_raft_log_fsync_seconds")],
+    ["Apply latency", both("queen_raft_apply_entry_seconds")],
+    ["Waiting long polls", count(series("queen_parked_long_polls"))],
+    ["Queued writes", count(series("queen_raft_command_queue_depth"))],
+    ["Rows awaiting checkpoint", count(series("queen_raft_store_ram_rows", 'kind="dirty"'))],
+    ["Checksum failures", count(series("queen_raft_checksum_failures_total"))],
   ]);
 }

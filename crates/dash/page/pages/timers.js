@@ -17,8 +17,8 @@ export function open(root, [queue = ""], life) {
     "form",
     { class: "filters" },
     label("Queue", queues.input, queues.list),
-    label("Count keys that begin with", text("prefix", "", { placeholder: "any" })),
-    h("button", { class: "main" }, "Look"),
+    label("Count by key prefix", text("prefix", "", { placeholder: "Optional" })),
+    h("button", { class: "main" }, "Search"),
   );
   const load = async (after, signal) => {
     const { queue: name, prefix } = values(filters);
@@ -32,11 +32,11 @@ export function open(root, [queue = ""], life) {
       h(
         "p",
         { class: "note" },
-        `${of(counted.count, "timer")} of ${name} ${counted.count === 1 ? "begins" : "begin"} with “${counted.prefix}”.`,
+        `${of(counted.count, "timer")} in ${name} with the key prefix “${counted.prefix}”.`,
       ),
     timers(rows, name, list.look),
   ]);
-  const hint = h("p", { class: "empty" }, "Say of which queue.");
+  const hint = h("p", { class: "empty" }, "Select a queue.");
   hint.hidden = queue !== "";
   filters.onsubmit = (event) => {
     event.preventDefault();
@@ -44,7 +44,7 @@ export function open(root, [queue = ""], life) {
     list.again();
   };
   root.append(
-    head("Timers", "A timer is a message that is pushed later, once. They belong to a queue."),
+    head("Timers", "A timer pushes one message to a queue at a scheduled time."),
     filters,
     hint,
     list.element,
@@ -58,7 +58,7 @@ const timers = (rows, queue, changed) =>
     label: "Timers",
     rows,
     key: (row) => row.timerKey,
-    empty: `No timer is set for ${queue}.`,
+    empty: `No timers scheduled for ${queue}.`,
     columns: [
       {
         title: "Key",
@@ -66,14 +66,14 @@ const timers = (rows, queue, changed) =>
       },
       { title: "Due", cell: (row) => when(row.deliverAt) },
       { title: "Partition", more: true, cell: (row) => row.partition },
-      { title: "transactionId", more: true, cell: (row) => row.txn },
+      { title: "Transaction ID", more: true, cell: (row) => row.txn },
       {
         title: h("span", { class: "unseen" }, "Actions"),
         cell: (row) =>
           h(
             "div",
             { class: "row-actions" },
-            button("Take back", () => cancel(row, changed), "quiet"),
+            button("Delete", () => cancel(row, changed), "quiet"),
           ),
       },
     ],
@@ -90,11 +90,11 @@ function inspect(row) {
         ["Queue", row.queue],
         ["Partition", row.partition],
         ["Due", moment(row.deliverAt)],
-        ["transactionId", row.txn],
-        ["Message id", row.messageId],
-        ["Set by", row.producerSub],
-        ["Set", moment(row.createdAt)],
-        ["Changed", moment(row.updatedAt)],
+        ["Transaction ID", row.txn],
+        ["Message ID", row.messageId],
+        ["Producer", row.producerSub],
+        ["Created", moment(row.createdAt)],
+        ["Updated", moment(row.updatedAt)],
       ]),
     ],
     { side: true },
@@ -105,7 +105,7 @@ function inspect(row) {
     (timer) =>
       timer.found
         ? h("pre", { tabindex: "0" }, decoded(timer.payload))
-        : h("p", { class: "note" }, "It was pushed meanwhile."),
+        : h("p", { class: "note" }, "This timer has already fired or been deleted."),
   );
 }
 
@@ -119,15 +119,15 @@ function decoded(base64) {
 
 function cancel(row, changed) {
   confirm({
-    title: `Take back ${row.timerKey}?`,
-    about: `Its message will not be pushed into ${row.queue}.`,
-    action: "Take it back",
+    title: `Delete timer ${row.timerKey}?`,
+    about: `Its message will not be pushed to ${row.queue}.`,
+    action: "Delete timer",
     send: async () => {
       const done = await call("DELETE", `api/v1/timers/${segment(row.queue)}/${segment(row.timerKey)}`);
       say(
         done.ok
-          ? `${row.timerKey} was taken back.`
-          : `${row.timerKey} was not there any more: it may have been pushed.`,
+          ? `Deleted timer ${row.timerKey}.`
+          : `Timer ${row.timerKey} was not found. It may have already fired.`,
       );
       changed();
     },

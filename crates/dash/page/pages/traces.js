@@ -31,13 +31,13 @@ export function open(root, [partition = "", transaction = ""], life) {
   const form = h(
     "form",
     { class: "filters" },
-    label("Partition id", text("partition", partition, { required: true })),
-    label("transactionId", text("transaction", transaction, { required: true })),
-    h("button", { class: "main" }, "Look"),
+    label("Partition ID", text("partition", partition, { required: true })),
+    label("Transaction ID", text("transaction", transaction, { required: true })),
+    h("button", { class: "main" }, "Search"),
   );
   const look = () => {
     const wanted = values(form);
-    choose(`Traces of ${wanted.transaction}`, () => `${segment(wanted.partition)}/${segment(wanted.transaction)}`);
+    choose(`Traces for ${wanted.transaction}`, () => `${segment(wanted.partition)}/${segment(wanted.transaction)}`);
   };
   form.onsubmit = (event) => {
     event.preventDefault();
@@ -45,7 +45,7 @@ export function open(root, [partition = "", transaction = ""], life) {
   };
   const found = h("section", { hidden: true }, heading, list.element);
   root.append(
-    head("Traces", "What applications noted about their messages while they worked."),
+    head("Traces", "Events that applications recorded while processing messages."),
     section("By name", names),
     section("By message", form),
     found,
@@ -62,18 +62,18 @@ export function open(root, [partition = "", transaction = ""], life) {
 function namesOf(rows, pick) {
   const most = Math.max(...rows.map((row) => row.trace_count));
   return table({
-    label: "Names of traces",
+    label: "Trace names",
     rows,
     key: (row) => row.trace_name,
-    empty: "Nothing was noted yet. The client's message.trace() does it.",
+    empty: "No traces yet. Call message.trace() in a client to record one.",
     columns: [
       {
         title: "Name",
         cell: (row) => h("button", { type: "button", class: "link", onclick: () => pick(row) }, row.trace_name),
       },
-      { title: "Notes", number: true, cell: (row) => bar(count(row.trace_count), row.trace_count / most) },
+      { title: "Events", number: true, cell: (row) => bar(count(row.trace_count), row.trace_count / most) },
       { title: "Messages", number: true, more: true, cell: (row) => count(row.message_count) },
-      { title: "Last", cell: (row) => when(row.last_seen) },
+      { title: "Last seen", cell: (row) => when(row.last_seen) },
     ],
   });
 }
@@ -83,16 +83,16 @@ const traces = (rows) =>
     label: "Traces",
     rows,
     key: (row) => row.traceId,
-    empty: "Nothing was noted about this.",
+    empty: "No traces found.",
     columns: [
-      { title: "When", cell: (row) => when(row.createdAt) },
+      { title: "Time", cell: (row) => when(row.createdAt) },
       {
-        title: "Message",
+        title: "Transaction ID",
         cell: (row) => h("button", { type: "button", class: "link", onclick: () => inspect(row) }, row.transactionId),
       },
-      { title: "Kind", cell: (row) => badge(row.eventType, row.eventType === "error" ? "bad" : "") },
+      { title: "Type", cell: (row) => badge(row.eventType, row.eventType === "error" ? "bad" : "") },
       {
-        title: "Noted",
+        title: "Data",
         more: true,
         cell: (row) => h("code", { class: "glimpse" }, JSON.stringify(row.data ?? null).slice(0, 200)),
       },
@@ -108,17 +108,17 @@ function inspect(row) {
   dialog(
     row.transactionId,
     () => [
-      h("h3", null, "Noted"),
+      h("h3", null, "Data"),
       h("pre", { tabindex: "0" }, pretty(row.data)),
       facts([
-        ["When", moment(row.createdAt)],
-        ["Kind", row.eventType],
+        ["Time", moment(row.createdAt)],
+        ["Type", row.eventType],
         ["Names", (row.names ?? []).join(", ") || "none"],
         ["Queue", row.queue_name],
         ["Partition", row.partition_name],
-        ["Group", row.consumerGroup && named(row.consumerGroup)],
+        ["Consumer group", row.consumerGroup && named(row.consumerGroup)],
         ["Worker", row.worker],
-        ["Trace", row.traceId],
+        ["Trace ID", row.traceId],
       ]),
     ],
     { side: true },

@@ -20,17 +20,17 @@ export function open(root, [kind = "queue", time = "hour"], life) {
   const choice = (name, isHere, ...place) =>
     h("a", { href: to("workload", ...place), "aria-current": isHere ? "true" : null }, name);
   root.append(
-    head("Workload", "What went through the queues, the busiest first."),
+    head("Workload", "Traffic by queue, namespace or task, busiest first."),
     h(
       "p",
       { class: "actions" },
-      "By",
+      "Group by:",
       Object.keys(KINDS).map((name) => choice(name, name === groupBy, name, time)),
     ),
     h(
       "p",
       { class: "actions" },
-      "Of the last",
+      "Time range:",
       Object.entries(TIMES).map(([name, [text]]) => choice(text, name === time, groupBy, name)),
     ),
     list,
@@ -56,9 +56,9 @@ function shares(found, groupBy) {
       label: "Workload",
       rows: rows.slice(0, ROWS_MAX),
       key: (row) => row.key,
-      empty: "There is no queue yet.",
+      empty: "No queues yet.",
       columns: [
-        { title: `By ${groupBy}`, cell: name },
+        { title: groupBy[0].toUpperCase() + groupBy.slice(1), cell: name },
         {
           title: "Pushed",
           number: true,
@@ -69,14 +69,14 @@ function shares(found, groupBy) {
           number: true,
           cell: ({ window }) => bar(count(window.popMessages), window.popMessages / most),
         },
-        { title: "Over time", more: true, cell: ({ key, series }) => spark(series.pop, `Delivered from ${key}`) },
-        { title: "Waiting now", number: true, cell: ({ now }) => count(now.pending) },
-        { title: "To delivery", number: true, more: true, cell: ({ window }) => span(seconds(window.avgLagMs)) },
-        { title: "Failed", number: true, more: true, cell: ({ window }) => count(window.ackFailed) },
+        { title: "Delivery trend", more: true, cell: ({ key, series }) => spark(series.pop, `Delivered from ${key}`) },
+        { title: "Pending", number: true, cell: ({ now }) => count(now.pending) },
+        { title: "Average latency", number: true, more: true, cell: ({ window }) => span(seconds(window.avgLagMs)) },
+        { title: "Rejected acks", number: true, more: true, cell: ({ window }) => count(window.ackFailed) },
         { title: "Size", number: true, more: true, cell: ({ now }) => bytes(now.retainedBytes) },
       ],
     }),
-    rows.length > ROWS_MAX && h("p", { class: "note" }, `The busiest ${count(ROWS_MAX)} of ${count(rows.length)}.`),
+    rows.length > ROWS_MAX && h("p", { class: "note" }, `Showing the busiest ${count(ROWS_MAX)} of ${count(rows.length)}.`),
   ];
 }
 
