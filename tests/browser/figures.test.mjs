@@ -174,6 +174,19 @@ test("what the node did is remembered", async () => {
   await until(dash, async () => pushed.test(await chart.getAttribute("aria-label")), "the same of a week");
 });
 
+test("charts open with the recorded history", async () => {
+  // With the clock paused the page takes no second live sample, so any rate comes from the history.
+  await dash.go("");
+  await page.clock.pauseAt((await page.evaluate(() => Date.now())) + 60_000);
+  await page.reload();
+  await page.getByRole("img", { name: /^Messages per second\. pushed: [^,]+ now, [1-9]/ }).waitFor();
+  await page.getByRole("img", { name: /^Delivery latency\. average: [^,]+ now, \d/ }).waitFor();
+  await dash.go("system");
+  // A single live sample draws no line segment.
+  await page.getByRole("img", { name: /^Memory\./ }).locator("path.line[d*=L]").waitFor({ state: "attached" });
+  await page.clock.resume();
+});
+
 test("what went through each queue is remembered", async () => {
   await dash.go("workload");
   const pushed = async () => Number((await cell(page, "Workload", "flights", "Pushed")).replaceAll(",", ""));

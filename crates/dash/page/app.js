@@ -3,7 +3,7 @@
 import { token } from "./api.js";
 import { h, show } from "./dom.js";
 import { area, field, form, open as dialog } from "./forms.js";
-import { follow, node, refresh, start } from "./node.js";
+import { follow, node, nodeName, refresh, start } from "./node.js";
 import { badge, head, say } from "./parts.js";
 import * as consumers from "./pages/consumers.js";
 import * as history from "./pages/history.js";
@@ -112,8 +112,8 @@ function askToken() {
 }
 
 function state() {
-  const { health, failures, series } = node;
-  const name = /server="((?:[^"\\]|\\.)*)"/.exec(series?.labels("queen_build_info") ?? "")?.[1];
+  const { health, failures } = node;
+  const name = nodeName();
   if (!health) return failures.health ? badge("unreachable", "bad") : badge("connecting");
   const word = health.status === "healthy" ? health.raft.role : "unavailable";
   return [badge(word, health.status === "healthy" ? "good" : "bad"), name && h("span", { class: "name" }, name)];

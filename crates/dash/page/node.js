@@ -53,6 +53,12 @@ export function start(signal) {
   );
 }
 
+/** The node's name, once its metrics have loaded. */
+export function nodeName() {
+  const name = /server="((?:[^"\\]|\\.)*)"/.exec(node.series?.labels("queen_build_info") ?? "")?.[1];
+  return name?.replace(/\\(.)/g, (_, escaped) => (escaped === "n" ? "\n" : escaped));
+}
+
 /** Looks again now. */
 export const refresh = () => looks.forEach((look) => look());
 

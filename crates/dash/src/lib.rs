@@ -82,6 +82,7 @@ static EMBEDDED: &[(&str, &[u8])] = embedded! {
     "options.js"
     "parts.js"
     "push.js"
+    "recorded.js"
     "series.js"
     "verdict.js"
     "watch.js"

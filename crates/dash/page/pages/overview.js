@@ -2,12 +2,13 @@
 
 import { get } from "../api.js";
 import { chart } from "../chart.js";
-import { flow } from "../charts.js";
+import { delay, flow } from "../charts.js";
 import { comb } from "../comb.js";
 import { h, show } from "../dom.js";
 import { count, short, span } from "../format.js";
 import { follow, node } from "../node.js";
 import { figure, figures, part, section, to } from "../parts.js";
+import { RECORDED_GAP_MS, joined, watchTraffic } from "../recorded.js";
 import { WRONG, findings, verdict } from "../verdict.js";
 import { watch } from "../watch.js";
 
@@ -23,12 +24,13 @@ export function open(root, _, life) {
   const list = h("div");
   const numbers = h("div");
   const work = flow({ note: "this node" });
-  const waiting = chart({ title: "Pending", format: short, lines: [{ key: "waiting", name: "messages" }] });
-  const oldest = chart({
-    title: "Oldest pending message",
-    format: span,
-    unit: "seconds",
-    lines: [{ key: "wait", name: "age" }],
+  const waits = delay({ note: "this node" });
+  const waiting = chart({
+    title: "Pending",
+    note: "since the dashboard was opened",
+    minutes: 1,
+    format: short,
+    lines: [{ key: "waiting", name: "messages" }],
   });
   const cells = comb((row) => {
     location.hash = to("queues", row.queue);
@@ -38,11 +40,12 @@ export function open(root, _, life) {
     h("div", { class: "verdict-line" }, sentence, reason),
     list,
     numbers,
-    h("section", { class: "charts" }, work.element, waiting.element, oldest.element),
+    h("section", { class: "charts" }, work.element, waits.element, waiting.element),
     section("Backlog by partition", cellsPart, cells.element),
   );
 
   const known = {};
+  let recorded = [];
   const draw = () => {
     const found = findings({ ...node, ...known });
     const [said, why] = verdict({ ...node, found, isKnown: "queues" in known && "groups" in known });
@@ -50,9 +53,9 @@ export function open(root, _, life) {
     show(reason, why);
     show(list, found.length > 0 && attention(found));
     show(numbers, totals(node.overview));
-    work.draw(node.work);
+    work.draw(joined(recorded, node.work, "pushed"), RECORDED_GAP_MS);
+    waits.draw(recorded, RECORDED_GAP_MS);
     waiting.draw(node.backlog);
-    oldest.draw(node.backlog);
   };
   const keep =
     (name, read = (data) => data) =>
@@ -61,6 +64,10 @@ export function open(root, _, life) {
       draw();
     };
   follow(life, draw);
+  watchTraffic(life, (samples) => {
+    recorded = samples;
+    draw();
+  });
   watch(
     life,
     (signal) => get("api/v1/resources/queues", { signal }),
@@ -111,6 +118,7 @@ function totals(overview) {
   const { messages } = overview ?? {};
   return figures(
     figure("Pending", count(messages?.pending)),
+    figure("Oldest pending", span(overview?.lag.time.max)),
     figure("In flight", count(messages?.processing)),
     figure("Completed", count(messages?.completed)),
     figure("Dead letters", count(messages?.deadLetter)),

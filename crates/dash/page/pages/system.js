@@ -8,6 +8,7 @@ import { bytes, count, of, span } from "../format.js";
 import { add, compare, members, probing } from "../members.js";
 import { follow, node } from "../node.js";
 import { button, facts, figure, figures, head, missing, part, say, section } from "../parts.js";
+import { RECORDED_GAP_MS, joined, watchUsage } from "../recorded.js";
 import { quorum } from "../verdict.js";
 import { watch } from "../watch.js";
 
@@ -41,12 +42,21 @@ export function open(root, _, life) {
     h("section", { class: "charts" }, log.element, memory.element),
     section("Node metrics", inner),
   );
+  let recorded = [];
+  const drawCharts = () => {
+    const samples = joined(recorded, node.work, "memory");
+    log.draw(samples, RECORDED_GAP_MS);
+    memory.draw(samples, RECORDED_GAP_MS);
+  };
+  watchUsage(life, (samples) => {
+    recorded = samples;
+    drawCharts();
+  });
   follow(life, () => {
     show(alarm, warning(quorum(node.members)));
     part(numbers, { data: node.health, failure: node.failures.health }, summary);
     part(inner, { data: node.series, failure: node.failures.series }, figuresOf);
-    log.draw(node.work);
-    memory.draw(node.work);
+    drawCharts();
     if (node.isAlone) show(nodes, ALONE());
     else if (node.failures.members) show(nodes, missing(node.failures.members));
     else if (node.members) look ??= watch(life, (signal) => get("api/v1/raft/members", { signal }), draw);
