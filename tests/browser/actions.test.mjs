@@ -148,7 +148,7 @@ test("dead letters are removed only of a queue that was chosen", async () => {
   await page.getByRole("button", { name: "Search" }).click();
   await page.getByRole("button", { name: "Delete matching" }).click();
   await dialog().getByRole("button", { name: "Delete" }).click();
-  await page.getByText("Deleted 1 dead letter of first.").waitFor();
+  await page.getByText("Deleted 1 dead letter from first.").waitFor();
   assert.deepEqual([(await letters("first")).length, (await letters("second")).length], [0, 1]);
 });
 

@@ -37,6 +37,7 @@ const DIALOGS = {
   options: [["queues", "shop.orders"], "Edit options"],
   message: [["messages", "shop.orders"], "order-2"],
   letter: [["dead-letters"], "order-1"],
+  replay: [["dead-letters", "shop.orders"], "Replay matching"],
   seek: [["consumers", "packing"], "Seek"],
   delete: [["queues", "shop.orders"], "Delete"],
 };

@@ -83,6 +83,7 @@ static EMBEDDED: &[(&str, &[u8])] = embedded! {
     "parts.js"
     "push.js"
     "recorded.js"
+    "replay.js"
     "series.js"
     "verdict.js"
     "watch.js"

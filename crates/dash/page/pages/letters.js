@@ -4,26 +4,37 @@ import { call, get, query, segment } from "../api.js";
 import { pages, queueNames } from "../browse.js";
 import { h, show } from "../dom.js";
 import { count, group as named, of, pretty } from "../format.js";
-import { choice, confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
+import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { bar, button, facts, fill, head, moment, say, table, when } from "../parts.js";
+import { filterFacts, recipients, replayMatching } from "../replay.js";
 
 export const title = () => "Dead letters";
 
 const LIMIT = 50;
 
+/** The local time in a form field, as RFC 3339. */
+const instant = (local) => local && new Date(local).toISOString();
+
 export function open(root, [queue = ""], life) {
   const queues = known("queue", queue, { placeholder: "All queues" });
   const filters = h(
     "form",
-    { class: "filters" },
+    { class: "filters wide" },
     label("Queue", queues.input, queues.list),
     label("Consumer group", text("consumerGroup", "", { placeholder: "All groups" })),
+    label("Partition", text("partition", "", { placeholder: "All partitions" })),
+    label("Failed from", text("from", "", { type: "datetime-local", max: "9999-12-31T23:59" })),
+    label("Failed before", text("to", "", { type: "datetime-local", max: "9999-12-31T23:59" })),
     h("button", { class: "main" }, "Search"),
   );
   const purge = h("div", { class: "purge" });
   const reasons = h("div");
+  let shown;
   const load = async (offset = 0, signal) => {
-    const what = values(filters);
+    const { from, to, ...names } = values(filters);
+    const what = { ...names, from: instant(from), to: instant(to) };
+    // If this request fails, the bulk actions of the previous filter must not stay on the page.
+    purge.hidden = JSON.stringify(what) !== shown;
     const answer = await get(`api/v1/dlq${query({ ...what, limit: LIMIT, offset })}`, { signal, exact: true });
     const end = offset + answer.messages.length;
     return {
@@ -35,6 +46,8 @@ export function open(root, [queue = ""], life) {
   };
   const list = pages(life, load, (rows, { total, what }) => {
     show(purge, removal(what, total, list.again));
+    shown = JSON.stringify(what);
+    purge.hidden = false;
     if (what.queue && total > 1) {
       fill(reasons, () => get(`api/v1/analytics/dlq-signatures${query({ queue: what.queue })}`), signatures);
     } else show(reasons);
@@ -134,13 +147,6 @@ function inspect(row, changed) {
   );
 }
 
-const RECIPIENTS = [
-  ["all", "Every consumer group"],
-  ["failed", "Only the group that failed"],
-];
-
-const recipients = () => field("Deliver to", choice("recipients", RECIPIENTS, "all"));
-
 /** A replay names the letter, not the message: a second one finds nothing to move. */
 function replay(row, changed) {
   dialog("Replay dead letter", (close) =>
@@ -173,36 +179,23 @@ function replay(row, changed) {
   );
 }
 
-function removal({ queue, consumerGroup }, total, changed) {
+function removal(filter, total, changed) {
   if (total === 0) return null;
-  if (!queue)
+  if (!filter.queue)
     return h("p", { class: "note" }, `${of(total, "dead letter")}. Select a queue to replay or delete in bulk.`);
-  const whose = consumerGroup ? `${named(consumerGroup)} on ${queue}` : queue;
   const ask = () =>
     confirm({
-      title: `Delete dead letters of ${whose}?`,
+      title: "Delete dead letters?",
       about: `${of(total, "dead letter")} will be permanently deleted.`,
+      fields: [filterFacts(filter)],
       action: "Delete",
       send: async () => {
-        const { deleted } = await call("DELETE", `api/v1/dlq${query({ queue, consumerGroup })}`);
-        say(`Deleted ${of(deleted, "dead letter")} of ${whose}.`);
+        const { deleted } = await call("DELETE", `api/v1/dlq${query(filter)}`);
+        say(`Deleted ${of(deleted, "dead letter")} from ${filter.queue}.`);
         changed();
       },
     });
-  const redrive = () =>
-    confirm({
-      title: `Replay the dead letters of ${whose}?`,
-      about: `${of(total, "dead letter")} will be appended to their partitions, oldest first.`,
-      fields: [recipients()],
-      action: "Replay",
-      kind: "main",
-      send: async ({ recipients }) => {
-        const filter = { queue, consumerGroup, failedGroupOnly: recipients === "failed" };
-        const done = await call("POST", `api/v1/dlq/replay${query(filter)}`);
-        say(`${of(done.replayed, "dead letter")} replayed, ${count(done.remaining)} remaining.`);
-        changed();
-      },
-    });
-  const actions = [button("Replay matching", redrive), " ", button("Delete matching", ask, "danger")];
-  return h("p", { class: "note" }, `${of(total, "dead letter")}. `, actions);
+  const redrive = () => replayMatching(filter, changed);
+  const actions = [button("Replay matching", redrive), button("Delete matching", ask, "danger")];
+  return h("div", { class: "actions" }, h("span", { class: "note" }, of(total, "dead letter")), actions);
 }
