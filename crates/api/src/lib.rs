@@ -4,6 +4,7 @@
 //! back. A write's answer means that its entry is durable and applied on this node.
 #![forbid(unsafe_code)]
 
+mod activity;
 pub mod admission;
 mod backup;
 mod consume;
@@ -28,6 +29,7 @@ mod reads;
 mod rendered;
 mod request_id;
 mod retries;
+mod search;
 mod stream_state;
 mod streams;
 mod timers;
@@ -35,6 +37,9 @@ mod traces;
 mod transaction;
 mod writes;
 
+pub use activity::{
+    ConsumerActivity, GroupActivity, LagReason, LastPoll, PartitionLag, PartitionLagQuery,
+};
 pub use admission::Admission;
 pub use backup::Backup;
 pub use consume::{
@@ -83,6 +88,7 @@ pub use reads::Reads;
 pub use rendered::{MESSAGE_JSON_MAX, escaped_len};
 pub use request_id::RequestId;
 pub use retries::{StuckPartition, StuckPartitions};
+pub use search::{SearchCursor, SearchMatch, SearchPage, SearchQuery};
 pub use stream_state::{
     OVERDUE_AFTER_MS, QuerySummary, QuietClaim, QuietClaimed, QuietStatus, StatePartition,
     StatePartitions, StatePartitionsQuery, WindowEnd,

@@ -40,6 +40,30 @@ pub trait Reads: Send + Sync + 'static {
         async { Err(super::retries::unsupported("listing stream queries")) }
     }
 
+    /// When each consumer group last polled. Only the leader knows.
+    fn consumer_activity(
+        &self,
+        _tenant: Tenant,
+    ) -> impl Future<Output = Result<super::ConsumerActivity, CallError>> + Send {
+        async { Err(super::retries::unsupported("listing consumer activity")) }
+    }
+
+    /// Partitions with a backlog, each with the reason. Only the leader knows who is polling.
+    fn partition_lag(
+        &self,
+        _query: super::PartitionLagQuery,
+    ) -> impl Future<Output = Result<Limited<Vec<super::PartitionLag>>, CallError>> + Send {
+        async { Err(super::retries::unsupported("explaining lag")) }
+    }
+
+    /// One step of a message search; `None` if the query names a queue that does not exist.
+    fn search(
+        &self,
+        _query: super::SearchQuery,
+    ) -> impl Future<Output = Result<Option<super::SearchPage>, CallError>> + Send {
+        async { Err(super::retries::unsupported("searching messages")) }
+    }
+
     /// How much is stored beside messages, from memory only.
     fn stored(&self, tenant: Tenant) -> Stored;
 

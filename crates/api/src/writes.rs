@@ -295,6 +295,19 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         limit: Duration,
     ) -> impl Future<Output = Result<Compared, MembersError>> + Send;
 
+    /// Makes a voter the leader. Call it on the current leader.
+    ///
+    /// # Errors
+    /// [`MembersError`]; with the code `timeout` the transfer may still complete.
+    fn transfer_leadership(
+        &self,
+        _to: u64,
+        _limit: Duration,
+    ) -> impl Future<Output = Result<(), MembersError>> + Send {
+        let text = "this broker does not support leadership transfer".to_owned();
+        async { Err(MembersError { code: "unsupported", text }) }
+    }
+
     /// Changes the membership, on the node that leads; goes on when the call is dropped.
     ///
     /// # Errors

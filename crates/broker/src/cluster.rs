@@ -14,7 +14,7 @@ use queen_state::State;
 
 use crate::readiness::Readiness;
 use crate::shared::Shared;
-pub(crate) use members::{change_members, compare_members, members, stats};
+pub(crate) use members::{change_members, compare_members, members, stats, transfer_leadership};
 
 /// A leader that a majority has not answered for this long serves nobody: another one may have been elected.
 const QUORUM_AGE_MAX: Duration = Duration::from_millis(1500);

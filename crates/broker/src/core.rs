@@ -177,6 +177,7 @@ impl Core {
         if leads {
             // Before calls come here.
             self.shared.ephemeral.begin(&self.shared.state.read());
+            self.shared.views.restart_polls();
         }
         self.shared.lifecycle.leads.store(leads, Ordering::Release);
         if !leads {

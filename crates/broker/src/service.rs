@@ -325,6 +325,7 @@ impl Api for Broker {
 
     async fn pop(&self, request: PopRequest) -> Result<PopAnswer, CallError> {
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
+        let _poll = self.shared.views.poll(&request);
         let (frames, waits) = (request.frames, request.wait);
         let deadline = request.timeout + Duration::from_millis(500);
         let until = Instant::now() + request.timeout;
@@ -647,6 +648,10 @@ impl Api for Broker {
 
     async fn compare_members(&self, limit: Duration) -> Result<Compared, MembersError> {
         cluster::compare_members(&self.shared, limit).await
+    }
+
+    async fn transfer_leadership(&self, to: u64, limit: Duration) -> Result<(), MembersError> {
+        cluster::transfer_leadership(&self.shared, to, limit).await
     }
 
     async fn change_members(

@@ -7,6 +7,7 @@
 #![expect(clippy::option_option, reason = "a field can be absent, null or a value")]
 
 pub(crate) mod ack;
+mod activity;
 mod analytics;
 mod backup;
 mod browse;
@@ -36,6 +37,7 @@ mod queues;
 mod raft;
 mod retries;
 mod schemas;
+mod search;
 mod shared;
 mod status;
 mod streams;
@@ -85,7 +87,8 @@ impl Route {
     /// Whether it only looks at the state and the logs, which every member has.
     pub(crate) fn is_read_anywhere(&self) -> bool {
         let is_leaders = matches!(self.spec.op, Op::Membership | Op::KvGet)
-            || matches!(self.spec.op, Op::EphemeralQueues | Op::EphemeralDepth);
+            || matches!(self.spec.op, Op::EphemeralQueues | Op::EphemeralDepth)
+            || matches!(self.spec.op, Op::ConsumerActivity | Op::PartitionLag);
         !self.is_change() && !self.is_local() && !is_leaders
     }
 
@@ -107,6 +110,7 @@ impl Route {
                 | Op::Register
                 | Op::EphemeralConfigure
                 | Op::SetSwitches
+                | Op::TransferLeader
                 | Op::SetEphemeralSwitch
         );
         let is_remembered = matches!(
@@ -211,6 +215,9 @@ async fn dispatch_other<A: Api>(
         Op::Depth => depth::depth(call, name()).await,
         Op::BusyPartitions => depth::busy(call).await,
         Op::StuckPartitions => retries::stuck(call),
+        Op::ConsumerActivity => activity::groups(call).await,
+        Op::PartitionLag => activity::partition_lag(call).await,
+        Op::Search => search::search(call).await,
         Op::Namespaces => overview::namespaces(call).await,
         Op::Tasks => overview::tasks(call).await,
         Op::Overview => overview::overview(call).await,
@@ -254,6 +261,7 @@ async fn dispatch_other<A: Api>(
         }
         Op::Membership => members::view(call).await,
         Op::CompareMembers => members::compare(call).await,
+        Op::TransferLeader => members::transfer(call, &body).await,
         Op::AddLearner => members::add(call, &body).await,
         Op::Promote => members::promote(call, &body).await,
         Op::SetVoters => members::set(call, &body).await,

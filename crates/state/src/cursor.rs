@@ -94,6 +94,13 @@ impl Cursor {
         self.busy.as_ref().and_then(|busy| busy.retry.as_deref()).copied().unwrap_or_default()
     }
 
+    /// How often the next message has been delivered; 0 if it is below `log_start`, so that retention has removed it.
+    pub fn deliveries_from(&self, log_start: Offset) -> u32 {
+        let is_next = |offset: Offset| offset >= self.wanted().max(log_start);
+        let busy = self.busy.as_ref().filter(|busy| busy.attempt_offset.is_some_and(is_next));
+        busy.map_or(0, |busy| busy.attempts)
+    }
+
     /// What a commit of positions left beside the cursor.
     pub fn metadata(&self) -> &str {
         self.busy.as_ref().map_or("", |busy| &busy.metadata)

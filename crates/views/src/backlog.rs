@@ -116,3 +116,17 @@ pub(super) fn some(
     )?;
     Ok(())
 }
+
+/// Visits the partition with this name, or all partitions.
+pub(super) fn selected(
+    views: &Views,
+    target: &Target,
+    partition: Option<&str>,
+    visit: impl FnMut(Backlogs<'_>),
+) -> Result<(), CallError> {
+    let Some(name) = partition else { return all(views, target, visit) };
+    let state = views.state.read();
+    let id = target.queue(&state).and_then(|queue| state.partition_named(queue, name));
+    drop(state);
+    some(views, target, id.as_slice(), visit)
+}

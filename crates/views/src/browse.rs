@@ -131,15 +131,7 @@ fn streams(
                 kept.add(stream);
             }
         };
-        match &query.partition {
-            None => backlog::all(views, target, visit)?,
-            Some(name) => {
-                let state = views.state.read();
-                let id = target.queue(&state).and_then(|queue| state.partition_named(queue, name));
-                drop(state);
-                backlog::some(views, target, id.as_slice(), visit)?;
-            }
-        }
+        backlog::selected(views, target, query.partition.as_deref(), visit)?;
     }
     let (of, left_out) = kept.end();
     Ok(Streams { of, left_out })

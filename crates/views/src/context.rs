@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use queen_api::CallError;
+use queen_api::{CallError, PopRequest};
 use queen_clock::LeaderClock;
 use queen_lookup::Reader;
 use queen_model::Entry;
 use queen_qlog::Damage;
 use queen_state::State;
 
+use crate::polls::{Poll, Polls};
 use crate::recent::{PageLimits, Recent};
 use crate::sampled::Sampled;
 
@@ -30,6 +31,7 @@ pub struct Views {
     pub(crate) storage: Box<dyn Storage>,
     pub(crate) sampled: Sampled,
     pub(crate) recent: Recent,
+    pub(crate) polls: Polls,
 }
 
 impl Views {
@@ -44,6 +46,7 @@ impl Views {
         Self {
             state,
             reader,
+            polls: Polls::new(clock.clone()),
             clock,
             storage,
             sampled: Sampled::default(),
@@ -54,6 +57,16 @@ impl Views {
     /// Call after each applied entry, to keep the index of recent writes current.
     pub fn applied(&self, state: &State, entry: &Entry) {
         self.recent.applied(state, entry);
+    }
+
+    /// Records that a consumer is polling, until the result is dropped.
+    pub fn poll(&self, request: &PopRequest) -> Poll<'_> {
+        self.polls.begin(request)
+    }
+
+    /// Call when this node becomes the leader, because it has missed the pops of other leaders.
+    pub fn restart_polls(&self) {
+        self.polls.restart();
     }
 
     /// Omits groups from the lag report when there are more cursors than this.

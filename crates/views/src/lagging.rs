@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use queen_api::{CallError, LaggingCursor, Limited};
+use queen_api::{CallError, LaggingCursor, Limited, PartitionLagQuery};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::GroupNumber;
 
@@ -55,7 +55,8 @@ struct Found {
 
 type Candidates = BTreeMap<GroupNumber, BinaryHeap<Candidate>>;
 
-struct Search {
+struct Search<'a> {
+    group: Option<&'a str>,
     now: Micros,
     before: Micros,
     lookups: usize,
@@ -69,17 +70,30 @@ pub fn lagging(
     seconds_min: i64,
     limit: usize,
 ) -> Result<Limited<Vec<LaggingCursor>>, CallError> {
-    let now = views.clock.now();
-    let before = now.plus_seconds(seconds_min.saturating_neg());
-    let mut search = Search { now, before, lookups: LOOKUPS_MAX, truncated: false };
-    let targets = walk::queues(views, tenant);
+    let lag_seconds_min = seconds_min;
+    select(
+        views,
+        &PartitionLagQuery { tenant, lag_seconds_min, limit, ..PartitionLagQuery::default() },
+    )
+}
+
+/// Like [`lagging`], with filters.
+pub(crate) fn select(
+    views: &Views,
+    query: &PartitionLagQuery,
+) -> Result<Limited<Vec<LaggingCursor>>, CallError> {
+    let (now, limit, group) = (views.clock.now(), query.limit, query.group.as_deref());
+    let before = now.plus_seconds(query.lag_seconds_min.saturating_neg());
+    let mut search = Search { group, now, before, lookups: LOOKUPS_MAX, truncated: false };
+    let targets = walk::selected(views, query.tenant, query.queue.as_deref()).unwrap_or_default();
     let mut found = BinaryHeap::new();
     for (queue, target) in targets.iter().enumerate() {
         let groups = target.queue(&views.state.read()).map_or(0, |queue| queue.groups().count());
         let Some(share) = CANDIDATES_MAX.checked_div(groups) else { continue };
         let per_pair = share.clamp(PER_PAIR_MIN, LOOKUPS_MAX);
         let mut candidates = Candidates::new();
-        backlog::all(views, target, |backlogs| search.visit(backlogs, per_pair, &mut candidates))?;
+        let visit = |backlogs: Backlogs<'_>| search.visit(backlogs, per_pair, &mut candidates);
+        backlog::selected(views, target, query.partition.as_deref(), visit)?;
         for (group, candidates) in candidates {
             let confirmed = search.confirm(views, target, candidates)?;
             for (rank, (oldest, Candidate { id, lag, .. })) in confirmed.into_iter().enumerate() {
@@ -104,13 +118,14 @@ pub fn lagging(
     Ok(Limited { value, truncated: search.truncated })
 }
 
-impl Search {
+impl Search<'_> {
     fn visit(&mut self, backlogs: Backlogs<'_>, per_pair: usize, candidates: &mut Candidates) {
         let At { queue, id, row, .. } = backlogs.at;
         if row.is_all_since(self.before) {
             return;
         }
-        for group in queue.groups() {
+        let wanted = self.group;
+        for group in queue.groups().filter(|group| wanted.is_none_or(|name| *group.name == *name)) {
             let left = backlogs.of_group(group, self.now).filter(|left| left.pending > 0);
             let Some(left) = left else { continue };
             let known = known_time(row, left.first);

@@ -129,3 +129,11 @@ pub(crate) fn until(
 pub(crate) fn queues(views: &Views, tenant: Tenant) -> Vec<Target> {
     views.state.read().queues(tenant).map(Target::of).collect()
 }
+
+/// The named queue, or all of a tenant's; `None` if the named one does not exist.
+pub(crate) fn selected(views: &Views, tenant: Tenant, name: Option<&str>) -> Option<Vec<Target>> {
+    match name {
+        Some(name) => Target::find(views, tenant, name).map(|target| vec![target]),
+        None => Some(queues(views, tenant)),
+    }
+}

@@ -12,6 +12,7 @@ mod retention;
 mod skip;
 mod status;
 mod switches;
+mod transfer;
 pub(crate) mod trio;
 
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
 //! What the published clients' own tests ask of a node, asked here without them: one test for each of theirs.
 
+mod activity;
 mod backlog;
 mod bounds;
 mod consume;
@@ -9,6 +10,7 @@ mod messages;
 mod queues;
 mod retention;
 mod retries;
+mod search;
 mod settle;
 mod stream_claims;
 mod transactions;

@@ -131,6 +131,17 @@ pub(crate) async fn change_members(
     }
 }
 
+/// Makes a voter the leader.
+pub(crate) async fn transfer_leadership(
+    shared: &Shared,
+    to: u64,
+    limit: Duration,
+) -> Result<(), MembersError> {
+    let cluster = shared.lifecycle.cluster.get().ok_or_else(unsupported)?;
+    let transferred = cluster.transfer_leadership(to, limit).await;
+    transferred.map_err(|NotChanged { code, text }| MembersError { code, text })
+}
+
 fn change_of(change: MembersChange) -> Change {
     match change {
         MembersChange::AddLearner { node, raft, http } => {

@@ -10,6 +10,7 @@ use queen_api::{
     QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally, Reads, Stored, TimerPage,
     TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
 };
+use queen_api::{ConsumerActivity, PartitionLag, PartitionLagQuery, SearchPage, SearchQuery};
 use queen_api::{LAGGING_DEFAULT, LagReport, Limited, QueueTotals};
 use queen_model::Flag;
 use queen_record::ids::{PartitionId, Tenant};
@@ -67,6 +68,21 @@ impl Reads for Broker {
         window_end: queen_api::WindowEnd,
     ) -> Result<Vec<queen_api::QuerySummary>, CallError> {
         self.read(move |shared| Ok(views::query_summaries(&shared.views, tenant, window_end))).await
+    }
+
+    async fn consumer_activity(&self, tenant: Tenant) -> Result<ConsumerActivity, CallError> {
+        self.read(move |shared| Ok(views::consumer_activity(&shared.views, tenant))).await
+    }
+
+    async fn partition_lag(
+        &self,
+        query: PartitionLagQuery,
+    ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
+        self.read(move |shared| views::partition_lag(&shared.views, &query)).await
+    }
+
+    async fn search(&self, query: SearchQuery) -> Result<Option<SearchPage>, CallError> {
+        self.read(move |shared| views::search(&shared.views, &query)).await
     }
 
     fn stored(&self, tenant: Tenant) -> Stored {

@@ -1,10 +1,10 @@
 //! Collects the descriptions of the handlers.
 
 use super::{
-    ack, analytics, backup, browse, changed, configure, dead_letters, depth, ephemeral, fetch,
-    group_reads, groups, health, history, kv, lease, locks, members, messages, metrics, overview,
-    page, pop, positions, push, queues, raft, retries, status, streams, switches, timers, traces,
-    transaction,
+    ack, activity, analytics, backup, browse, changed, configure, dead_letters, depth, ephemeral,
+    fetch, group_reads, groups, health, history, kv, lease, locks, members, messages, metrics,
+    overview, page, pop, positions, push, queues, raft, retries, search, status, streams, switches,
+    timers, traces, transaction,
 };
 
 #[derive(utoipa::OpenApi)]
@@ -12,6 +12,8 @@ use super::{
     info(title = "Queen", description = "A partitioned, transactional message broker."),
     paths(
         ack::ack,
+        activity::groups,
+        activity::partition_lag,
         analytics::findings::liveness,
         analytics::findings::signatures,
         analytics::queues::lags,
@@ -64,6 +66,7 @@ use super::{
         members::promote,
         members::remove,
         members::set,
+        members::transfer,
         members::view,
         messages::detail,
         metrics::json,
@@ -86,6 +89,7 @@ use super::{
         raft::members,
         raft::status,
         retries::stuck,
+        search::search,
         status::analytics,
         status::queue,
         status::status,

@@ -190,6 +190,33 @@ pub(super) async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Result<Answe
     change(call, MembersChange::Remove { node: number(node)? }).await
 }
 
+/// Transfer leadership to a voter.
+///
+/// Responds once that node is the leader. Writes pause briefly, and the messages of ephemeral queues are lost, as in any leader change.
+///
+/// ```json
+/// {"id":2}
+/// ```
+#[utoipa::path(
+    post, path = "/api/v1/system/raft/transfer-leader", tag = "cluster",
+    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    request_body = MembershipRequest<'static>,
+    responses(
+        (status = 200, body = MembershipChanged<'static>, description = "The node is the leader"),
+        (status = 400, body = ErrorResponse, description = "`bad_request`"),
+        (status = 409, body = ErrorResponse, description = "`not_a_voter`, `voter_behind`, `in_flight` or `leader_changed`"),
+        (status = 501, body = ErrorResponse, description = "`unsupported`: this node is not a cluster member"),
+        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the transfer may still complete"),
+    ),
+)]
+pub(super) async fn transfer<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+    let to = read(body)?.id.ok_or_else(|| bad("\"id\" is required: the ID of the next leader"))?;
+    call.api()?.transfer_leadership(number(to)?, limit(&call.query)?).await.map_err(refused)?;
+    let members = known(call)?;
+    wire::ok(&MembershipChanged { ok: true, membership: membership(&members) })
+}
+
 async fn change<A: Api>(call: &Call<'_, A>, change: MembersChange) -> Result<Answer, ApiError> {
     let limit = limit(&call.query)?;
     call.api()?.change_members(change, limit).await.map_err(refused)?;
@@ -275,7 +302,12 @@ pub(crate) fn leader_wait(op: Op, query: Option<&str>, most: Duration) -> Durati
 fn is_change(op: Op) -> bool {
     matches!(
         op,
-        Op::AddLearner | Op::Promote | Op::SetVoters | Op::RemoveMember | Op::CompareMembers
+        Op::AddLearner
+            | Op::Promote
+            | Op::SetVoters
+            | Op::RemoveMember
+            | Op::CompareMembers
+            | Op::TransferLeader
     )
 }
 

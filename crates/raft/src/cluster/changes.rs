@@ -5,6 +5,7 @@
 //! - M3: no change is begun that would leave fewer live voters than a majority.
 
 mod plan;
+mod transfer;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,0 +1,69 @@
+//! Transfers leadership to a voter that an operator names.
+
+use std::time::Duration;
+
+use super::super::member::{Cluster, View};
+use super::{NotChanged, Rules, not};
+
+/// How often the outcome is checked.
+const CHECK_EVERY: Duration = Duration::from_millis(10);
+
+impl Cluster {
+    /// Makes `to` the leader, and waits until this node sees it lead. Call it on the leader.
+    ///
+    /// # Errors
+    /// [`NotChanged`]. After `timeout` the transfer may still complete.
+    pub async fn transfer_leadership(&self, to: u64, limit: Duration) -> Result<(), NotChanged> {
+        let Ok(_exclusive) = self.changing.try_acquire() else {
+            return not("in_flight", "a membership change is in progress: retry when it has ended");
+        };
+        let view = self.view();
+        if view.leader == Some(to) {
+            return Ok(());
+        }
+        check(&view, to, self.rules)?;
+        tracing::info!(to, "leadership transfer requested");
+        self.give_lead(to).await;
+        let elected = async {
+            loop {
+                let now = self.view();
+                match now.leader.filter(|_| now.term > view.term) {
+                    Some(leader) => return leader,
+                    None => tokio::time::sleep(CHECK_EVERY).await,
+                }
+            }
+        };
+        match tokio::time::timeout(limit, elected).await {
+            Ok(leader) if leader == to => Ok(()),
+            Ok(leader) => {
+                not("leader_changed", format!("node {leader} was elected instead of {to}: retry"))
+            }
+            Err(_) => not(
+                "timeout",
+                format!("node {to} is not the leader after {limit:?}: check the membership"),
+            ),
+        }
+    }
+}
+
+/// Writes pause until the target has the whole log, so it must be live and nearly caught up.
+fn check(view: &View, to: u64, rules: Rules) -> Result<(), NotChanged> {
+    if !view.is_leader {
+        return not("leader_changed", "this node is no longer the leader: retry");
+    }
+    if !view.is_committed || view.voters.len() > 1 {
+        return not("in_flight", "a membership change is incomplete: finish it first");
+    }
+    let Some(target) = view.members.iter().find(|member| member.node == to && member.is_voter)
+    else {
+        return not("not_a_voter", format!("node {to} is not a voter of this cluster"));
+    };
+    if target.answered.is_none_or(|age| age > rules.live_within) {
+        return not("voter_behind", format!("node {to} is not responding to the leader"));
+    }
+    let lag = view.last.0.saturating_sub(target.matched.map_or(0, |index| index.0));
+    if lag > rules.promote_lag_max {
+        return not("voter_behind", format!("node {to} is {lag} entries behind: retry later"));
+    }
+    Ok(())
+}
