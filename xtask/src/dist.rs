@@ -16,7 +16,16 @@ use crate::shell;
 const BUILD_LIMIT: Duration = Duration::from_hours(1);
 const LIMIT: Duration = Duration::from_mins(5);
 /// Files and directories beside the program.
-const BESIDE: [&str; 5] = ["LICENSE", "README.md", "CHANGELOG.md", "docs", "deploy"];
+const BESIDE: [&str; 8] = [
+    "LICENSE",
+    "README.md",
+    "CHANGELOG.md",
+    "ARCHITECTURE.md",
+    "CONTRIBUTING.md",
+    "docs",
+    "examples",
+    "deploy",
+];
 const SHELLS: [(&str, &str); 3] =
     [("bash", "queen.bash"), ("zsh", "_queen"), ("fish", "queen.fish")];
 /// Where the program's version stands.

@@ -15,6 +15,7 @@ mod dashboard;
 mod decode;
 mod demo;
 mod dist;
+mod examples;
 mod fixtures;
 mod fuzz;
 mod http;

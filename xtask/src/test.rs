@@ -14,8 +14,8 @@ use crate::python::Python;
 use crate::rng::Rng;
 use crate::shell::{self, capture, tail};
 use crate::{
-    baseline, dashboard, decode, demo, fixtures, fuzz, monitoring, node, procedures, readme,
-    schema, sim, suite, tidy,
+    baseline, dashboard, decode, demo, examples, fixtures, fuzz, monitoring, node, procedures,
+    readme, schema, sim, suite, tidy,
 };
 
 /// How long the workspace's tests may take, building included.
@@ -65,6 +65,7 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
                 tidy::check_generated(&binary).map(|()| Tally::one(true))
             });
             parts.run("README", || readme::run(&binary));
+            parts.run("examples", || examples::run(&binary, &python));
             parts.run("procedures", || procedures::run(&binary));
             parts.run("fixtures of the release", || Ok(fixtures::run(&binary)));
             suite::parts(&mut parts, &binary, &python, is_slow);

@@ -1,0 +1,84 @@
+// A minimal Queen client on `fetch`, shared by the examples.
+
+const url = process.env.QUEEN_URL ?? "http://localhost:6632";
+const token = process.env.QUEEN_TOKEN;
+
+/**
+ * @typedef {object} Message
+ * @property {string} transactionId
+ * @property {string} partition
+ * @property {string} partitionId
+ * @property {string} leaseId
+ * @property {string} consumerGroup
+ * @property {number} deliveryAttempt
+ * @property {any} data
+ */
+
+/**
+ * Sends a request and returns its JSON response, or `null` for 204.
+ * @param {string} method
+ * @param {string} path The part after `/api/v1/`.
+ * @param {unknown} [body]
+ * @returns {Promise<any>}
+ */
+export async function request(method, path, body) {
+  const response = await fetch(`${url}/api/v1/${path}`, {
+    method,
+    headers: { "content-type": "application/json", ...(token && { authorization: `Bearer ${token}` }) },
+    body: JSON.stringify(body),
+  });
+  if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${await response.text()}`);
+  return response.status === 204 ? null : response.json();
+}
+
+/**
+ * Pushes messages. Each item succeeds or fails on its own.
+ * @param {{queue: string, partition?: string, transactionId: string, payload: unknown}[]} items
+ */
+export async function push(items) {
+  for (const result of await request("POST", "push", { items })) {
+    if (result.status === "error") throw new Error(`push ${result.transaction_id}: ${result.error}`);
+  }
+}
+
+/**
+ * Leases up to ten messages of one partition, waiting up to 30 seconds for the first.
+ * @param {string} queue
+ * @param {string} consumerGroup
+ * @returns {Promise<Message[]>}
+ */
+export async function pop(queue, consumerGroup) {
+  const query = new URLSearchParams({ consumerGroup, subscriptionMode: "all", batch: "10", wait: "true" });
+  const response = await request("GET", `pop/queue/${encodeURIComponent(queue)}?${query}`);
+  return response?.messages ?? [];
+}
+
+/**
+ * The fields that identify a delivery in an ack.
+ * @param {Message} message
+ */
+export function delivery({ transactionId, partitionId, leaseId, consumerGroup }) {
+  return { transactionId, partitionId, leaseId, consumerGroup };
+}
+
+/**
+ * Pops one batch and runs the handler on each message. Returns how many it ran on.
+ * @param {string} queue
+ * @param {string} group
+ * @param {(message: Message) => Promise<void>} handle
+ */
+export async function consume(queue, group, handle) {
+  let count = 0;
+  for (const message of await pop(queue, group)) {
+    const outcome = await handle(message).then(
+      () => ({ status: "completed" }),
+      (error) => ({ status: "failed", error: String(error?.message ?? error) }),
+    );
+    const [ack] = await request("POST", "ack", { ...delivery(message), ...outcome });
+    count += 1;
+    if (!ack.success) console.error(`ack of ${message.transactionId} rejected: ${ack.error}`);
+    // In both cases the lease has ended, and the rest of the batch is redelivered.
+    if (!ack.success || outcome.status === "failed") break;
+  }
+  return count;
+}
