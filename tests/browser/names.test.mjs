@@ -81,6 +81,10 @@ for (const name of NAMES) {
       await page.keyboard.press("Escape");
     };
     await look("messages", name, name);
+    await page.getByLabel("Payload contains").fill(name.replace(/^"/, "").slice(0, 3));
+    await page.keyboard.press("Enter");
+    await page.getByRole("table", { name: "Search results" }).waitFor();
+    await shows(`${name} again`);
     await look("dead-letters", name);
     await look("timers", name);
     await dash.go("keys");

@@ -1,18 +1,14 @@
 // Consumer groups: where they are, moving them, removing them.
 
+import { groupState, lastPoll } from "./activity.js";
 import { call, segment } from "./api.js";
 import { h } from "./dom.js";
 import { about, count, group as named, of } from "./format.js";
 import { choice, confirm, field, form, open, text } from "./forms.js";
-import { badge, bar, button, link, say, table } from "./parts.js";
-
-const STATES = { Lagging: ["lagging", "bad"], Stable: ["consuming", "good"], Dead: ["nothing consumed", "fair"] };
-
-const state = (row) =>
-  row.totalLag === 0 ? badge("caught up", "good") : badge(...(STATES[row.state] ?? [row.state]));
+import { bar, button, link, say, table } from "./parts.js";
 
 /** A table of rows of `consumer-groups`; `changed()` is called after an action. */
-export function groups(rows, { empty, changed, withQueue = true }) {
+export function groups(rows, { empty, changed, activity, withQueue = true }) {
   const most = Math.max(...rows.map((row) => row.totalLag));
   return table({
     label: "Consumer groups",
@@ -25,6 +21,8 @@ export function groups(rows, { empty, changed, withQueue = true }) {
         cell: (row) => [
           link(named(row.name), "consumers", row.name),
           withQueue && h("small", { class: "less" }, row.queueName),
+          h("small", { class: "less" }, groupState(row, activity)),
+          activity && h("small", { class: "less" }, "Last poll: ", lastPoll(row, activity)),
         ],
       },
       withQueue && { title: "Queue", more: true, cell: (row) => link(row.queueName, "queues", row.queueName) },
@@ -36,7 +34,8 @@ export function groups(rows, { empty, changed, withQueue = true }) {
         more: true,
         cell: (row) => `${count(row.partitionsWithLag)} of ${count(row.partitions)}`,
       },
-      { title: "State", more: true, cell: state },
+      { title: "State", more: true, cell: (row) => groupState(row, activity) },
+      { title: "Last poll", more: true, cell: (row) => lastPoll(row, activity) },
       {
         title: h("span", { class: "unseen" }, "Actions"),
         cell: (row) =>

@@ -1,9 +1,11 @@
 // All consumer groups, or the places of one.
 
+import { watchActivity } from "../activity.js";
 import { get, segment } from "../api.js";
 import { h } from "../dom.js";
 import { count, group as named, of, span } from "../format.js";
 import { groups, seek } from "../groups.js";
+import { lagging } from "../lag.js";
 import { badge, bar, button, head, link, part, section, table } from "../parts.js";
 import { watch } from "../watch.js";
 
@@ -17,9 +19,11 @@ export const open = (root, [group], life) => (group === undefined ? all(root, li
 
 function all(root, life) {
   let last = {};
+  let activity;
+  const lag = lagging(life, {});
   const filter = h("input", {
     type: "search",
-    placeholder: "Filter by group or queue",
+    placeholder: "Group or queue name",
     "aria-label": "Filter by group or queue",
     spellcheck: "false",
     oninput: () => draw(),
@@ -29,7 +33,12 @@ function all(root, life) {
     head("Consumers", "Lag and activity of each consumer group, by queue."),
     h("div", { class: "filters" }, filter),
     list,
+    lag.element,
   );
+  const changed = () => {
+    look();
+    lag.look();
+  };
   const draw = () =>
     part(list, last, (rows) => {
       const wanted = filter.value.toLowerCase();
@@ -37,7 +46,8 @@ function all(root, life) {
       return [
         groups(found.slice(0, ROWS_MAX), {
           empty: rows.length === 0 ? "No consumer groups yet." : "No consumer groups match the filter.",
-          changed: look,
+          changed,
+          activity,
         }),
         found.length > ROWS_MAX && h("p", { class: "note" }, `Showing the first ${count(ROWS_MAX)} of ${count(found.length)}.`),
       ];
@@ -50,15 +60,23 @@ function all(root, life) {
       draw();
     },
   );
+  watchActivity(life, (found) => {
+    activity = found;
+    draw();
+  });
 }
 
 function one(root, group, life) {
+  let last = {};
+  let activity;
+  const lag = lagging(life, { consumerGroup: group });
   const summary = h("div");
   const places = h("div");
   root.append(
     head(named(group), link("All consumer groups", "consumers")),
     section("Queues", summary),
-    section("Partitions", places),
+    lag.element,
+    section("All partitions", places),
   );
   const load = async (signal) => {
     const rows = (await get("api/v1/consumer-groups", { signal })).filter((row) => row.name === group);
@@ -70,9 +88,20 @@ function one(root, group, life) {
       detail: isListed ? await get(`api/v1/consumer-groups/${segment(group)}`, { signal }) : undefined,
     };
   };
+  const changed = () => {
+    look();
+    lag.look();
+  };
+  const draw = () =>
+    part(summary, last, ({ rows }) => groups(rows, { empty: "Consumer group not found.", changed, activity }));
+  watchActivity(life, (found) => {
+    activity = found;
+    draw();
+  });
   const look = watch(life, load, (state) => {
-    part(summary, state, ({ rows }) => groups(rows, { empty: "Consumer group not found.", changed: look }));
-    part(places, { data: state.failure ? undefined : state.data }, (data) => cursors(data, group, look));
+    last = state;
+    draw();
+    part(places, { data: state.failure ? undefined : state.data }, (data) => cursors(data, group, changed));
   });
 }
 
@@ -82,7 +111,7 @@ function cursors({ rows, cursors, detail }, group, changed) {
     return h(
       "p",
       { class: "empty" },
-      `This group reads ${of(cursors, "partition")}, too many to list. See the totals for each queue above.`,
+      `This group reads ${of(cursors, "partition")}, too many to list. Use the filter above to find a lagging one.`,
     );
   const all = Object.entries(detail).flatMap(([queue, { partitions }]) =>
     partitions.map((place) => ({ queue, ...place })),

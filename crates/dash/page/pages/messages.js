@@ -7,6 +7,7 @@ import { group as named, of, pretty } from "../format.js";
 import { choice, known, label, open as dialog, text, values } from "../forms.js";
 import { badge, button, facts, fill, head, link, moment, table, when } from "../parts.js";
 import { push } from "../push.js";
+import { search } from "../search.js";
 
 export const title = () => "Messages";
 
@@ -21,17 +22,34 @@ const STATES = {
 
 export function open(root, [queue = "", partition = ""], life) {
   const queues = known("queue", queue, { "aria-label": "Queue", placeholder: "All queues" });
+  const states = Object.entries(STATES).map(([key, [word]]) => [key, word]);
+  const status = choice("status", [["", "All states"], ...states], "");
   const fields = [
     label("Queue", queues.input, queues.list),
     label("Partition", text("partition", partition, { placeholder: "All partitions" })),
-    label("State", choice("status", [["", "All states"], ...Object.entries(STATES).map(([key, [word]]) => [key, word])], "")),
+    label("State", status),
     label("Time range", choice("since", SINCES, queue ? "" : "3600")),
+    label("Transaction ID", text("transactionId", "", { placeholder: "Exact match" })),
+    label("Payload contains", text("text", "", { placeholder: "Case-insensitive" })),
   ];
-  const filters = h("form", { class: "filters" }, fields, h("button", { class: "main" }, "Search"));
+  const filters = h("form", { class: "filters wide" }, fields, h("button", { class: "main" }, "Search"));
   const list = pages(life, (offset, signal) => load(values(filters), offset, signal), draw);
+  const finder = search(life, drawMatches);
+  const isSearch = ({ transactionId, text }) => Boolean(transactionId || text);
+  // The search route has no state filter.
+  filters.oninput = () => {
+    status.disabled = isSearch(values(filters));
+  };
   filters.onsubmit = (event) => {
     event.preventDefault();
-    list.again();
+    const { queue, partition, transactionId, text, since: age } = values(filters);
+    list.element.hidden = isSearch({ transactionId, text });
+    if (list.element.hidden) {
+      finder.start({ queue, partition, transactionId, text, from: age && since(age) });
+    } else {
+      finder.clear();
+      list.again();
+    }
   };
   root.append(
     head(
@@ -41,9 +59,27 @@ export function open(root, [queue = "", partition = ""], life) {
     ),
     filters,
     list.element,
+    finder.element,
   );
   queueNames(life, queues.fill);
   list.again();
+
+  function columns() {
+    return [
+      { title: "Pushed", cell: (row) => when(row.createdAt) },
+      {
+        title: "Transaction ID",
+        cell: (row) =>
+          h("button", { type: "button", class: "link", onclick: () => inspect(row, list.look) }, row.transactionId),
+      },
+      { title: "Queue / partition", more: true, cell: (row) => `${row.queue} / ${row.partition}` },
+      {
+        title: "Payload",
+        more: true,
+        cell: (row) => h("code", { class: "glimpse" }, JSON.stringify(row.payload).slice(0, 200)),
+      },
+    ];
+  }
 
   function draw(rows, { damaged }) {
     const list = table({
@@ -51,23 +87,19 @@ export function open(root, [queue = "", partition = ""], life) {
       rows,
       key: (row) => row.id,
       empty: "No messages found. Try a longer time range or another state.",
-      columns: [
-        { title: "Pushed", cell: (row) => when(row.createdAt) },
-        {
-          title: "Transaction ID",
-          cell: (row) =>
-            h("button", { type: "button", class: "link", onclick: () => inspect(row, list.look) }, row.transactionId),
-        },
-        { title: "Queue / partition", more: true, cell: (row) => `${row.queue} / ${row.partition}` },
-        {
-          title: "Payload",
-          more: true,
-          cell: (row) => h("code", { class: "glimpse" }, JSON.stringify(row.payload).slice(0, 200)),
-        },
-        { title: "State", cell: (row) => badge(...(STATES[row.status] ?? [row.status])) },
-      ],
+      columns: [...columns(), { title: "State", cell: (row) => badge(...(STATES[row.status] ?? [row.status])) }],
     });
     return [damaged.map(unreadable), list];
+  }
+
+  function drawMatches(matches) {
+    return table({
+      label: "Search results",
+      rows: matches.map((match) => ({ ...match, payload: match.data })),
+      key: (row) => `${row.partitionId}/${row.offset}`,
+      empty: "No messages match. Check the queue, partition and time range.",
+      columns: columns(),
+    });
   }
 }
 
@@ -111,8 +143,8 @@ function inspect(row, pushed) {
         ["Partition", row.partition],
         ["Offset", String(row.offset)],
         ["Pushed at", moment(row.createdAt)],
-        ["Producer", row.producerSub],
-        ["Message ID", row.id],
+        row.id && ["Producer", row.producerSub],
+        row.id && ["Message ID", row.id],
         row.traceId && ["Trace ID", row.traceId],
         row.isEncrypted && ["Encrypted at rest", "yes"],
       ]),

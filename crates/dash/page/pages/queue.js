@@ -1,5 +1,6 @@
 // One queue: what waits in it, who reads it, and what can be done to it.
 
+import { watchActivity } from "../activity.js";
 import { Failure, call, get, query, segment } from "../api.js";
 import { chart } from "../chart.js";
 import { delay, flow, worked } from "../charts.js";
@@ -8,9 +9,11 @@ import { h, show } from "../dom.js";
 import { bytes, count, of, short, span } from "../format.js";
 import { confirm, field, isTyped, text } from "../forms.js";
 import { groups } from "../groups.js";
+import { lagging } from "../lag.js";
 import { edit, notable } from "../options.js";
 import { bar, button, facts, figure, figures, head, link, part, say, section, table, to, when } from "../parts.js";
 import { push } from "../push.js";
+import { withIdleMinutes } from "../recorded.js";
 import { watch } from "../watch.js";
 
 export const title = ([queue]) => queue;
@@ -43,7 +46,7 @@ export function open(root, [queue], life) {
       { key: "leased", name: "in flight" },
     ],
   });
-  const hour = { note: "last hour", minutes: 60 };
+  const hour = { note: "up to one hour" };
   const work = flow(hour);
   const waits = delay(hour);
   let row;
@@ -56,11 +59,12 @@ export function open(root, [queue], life) {
     button("Delete", () => remove(queue, row), "danger"),
   ];
   const links = h("span", null, link("Browse messages", "messages", queue), " · ", link("Browse dead letters", "dead-letters", queue));
+  const lag = lagging(life, { queue });
   const sections = [
-    h("div", { class: "columns" }, h("section", { class: "charts" }, waiting.element), section("Options", options)),
-    h("section", { class: "charts" }, work.element, waits.element),
+    h("section", { class: "charts" }, work.element, waits.element, waiting.element),
     section("Consumer groups", readers),
-    section("Partitions", cells.element, places),
+    lag.element,
+    h("div", { class: "columns" }, section("Partitions", cells.element, places), section("Options", options)),
   ];
   root.append(head(queue, links, ...actions), numbers, ...sections);
   const look = watch(
@@ -88,27 +92,39 @@ export function open(root, [queue], life) {
         });
     },
   );
+  let last = {};
+  let activity;
+  const drawGroups = () =>
+    part(readers, last, (rows) =>
+      groups(
+        rows.filter((each) => each.queueName === queue),
+        {
+          empty: "No consumer groups yet. A group is created by its first pop.",
+          changed: refresh,
+          withQueue: false,
+          activity,
+        },
+      ),
+    );
   const lookAtGroups = watch(
     life,
     (signal) => get("api/v1/consumer-groups", { signal }),
-    (state) =>
-      part(readers, state, (rows) =>
-        groups(
-          rows.filter((each) => each.queueName === queue),
-          {
-            empty: "No consumer groups yet. A group is created by its first pop.",
-            changed: refresh,
-            withQueue: false,
-          },
-        ),
-      ),
+    (state) => {
+      last = state;
+      drawGroups();
+    },
   );
+  watchActivity(life, (found) => {
+    activity = found;
+    drawGroups();
+  });
   watch(
     life,
     (signal) => get(`api/v1/analytics/queue-ops${query({ queue })}`, { signal }),
     ({ data }) => {
-      const samples = (data?.series ?? []).map((step) => worked(step.bucket, step, step.avgLagMs !== null));
-      samples.sort((a, b) => a.at - b.at);
+      const steps = (data?.series ?? []).map((step) => worked(step.bucket, step, step.avgLagMs !== null));
+      steps.sort((a, b) => a.at - b.at);
+      const samples = withIdleMinutes(steps, Date.parse(data?.timeRange.to));
       work.draw(samples, data ? data.bucketMinutes * 90_000 : undefined);
       waits.draw(samples, data ? data.bucketMinutes * 90_000 : undefined);
     },
@@ -116,6 +132,7 @@ export function open(root, [queue], life) {
   function refresh() {
     look();
     lookAtGroups();
+    lag.look();
   }
 }
 
