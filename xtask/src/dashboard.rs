@@ -14,7 +14,7 @@ use crate::test::{Job, Parts, Tally};
 use crate::{demo, npm};
 
 /// Files that want a node alone, the longest first.
-const ALONE: [&str; 5] = ["look", "figures", "actions", "names", "keyboard"];
+const ALONE: [&str; 6] = ["look", "figures", "names", "troubleshooting", "actions", "keyboard"];
 const TOKENS: &str = "tokens";
 const CLUSTER: &str = "cluster";
 /// How long one file may take.

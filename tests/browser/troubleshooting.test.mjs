@@ -1,0 +1,287 @@
+// Finding out why messages are not moving, and fixing it: polls, lag reasons, retries, search and bulk replay.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+
+import { cell, open, until } from "./browser.mjs";
+import { ack, api, pop, push } from "./data.mjs";
+
+const LEADER_ROUTES = /\/resources\/(partition-lag|consumer-activity)/;
+const HOUR_MS = 3_600_000;
+
+let dash, page, stuck;
+
+const range = (length) => Array.from({ length }, (_, at) => at);
+const configure = (queue, options) => api("POST", "api/v1/configure", { queue, options });
+const dialog = () => page.getByRole("dialog");
+const press = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
+const rows = (name) => page.getByRole("table", { name, exact: true }).locator("tbody tr");
+const letters = async (queue) => (await api("GET", `api/v1/dlq?queue=${queue}`)).total;
+
+/** Subscribes a group without a pop, so that it has never polled. */
+const subscribe = (queue, consumerGroup, partitions) =>
+  api("POST", "api/v1/transaction", {
+    positions: partitions.map((partition) => ({ queue, partition, consumerGroup, subscriptionMode: "all", offset: 0 })),
+  });
+
+/** Dead-letters the next `count` messages of a group. */
+async function fail(queue, group, count) {
+  for (let left = count; left > 0; left -= 1) {
+    const [message] = (await pop(queue, group, { batch: 1, partitions: 1 })).messages;
+    await ack(group, message, "dlq", "broken");
+  }
+}
+
+/** Lets three leases expire. The fourth delivery marks the partition as stuck. */
+async function getStuck() {
+  await push([{ queue: "poison", partition: "p", payload: 1 }]);
+  for (const leaseSeconds of [1, 1, 1, 3600]) await pop("poison", "crashing", { wait: true, leaseSeconds });
+}
+
+/** Sends matching requests to the node with `parameter=1`, and holds the second one until `release()`. */
+async function oneAtATime(pattern, parameter) {
+  let release;
+  let reached;
+  const released = new Promise((resolve) => (release = resolve));
+  const held = new Promise((resolve) => (reached = resolve));
+  let sent = 0;
+  await page.route(pattern, async (route) => {
+    const url = new URL(route.request().url());
+    url.searchParams.set(parameter, "1");
+    sent += 1;
+    if (sent === 2) {
+      reached();
+      await released;
+    }
+    await route.continue({ url: url.href });
+  });
+  return { held, release };
+}
+
+before(async () => {
+  // The leases expire while the other tests run.
+  stuck = getStuck();
+  const expected = (from, text) => LEADER_ROUTES.test(from) || (from.includes("/dlq/replay") && text.includes("409"));
+  dash = await open({ expected });
+  page = dash.page;
+});
+
+after(() => dash?.close());
+
+test("only a group that polls is shown as active", async () => {
+  await push([{ queue: "mail", partition: "p", payload: 1 }]);
+  await subscribe("mail", "absent", ["p"]);
+  await pop("mail", "sender", { leaseSeconds: 3600 });
+  await dash.go("consumers");
+  const state = (group) => rows("Consumer groups").filter({ hasText: group }).locator("td.more .badge");
+  await state("absent").getByText("not polling").waitFor();
+  assert.doesNotMatch(await state("absent").getAttribute("class"), /good/);
+  assert.match(await cell(page, "Consumer groups", "absent", "Last poll"), /^none in \d/);
+  const isActive = async () => {
+    await pop("mail", "sender");
+    return (await state("sender").innerText()) === "active";
+  };
+  await until(dash, isActive, "an active group");
+  assert.match(await cell(page, "Consumer groups", "sender", "Last poll"), /^now$| ago$/);
+});
+
+test("the retry options are saved and take effect", async () => {
+  await configure("retried", {});
+  await dash.go("queues", "retried");
+  await page.getByText("All options use their defaults.").waitFor();
+  await press("Edit options");
+  const wanted = [
+    ["Retry limit", "retryLimit", 5],
+    ["Retry delay", "retryDelay", HOUR_MS],
+    ["Backoff multiplier", "retryBackoff", 1.5],
+    ["Maximum retry delay", "retryDelayMax", 2 * HOUR_MS],
+    ["Jitter", "retryJitter", 0.25],
+    ["Delivery limit", "maxDeliveries", 10],
+  ];
+  for (const [label, , value] of wanted) await dialog().getByLabel(label, { exact: true }).fill(String(value));
+  await press("Save", dialog());
+  await page.getByText("3,600,000 ms").waitFor();
+  const { options } = await api("GET", "api/v1/resources/queues/retried");
+  for (const [, name, value] of wanted) assert.equal(options[name], value, name);
+});
+
+test("a lagging partition shows the server's reason", async () => {
+  await configure("later", { delayedProcessing: 3600 });
+  await push(["retried", "later"].map((queue) => ({ queue, partition: "p", payload: 1 })));
+  await ack("failing", (await pop("retried", "failing")).messages[0], "failed", "try again");
+  await pop("later", "early");
+  const reasons = [
+    ["sender", /^leased · ends in \d/],
+    ["failing", /^in backoff · ends in \d/],
+    ["early", /^delayed · ends in \d/],
+    ["absent", /^not polling/],
+  ];
+  for (const [group, reason] of reasons) {
+    const answered = page.waitForResponse((response) => response.url().includes(`lag?consumerGroup=${group}`));
+    await dash.go("consumers", group);
+    const [{ explanation }] = (await (await answered).json()).partitions;
+    await rows("Lagging partitions").getByText(explanation, { exact: true }).waitFor();
+    assert.match(await cell(page, "Lagging partitions", "p", "Why is it not moving?"), reason);
+  }
+});
+
+test("lagging partitions can be expanded and filtered", async () => {
+  const partitions = range(12).map((at) => `part-${at}`);
+  await push(partitions.map((partition) => ({ queue: "wide", partition, payload: 1 })));
+  await subscribe("wide", "slow", partitions);
+  await dash.go("queues", "wide");
+  await rows("Lagging partitions").first().waitFor();
+  assert.equal(await rows("Lagging partitions").count(), 10);
+  await press("Show more");
+  await rows("Lagging partitions").nth(11).waitFor();
+  await page.getByLabel("Exact partition name").fill("part-7");
+  await press("Filter");
+  await rows("Lagging partitions").nth(1).waitFor({ state: "detached" });
+  assert.equal(await cell(page, "Lagging partitions", "part-7", "Group"), "slow");
+});
+
+test("groups are listed when the leader's routes fail", async () => {
+  const failures = [
+    [404, { code: "no_such_route", error: "not found" }, "does not support this feature", ["consumers"]],
+    [503, { error: "no leader" }, "no leader", ["queues", "mail"]],
+  ];
+  for (const [status, json, shown, place] of failures) {
+    await page.route(LEADER_ROUTES, (route) => route.fulfill({ status, json }));
+    await dash.go(...place);
+    await page.getByText(shown).waitFor();
+    await rows("Consumer groups").first().waitFor();
+    assert.equal(await cell(page, "Consumer groups", "sender", "State"), "unknown");
+    assert.equal(await cell(page, "Consumer groups", "sender", "Lag"), "1");
+    await page.unroute(LEADER_ROUTES);
+  }
+});
+
+test("messages are found by transaction ID and by payload text", async () => {
+  const item = (at) => ({ transactionId: `tx-${at}`, payload: { note: at < 55 ? `Needle ${at}` : "hay" } });
+  await push(range(60).map((at) => ({ queue: "haystack", partition: `p${at % 3}`, ...item(at) })));
+  await dash.go("messages", "haystack");
+  await page.getByLabel("Transaction ID").fill("tx-7");
+  await press("Search");
+  await page.getByText("Search complete: 1 match,").waitFor();
+  assert.ok(await page.getByLabel("State").isDisabled());
+  await press("tx-7");
+  await dialog().getByText('"note": "Needle 7"').waitFor();
+  await dialog().getByText("No consumer group reads this partition.").waitFor();
+  await page.keyboard.press("Escape");
+
+  await page.getByLabel("Transaction ID").fill("");
+  await page.getByLabel("Payload contains").fill("nEEDLE");
+  await press("Search");
+  await page.getByText(/^Paused: 50 matches, \d+ of 60 messages scanned/).waitFor();
+  await press("Continue");
+  await page.getByText("Search complete: 55 matches, 60 messages scanned.").waitFor();
+  assert.equal(await rows("Search results").count(), 55);
+
+  await page.getByLabel("Payload contains").fill("straw");
+  await press("Search");
+  await page.getByText("No messages match.").waitFor();
+  await page.getByLabel("Payload contains").fill("");
+  await press("Search");
+  await rows("Messages").first().waitFor();
+});
+
+test("a search is stopped, and continues where it stopped", async () => {
+  const { held, release } = await oneAtATime(/\/messages\/search/, "limit");
+  await page.getByLabel("Payload contains").fill("hay");
+  await press("Search");
+  await held;
+  await press("Stop");
+  await page.getByText(/^Stopped: 1 match, \d+ of 60 messages scanned/).waitFor();
+  release();
+  await press("Continue");
+  await page.getByText("Search complete: 5 matches, 60 messages scanned.").waitFor();
+  await page.unrouteAll();
+});
+
+test("a bulk replay is counted first, and takes only what matches the filter", async () => {
+  await push(range(6).map((at) => ({ queue: "invoices", partition: `p${at % 2}`, payload: at })));
+  await fail("invoices", "billing", 6);
+  await fail("invoices", "archive", 6);
+  await dash.go("dead-letters", "invoices");
+  await page.getByLabel("Consumer group").fill("billing");
+  await page.getByLabel("Partition").fill("p0");
+  for (const [label, time] of [
+    ["Failed before", "2020-01-01T00:00"],
+    ["Failed from", "2999-01-01T00:00"],
+  ]) {
+    await press("Search");
+    await page.getByText("3 dead letters", { exact: true }).waitFor();
+    await page.getByLabel(label).fill(time);
+    await press("Search");
+    await page.getByText("No dead letters found.").waitFor();
+    await page.getByLabel(label).fill("");
+  }
+  await page.getByLabel("Failed from").fill("2020-01-01T00:00");
+  await press("Search");
+  await press("Replay matching");
+  await dialog().getByText("Dry run: 3 dead letters will be replayed.").waitFor();
+  assert.equal(await letters("invoices"), 12);
+
+  // A failure after the dry run is not part of what was confirmed.
+  await push([{ queue: "invoices", partition: "p0", payload: "late" }]);
+  await fail("invoices", "billing", 1);
+  await fail("invoices", "archive", 1);
+  await dialog().getByLabel("Deliver to").selectOption("failed");
+  await press("Replay", dialog());
+  await page.locator("#notices").getByText("Replayed 3 of 3 dead letters.").waitFor();
+  assert.equal(await letters("invoices"), 11);
+  const received = async (group) =>
+    (await pop("invoices", group, { batch: 10 }))?.messages.map(({ data }) => data) ?? [];
+  assert.deepEqual([await received("billing"), await received("archive")], [[0, 2, 4], []]);
+});
+
+test("a bulk delete takes only what matches the filter", async () => {
+  await page.getByText("1 dead letter", { exact: true }).waitFor();
+  await press("Delete matching");
+  await press("Delete", dialog());
+  await page.getByText("Deleted 1 dead letter from invoices.").waitFor();
+  assert.equal(await letters("invoices"), 10);
+});
+
+test("a bulk replay shows its progress, stops and continues", async () => {
+  await push(range(4).map((at) => ({ queue: "parcels", payload: at })));
+  await fail("parcels", "sorting", 4);
+  await dash.go("dead-letters", "parcels");
+  await page.getByText("4 dead letters", { exact: true }).waitFor();
+  const { held, release } = await oneAtATime(/\/dlq\/replay.*max=/, "max");
+  await press("Replay matching");
+  await press("Replay", dialog());
+  await held;
+  await dialog().getByText("Replayed 1 of 4 dead letters.").waitFor();
+  assert.equal(await dialog().getByRole("progressbar").evaluate((bar) => bar.position), 0.25);
+  await press("Stop", dialog());
+  release();
+  await dialog().getByText("Stopped with 2 remaining.").waitFor();
+  assert.equal(await letters("parcels"), 2);
+  await press("Replay", dialog());
+  await page.locator("#notices").getByText("Replayed 4 of 4 dead letters.").waitFor();
+  assert.equal(await letters("parcels"), 0);
+  await page.unrouteAll();
+});
+
+test("a bulk replay that the server rejects shows the reason", async () => {
+  await fail("parcels", "sorting", 1);
+  await api("DELETE", "api/v1/consumer-groups/sorting/queues/parcels");
+  await press("Search");
+  await press("Replay matching");
+  await dialog().getByLabel("Deliver to").selectOption("failed");
+  await press("Replay", dialog());
+  await dialog().locator(".missing", { hasText: "dead letter" }).waitFor();
+  assert.equal(await letters("parcels"), 1);
+  await page.keyboard.press("Escape");
+});
+
+test("the overview reports a stuck partition, and its queue shows the redeliveries", async () => {
+  await stuck;
+  await dash.go("");
+  await page.getByText("3 leases expired at offset 0 without an ack.").waitFor();
+  await page.getByRole("link", { name: "Partition p of poison is stuck for crashing" }).click();
+  await rows("Lagging partitions").getByText("3 redeliveries").waitFor();
+});
+
+test("the page logged no errors", () => assert.deepEqual(dash.trouble, []));
