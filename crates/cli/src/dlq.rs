@@ -1,5 +1,6 @@
 //! `queen dlq`: lists, replays and deletes dead letters.
 
+mod filter;
 mod redrive;
 
 use std::borrow::Cow;
@@ -9,11 +10,13 @@ use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::confirm::Confirmation;
 use super::failure::Failure;
 use super::node::{Call, Connection, Node};
-use super::output::Output;
+use super::output::{Output, print_line};
 use super::table::{Column, Table};
-use super::{counted, note};
+use super::{counted, names, note};
+use filter::{Filter, FilterArgs};
 
 const LETTERS: &[Column] = &[
     Column::Text("ID"),
@@ -32,14 +35,14 @@ const LETTERS: &[Column] = &[
 #[command(
     disable_help_subcommand = true,
     after_help = "Examples:
-  queen dlq orders --group billing
+  queen dlq orders --group billing --since 2h
   queen dlq orders --json | jq -c '.[].payload'
   queen dlq replay 01a0fcc5-7656-7000-8144-b8981abf548a
-  queen dlq redrive --queue orders --failed-group-only --yes
-  queen dlq purge orders --yes
+  queen dlq redrive orders --since 2h --failed-group-only
+  queen dlq purge orders --until 30d
 
-The newest failure is listed first. Only --json includes payloads. If a queue has the name of a subcommand, put -- before
-it: queen dlq -- replay."
+The newest failure is listed first. --since and --until apply to the time of the failure. Only --json includes payloads.
+If a queue has the name of a subcommand, put -- before it: queen dlq -- replay."
 )]
 pub struct Args {
     #[command(subcommand)]
@@ -56,7 +59,7 @@ enum Action {
     Replay(Replay),
     /// Replay the dead letters that match a filter, oldest first in each partition.
     Redrive(redrive::Args),
-    /// Delete the dead letters of a queue, optionally for one consumer group.
+    /// Delete the dead letters of a queue that match a filter.
     Purge(Purge),
 }
 
@@ -65,9 +68,8 @@ struct List {
     /// List only dead letters of this queue.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: Option<String>,
-    /// List only dead letters of this consumer group.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-    group: Option<String>,
+    #[command(flatten)]
+    filter: FilterArgs,
     /// Maximum number of rows; 100 by default.
     #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -98,20 +100,18 @@ struct Purge {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// Delete only dead letters of this consumer group.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-    group: Option<String>,
-    /// Confirm the deletion; without it, only the count is shown.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
-    let List { queue, group, limit, json } = &args.list;
+    let List { queue, filter, limit, json } = &args.list;
     match &args.action {
         None => list(&args.list, &node),
-        Some(_) if queue.is_some() || group.is_some() || limit.is_some() || *json => {
+        Some(_) if queue.is_some() || filter.is_set() || limit.is_some() || *json => {
             Err(Failure::said(
                 "put arguments after the subcommand, not before it: see `queen dlq --help`",
             ))
@@ -151,14 +151,13 @@ struct Letter<'a> {
     error_message: Cow<'a, str>,
 }
 
-fn page_of(queue: Option<&str>, group: Option<&str>, limit: u32) -> Call {
-    let call = Call::get(&["api", "v1", "dlq"]);
-    call.query_some("queue", queue).query_some("consumerGroup", group).query("limit", limit)
+fn page_of(filter: &Filter<'_>, limit: u32) -> Call {
+    filter.apply(Call::get(&["api", "v1", "dlq"])).query("limit", limit)
 }
 
 fn list(args: &List, node: &Node) -> Result<(), Failure> {
-    let call = page_of(args.queue.as_deref(), args.group.as_deref(), args.limit.unwrap_or(100));
-    let reply = node.call(&call)?;
+    let filter = args.filter.resolve(args.queue.as_deref())?;
+    let reply = node.call(&page_of(&filter, args.limit.unwrap_or(100)))?;
     let page: Page<'_> = reply.read()?;
     let rows: Vec<Letter<'_>> = reply.part(page.messages)?;
     let mut output = Output::new();
@@ -183,6 +182,9 @@ fn list(args: &List, node: &Node) -> Result<(), Failure> {
     }
     output.flush()?;
     let (shown, total) = (rows.len(), page.total);
+    if total == 0 {
+        filter.warn_if_missing(node);
+    }
     if u64::try_from(shown).is_ok_and(|shown| shown < total) {
         note(&format!("{shown} of {total} shown; --limit shows up to 1000"));
     }
@@ -210,6 +212,8 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
         transaction_id: String,
         offset: u64,
     }
+    // A replay creates its target queue, so a misspelt name can be detected only beforehand.
+    names::warn_if_missing(node, args.queue.as_deref(), None);
     let to = To {
         queue: args.queue.as_deref(),
         partition: args.partition.as_deref(),
@@ -234,10 +238,7 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
             "a copy already exists ({place}): nothing was replayed, and the dead letter was kept"
         )));
     }
-    let mut output = Output::new();
-    let line = format!("replayed to {place}, transactionId {transaction_id}");
-    output.line(&super::escape::text(&line))?;
-    output.flush()
+    print_line(&format!("replayed to {place}, transactionId {transaction_id}"))
 }
 
 fn purge(args: &Purge, node: &Node) -> Result<(), Failure> {
@@ -245,19 +246,29 @@ fn purge(args: &Purge, node: &Node) -> Result<(), Failure> {
     struct Answer {
         deleted: u64,
     }
-    let (queue, group) = (&*args.queue, args.group.as_deref());
-    if !args.yes {
-        let reply = node.call(&page_of(Some(queue), group, 1))?;
-        let total = reply.read::<Page<'_>>()?.total;
-        let of = group.map_or_else(String::new, |group| format!(" of group {group}"));
-        return Err(Failure::said(format!(
-            "{} of queue {queue}{of} would be permanently deleted: confirm with --yes",
-            counted(total, "dead letter")
-        )));
+    #[derive(Debug, Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Failed {
+        failed_at: String,
     }
-    let call = Call::delete(&["api", "v1", "dlq"]).query("queue", queue);
-    let reply = node.call(&call.query_some("consumerGroup", group))?;
-    let mut output = Output::new();
-    output.line(&format!("deleted {}", reply.read::<Answer>()?.deleted))?;
-    output.flush()
+    let mut filter = args.filter.resolve(Some(&args.queue))?;
+    if !args.confirmation.yes {
+        let reply = node.call(&page_of(&filter, 1))?;
+        let page: Page<'_> = reply.read()?;
+        let newest = reply.part::<Vec<Failed>>(page.messages)?.pop();
+        if newest.is_none() {
+            filter.warn_if_missing(node);
+        }
+        let count = counted(page.total, "dead letter");
+        args.confirmation.ask(&format!("{count}{filter} would be permanently deleted"))?;
+        // Dead letters that arrive while the question is open were not confirmed.
+        let Some(newest) = newest else { return print_line("deleted 0") };
+        filter.range.end_after(&newest.failed_at)?;
+    }
+    let call = filter.apply(Call::delete(&["api", "v1", "dlq"]));
+    let deleted = node.call(&call)?.read::<Answer>()?.deleted;
+    if deleted == 0 {
+        filter.warn_if_missing(node);
+    }
+    print_line(&format!("deleted {deleted}"))
 }

@@ -2,13 +2,19 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
+use super::activity::Activity;
 use super::failure::Failure;
-use super::node::{Call, Connection, Node};
+use super::node::{Call, CallError, Connection, Node};
 use super::output::Output;
 use super::table::{Column, Table, or_dash};
+use super::{names, note};
+
+const LAST_POLL: Column = Column::Text("LAST POLL");
 
 const GROUPS: &[Column] = &[
     Column::Text("GROUP"),
@@ -46,6 +52,9 @@ pub struct Args {
     /// Print the result as a JSON array; for a single group, each row includes the queue.
     #[arg(long)]
     json: bool,
+    /// Add the time of each group's last poll. A table on a terminal always has it.
+    #[arg(long)]
+    activity: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -103,12 +112,33 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     output.flush()
 }
 
+/// The last polls, if they are to be shown. Output for scripts keeps its columns unless `--activity` is given.
+fn activity(args: &Args, node: &Node) -> Result<Option<Activity>, Failure> {
+    if !args.activity && (args.json || !io::stdout().is_terminal()) {
+        return Ok(None);
+    }
+    match Activity::fetch(node) {
+        Err(Failure::Said(reason)) if !args.activity => {
+            note(&format!("warning: the last polls are not shown: {reason}"));
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
 fn groups(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> {
     let reply = node.call(&Call::get(&["api", "v1", "consumer-groups"]))?;
-    if args.json {
+    let activity = activity(args, node)?;
+    if args.json && activity.is_none() {
         return output.json(reply.read()?);
     }
     let mut rows: Vec<Group<'_>> = reply.read()?;
+    if let (true, Some(activity)) = (args.json, &activity) {
+        let objects = reply.read::<Vec<Value>>()?.into_iter().zip(&rows);
+        let objects =
+            objects.map(|(object, row)| activity.attach(object, &row.name, &row.queue_name));
+        return output.json_of(&objects.collect::<Vec<_>>());
+    }
     rows.sort_by(|a, b| (&a.name, &a.queue_name).cmp(&(&b.name, &b.queue_name)));
     let mut table = Table::new(GROUPS);
     for row in &rows {
@@ -124,6 +154,12 @@ fn groups(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
             &mode,
         ]);
     }
+    if let Some(activity) = activity {
+        table.add_column(
+            LAST_POLL,
+            rows.iter().map(|row| activity.describe(&row.name, &row.queue_name)),
+        );
+    }
     output.table(&table, "no groups")
 }
 
@@ -136,25 +172,27 @@ fn cursors(args: &Args, node: &Node, group: &str, output: &mut Output) -> Result
         truncated: bool,
     }
     let reply = node.call(&Call::get(&["api", "v1", "consumer-groups", group]));
-    let reply = reply.map_err(|error| {
-        if error.is_missing() {
-            Failure::said(format!("group {group} not found: run `queen groups` to list groups"))
-        } else {
-            error.into()
-        }
-    })?;
+    if reply.as_ref().is_err_and(CallError::is_missing) {
+        // This error suggests a similar name.
+        names::require_group(node, group, None)?;
+    }
+    let reply = reply?;
     let queues: BTreeMap<String, OnQueue<'_>> = reply.read()?;
     if queues.values().any(|queue| queue.truncated) {
-        super::note(
-            "the list of partitions is truncated: `queen groups` shows the complete totals",
-        );
+        note("the list of partitions is truncated: `queen groups` shows the complete totals");
     }
     let rows = queues
         .iter()
         .flat_map(|(queue, on)| on.partitions.iter().map(move |cursor| Row { queue, cursor }));
     let rows: Vec<Row<'_>> = rows.collect();
-    if args.json {
-        return output.json_of(&rows);
+    let activity = activity(args, node)?;
+    match (args.json, &activity) {
+        (true, None) => return output.json_of(&rows),
+        (true, Some(activity)) => {
+            let rows = rows.iter().map(|row| activity.attach(row, group, row.queue));
+            return output.json_of(&rows.collect::<Vec<_>>());
+        }
+        (false, _) => {}
     }
     let mut table = Table::new(CURSORS);
     for Row { queue, cursor } in &rows {
@@ -167,6 +205,9 @@ fn cursors(args: &Args, node: &Node, group: &str, output: &mut Output) -> Result
             &cursor.time_lag_seconds,
             &leased,
         ]);
+    }
+    if let Some(activity) = activity {
+        table.add_column(LAST_POLL, rows.iter().map(|row| activity.describe(group, row.queue)));
     }
     output.table(&table, "no partitions")
 }

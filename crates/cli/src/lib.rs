@@ -1,31 +1,48 @@
-//! The command line for people: what it asks of a running node goes over HTTP, as any client's calls do.
+//! The client commands of `queen`. They call a running node over HTTP, as any other client does.
+//!
+//! Each command has one module with its arguments, requests and output. They share these modules:
 //!
 //! ```text
-//!   push, pop, tail, queues, groups, dlq, backup   one file each: its arguments, what it asks, what it prints
-//!   node    calls and their failures        retry   what is asked again
-//!   output  standard output                 table   aligned columns       escape   nothing drives a terminal
+//!   node     requests and their errors      retry     repeating a request    names   "did you mean"
+//!   input    JSON, CSV and text input       time      times and durations    confirm --yes and the prompt
+//!   output   standard output                table     aligned columns        escape  text that is safe for a terminal
 //! ```
 //!
-//! Rows and messages go to standard output, everything else to standard error.
+//! Results go to standard output. Progress, warnings and errors go to standard error.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "a `Failure` is a message for the user")]
 
+mod ack;
+mod activity;
 pub mod backup;
+mod cluster;
+mod confirm;
 mod dlq;
 pub mod escape;
 pub mod failure;
 pub mod fatal;
+mod group;
 mod groups;
-mod lines;
+mod input;
+mod kv;
+mod lag;
+mod names;
 mod node;
 pub mod output;
+mod payload;
 mod pop;
 mod push;
+mod queue;
 mod queues;
 mod retry;
+mod search;
+mod subscription;
 pub mod table;
 mod tail;
+mod time;
+mod timer;
 pub mod watch;
+mod work;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -37,16 +54,34 @@ use failure::Failure;
 /// Commands that connect to a running node.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Push messages: one from the command line, or one per line of standard input.
+    /// Push messages: one from the command line, or many from JSON Lines, JSON or CSV.
     Push(push::Args),
     /// Pop messages, print them and acknowledge them.
     Pop(pop::Args),
+    /// Acknowledge, fail or dead-letter messages.
+    Ack(ack::Args),
+    /// Run a program for each message, and acknowledge by its exit code.
+    Work(work::Args),
+    /// Find messages by transactionId or payload text.
+    Search(search::Args),
     /// Print messages as they are pushed, without consuming them.
     Tail(tail::Args),
     /// List queues, or the partitions of one queue.
     Queues(queues::Args),
+    /// Create, configure, inspect or delete a queue.
+    Queue(queue::Args),
     /// List consumer groups and their lag, or show one group by partition.
     Groups(groups::Args),
+    /// Inspect, move or delete a consumer group.
+    Group(group::Args),
+    /// List lagging partitions, and explain why each is not moving.
+    Lag(lag::Args),
+    /// Read and write the key-value store.
+    Kv(kv::Args),
+    /// Schedule, list or cancel timers.
+    Timer(timer::Args),
+    /// Show the cluster's health, change its members, or transfer the leadership.
+    Cluster(cluster::Args),
     /// Back up a running node without pausing it.
     Backup(backup::Args),
     /// List, replay or delete dead letters.
@@ -63,6 +98,15 @@ pub fn run(command: &Command) -> ExitCode {
         Command::Queues(args) => queues::run(args),
         Command::Groups(args) => groups::run(args),
         Command::Dlq(args) => dlq::run(args),
+        Command::Ack(args) => ack::run(args),
+        Command::Work(args) => work::run(args),
+        Command::Search(args) => search::run(args),
+        Command::Queue(args) => queue::run(args),
+        Command::Group(args) => group::run(args),
+        Command::Lag(args) => lag::run(args),
+        Command::Kv(args) => kv::run(args),
+        Command::Timer(args) => timer::run(args),
+        Command::Cluster(args) => cluster::run(args),
     };
     ended(done.map(|()| ExitCode::SUCCESS))
 }

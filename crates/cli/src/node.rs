@@ -96,6 +96,14 @@ impl Node {
         })
     }
 
+    /// Another node, for its public routes. The token is sent only to `--url`.
+    ///
+    /// # Errors
+    /// The URL is invalid.
+    pub(super) fn without_token(url: &str) -> Result<Self, Failure> {
+        Self::new(&Connection { url: url.to_owned(), token: None })
+    }
+
     /// Makes a call.
     ///
     /// # Errors
@@ -151,12 +159,19 @@ impl Node {
     /// # Errors
     /// There is no answer, or it is none of a node.
     pub(super) fn health(&self) -> Result<Health, Failure> {
-        let answer = self.send(&Call::get(&["health"])).and_then(|mut answer| {
+        Ok(self.health_within(CALL_TIMEOUT)?)
+    }
+
+    /// As [`Node::health`], with a timeout.
+    pub(super) fn health_within(&self, timeout: Duration) -> Result<Health, CallError> {
+        let answer = self.send(&Call::get(&["health"]).within(timeout)).and_then(|mut answer| {
             answer.body_mut().with_config().limit(REPLY_BYTES_MAX).read_to_vec()
         });
-        let body = answer.map_err(|error| Failure::from(self.no_answer(&error)))?;
+        let body = answer.map_err(|error| self.no_answer(&error))?;
         serde_json::from_slice(&body).map_err(|error| {
-            Failure::said(format!("{} returned an invalid /health response: {error}", self.base))
+            let reason = format!("invalid /health response: {error}");
+            let text = format!("{} returned an {reason}", self.base);
+            CallError { text, reason, ..CallError::default() }
         })
     }
 
@@ -171,7 +186,7 @@ impl Node {
 
     fn send(&self, call: &Call) -> Result<Response<Body>, ureq::Error> {
         let mut request = self.request(call);
-        let limit = Some(CALL_TIMEOUT + call.wait);
+        let limit = Some(call.timeout + call.wait);
         match &call.body {
             None => {
                 let request = self.agent.configure_request(request.body(())?);
@@ -202,6 +217,21 @@ pub(super) struct Health {
     /// Damage that it has met.
     #[serde(default)]
     pub(super) damage: Option<String>,
+    status: Option<String>,
+    raft: Option<RaftHealth>,
+}
+
+#[derive(Debug, Deserialize)]
+struct RaftHealth {
+    applied: Option<u64>,
+}
+
+impl Health {
+    /// Whether the node has an empty directory and does not serve yet.
+    pub(super) fn is_waiting_to_join(&self) -> bool {
+        self.status.as_deref() != Some("healthy")
+            && self.raft.as_ref().is_some_and(|raft| raft.applied == Some(0))
+    }
 }
 
 /// The header of a token.
@@ -226,11 +256,12 @@ fn roots() -> Result<RootCerts, Failure> {
 }
 
 /// A request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Call {
     method: Method,
     target: String,
     body: Option<Vec<u8>>,
+    timeout: Duration,
     wait: Duration,
 }
 
@@ -242,7 +273,7 @@ impl Call {
             target.push('/');
             target.extend(address::encoded(segment));
         }
-        Self { method, target, body: None, wait: Duration::ZERO }
+        Self { method, target, body: None, timeout: CALL_TIMEOUT, wait: Duration::ZERO }
     }
 
     pub(super) fn get(segments: &[&str]) -> Self {
@@ -281,6 +312,11 @@ impl Call {
             Some(value) => self.query(name, value),
             None => self,
         }
+    }
+
+    /// With another timeout than the default.
+    pub(super) fn within(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// The node may take this much longer.

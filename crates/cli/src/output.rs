@@ -70,6 +70,13 @@ impl Output {
     }
 }
 
+/// Prints a one-line result, which may contain names.
+pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
+    let mut output = Output::new();
+    output.line(&escape::text(line))?;
+    output.flush()
+}
+
 /// Ends the program, with exit code 0, when whoever reads its standard output goes away: a command that waits for messages
 /// would write nothing and so never notice.
 pub(crate) fn end_without_reader() {

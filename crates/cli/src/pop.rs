@@ -5,13 +5,15 @@
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
-use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::ack::{self, Ack, Outcome, Status};
 use super::failure::Failure;
 use super::node::{Call, Connection, Node, Reply};
 use super::output::{Message, Output};
+use super::subscription::Source;
+use super::time::Position;
 use super::{counted, note, retry};
 
 /// One long poll; a longer wait is several.
@@ -50,9 +52,9 @@ pub struct Args {
     /// Do not acknowledge the messages; they are redelivered when the lease expires.
     #[arg(long)]
     keep: bool,
-    /// Start position for a new consumer group.
-    #[arg(long, value_enum, requires = "group")]
-    from: Option<Origin>,
+    /// Start position for a new consumer group: start, end, a time, or an age such as 10m.
+    #[arg(long, value_name = "start|end|TIME", requires = "group")]
+    from: Option<Position>,
     /// Print one JSON object per message.
     #[arg(long)]
     json: bool,
@@ -60,17 +62,21 @@ pub struct Args {
     connection: Connection,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Origin {
-    #[value(alias = "earliest")]
-    Start,
-    #[value(alias = "latest")]
-    End,
+impl Args {
+    fn source(&self) -> Source<'_> {
+        Source {
+            queue: &self.queue,
+            partition: self.partition.as_deref(),
+            group: self.group.as_deref(),
+            from: self.from.as_ref(),
+        }
+    }
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
     let until = Instant::now() + Duration::from_secs(args.wait.into());
+    args.source().check(&node, until)?;
     loop {
         let wait = until.saturating_duration_since(Instant::now()).min(POLL_MAX);
         let call = call(args, wait);
@@ -95,21 +101,11 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
 }
 
 fn call(args: &Args, wait: Duration) -> Call {
-    let queue = &*args.queue;
-    let call = match args.partition.as_deref() {
-        Some(partition) => Call::get(&["api", "v1", "pop", "queue", queue, "partition", partition]),
-        None => Call::get(&["api", "v1", "pop", "queue", queue])
-            .query("partitions", args.batch.min(PARTITIONS_MAX)),
-    };
-    let mode = args.from.map(|from| match from {
-        Origin::Start => "all",
-        Origin::End => "new",
-    });
+    let partitions = args.partition.is_none().then_some(args.batch.min(PARTITIONS_MAX));
+    let call = args.source().pop().query_some("partitions", partitions);
     call.query("batch", args.batch)
         .query("wait", !wait.is_zero())
         .query("timeout", wait.as_millis().max(1))
-        .query_some("consumerGroup", args.group.as_deref())
-        .query_some("subscriptionMode", mode)
         .waiting(wait)
 }
 
@@ -168,41 +164,21 @@ fn print(args: &Args, messages: &[Popped<'_>]) -> Result<(), Failure> {
     output.flush()
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Acks<'a> {
-    acknowledgments: Vec<Ack<'a>>,
-    consumer_group: Option<&'a str>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Ack<'a> {
-    transaction_id: &'a str,
-    partition_id: &'a str,
-    lease_id: &'a str,
-    status: &'static str,
-}
-
 /// Settles them as completed.
 fn settle(args: &Args, node: &Node, messages: &[Popped<'_>]) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct Settled {
-        success: bool,
-        error: Option<String>,
-    }
     let acks = messages.iter().map(|Popped { fields, .. }| Ack {
         transaction_id: &fields.transaction_id,
         partition_id: &fields.partition_id,
-        lease_id: &fields.lease_id,
-        status: "completed",
+        lease_id: Some(&fields.lease_id),
+        status: Status::Completed,
+        error: None,
+        delay_ms: None,
     });
-    let acks = Acks { acknowledgments: acks.collect(), consumer_group: args.group.as_deref() };
-    let call = Call::post(&["api", "v1", "ack", "batch"], &acks)?;
+    let call = ack::request(args.group.as_deref(), &acks.collect::<Vec<_>>())?;
     let again = "the messages were printed but not acknowledged, so they will be redelivered";
     let reply = retry::patiently(|| node.call(&call));
     let reply = reply.map_err(|error| Failure::said(format!("{}: {again}", error.text)))?;
-    let settled: Vec<Settled> = reply.read()?;
+    let settled: Vec<Outcome> = reply.read()?;
     let mut failed = settled.into_iter().filter(|settled| !settled.success);
     match failed.next() {
         None => Ok(()),

@@ -1,74 +1,110 @@
-//! `queen push`: one message, or one per line of standard input.
+//! `queen push`: pushes one message from the command line, or many from a file or standard input.
 //!
-//! Every message has its transactionId before the first try, so a batch that is sent again stores nothing twice.
+//! Every message has its transactionId before the first attempt, so a batch that is sent again stores nothing twice.
 
+mod field;
 mod tally;
 
-use std::io::{self, IsTerminal};
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::PathBuf;
 
+use clap::ValueEnum;
+use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use super::failure::Failure;
-use super::lines::{Line, Lines};
-use super::node::{Call, Connection, Node};
-use super::output::Output;
-use super::{note, retry};
+use crate::failure::Failure;
+use crate::input::{Batches, CsvArgs, Format, InputError, Row};
+use crate::node::{Call, Connection, Node};
+use crate::output::print_line;
+use crate::{counted, names, note, payload, queue, retry};
 use tally::{Answer, Progress, Tally};
 
 /// Messages of one request.
 const BATCH: usize = 100;
-/// What a node takes as one request, less what stands around a payload.
-const PAYLOAD_BYTES_MAX: usize = 63 * 1024 * 1024;
 
 /// The arguments of `queen push`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = r#"Examples:
   queen push orders '{"orderId":1}'
   queen push orders '{"orderId":1}' --partition customer-42 --id order-1-paid
-  queen push orders < orders.jsonl
+  queen push orders --partition-field customer --id-field orderId < orders.jsonl
+  queen push orders --format csv --number-columns total --file orders.csv
   tail -F app.log | queen push logs --text
 
-The first push creates the queue and the partition. With --id, repeated pushes store the message only once within the
-queue's dedupWindowSeconds (one hour by default). Lines are sent in batches of up to 100. If the node is busy or
-restarting, the push is retried for two minutes with the same IDs, and a message stored by an earlier attempt counts as
-a duplicate. The exit code is 0 if every message is in the queue."#)]
+The first push creates the queue and the partition. With --id or --id-field, repeated pushes store a message only once
+within the queue's dedupWindowSeconds (one hour by default). Messages are sent in batches of up to 100. If the node is
+busy or restarting, the push is retried for two minutes with the same IDs, and a message stored by an earlier attempt
+counts as a duplicate. The exit code is 0 if every message is in the queue."#)]
 pub struct Args {
     /// Queue name.
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// A JSON document. If omitted, one document per line is read from standard input; empty lines are skipped.
+    /// A JSON document. If omitted, messages are read from --file or standard input.
     #[arg(allow_hyphen_values = true)]
     payload: Option<String>,
     /// Partition name; defaults to `Default`.
-    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
+    /// Take each message's partition from this field; use a.b for a nested field.
+    #[arg(long, value_name = "FIELD", conflicts_with_all = ["partition", "text"],
+        value_parser = NonEmptyStringValueParser::new())]
+    partition_field: Option<String>,
     /// The message's transactionId, used for deduplication within the partition.
     #[arg(long, value_name = "TRANSACTION_ID", requires = "payload",
-        value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        conflicts_with_all = ["file", "format"], value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
+    /// Take each message's transactionId from this field, which must be unique within the partition.
+    #[arg(long, value_name = "FIELD", conflicts_with_all = ["id", "text"],
+        value_parser = NonEmptyStringValueParser::new())]
+    id_field: Option<String>,
     /// Treat the payload, or each input line, as plain text and push it as a JSON string.
     #[arg(long)]
     text: bool,
+    /// Read this file instead of standard input.
+    #[arg(long, value_name = "FILE", conflicts_with = "payload")]
+    file: Option<PathBuf>,
+    /// Input format; by default JSON Lines or indented JSON objects.
+    #[arg(long, value_enum, conflicts_with_all = ["payload", "text"])]
+    format: Option<InputFormat>,
     #[command(flatten)]
     connection: Connection,
+    #[command(flatten)]
+    csv: CsvArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum InputFormat {
+    /// One message for each JSON document, even if it is an indented array.
+    #[value(alias = "jsonl")]
+    Json,
+    /// One message for each element of a JSON array.
+    Array,
+    /// One JSON object for each row, with the names in the header as keys.
+    #[value(alias = "tsv")]
+    Csv,
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
+    if args.csv != CsvArgs::default() && args.format != Some(InputFormat::Csv) {
+        return Err(Failure::said("the CSV options have no effect without --format csv: add it"));
+    }
     let node = Node::new(&args.connection)?;
     let mut push = Push { node: &node, args, tally: Tally::default(), progress: Progress::new() };
     let pushed = match &args.payload {
         Some(payload) => push.one(payload),
-        None => push.lines(),
+        None => push.all(open(args)?),
     };
     push.progress.end();
     let Tally { pushed: count, duplicates, .. } = push.tally;
     // A bad argument has sent nothing and has nothing to count.
     if args.payload.is_none() || pushed.is_ok() {
-        let mut output = Output::new();
-        output.line(&format!("pushed {count}, duplicates {duplicates}"))?;
-        output.flush()?;
+        print_line(&format!("pushed {count}, duplicates {duplicates}"))?;
+    }
+    if pushed.is_ok() {
+        push.warn();
     }
     match (pushed, push.tally.refusals()) {
         (Err(error), Err(Failure::Said(refusals))) => {
@@ -79,15 +115,30 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     }
 }
 
-/// A message on its way.
+fn open(args: &Args) -> Result<Box<dyn Read>, Failure> {
+    if let Some(path) = &args.file {
+        let file = File::open(path)
+            .map_err(|error| Failure::said(format!("cannot open {}: {error}", path.display())))?;
+        return Ok(Box::new(file));
+    }
+    if io::stdin().is_terminal() {
+        note("reading messages from the terminal, one per line; Ctrl-D ends");
+    }
+    Ok(Box::new(io::stdin().lock()))
+}
+
+/// A message in a request.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Item<'a> {
     queue: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    partition: Option<&'a str>,
+    partition: Option<String>,
     transaction_id: String,
     payload: Box<RawValue>,
+    /// Its line in the input.
+    #[serde(skip)]
+    line: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -95,7 +146,7 @@ struct Body<'a> {
     items: &'a [Item<'a>],
 }
 
-/// A push on its way through its input.
+/// A running push.
 struct Push<'a> {
     node: &'a Node,
     args: &'a Args,
@@ -104,77 +155,71 @@ struct Push<'a> {
 }
 
 impl<'a> Push<'a> {
-    fn one(&mut self, payload: &str) -> Result<(), Failure> {
-        let payload = document(payload, self.args.text).map_err(|reason| {
-            Failure::said(format!(
-                "the payload is not valid JSON ({reason}): use --text to push it as a string"
-            ))
-        })?;
-        let item = self.item(payload, self.args.id.clone());
-        self.send(&[item], 1)
+    fn one(&mut self, text: &str) -> Result<(), Failure> {
+        let payload = payload::argument("payload", text, self.args.text)?;
+        let item = self.item(payload, None);
+        self.send(&[item.map_err(|problem| Failure::said(format!("the payload {problem}")))?])
     }
 
-    fn lines(&mut self) -> Result<(), Failure> {
-        let input = io::stdin().lock();
-        if input.is_terminal() {
-            note("reading messages from the terminal, one per line; Ctrl-D ends");
+    fn all(&mut self, input: impl Read) -> Result<(), Failure> {
+        let format = match self.args.format {
+            None if self.args.text => Format::Text,
+            None => Format::Auto,
+            Some(InputFormat::Json) => Format::Json,
+            Some(InputFormat::Array) => Format::Array,
+            Some(InputFormat::Csv) => Format::Csv(&self.args.csv),
+        };
+        let mut batches = Batches::open(input, format)?;
+        let (mut count, mut is_array) = (0, false);
+        while let Some(rows) = batches.next(BATCH).map_err(stopped)? {
+            count += rows.len();
+            is_array = rows.iter().all(|row| row.payload.get().starts_with('['));
+            self.batch(rows)?;
         }
-        let mut lines = Lines::new(input, PAYLOAD_BYTES_MAX);
-        loop {
-            let (batch, end) = lines.batch(BATCH);
-            let is_last = batch.is_empty();
-            self.batch(&batch)?;
-            match end {
-                Some(error) => return Err(Failure::said(format!("{error}: it was not pushed"))),
-                None if is_last => return Ok(()),
-                None => {}
-            }
+        if count == 1 && is_array && matches!(format, Format::Auto) {
+            note(
+                "warning: the array was pushed as one message: use --format array to push each element",
+            );
         }
+        Ok(())
     }
 
-    /// Sends the lines of a batch up to the first bad one.
-    fn batch(&mut self, lines: &[Line]) -> Result<(), Failure> {
-        let (mut items, mut bad) = (Vec::with_capacity(lines.len()), None);
-        let is_text = self.args.text;
-        for line in lines.iter().filter(|line| is_text || !line.text.trim().is_empty()) {
-            match document(&line.text, is_text) {
-                Ok(payload) => items.push(self.item(payload, None)),
-                Err(reason) => {
-                    bad = Some(format!(
-                        "line {} is not valid JSON ({reason}): this line and the following lines were not pushed; \
-                         use --text to push lines as strings",
-                        line.number
-                    ));
-                    break;
-                }
-            }
-        }
-        let first = lines.first().map_or(0, |line| line.number);
+    /// Sends the rows up to the first invalid one.
+    fn batch(&mut self, rows: Vec<Row>) -> Result<(), Failure> {
+        let mut items = Vec::with_capacity(rows.len());
+        let converted = rows.into_iter().try_for_each(|Row { line, payload }| {
+            let item = self.item(payload, Some(line));
+            items.push(item.map_err(|problem| InputError::at(line, problem))?);
+            Ok(())
+        });
         if !items.is_empty() {
-            self.send(&items, first)?;
+            self.send(&items)?;
         }
-        bad.map_or(Ok(()), |text| Err(Failure::Said(text)))
+        converted.map_err(stopped)
     }
 
-    fn item(&self, payload: Box<RawValue>, id: Option<String>) -> Item<'a> {
-        Item {
-            queue: &self.args.queue,
-            partition: self.args.partition.as_deref(),
-            transaction_id: id.unwrap_or_else(|| Uuid::now_v7().to_string()),
-            payload,
-        }
+    fn item(&self, payload: Box<RawValue>, line: Option<u64>) -> Result<Item<'a>, String> {
+        let Args { queue, partition, partition_field, id, id_field, .. } = self.args;
+        let partition = match partition_field {
+            Some(path) => Some(field::text(&payload, path, "--partition-field")?),
+            None => partition.clone(),
+        };
+        let transaction_id = match id_field {
+            Some(path) => field::text(&payload, path, "--id-field")?,
+            None => id.clone().unwrap_or_else(|| Uuid::now_v7().to_string()),
+        };
+        Ok(Item { queue, partition, transaction_id, payload, line })
     }
 
-    /// Sends items, the first of which is this line.
-    fn send(&mut self, items: &[Item<'_>], first: u64) -> Result<(), Failure> {
+    fn send(&mut self, items: &[Item<'_>]) -> Result<(), Failure> {
         let call = Call::post(&["api", "v1", "push"], &Body { items })?;
         let reply = retry::patiently(|| self.node.call(&call)).map_err(|error| {
-            let from = if self.args.payload.is_some() {
-                String::new()
-            } else {
-                format!("; the lines from {first} on may not be in the queue")
-            };
-            Failure::said(format!("{}{from}", error.text))
+            Failure::said(match items.first().and_then(|item| item.line) {
+                Some(line) => {
+                    format!("{}; the lines from {line} on may not be in the queue", error.text)
+                }
+                None => error.text,
+            })
         })?;
         let answers: Vec<Answer> = reply.read()?;
         if answers.len() != items.len() {
@@ -184,44 +229,36 @@ impl<'a> Push<'a> {
                 items.len()
             )));
         }
-        self.tally.count(answers);
+        for (answer, item) in answers.into_iter().zip(items) {
+            self.tally.count(answer, item.line);
+        }
         self.progress.show(&self.tally);
         Ok(())
     }
-}
 
-/// The payload that a line or an argument stands for; the error is what is wrong with it.
-fn document(text: &str, is_text: bool) -> Result<Box<RawValue>, String> {
-    let made =
-        if is_text { to_raw_value(text) } else { RawValue::from_string(text.trim().to_owned()) };
-    made.map_err(|error| match error.column() {
-        0 => error.to_string(),
-        // It is always line 1 for the parser, which would contradict the line of the input.
-        column => {
-            let text = error.to_string();
-            let reason = text.split(" at line ").next().unwrap_or_default();
-            format!("{reason} at column {column}")
+    /// Points out likely mistakes after a successful push.
+    fn warn(&self) {
+        let Args { queue, id_field, payload, .. } = self.args;
+        let Tally { pushed, duplicates, first_offset, .. } = self.tally;
+        if let (Some(field), None, 1..) = (id_field, payload, duplicates) {
+            note(&format!(
+                "skipped {} whose {field:?} was already pushed to the same partition",
+                counted(duplicates, "message")
+            ));
         }
-    })
+        // Checked afterwards, and only for a new partition, so that other pushes stay one request.
+        if first_offset == Some(0)
+            && let Some(advice) = names::suggest_queue(self.node, queue)
+            && queue::detail(self.node, queue).is_ok_and(|detail| detail.totals.total == pushed)
+        {
+            note(&format!("warning: these are the first messages of queue {queue}: {advice}"));
+        }
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_payload_is_json_as_it_stands_or_a_text() {
-        let check = |given, is_text, expected: &str| {
-            assert_eq!(document(given, is_text).unwrap().get(), expected);
-        };
-        check(" {\"a\" : 1e400}\r", false, "{\"a\" : 1e400}");
-        check("null", false, "null");
-        check(" a\t\"b\"", true, r#"" a\t\"b\"""#);
-        check("", true, r#""""#);
-        assert_eq!(
-            document("{\"a\":", false).unwrap_err(),
-            "EOF while parsing a value at column 5"
-        );
-        assert_eq!(document("1 2", false).unwrap_err(), "trailing characters at column 3");
+fn stopped(error: InputError) -> Failure {
+    match error {
+        InputError::Invalid { .. } => Failure::said(format!("{error} (the push stopped here)")),
+        InputError::Io(_) => error.into(),
     }
 }

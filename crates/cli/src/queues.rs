@@ -7,9 +7,9 @@ use serde_json::value::RawValue;
 
 use super::failure::Failure;
 use super::node::{Call, CallError, Connection, Node};
-use super::note;
 use super::output::Output;
 use super::table::{Column, Table, or_dash};
+use super::{names, note};
 
 const QUEUES: &[Column] = &[
     Column::Text("QUEUE"),
@@ -126,7 +126,7 @@ fn partitions(args: &Args, node: &Node, queue: &str, output: &mut Output) -> Res
         warnings: Vec<String>,
     }
     let reply = node.call(&Call::get(&["api", "v1", "resources", "queues", queue]));
-    let reply = reply.map_err(|error| missing(error, queue))?;
+    let reply = reply.map_err(|error| missing(node, error, queue))?;
     let answer: Answer<'_> = reply.read()?;
     warn(queue, &answer.warnings);
     if answer.partitions_truncated {
@@ -152,13 +152,6 @@ fn warn(queue: &str, warnings: &[String]) {
 }
 
 /// A failure that may be the queue's absence.
-pub(super) fn missing(error: CallError, queue: &str) -> Failure {
-    if error.is_missing() { no_queue(queue) } else { error.into() }
-}
-
-/// There is no such queue.
-pub(super) fn no_queue(queue: &str) -> Failure {
-    Failure::said(format!(
-        "queue {queue} not found: run `queen queues` to list queues, or push a message to create it"
-    ))
+pub(super) fn missing(node: &Node, error: CallError, queue: &str) -> Failure {
+    if error.is_missing() { names::no_queue(node, queue) } else { error.into() }
 }

@@ -74,7 +74,7 @@ mod tests {
 
     fn error(is_passing: bool) -> CallError {
         let retry_after = Some(Duration::ZERO);
-        CallError { text: String::new(), status: None, code: None, is_passing, retry_after }
+        CallError { is_passing, retry_after, ..CallError::default() }
     }
 
     #[test]

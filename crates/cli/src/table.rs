@@ -18,14 +18,14 @@ pub enum Column {
 /// Rows under a header.
 #[derive(Debug)]
 pub struct Table {
-    columns: &'static [Column],
+    columns: Vec<Column>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     /// A table without rows.
     pub fn new(columns: &'static [Column]) -> Self {
-        Self { columns, rows: Vec::new() }
+        Self { columns: columns.to_vec(), rows: Vec::new() }
     }
 
     /// Adds a row; one cell per column.
@@ -33,6 +33,14 @@ impl Table {
         assert_eq!(cells.len(), self.columns.len(), "a cell for every column");
         let cells = cells.iter().map(|cell| escape::text(&cell.to_string()).into_owned());
         self.rows.push(cells.collect());
+    }
+
+    /// Appends a column, with one cell for each existing row.
+    pub(crate) fn add_column(&mut self, column: Column, cells: impl Iterator<Item = String>) {
+        self.columns.push(column);
+        for (row, cell) in self.rows.iter_mut().zip(cells) {
+            row.push(escape::text(&cell).into_owned());
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -46,7 +54,7 @@ impl Table {
         });
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING).set_header(head).add_rows(&self.rows);
-        for (column, kind) in table.column_iter_mut().zip(self.columns) {
+        for (column, kind) in table.column_iter_mut().zip(&self.columns) {
             column.set_padding((0, 2));
             if matches!(kind, Column::Number(_)) {
                 column.set_cell_alignment(CellAlignment::Right);

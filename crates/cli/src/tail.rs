@@ -14,6 +14,7 @@ mod wire;
 use super::failure::Failure;
 use super::node::{Connection, Node};
 use super::output::end_without_reader;
+use super::time::Time;
 use follow::Follow;
 
 /// The arguments of `queen tail`.
@@ -33,7 +34,7 @@ pub struct Args {
     /// Follow only this partition; it does not have to exist yet.
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// Start position: start (the oldest retained message), end, or a time (UTC unless it has an offset).
+    /// Start position: start (the oldest retained message), end, a time (UTC unless it has an offset), or an age such as 10m.
     #[arg(long, value_name = "start|end|TIME", default_value = "end")]
     from: From,
     /// Exit after this many messages.
@@ -59,15 +60,19 @@ impl std::str::FromStr for From {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Ok(time) = text.parse::<Time>() {
+            return Ok(Self::Time(time.to_string()));
+        }
         match text {
             "start" | "earliest" => Ok(Self::Start),
             "end" | "latest" => Ok(Self::End),
-            _ if queen_time::parse(text).is_some() => Ok(Self::Time(text.to_owned())),
             // An invalid date: the node reports it.
             _ if text.split('-').count() >= 3 && text.starts_with(|c: char| c.is_ascii_digit()) => {
                 Ok(Self::Time(text.to_owned()))
             }
-            _ => Err("expected start, end, or a time such as 2026-10-02 or 2026-10-02T09:14:03Z"),
+            _ => Err(
+                "expected start, end, a time such as 2026-10-02T09:14:03Z, or an age such as 10m",
+            ),
         }
     }
 }
@@ -99,7 +104,8 @@ mod tests {
         ] {
             assert_eq!(time.parse(), Ok(From::Time(time.to_owned())));
         }
-        for text in ["", "now", "-5", "10m", "1-2"] {
+        assert!(matches!("10m".parse(), Ok(From::Time(_))));
+        for text in ["", "now", "-5", "10", "1-2"] {
             assert!(text.parse::<From>().is_err(), "{text}");
         }
     }

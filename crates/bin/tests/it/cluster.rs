@@ -2,6 +2,7 @@
 
 mod alone;
 mod catch_up;
+mod cli;
 mod digest;
 mod ephemeral;
 mod full;

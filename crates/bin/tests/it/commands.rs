@@ -1,11 +1,14 @@
 //! The command line for people, against a running node.
 
+mod admin;
+mod import;
 mod pop;
 mod push;
 mod reads;
 mod relay;
 mod tail;
 mod trouble;
+mod work;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -21,11 +24,11 @@ const LIMIT: Duration = Duration::from_mins(1);
 
 /// What a command did.
 #[derive(Debug)]
-struct Done {
-    code: Option<i32>,
-    out: String,
+pub(crate) struct Done {
+    pub(crate) code: Option<i32>,
+    pub(crate) out: String,
     /// Standard error.
-    said: String,
+    pub(crate) said: String,
 }
 
 impl Done {
@@ -36,9 +39,16 @@ impl Done {
         &self.out
     }
 
+    /// It succeeded, with this text on standard error. Returns standard output.
+    #[track_caller]
+    pub(crate) fn warned(&self, text: &str) -> &str {
+        assert!(self.code == Some(0) && self.said.contains(text), "{self:?}");
+        &self.out
+    }
+
     /// It failed and said why, in one line.
     #[track_caller]
-    fn failed(&self) -> &str {
+    pub(crate) fn failed(&self) -> &str {
         assert_eq!(self.code, Some(1), "{self:?}");
         assert_eq!(self.said.lines().count(), 1, "{self:?}");
         self.said.strip_prefix("queen: ").unwrap_or_else(|| panic!("{self:?}"))
@@ -118,7 +128,7 @@ fn lines(input: impl Read + Send + 'static) -> Receiver<String> {
 }
 
 /// Runs a command to its end.
-fn run(url: &str, arguments: &[&str], input: &[u8]) -> Done {
+pub(crate) fn run(url: &str, arguments: &[&str], input: &[u8]) -> Done {
     run_with(&[("QUEEN_URL", url)], arguments, input)
 }
 
@@ -161,6 +171,11 @@ impl Fresh {
 
     fn run(&self, arguments: &[&str]) -> Done {
         run(&self.url(), arguments, b"")
+    }
+
+    /// Runs a command line whose arguments contain no spaces.
+    fn cli(&self, line: &str) -> Done {
+        self.run(&line.split(' ').collect::<Vec<_>>())
     }
 
     /// Pushes payloads as they are.

@@ -1,11 +1,15 @@
 //! `queen dlq redrive`: replays dead letters in bulk.
 
 use clap::builder::NonEmptyStringValueParser;
+use indicatif::{ProgressBar, ProgressFinish};
 use serde::Deserialize;
 
+use super::filter::{Filter, FilterArgs};
+use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::node::{Call, Node};
-use crate::output::Output;
+use crate::output::print_line;
+use crate::time::Time;
 use crate::{counted, note};
 
 /// Dead letters that one request replays.
@@ -14,32 +18,28 @@ const STEP: u64 = 1000;
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Queue name.
+    #[arg(value_name = "QUEUE", required_unless_present = "queue", conflicts_with = "queue",
+        value_parser = NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    /// Queue name, as an alternative to the argument.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-    queue: String,
-    /// Only dead letters of this consumer group.
-    #[arg(long, visible_alias = "cg", value_parser = NonEmptyStringValueParser::new())]
-    group: Option<String>,
-    /// Only dead letters of this partition.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-    partition: Option<String>,
-    /// Only dead letters that failed at or after this time.
-    #[arg(long, value_name = "TIME")]
-    from: Option<String>,
-    /// Only dead letters that failed before this time.
-    #[arg(long, value_name = "TIME")]
-    to: Option<String>,
+    queue: Option<String>,
+    #[command(flatten)]
+    filter: FilterArgs,
     /// Maximum number of dead letters to replay.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     max: u64,
+    /// Replay every match, without the limit of --max.
+    #[arg(long, conflicts_with = "max")]
+    all: bool,
     /// Deliver each message only to the consumer group that failed it.
     #[arg(long)]
     failed_group_only: bool,
     /// Count the dead letters without replaying them.
     #[arg(long)]
     dry_run: bool,
-    /// Confirm the replay.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     /// Accepted for compatibility: the broker replays many partitions in each step.
     #[arg(long, value_name = "N")]
     parallel: Option<u32>,
@@ -56,38 +56,46 @@ pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
     if args.parallel.is_some() {
         note("warning: --parallel has no effect");
     }
-    let request = |to: Option<&str>| {
-        Call::bare_post(&["api", "v1", "dlq", "replay"])
-            .query("queue", &args.queue)
-            .query_some("consumerGroup", args.group.as_ref())
-            .query_some("partition", args.partition.as_ref())
-            .query_some("from", args.from.as_ref())
-            .query_some("to", to)
-            .query("failedGroupOnly", args.failed_group_only)
+    let mut filter = args.filter.resolve(args.name.as_deref().or(args.queue.as_deref()))?;
+    let max = if args.all { u64::MAX } else { args.max };
+    let request = |filter: &Filter<'_>| {
+        let call = filter.apply(Call::bare_post(&["api", "v1", "dlq", "replay"]));
+        call.query("failedGroupOnly", args.failed_group_only)
     };
     let Progress { mut remaining, to, .. } =
-        node.call(&request(args.to.as_deref()).query("dryRun", true))?.read()?;
-    let mut line = format!(
-        "would replay {} of {}",
-        remaining.min(args.max),
-        counted(remaining, "dead letter")
-    );
-    if !args.dry_run {
-        if !args.yes {
-            return Err(Failure::said(format!("{line}: confirm with --yes")));
-        }
-        let mut replayed = 0;
-        while remaining > 0 && replayed < args.max {
-            let response =
-                node.call(&request(Some(&to)).query("max", STEP.min(args.max - replayed)));
-            let step: Progress = response
-                .inspect_err(|_| note(&format!("replayed {replayed} before the failed request")))?
-                .read()?;
-            (replayed, remaining) = (replayed + step.replayed, step.remaining);
-        }
-        line = format!("replayed {replayed}, remaining {remaining}");
+        node.call(&request(&filter).query("dryRun", true))?.read()?;
+    if remaining == 0 {
+        filter.warn_if_missing(node);
     }
-    let mut output = Output::new();
-    output.line(&line)?;
-    output.flush()
+    let planned = remaining.min(max);
+    let plan = format!("would replay {planned} of {}", counted(remaining, "dead letter"));
+    if args.dry_run {
+        return print_line(&plan);
+    }
+    let receivers =
+        if args.failed_group_only { "the group that failed each" } else { "every group" };
+    args.confirmation.ask(&format!("{plan}{filter} to {receivers}"))?;
+    // Excludes copies that fail again during the replay.
+    filter.range.until = Some(Time::of_response(&to)?);
+    let progress = ProgressBar::new(planned).with_finish(ProgressFinish::AndClear);
+    let mut replayed = 0;
+    while remaining > 0 && replayed < max {
+        let response = node.call(&request(&filter).query("max", STEP.min(max - replayed)));
+        let step: Progress = response
+            .inspect_err(|_| {
+                progress.finish_and_clear();
+                note(&format!(
+                    "replayed {replayed} before the failed request; run the command again to continue"
+                ));
+            })?
+            .read()?;
+        (replayed, remaining) = (replayed + step.replayed, step.remaining);
+        progress.set_position(replayed);
+    }
+    progress.finish_and_clear();
+    print_line(&format!("replayed {replayed}, remaining {remaining}"))?;
+    if remaining > 0 {
+        note(&format!("stopped at --max {max}: run the command again, or use --all"));
+    }
+    Ok(())
 }

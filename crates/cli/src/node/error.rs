@@ -14,10 +14,12 @@ const SHOWN_MAX: usize = 200;
 const NO_ROUTE: &str = "no_such_route";
 
 /// A call without success.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct CallError {
     /// One line: what is wrong and what to do.
     pub(crate) text: String,
+    /// The cause alone, without the address and advice.
+    pub(crate) reason: String,
     /// None when there was no answer.
     pub(crate) status: Option<u16>,
     pub(crate) code: Option<String>,
@@ -33,6 +35,7 @@ pub(crate) struct CallError {
 struct Refusal {
     error: Option<String>,
     code: Option<String>,
+    detail: Option<String>,
 }
 
 impl CallError {
@@ -46,7 +49,7 @@ impl CallError {
                 "{base} cannot be reached ({reason}): start the node, or set another address with --url or QUEEN_URL"
             )
         };
-        Self { text, status: None, code: None, is_passing: has_answered, retry_after: None }
+        Self { text, reason, is_passing: has_answered, ..Self::default() }
     }
 
     /// An answer that is no success.
@@ -56,7 +59,10 @@ impl CallError {
         let is_foreign = status == 404 && refusal.error.is_none();
         let code = if is_foreign { Some(NO_ROUTE.to_owned()) } else { refusal.code };
         let shown = || String::from_utf8_lossy(body).chars().take(SHOWN_MAX).collect();
-        let error = refusal.error.unwrap_or_else(shown);
+        let error = match (refusal.error, refusal.detail) {
+            (Some(error), Some(detail)) => format!("{error}: {detail}"),
+            (error, _) => error.unwrap_or_else(shown),
+        };
         let text = match (status, code.as_deref()) {
             (300..=399, _) => {
                 format!("{base} returned a redirect ({status}): set --url to the redirect target")
@@ -83,7 +89,16 @@ impl CallError {
             _ => format!("{base} rejected the request ({status}: {error})"),
         };
         let is_passing = matches!(status, 429 | 503);
-        Self { text, status: Some(status), code, is_passing, retry_after: None }
+        Self { text, reason: error, status: Some(status), code, is_passing, retry_after: None }
+    }
+
+    /// The failure of a write that is not safe to repeat without checking.
+    pub(crate) fn into_write_failure(self) -> Failure {
+        if self.status == Some(503) || (self.status.is_none() && self.is_passing) {
+            let advice = "the request may have taken effect, so check before you repeat it";
+            return Failure::said(format!("{}: {advice}", self.text));
+        }
+        self.into()
     }
 
     /// Whether the object that the route names does not exist.

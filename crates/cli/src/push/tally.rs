@@ -15,6 +15,7 @@ pub(super) struct Answer {
     pub(super) status: String,
     #[serde(default)]
     pub(super) error: Option<String>,
+    pub(super) offset: Option<u64>,
 }
 
 /// What became of all messages so far.
@@ -22,21 +23,29 @@ pub(super) struct Answer {
 pub(super) struct Tally {
     pub(super) pushed: u64,
     pub(super) duplicates: u64,
+    /// The offset of the first stored message.
+    pub(super) first_offset: Option<u64>,
     refused: u64,
     /// What the node said to the first that it refused.
     refusal: Option<String>,
 }
 
 impl Tally {
-    pub(super) fn count(&mut self, answers: Vec<Answer>) {
-        for answer in answers {
-            match &*answer.status {
-                "queued" => self.pushed += 1,
-                "duplicate" => self.duplicates += 1,
-                _ => {
-                    self.refused += 1;
-                    self.refusal.get_or_insert(answer.error.unwrap_or(answer.status));
-                }
+    /// Counts the result of the message on this input line.
+    pub(super) fn count(&mut self, answer: Answer, line: Option<u64>) {
+        match &*answer.status {
+            "queued" => {
+                self.pushed += 1;
+                self.first_offset = self.first_offset.or(answer.offset);
+            }
+            "duplicate" => self.duplicates += 1,
+            _ => {
+                self.refused += 1;
+                let reason = answer.error.unwrap_or(answer.status);
+                self.refusal.get_or_insert(match line {
+                    Some(line) => format!("{reason} (first on line {line})"),
+                    None => reason,
+                });
             }
         }
     }
@@ -96,13 +105,16 @@ mod tests {
         let answer = |status: &str, error: Option<&str>| Answer {
             status: status.to_owned(),
             error: error.map(str::to_owned),
+            offset: None,
         };
         let mut tally = Tally::default();
-        tally.count(vec![answer("queued", None), answer("duplicate", None)]);
+        tally.count(answer("queued", None), Some(1));
+        tally.count(answer("duplicate", None), Some(2));
         assert!(tally.refusals().is_ok());
-        tally.count(vec![answer("error", Some("too large")), answer("error", None)]);
+        tally.count(answer("error", Some("too large")), Some(3));
+        tally.count(answer("error", None), Some(4));
         assert_eq!((tally.pushed, tally.duplicates, tally.refused), (1, 1, 2));
         let Err(Failure::Said(text)) = tally.refusals() else { panic!("{tally:?}") };
-        assert_eq!(text, "refused 2, not in the queue: too large");
+        assert_eq!(text, "refused 2, not in the queue: too large (first on line 3)");
     }
 }

@@ -11,7 +11,7 @@ use super::wire::{
 };
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Node, Reply};
-use crate::{queues, retry};
+use crate::{names, retry};
 
 /// Partitions whose place in time one call asks for.
 const TIMES_MAX: usize = 1000;
@@ -104,7 +104,7 @@ impl Reader<'_> {
     /// What an entry's error means.
     pub(super) fn refused(&self, error: &str) -> Failure {
         match error {
-            UNKNOWN => queues::no_queue(self.queue),
+            UNKNOWN => names::no_queue(self.node, self.queue),
             CORRUPT => Failure::said(format!(
                 "queue {} is damaged on this node: check the node's log for the location, and see docs/recovery.md",
                 self.queue

@@ -56,7 +56,9 @@ fn a_group_starts_where_it_is_told_and_takes_any_partition() {
     let arguments = ["pop", "q", "--group", "old", "--from", "start", "--batch", "10"];
     let old = fresh.run(&arguments);
     assert_eq!(old.printed().lines().count(), 3);
-    assert_eq!(fresh.run(&arguments).said, "queen: no messages\n");
+    let again = fresh.run(&arguments);
+    assert!(again.said.starts_with("queen: warning: --from has no effect"), "{again:?}");
+    assert!(again.said.ends_with("\nqueen: no messages\n"), "{again:?}");
     fresh.push("q", "d", &["4"]);
     for group in ["new", "old"] {
         let popped = fresh.run(&["pop", "q", "--group", group]);
@@ -83,14 +85,14 @@ fn an_ack_that_is_refused_is_said() {
     let fresh = Fresh::new(&[]);
     fresh.push("q", "p", &["1"]);
     // The ack is carried out twice, and the node knows the second as a repeat.
-    let relay = Relay::new(fresh.node.address(), &[Fate::Pass, Fate::Busy(503)]);
+    let relay = Relay::new(fresh.node.address(), &[Fate::Pass, Fate::Pass, Fate::Busy(503)]);
     let done = run(&relay.url(), &["pop", "q"], b"");
     assert_eq!(done.code, Some(0), "{done:?}");
     assert!(done.said.contains("is temporarily unavailable (503"), "{done:?}");
     assert_eq!(fresh.run(&["pop", "q"]).out, "");
 
     fresh.push("q", "p", &["2"]);
-    let relay = Relay::new(fresh.node.address(), &[Fate::Pass, Fate::Page(500)]);
+    let relay = Relay::new(fresh.node.address(), &[Fate::Pass, Fate::Pass, Fate::Page(500)]);
     let done = run(&relay.url(), &["pop", "q"], b"");
     assert!(done.out.ends_with("\t2\n"), "{done:?}");
     assert!(done.failed().contains("printed but not acknowledged"), "{done:?}");

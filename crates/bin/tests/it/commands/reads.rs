@@ -105,7 +105,8 @@ fn dead_letters_are_listed_replayed_and_purged() {
     assert!(page.out.contains(" third "), "{page:?}");
     let rows = fresh.run(&["dlq", "orders", "--json"]).json();
     assert_eq!((&rows[1]["id"], &rows[1]["data"]["n"]), (&id.as_str().into(), &1.into()));
-    assert_eq!(fresh.run(&["dlq", "orders", "--group", "h"]).printed(), "no dead letters\n");
+    let unknown = fresh.run(&["dlq", "orders", "--group", "h"]);
+    assert_eq!(unknown.warned("group h not found"), "no dead letters\n");
 
     let replayed = fresh.run(&["dlq", "replay", &id, "--partition", "again"]);
     let expected = "replayed to queue orders, partition again, offset 0, transactionId dlq:";
@@ -124,7 +125,7 @@ fn dead_letters_are_listed_replayed_and_purged() {
         asked.failed().starts_with("1 dead letter of queue orders would be permanently deleted")
     );
     let other = fresh.run(&["dlq", "purge", "orders", "--group", "h", "--yes"]);
-    assert_eq!(other.printed(), "deleted 0\n");
+    assert_eq!(other.warned("group h not found"), "deleted 0\n");
     assert_eq!(fresh.run(&["dlq", "purge", "orders", "--yes"]).printed(), "deleted 1\n");
     assert_eq!(fresh.run(&["dlq"]).printed(), "no dead letters\n");
 }

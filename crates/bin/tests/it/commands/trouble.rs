@@ -55,11 +55,12 @@ fn an_option_counts_more_than_the_variable() {
         ["dlq", "purge", "q", "--yes", "--url", &url],
     ] {
         let done = run("http://127.0.0.1:1", &purge, b"");
-        assert_eq!(done.printed(), "deleted 0\n");
+        assert_eq!(done.warned("queue q not found"), "deleted 0\n");
     }
     let misplaced = run(&url, &["dlq", "q", "purge", "q"], b"");
     assert!(misplaced.failed().starts_with("put arguments after the subcommand"), "{misplaced:?}");
-    assert_eq!(run(&url, &["dlq", "--", "purge"], b"").printed(), "no dead letters\n");
+    let listed = run(&url, &["dlq", "--", "purge"], b"");
+    assert_eq!(listed.warned("queue purge not found"), "no dead letters\n");
 }
 
 #[test]
@@ -202,10 +203,11 @@ fn tls_before(node: String) -> (String, String) {
     (format!("https://localhost:{port}"), keys.to_str().unwrap().to_owned())
 }
 
-/// Reads until the body of a push has ended.
+/// Reads a push, or a request without a body.
 fn read_request(stream: &mut impl Read, buffer: &mut [u8]) -> std::io::Result<usize> {
     let mut len = 0;
-    while !buffer[..len].ends_with(b"]}") {
+    let is_get = |request: &[u8]| request.starts_with(b"GET") && request.ends_with(b"\r\n\r\n");
+    while !buffer[..len].ends_with(b"]}") && !is_get(&buffer[..len]) {
         match stream.read(&mut buffer[len..])? {
             0 => return Err(std::io::ErrorKind::UnexpectedEof.into()),
             more => len += more,

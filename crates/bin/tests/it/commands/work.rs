@@ -1,0 +1,79 @@
+//! `queen work`.
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::{Fresh, Running, run};
+use crate::cluster::trio::wait;
+
+fn arguments<'a>(flags: &[&'a str], script: &'a str) -> Vec<&'a str> {
+    [&["work", "q", "--group", "g", "--from", "start"], flags, &["--", "/bin/sh", "-c", script]]
+        .concat()
+}
+
+#[test]
+fn the_exit_code_decides_and_partitions_stay_in_order() {
+    let fresh = Fresh::new(&[]);
+    fresh.cli("queue create q --retry-limit 1").printed();
+    for partition in ["a", "$(b)"] {
+        fresh.push("q", partition, &["1", "2", "3"]);
+    }
+    let script = r#"read n; echo "$QUEEN_MESSAGE_PARTITION$n"; test $n != 2"#;
+    let done = fresh.run(&arguments(&["--drain", "--concurrency", "3"], script));
+    for partition in ["a", "$(b)"] {
+        let lines = done.warned("completed 4, failed 4").lines();
+        let order: String = lines.filter_map(|line| line.strip_prefix(partition)).collect();
+        assert_eq!(order, "1223");
+    }
+    assert_eq!(
+        fresh.cli("dlq q --json").json()[1]["errorMessage"],
+        "the command exited with code 1"
+    );
+}
+
+#[test]
+fn a_command_that_cannot_start_fails_no_message() {
+    let fresh = Fresh::new(&[]);
+    fresh.cli("queue create q --retry-limit 0").printed();
+    fresh.push("q", "p", &["1", "2"]);
+    assert!(fresh.cli("work q --group g -- ./missing").failed().starts_with("cannot start"));
+    let done = fresh.run(&arguments(&[], "./missing"));
+    assert!(done.code == Some(1) && done.said.contains("was released"), "{done:?}");
+    assert_eq!(fresh.cli("dlq q").printed(), "no dead letters\n");
+    assert_eq!(fresh.cli("pop q --group g --batch 9").printed().lines().count(), 2);
+}
+
+#[test]
+fn the_lease_is_renewed_and_a_signal_lets_the_command_finish() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("q", "p", &["1", "2"]);
+    let dir = tempfile::tempdir().unwrap();
+    let gate = dir.path().join("gate");
+    let script = format!("echo started; until test -e {}; do sleep 0.02; done", gate.display());
+    let work = Running::start(&fresh.url(), &arguments(&["--lease", "3s"], &script));
+    assert_eq!(work.line(), "started");
+    let expiry = || fresh.cli("lag --json").json()[0]["until"].clone();
+    let first = expiry();
+    wait(|| expiry().as_str() > first.as_str(), || "the lease is not renewed".to_owned());
+    kill_process(Pid::from_child(&work.child), Signal::TERM).unwrap();
+    assert!(work.remark().contains("stopping"));
+    std::fs::write(gate, "").unwrap();
+    assert!(work.end().0.success());
+    assert_eq!(fresh.cli("pop q --group g --json").json()["data"], 2);
+}
+
+#[test]
+fn a_second_signal_releases_the_message_and_a_timeout_fails_it() {
+    let fresh = Fresh::new(&[]);
+    fresh.cli("queue create q --retry-limit 0").printed();
+    fresh.push("q", "p", &["1"]);
+    let script = "echo started; sleep 100";
+    let work = Running::start(&fresh.url(), &arguments(&[], script));
+    assert_eq!(work.line(), "started");
+    for expected in ["stopping", "ending"] {
+        kill_process(Pid::from_child(&work.child), Signal::INT).unwrap();
+        assert!(work.remark().contains(expected));
+    }
+    assert!(work.end().0.success());
+    let done = run(&fresh.url(), &arguments(&["--drain", "--timeout", "1s"], script), b"");
+    done.warned("is now a dead letter: the command timed out");
+}

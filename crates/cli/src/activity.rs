@@ -1,0 +1,75 @@
+//! When each consumer group last polled each queue.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::failure::Failure;
+use crate::node::{Call, Node};
+use crate::time::span;
+
+/// The latest poll of one group on one queue.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Poll {
+    polling: bool,
+    last_polled_at: Option<String>,
+    seconds_since_poll: Option<u64>,
+}
+
+/// The polls that the current leader has seen.
+#[derive(Debug)]
+pub(crate) struct Activity {
+    /// By group and queue.
+    polls: BTreeMap<(String, String), Poll>,
+    observed_seconds: u64,
+}
+
+/// A JSON row with the fields of its group's latest poll.
+#[derive(Debug, Serialize)]
+pub(crate) struct WithPoll<T> {
+    #[serde(flatten)]
+    row: T,
+    #[serde(flatten)]
+    poll: Poll,
+}
+
+impl Activity {
+    pub(crate) fn fetch(node: &Node) -> Result<Self, Failure> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Response {
+            groups: Vec<Row>,
+            observed_seconds: u64,
+        }
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Row {
+            consumer_group: String,
+            queue: String,
+            #[serde(flatten)]
+            poll: Poll,
+        }
+        let call = Call::get(&["api", "v1", "resources", "consumer-activity"]);
+        let Response { groups, observed_seconds } = node.call(&call)?.read()?;
+        let polls = groups.into_iter().map(|row| ((row.consumer_group, row.queue), row.poll));
+        Ok(Self { polls: polls.collect(), observed_seconds })
+    }
+
+    fn poll(&self, group: &str, queue: &str) -> Poll {
+        self.polls.get(&(group.to_owned(), queue.to_owned())).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn attach<T>(&self, row: T, group: &str, queue: &str) -> WithPoll<T> {
+        WithPoll { row, poll: self.poll(group, queue) }
+    }
+
+    /// A table cell. It never says "never", because polls before the last leader change are unknown.
+    pub(crate) fn describe(&self, group: &str, queue: &str) -> String {
+        match self.poll(group, queue) {
+            Poll { polling: true, .. } => "now".to_owned(),
+            Poll { seconds_since_poll: Some(seconds), .. } => format!("{} ago", span(seconds)),
+            _ => format!("none in the last {}", span(self.observed_seconds)),
+        }
+    }
+}

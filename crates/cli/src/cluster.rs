@@ -1,0 +1,154 @@
+//! `queen cluster`: shows the members of a cluster, changes the membership, and moves the leadership.
+
+mod membership;
+mod procedure;
+mod view;
+
+use clap::Subcommand;
+use clap::builder::RangedU64ValueParser;
+
+use crate::failure::Failure;
+use crate::node::{Connection, Node};
+use crate::output::{Output, print_line};
+use crate::table::{Column, Table, or_dash};
+use crate::{note, time};
+use procedure::Procedure;
+use view::View;
+
+const COLUMNS: &[Column] = &[
+    Column::Number("NODE"),
+    Column::Text("ROLE"),
+    Column::Text("HEALTH"),
+    Column::Number("LAG"),
+    Column::Text("VERSION"),
+    Column::Text("RAFT"),
+    Column::Text("HTTP"),
+];
+
+const NO_LEADER: &str = "the cluster has no leader: restart the nodes that are down, and see \"A majority is down\" in docs/cluster.md";
+
+/// The arguments of `queen cluster`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  queen cluster status
+  queen cluster add 4 --raft 10.0.0.14:7400 --http 10.0.0.14:6632
+  queen cluster replace 3
+  queen cluster transfer-leader
+
+Point --url at any healthy member. With authentication enabled, these commands need the admin role. An interrupted
+command continues when it is run again.")]
+pub struct Args {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show each member's role, health and lag. The exit code is 1 unless all are healthy.
+    Status {
+        /// Print the result as a JSON object.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Add an empty node as a learner, wait until it has caught up, and promote it to a voter.
+    Add(membership::Add),
+    /// Remove a member, if the other voters are healthy.
+    Remove(membership::Remove),
+    /// Remove a failed member, wait until it restarts on an empty directory, and add it again.
+    Replace(membership::Replace),
+    /// Make another voter the leader, for example before maintenance.
+    TransferLeader {
+        /// The new leader; defaults to the healthy follower with the least lag.
+        #[arg(value_parser = node_id())]
+        id: Option<u64>,
+        /// Give up after this time.
+        #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = time::positive_seconds)]
+        timeout: u64,
+    },
+}
+
+fn node_id() -> RangedU64ValueParser {
+    clap::value_parser!(u64).range(1..)
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    let node = Node::new(&args.connection)?;
+    match &args.action {
+        Action::Status { json } => status(&node, *json),
+        Action::Add(args) => membership::add(args, &node),
+        Action::Remove(args) => membership::remove(args, &node),
+        Action::Replace(args) => membership::replace(args, &node),
+        Action::TransferLeader { id, timeout } => transfer_leader(&node, *id, *timeout),
+    }
+}
+
+fn view_with_leader(node: &Node) -> Result<View, Failure> {
+    Some(View::fetch(node)?).filter(View::has_leader).ok_or_else(|| Failure::said(NO_LEADER))
+}
+
+fn status(node: &Node, json: bool) -> Result<(), Failure> {
+    let view = View::fetch(node)?;
+    let mut output = Output::new();
+    if json {
+        output.json_of(&view)?;
+    } else {
+        let mut table = Table::new(COLUMNS);
+        for member in &view.members {
+            let role = if view.has_leader() && view.leader == Some(member.id) {
+                "leader"
+            } else if member.voter {
+                "voter"
+            } else {
+                "learner"
+            };
+            table.row(&[
+                &member.id,
+                &role,
+                &member.problem.as_deref().unwrap_or("healthy"),
+                &or_dash(member.lag),
+                &or_dash(member.version.as_ref()),
+                &member.raft,
+                &member.http,
+            ]);
+        }
+        output.table(&table, "no members")?;
+    }
+    output.flush()?;
+    if view.change_in_flight {
+        note("a membership change is in progress; if it was interrupted, run its command again");
+    }
+    if !view.has_leader() {
+        return Err(Failure::said(NO_LEADER));
+    }
+    // A node can replicate and still not serve, for example a leader that cannot commit.
+    let problem = match view.problems(|_| true) {
+        Some(problems) => Some(problems),
+        None => node.health()?.reason.map(|reason| format!("the node at --url reports: {reason}")),
+    };
+    problem
+        .map_or(Ok(()), |problem| Err(Failure::said(format!("the cluster is degraded: {problem}"))))
+}
+
+fn transfer_leader(node: &Node, id: Option<u64>, timeout_s: u64) -> Result<(), Failure> {
+    let view = view_with_leader(node)?;
+    let target = match id {
+        Some(id) => view.member(id).filter(|member| member.voter).ok_or_else(|| {
+            Failure::said(format!("node {id} is not a voter: choose one of {}", view.voter_list()))
+        })?,
+        None => view.best_voter(view.leader).ok_or_else(|| {
+            Failure::said("no other voter is healthy: run `queen cluster status` for details")
+        })?,
+    };
+    let id = target.id;
+    if let Some(problem) = &target.problem {
+        return Err(Failure::said(format!("node {id} is {problem}: choose a healthy voter")));
+    }
+    if view.leader == Some(id) {
+        return print_line(&format!("node {id} is already the leader"));
+    }
+    let resume = "run `queen cluster status` to see which node leads".to_owned();
+    let view = Procedure::new(node, timeout_s, resume).transfer_leader(id)?;
+    print_line(&format!("node {id} is the leader in term {}", view.term))
+}

@@ -1,0 +1,140 @@
+//! The members of a cluster and their health.
+//!
+//! The leader's view has the replication lag, but shows a failed node as live for a few more seconds. It is therefore
+//! combined with the state that each member reports now.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::failure::Failure;
+use crate::node::{Call, Node, Reply};
+
+/// The timeout of each of the two requests.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct View {
+    /// `leader`, or `follower` if no leader responded.
+    source: String,
+    pub(super) leader: Option<u64>,
+    pub(super) term: u64,
+    pub(super) voters: Vec<u64>,
+    pub(super) change_in_flight: bool,
+    promote_max_lag: u64,
+    pub(super) members: Vec<Member>,
+    /// The node at `--url`.
+    #[serde(skip)]
+    pub(super) contacted: Option<u64>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(super) struct Member {
+    #[serde(rename = "nodeId")]
+    pub(super) id: u64,
+    pub(super) voter: bool,
+    pub(super) raft: String,
+    pub(super) http: String,
+    live: bool,
+    /// Log entries behind the leader.
+    pub(super) lag: Option<u64>,
+    #[serde(skip_deserializing)]
+    pub(super) version: Option<String>,
+    /// Why the member is not healthy.
+    #[serde(skip_deserializing)]
+    pub(super) problem: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    node_id: u64,
+    state: String,
+    version: Option<String>,
+}
+
+impl View {
+    fn requests() -> [Call; 2] {
+        [&["api", "v1", "system", "raft", "membership"][..], &["api", "v1", "raft", "members"]]
+            .map(|route| Call::get(route).within(READ_TIMEOUT))
+    }
+
+    pub(super) fn fetch(node: &Node) -> Result<Self, Failure> {
+        #[derive(Deserialize)]
+        struct Reports {
+            #[serde(rename = "self")]
+            contacted: u64,
+            members: Vec<Report>,
+        }
+        let [membership, reports] = Self::requests();
+        let mut view = Self::parse(&node.call(&membership)?)?;
+        let Reports { contacted, members: reports } = node.call(&reports)?.read()?;
+        view.contacted = Some(contacted);
+        let lag_max = view.has_leader().then_some(view.promote_max_lag);
+        for member in &mut view.members {
+            let report = reports.iter().find(|report| report.node_id == member.id);
+            member.version = report.and_then(|report| report.version.clone());
+            member.problem = member.diagnose(report.map(|report| &*report.state), lag_max);
+        }
+        Ok(view)
+    }
+
+    /// Reads the `membership` field of a response. The members' own reports are not included.
+    pub(super) fn parse(reply: &Reply) -> Result<Self, Failure> {
+        #[derive(Deserialize)]
+        struct Response {
+            membership: View,
+        }
+        Ok(reply.read::<Response>()?.membership)
+    }
+
+    pub(super) fn has_leader(&self) -> bool {
+        self.source == "leader"
+    }
+
+    pub(super) fn member(&self, id: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    /// The healthy voter with the least lag, other than `excluded`.
+    pub(super) fn best_voter(&self, excluded: Option<u64>) -> Option<&Member> {
+        self.members
+            .iter()
+            .filter(|member| {
+                member.voter && member.problem.is_none() && Some(member.id) != excluded
+            })
+            .min_by_key(|member| member.lag)
+    }
+
+    /// Describes the unhealthy members among those that `include` selects.
+    pub(super) fn problems(&self, include: impl Fn(&Member) -> bool) -> Option<String> {
+        let problems: Vec<String> = (self.members.iter().filter(|member| include(member)))
+            .filter_map(|member| {
+                Some(format!("node {} is {}", member.id, member.problem.as_ref()?))
+            })
+            .collect();
+        (!problems.is_empty()).then(|| problems.join(", "))
+    }
+
+    pub(super) fn voter_list(&self) -> String {
+        self.voters.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Member {
+    /// `lag_max` is absent if there is no leader to measure the lag.
+    fn diagnose(&self, state: Option<&str>, lag_max: Option<u64>) -> Option<String> {
+        match (state, lag_max, self.lag) {
+            (None | Some("unreachable"), ..) => Some("unreachable".to_owned()),
+            (_, None, _) => Some("without a leader".to_owned()),
+            (Some(state), ..) if self.voter && !matches!(state, "leader" | "follower") => {
+                Some(format!("not voting (state {state})"))
+            }
+            _ if !self.live => Some("not responding to the leader".to_owned()),
+            (.., None) => Some("not receiving the log yet".to_owned()),
+            (_, Some(max), Some(lag)) if lag > max => Some(format!("{lag} entries behind")),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! Confirmation of destructive commands.
+
+use std::io::{self, IsTerminal, Write};
+
+use crate::escape;
+use crate::failure::Failure;
+
+/// The `--yes` flag.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Confirmation {
+    /// Do not ask for confirmation; required without a terminal.
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+}
+
+impl Confirmation {
+    /// Shows `effect` and asks whether to continue, unless `--yes` was given. Without a terminal it refuses.
+    pub(crate) fn ask(&self, effect: &str) -> Result<(), Failure> {
+        if self.yes {
+            return Ok(());
+        }
+        // With any stream redirected, a script may be capturing the question and would wait forever.
+        if !(io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal())
+        {
+            return Err(Failure::said(format!("{effect}: confirm with --yes")));
+        }
+        let mut answer = String::new();
+        write!(io::stderr(), "queen: {}. Continue? [y/N] ", escape::text(effect))
+            .and_then(|()| io::stdin().read_line(&mut answer))
+            .map_err(|error| Failure::said(format!("cannot ask for confirmation: {error}")))?;
+        match &*answer.trim().to_ascii_lowercase() {
+            "y" | "yes" => Ok(()),
+            _ => Err(Failure::said("cancelled: nothing was changed")),
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! `queen group`: inspects, moves and deletes a consumer group.
+
+use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::activity::Activity;
+use crate::confirm::Confirmation;
+use crate::failure::Failure;
+use crate::names::{self, Subscription};
+use crate::node::{Call, Connection, Node};
+use crate::output::{Output, print_line};
+use crate::table::{Column, Table};
+use crate::time::{Position, span};
+use crate::{counted, lag, note};
+
+/// Lagging partitions that `group info` shows.
+const LAGGING_SHOWN: u32 = 10;
+
+const COLUMNS: &[Column] = &[
+    Column::Text("GROUP"),
+    Column::Text("QUEUE"),
+    Column::Number("LAG"),
+    Column::Number("AGE"),
+    Column::Number("PARTITIONS"),
+    Column::Number("LAGGING"),
+    Column::Text("LAST POLL"),
+];
+
+/// The arguments of `queen group`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  queen group info billing
+  queen group seek billing orders --to 2h
+  queen group seek billing orders --partition customer-42 --to end
+  queen group delete billing --queue orders
+
+`queen groups` lists all groups. Pops without a group use __QUEUE_MODE__.")]
+pub struct Args {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show a group's lag, its last poll and its most delayed partitions.
+    Info(Info),
+    /// Move a group to the start, to the end or to a time.
+    Seek(Seek),
+    /// Delete a group's subscription and cursors. Messages and dead letters are kept.
+    Delete(Delete),
+}
+
+#[derive(Debug, clap::Args)]
+struct Selection {
+    /// Consumer group name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    group: String,
+    /// Only on this queue; the default is every queue.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    queue: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+struct Info {
+    #[command(flatten)]
+    selection: Selection,
+    /// Print the result as a JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct Seek {
+    /// Consumer group name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    group: String,
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// New position: start, end, a time, or an age such as 10m.
+    #[arg(long, value_name = "start|end|TIME")]
+    to: Position,
+    /// Move only this partition.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    partition: Option<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+#[derive(Debug, clap::Args)]
+struct Delete {
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    let node = Node::new(&args.connection)?;
+    match &args.action {
+        Action::Info(args) => info(args, &node),
+        Action::Seek(args) => seek(args, &node),
+        Action::Delete(args) => delete(args, &node),
+    }
+}
+
+/// One row for each group and queue.
+pub(crate) fn table(rows: &[Subscription], activity: &Activity) -> Table {
+    let mut table = Table::new(COLUMNS);
+    for row in rows {
+        table.row(&[
+            &row.name,
+            &row.queue_name,
+            &row.total_lag,
+            &span(row.max_time_lag),
+            &row.partitions,
+            &row.partitions_with_lag,
+            &activity.describe(&row.name, &row.queue_name),
+        ]);
+    }
+    table
+}
+
+fn info(args: &Info, node: &Node) -> Result<(), Failure> {
+    let (group, queue) = (&*args.selection.group, args.selection.queue.as_deref());
+    let rows = names::require_group(node, group, queue)?;
+    let activity = Activity::fetch(node)?;
+    let (report, lagging) = lag::fetch(node, &lag::request(queue, Some(group), LAGGING_SHOWN))?;
+    let mut output = Output::new();
+    if args.json {
+        let queues: Vec<_> =
+            rows.iter().map(|row| activity.attach(row, group, &row.queue_name)).collect();
+        output.json_of(&json!({
+            "name": group,
+            "queues": queues,
+            "laggingPartitions": report.partitions,
+            "laggingPartitionsTruncated": report.truncated,
+        }))?;
+        return output.flush();
+    }
+    output.table(&table(&rows, &activity), "no queues")?;
+    output.line("")?;
+    output.table(&lagging, "no lagging partitions")?;
+    output.flush()?;
+    if report.truncated {
+        note("more partitions are lagging: list them with `queen lag --group`");
+    }
+    Ok(())
+}
+
+fn backlog(node: &Node, group: &str, queue: &str) -> Result<String, Failure> {
+    #[derive(Deserialize)]
+    struct Depth {
+        pending: u64,
+    }
+    let call = Call::get(&["api", "v1", "resources", "queues", queue, "depth"]);
+    let depth: Depth = node.call(&call.query("group", group).query("limit", 1))?.read()?;
+    Ok(counted(depth.pending, "message"))
+}
+
+fn seek(args: &Seek, node: &Node) -> Result<(), Failure> {
+    let (group, queue) = (&*args.group, &*args.queue);
+    names::require_group(node, group, Some(queue))?;
+    let mut route = vec!["api", "v1", "consumer-groups", group, "queues", queue];
+    let mut scope = format!("queue {queue}");
+    if let Some(partition) = &args.partition {
+        route.extend(["partitions", partition]);
+        scope = format!("partition {partition} of {scope}");
+    }
+    route.push("seek");
+    let (body, target, effect) = match &args.to {
+        Position::Start => (
+            json!({"timestamp": "earliest"}),
+            "the start".to_owned(),
+            "receive every retained message again",
+        ),
+        Position::End => {
+            (json!({"toEnd": true}), "the end".to_owned(), "skip every unacknowledged message")
+        }
+        Position::Time(time) => (
+            json!({"timestamp": time.to_string()}),
+            time.to_string(),
+            "skip earlier messages and receive later ones again",
+        ),
+    };
+    let before = backlog(node, group, queue)?;
+    args.confirmation.ask(&format!(
+        "group {group} would move to {target} on {scope}, lose its leases there, and {effect} \
+         (its backlog on the queue is {before})"
+    ))?;
+    node.call(&Call::post(&route, &body)?).map_err(|error| {
+        if error.is_missing() {
+            Failure::said(format!(
+                "{scope} not found: run `queen queues {queue}` to list partitions"
+            ))
+        } else {
+            error.into()
+        }
+    })?;
+    print_line(&format!("moved group {group} to {target} on {scope}"))?;
+    print_line(&format!("backlog: {} (was {before})", backlog(node, group, queue)?))
+}
+
+fn delete(args: &Delete, node: &Node) -> Result<(), Failure> {
+    let (group, queue) = (&*args.selection.group, args.selection.queue.as_deref());
+    let rows = names::require_group(node, group, queue)?;
+    let queues: Vec<&str> = rows.iter().map(|row| &*row.queue_name).collect();
+    let scope =
+        format!("{} {}", if rows.len() == 1 { "queue" } else { "queues" }, queues.join(", "));
+    let backlog = counted(rows.iter().map(|row| row.total_lag).sum(), "unacknowledged message");
+    args.confirmation
+        .ask(&format!("group {group} would be deleted from {scope}, where it has {backlog}"))?;
+    let mut route = vec!["api", "v1", "consumer-groups", group];
+    route.extend(queue.into_iter().flat_map(|queue| ["queues", queue]));
+    node.call(&Call::delete(&route))?;
+    print_line(&format!("deleted group {group} from {scope}"))
+}

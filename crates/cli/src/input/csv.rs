@@ -1,0 +1,384 @@
+//! CSV with a header row, as spreadsheets save it. Each row becomes a JSON object of strings.
+//!
+//! The `csv` crate accepts any input: an unclosed quote silently takes the rest of the file. Each record is therefore
+//! checked and delimited here, and then given to the crate to split and unescape.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use csv::{Reader, ReaderBuilder, StringRecord, Terminator};
+use serde_json::value::RawValue;
+use serde_json::{Number, Value};
+
+use super::lines::{Line, Lines};
+use super::{InputError, MESSAGE_BYTES_MAX, Parser, Row, Step};
+use crate::names::did_you_mean;
+
+/// The delimiters that are detected in a header.
+const DELIMITERS: [u8; 4] = *b",;\t|";
+const HEADER_ADVICE: &str = "if the header is further down, use --skip-lines";
+
+#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+#[command(next_help_heading = "CSV options")]
+pub(crate) struct CsvArgs {
+    /// Field delimiter: one character, or `tab`. By default it is taken from a `sep=` line or from the header.
+    #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
+    delimiter: Option<u8>,
+    /// Skip this many lines at the start, such as a title above the header.
+    #[arg(long, value_name = "N")]
+    skip_lines: Option<u64>,
+    /// Column names for a file without a header, separated by commas.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    columns: Vec<String>,
+    /// Columns to push as JSON numbers instead of strings, separated by commas. An empty field becomes null.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    number_columns: Vec<String>,
+    /// Remove white space around column names and fields.
+    #[arg(long)]
+    trim: bool,
+}
+
+fn delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !matches!(byte, b'"' | b'\r' | b'\n') => Ok(*byte),
+        _ => Err("use one ASCII character other than a quote, or `tab`"),
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Quoting {
+    #[default]
+    FieldStart,
+    /// The field has only spaces so far.
+    LeadingSpace,
+    Unquoted,
+    Quoted,
+    /// After a quote that closes the field, unless another quote follows.
+    AfterQuote,
+}
+
+/// The text of one record, which has several lines if a quoted field contains line breaks.
+#[derive(Debug, Default)]
+struct Record {
+    line: u64,
+    text: String,
+    quoting: Quoting,
+    /// The candidates that occur outside quotes.
+    delimiters: BTreeSet<u8>,
+}
+
+impl Record {
+    fn append(&mut self, line: &Line, candidates: &[u8]) -> Result<(), InputError> {
+        let invalid = |problem| Err(InputError::at(self.line, problem));
+        for byte in line.text.bytes() {
+            self.quoting = match (self.quoting, byte) {
+                (Quoting::Quoted, b'"') => Quoting::AfterQuote,
+                (Quoting::Quoted, _) | (Quoting::FieldStart | Quoting::AfterQuote, b'"') => {
+                    Quoting::Quoted
+                }
+                _ if candidates.contains(&byte) => {
+                    self.delimiters.insert(byte);
+                    Quoting::FieldStart
+                }
+                (Quoting::AfterQuote, _) => {
+                    return invalid(
+                        "has text after a closing quote: close each quoted field, and double the quotes inside it",
+                    );
+                }
+                (Quoting::LeadingSpace, b'"') => {
+                    return invalid("has a space before an opening quote: remove the space");
+                }
+                (Quoting::FieldStart | Quoting::LeadingSpace, b' ') => Quoting::LeadingSpace,
+                _ => Quoting::Unquoted,
+            };
+        }
+        self.text.push_str(&line.text);
+        if self.quoting == Quoting::Quoted {
+            self.text.push_str(line.ending);
+        }
+        if self.text.len() > MESSAGE_BYTES_MAX {
+            return Err(InputError::too_long(self.line));
+        }
+        Ok(())
+    }
+}
+
+struct Header {
+    /// For messages: "the header on line 1", or "--columns".
+    origin: String,
+    /// Spreadsheets add columns without a name. These must be empty in every row.
+    names: Vec<String>,
+}
+
+pub(super) struct Rows<'a> {
+    lines: Lines<'a>,
+    args: &'a CsvArgs,
+    /// Unknown before the header, and in a file of one column.
+    delimiter: Option<u8>,
+    splitter: Option<Reader<VecDeque<u8>>>,
+    header: Option<Header>,
+    unfinished: Option<Record>,
+}
+
+impl<'a> Rows<'a> {
+    pub(super) fn new(lines: Lines<'a>, args: &'a CsvArgs) -> Self {
+        let delimiter = args.delimiter;
+        Self { lines, args, delimiter, splitter: None, header: None, unfinished: None }
+    }
+
+    /// Whether the line precedes the header and is not a record.
+    fn is_preamble(&mut self, line: &Line) -> Result<bool, InputError> {
+        let is_skipped = self.args.skip_lines.is_some_and(|count| line.number <= count);
+        let declared = match line.text.trim_matches('"').split_at_checked("sep=".len()) {
+            Some((key, value)) if key.eq_ignore_ascii_case("sep=") => delimiter(value).ok(),
+            _ => None,
+        };
+        if let Some(declared) = declared
+            && *self.delimiter.get_or_insert(declared) != declared
+            && !is_skipped
+        {
+            return Err(InputError::at(line.number, "declares another delimiter than --delimiter"));
+        }
+        let is_blank =
+            line.text.bytes().all(|byte| DELIMITERS.contains(&byte) || b"\" ".contains(&byte));
+        Ok(is_skipped || declared.is_some() || is_blank)
+    }
+
+    fn detect_delimiter(&mut self, record: &Record) -> Result<(), InputError> {
+        let found: Vec<char> = record.delimiters.iter().copied().map(char::from).collect();
+        let problem = match (&self.header, &*found) {
+            (_, []) => return Ok(()),
+            (None, [_]) => {
+                self.delimiter = record.delimiters.first().copied();
+                return Ok(());
+            }
+            (None, _) => {
+                format!("has several possible delimiters {found:?}: select one with --delimiter")
+            }
+            (Some(Header { origin, .. }), [first, ..]) => format!(
+                "contains {first:?}, but {origin} has one column: {HEADER_ADVICE}; otherwise set --delimiter"
+            ),
+        };
+        Err(InputError::at(record.line, problem))
+    }
+
+    fn split(&mut self, record: &Record) -> Result<StringRecord, InputError> {
+        let delimiter = self.delimiter.unwrap_or(b',');
+        let splitter = self.splitter.get_or_insert_with(|| {
+            ReaderBuilder::new()
+                .has_headers(false)
+                .flexible(true)
+                .delimiter(delimiter)
+                .terminator(Terminator::Any(b'\n'))
+                .from_reader(VecDeque::new())
+        });
+        splitter.get_mut().extend(record.text.as_bytes());
+        splitter.get_mut().push_back(b'\n');
+        let mut fields = StringRecord::new();
+        splitter
+            .read_record(&mut fields)
+            .map_err(|error| InputError::at(record.line, format!("is not valid CSV: {error}")))?;
+        if self.args.trim {
+            fields.trim();
+        }
+        Ok(fields)
+    }
+
+    fn finish(&mut self, record: &Record) -> Result<Step, InputError> {
+        if self.delimiter.is_none() {
+            self.detect_delimiter(record)?;
+        }
+        let fields = self.split(record)?;
+        if fields.iter().all(|field| field.trim().is_empty()) {
+            return Ok(Step::Pending);
+        }
+        let invalid = |problem| InputError::at(record.line, problem);
+        let header = match &mut self.header {
+            Some(header) => header,
+            header @ None => {
+                let header =
+                    header.insert(Header::new(&fields, record.line, self.args).map_err(invalid)?);
+                if self.args.columns.is_empty() {
+                    return Ok(Step::Pending);
+                }
+                header
+            }
+        };
+        let payload = header.object(&fields, self.args).map_err(invalid)?;
+        Ok(Step::Row(Row { line: record.line, payload }))
+    }
+}
+
+impl Header {
+    fn new(fields: &StringRecord, line: u64, args: &CsvArgs) -> Result<Self, String> {
+        let header = if args.columns.is_empty() {
+            Self::check_names(fields)?;
+            let names = fields.iter().map(str::to_owned).collect();
+            Self { origin: format!("the header on line {line}"), names }
+        } else {
+            Self { origin: "--columns".to_owned(), names: args.columns.clone() }
+        };
+        let mut names = BTreeSet::new();
+        for name in header.names.iter().filter(|name| !name.is_empty()) {
+            if !names.insert(&**name) {
+                return Err(format!("has two columns named {name:?}: rename one"));
+            }
+        }
+        if let Some(name) = args.number_columns.iter().find(|name| !names.contains(name.as_str())) {
+            let advice = did_you_mean(name, names).unwrap_or_else(|| HEADER_ADVICE.to_owned());
+            return Err(format!("has no column {name:?} for --number-columns: {advice}"));
+        }
+        Ok(header)
+    }
+
+    fn check_names(fields: &StringRecord) -> Result<(), String> {
+        for name in fields {
+            if name.trim() != name {
+                return Err(format!(
+                    "has white space around the column name {name:?}: use --trim to remove it from all fields"
+                ));
+            }
+            if name.starts_with(['{', '[']) && name.contains('"') {
+                return Err("looks like JSON, not a CSV header: omit --format csv".to_owned());
+            }
+            if name.contains(|c: char| c.is_ascii_digit()) && name.parse::<f64>().is_ok() {
+                return Err(format!(
+                    "has the number {name} as a column name, so it may not be a header: name the columns with \
+                     --columns, and add --skip-lines if it is one"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The JSON object of a row, with its members in column order.
+    fn object(&self, fields: &StringRecord, args: &CsvArgs) -> Result<Box<RawValue>, String> {
+        let Self { origin, names } = self;
+        let required = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
+        if fields.len() < required {
+            let count = crate::counted(fields.len() as u64, "field");
+            return Err(format!(
+                "has {count}, but {origin} has {required}: complete or remove the row"
+            ));
+        }
+        if fields.iter().map(|field| field.trim_start_matches('\u{feff}')).eq(names) {
+            return Err(format!("repeats {origin}: remove the line"));
+        }
+        let mut members = Vec::with_capacity(required);
+        for (index, field) in fields.iter().enumerate() {
+            let Some(name) = names.get(index).filter(|name| !name.is_empty()) else {
+                if field.is_empty() {
+                    continue;
+                }
+                return Err(format!(
+                    "has a value in column {}, which {origin} does not name: quote fields that contain the \
+                     delimiter, or name the column; {HEADER_ADVICE}",
+                    index + 1
+                ));
+            };
+            let value = match field {
+                _ if !args.number_columns.contains(name) => Value::from(field).to_string(),
+                "" => "null".to_owned(),
+                _ if field.parse::<Number>().is_ok() => field.to_owned(),
+                _ => {
+                    return Err(format!(
+                        "has {field:?} in column {name:?}, which is not a JSON number such as 1234.5: correct it, \
+                         or remove the column from --number-columns"
+                    ));
+                }
+            };
+            members.push(format!("{}:{value}", Value::from(name.as_str())));
+        }
+        RawValue::from_string(format!("{{{}}}", members.join(",")))
+            .map_err(|error| format!("cannot be converted to JSON: {error}"))
+    }
+}
+
+impl Parser for Rows<'_> {
+    fn step(&mut self) -> Result<Step, InputError> {
+        let Some(line) = self.lines.next()? else {
+            return match &self.unfinished {
+                Some(record) => {
+                    Err(InputError::at(record.line, "opens a quote that is never closed"))
+                }
+                None => Ok(Step::End),
+            };
+        };
+        line.reject_nul()?;
+        let mut record = match self.unfinished.take() {
+            Some(record) => record,
+            None if self.header.is_none() && self.is_preamble(&line)? => return Ok(Step::Pending),
+            None if line.text.trim().is_empty() => return Ok(Step::Pending),
+            None => Record { line: line.number, ..Record::default() },
+        };
+        record.append(&line, self.delimiter.as_ref().map_or(&DELIMITERS, std::slice::from_ref))?;
+        if record.quoting == Quoting::Quoted {
+            self.unfinished = Some(record);
+            return Ok(Step::Pending);
+        }
+        self.finish(&record)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.lines.is_ready()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CsvArgs;
+    use crate::input::Format::Csv;
+    use crate::input::tests::{assert_fails, read};
+
+    #[test]
+    fn spreadsheet_variants_give_the_same_row() {
+        for (input, line) in [
+            ("zip,name\n00123,Zoë\n", 2),
+            ("\u{feff}zip;name\r\n00123;Zoë\r\n;\r\n", 2),
+            ("zip\tname\r00123\tZoë", 2),
+            ("sep=;\nzip;name\n\n00123;Zoë\n", 4),
+            (",,\n\"zip\",\"name\",\n\"00123\",\"Zoë\",\n", 3),
+        ] {
+            let expected = format!(r#"{line}:{{"zip":"00123","name":"Zoë"}}"#);
+            assert_eq!(read(input, Csv(&CsvArgs::default())), [expected], "{input}");
+        }
+    }
+
+    #[test]
+    fn quoted_fields_keep_their_text() {
+        let rows = read("a,b\n\"x,\r\n\n\"\"y\"\"\",5\" disk\n 1 ,\n", Csv(&CsvArgs::default()));
+        assert_eq!(rows, [r#"2:{"a":"x,\r\n\n\"y\"","b":"5\" disk"}"#, r#"5:{"a":" 1 ","b":""}"#]);
+    }
+
+    #[test]
+    fn ambiguous_or_damaged_input_is_an_error() {
+        for (input, expected) in [
+            ("a,b;c\n", "line 1 has several possible delimiters"),
+            ("Report\na;b\n", "line 2 contains ';', but the header on line 1 has one column"),
+            ("Report,\na,b\n", "line 2 has a value in column 2"),
+            ("a,a\n", "line 1 has two columns named"),
+            ("a, b\n", "line 1 has white space around"),
+            ("17,x\n", "line 1 has the number 17"),
+            ("a,b\n1\n", "line 2 has 1 field, but"),
+            ("a,b\n1,2\na,b\n", "line 3 repeats the header"),
+            ("a,b\n1,\"2\n3,4\n", "line 2 opens a quote"),
+            ("a,b\n1,\"2\n3,\"4\"\n", "line 2 has text after a closing quote"),
+        ] {
+            assert_fails(input, Csv(&CsvArgs::default()), expected);
+        }
+    }
+
+    #[test]
+    fn options_resolve_ambiguity() {
+        let args = CsvArgs {
+            delimiter: Some(b';'),
+            skip_lines: Some(1),
+            columns: vec!["a".into(), "n".into()],
+            number_columns: vec!["n".into()],
+            trim: true,
+        };
+        let rows = read("Report\nx,y; 1.50\nz;\nz;00123\n", Csv(&args));
+        assert_eq!(rows[..2], [r#"2:{"a":"x,y","n":1.50}"#, r#"3:{"a":"z","n":null}"#]);
+        assert!(rows[2].starts_with(r#"line 4 has "00123" in column "n""#), "{rows:?}");
+    }
+}

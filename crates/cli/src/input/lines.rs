@@ -1,0 +1,90 @@
+//! Splits UTF-8 input into numbered lines of bounded length.
+
+use std::io::BufRead;
+
+use super::{Input, InputError, MESSAGE_BYTES_MAX};
+
+#[derive(Debug)]
+pub(super) struct Line {
+    /// From 1.
+    pub(super) number: u64,
+    /// Without the line ending.
+    pub(super) text: String,
+    pub(super) ending: &'static str,
+}
+
+impl Line {
+    /// Rejects NUL characters, which in JSON or CSV indicate the wrong encoding.
+    pub(super) fn reject_nul(&self) -> Result<(), InputError> {
+        if self.text.contains('\0') {
+            return Err(InputError::at(
+                self.number,
+                "contains a NUL character: the file may be binary, UTF-32, or UTF-16 without a byte-order mark; \
+                 save it as UTF-8 text",
+            ));
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct Lines<'a> {
+    input: Input<'a>,
+    number: u64,
+    /// Whether a carriage return ends a line without a line feed.
+    ends_at_cr: bool,
+}
+
+impl<'a> Lines<'a> {
+    pub(super) fn new(input: Input<'a>) -> Self {
+        Self { input, number: 0, ends_at_cr: false }
+    }
+
+    /// Also accepts the line endings of "CSV (Macintosh)".
+    pub(super) fn ending_at_cr(self) -> Self {
+        Self { ends_at_cr: true, ..self }
+    }
+
+    fn find_end(&self) -> Option<usize> {
+        let is_end = |byte: &u8| *byte == b'\n' || (self.ends_at_cr && *byte == b'\r');
+        self.input.buffer().iter().position(is_end)
+    }
+
+    /// Whether a whole line is buffered.
+    pub(super) fn is_ready(&self) -> bool {
+        self.find_end().is_some()
+    }
+
+    fn fill(&mut self) -> Result<&[u8], InputError> {
+        self.input.fill_buf().map_err(|error| InputError::of_read(self.number, error))
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Line>, InputError> {
+        self.number += 1;
+        let mut bytes = Vec::new();
+        let mut end = None;
+        while end.is_none() && !self.fill()?.is_empty() {
+            end = self.find_end();
+            let buffer = self.input.buffer();
+            let part = end.and_then(|end| buffer.get(..=end)).unwrap_or(buffer);
+            bytes.extend_from_slice(part);
+            self.input.consume(part.len());
+            if bytes.len() > MESSAGE_BYTES_MAX + "\r\n".len() {
+                return Err(InputError::too_long(self.number));
+            }
+        }
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        if end.is_some() && bytes.ends_with(b"\r") && self.fill()?.starts_with(b"\n") {
+            self.input.consume(1);
+            bytes.push(b'\n');
+        }
+        let ending = ["\r\n", "\n", "\r"]
+            .into_iter()
+            .find(|ending| end.is_some() && bytes.ends_with(ending.as_bytes()))
+            .unwrap_or_default();
+        bytes.truncate(bytes.len() - ending.len());
+        let text = String::from_utf8(bytes).map_err(|_| InputError::not_utf8(self.number))?;
+        Ok(Some(Line { number: self.number, text, ending }))
+    }
+}

@@ -1,0 +1,123 @@
+//! `queen lag`: the partitions that consumer groups have not caught up with, and why.
+
+use clap::builder::NonEmptyStringValueParser;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::failure::Failure;
+use crate::node::{Call, Connection, Node};
+use crate::output::Output;
+use crate::table::{Column, Table};
+use crate::{names, note, time};
+
+const COLUMNS: &[Column] = &[
+    Column::Text("QUEUE"),
+    Column::Text("GROUP"),
+    Column::Text("PARTITION"),
+    Column::Number("LAG"),
+    Column::Number("AGE"),
+    Column::Text("REASON"),
+    Column::Text("EXPLANATION"),
+];
+
+/// The arguments of `queen lag`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  queen lag
+  queen lag orders --group billing --min-age 5m
+  queen lag orders --partition customer-42 --json
+
+LAG is the number of unacknowledged messages, and AGE is the age of the oldest one. The oldest partition is listed first.")]
+pub struct Args {
+    /// Only this queue.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: Option<String>,
+    /// Only this consumer group.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
+    /// Only this partition.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    partition: Option<String>,
+    /// Only partitions whose oldest unacknowledged message is at least this old, for example 5m.
+    #[arg(long, value_name = "DURATION", value_parser = time::seconds)]
+    min_age: Option<u64>,
+    /// Maximum number of rows.
+    #[arg(long, value_name = "N", default_value_t = 100,
+        value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+    /// Print the result as a JSON array.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) partitions: Box<RawValue>,
+    pub(crate) truncated: bool,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    queue: String,
+    consumer_group: String,
+    partition: String,
+    lag: u64,
+    lag_seconds: Option<u64>,
+    reason: String,
+    explanation: String,
+}
+
+pub(crate) fn request(queue: Option<&str>, group: Option<&str>, limit: u32) -> Call {
+    Call::get(&["api", "v1", "resources", "partition-lag"])
+        .query_some("queue", queue)
+        .query_some("consumerGroup", group)
+        .query("limit", limit)
+}
+
+pub(crate) fn fetch(node: &Node, call: &Call) -> Result<(Report, Table), Failure> {
+    let reply = node.call(call)?;
+    let report: Report = reply.read()?;
+    let mut table = Table::new(COLUMNS);
+    for row in reply.part::<Vec<Row>>(&report.partitions)? {
+        table.row(&[
+            &row.queue,
+            &row.consumer_group,
+            &row.partition,
+            &row.lag,
+            &crate::table::or_dash(row.lag_seconds.map(time::span)),
+            &row.reason,
+            &row.explanation,
+        ]);
+    }
+    Ok((report, table))
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    let node = Node::new(&args.connection)?;
+    let (queue, group) = (args.queue.as_deref(), args.group.as_deref());
+    names::require(&node, queue, group)?;
+    let call = request(queue, group, args.limit)
+        .query_some("partition", args.partition.as_ref())
+        .query_some("minLagSeconds", args.min_age);
+    let (report, table) = fetch(&node, &call)?;
+    let mut output = Output::new();
+    if args.json {
+        output.json(&report.partitions)?;
+    } else {
+        output.table(&table, "no lagging partitions")?;
+    }
+    output.flush()?;
+    if report.truncated {
+        note("the list is truncated: raise --limit, or select a queue, group or partition");
+    }
+    if let Some(queue) = queue
+        && table.is_empty()
+        && names::subscriptions(&node)?.iter().all(|row| row.queue_name != queue)
+    {
+        note(&format!("queue {queue} has no consumer group: nothing has popped from it yet"));
+    }
+    Ok(())
+}

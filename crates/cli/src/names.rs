@@ -1,0 +1,170 @@
+//! Checks that a queue or consumer group exists, and suggests a similar name if it does not.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::node::{Call, Node, Reply};
+use crate::note;
+
+/// The group of pops that name no group.
+pub(crate) const DEFAULT_GROUP: &str = "__QUEUE_MODE__";
+/// The error of an offset read for a queue that does not exist.
+const UNKNOWN_QUEUE: &str = "UNKNOWN_TOPIC_OR_PARTITION";
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct QueueSummary {
+    pub(crate) name: String,
+    pub(crate) partitions: u64,
+}
+
+/// A consumer group on one queue.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Subscription {
+    pub(crate) name: String,
+    pub(crate) queue_name: String,
+    pub(crate) total_lag: u64,
+    pub(crate) max_time_lag: u64,
+    #[serde(default)]
+    pub(crate) partitions: u64,
+    pub(crate) partitions_with_lag: u64,
+    #[serde(rename = "subscriptionMode")]
+    pub(crate) mode: Option<String>,
+    #[serde(rename = "subscriptionTimestamp")]
+    start_time: Option<String>,
+}
+
+pub(crate) fn queues(node: &Node) -> Result<Vec<QueueSummary>, Failure> {
+    #[derive(Deserialize)]
+    struct Response {
+        queues: Vec<QueueSummary>,
+    }
+    let call = Call::get(&["api", "v1", "resources", "queues"]).query("stats", "lanes");
+    Ok(node.call(&call)?.read::<Response>()?.queues)
+}
+
+pub(crate) fn subscriptions_call() -> Call {
+    Call::get(&["api", "v1", "consumer-groups"])
+}
+
+/// All groups, ordered by name and queue.
+pub(crate) fn subscriptions(node: &Node) -> Result<Vec<Subscription>, Failure> {
+    let mut rows: Vec<Subscription> = node.call(&subscriptions_call())?.read()?;
+    rows.sort_by(|a, b| (&a.name, &a.queue_name).cmp(&(&b.name, &b.queue_name)));
+    Ok(rows)
+}
+
+/// A request that shows whether a queue exists, at a cost that does not grow with the queue.
+pub(crate) fn probe(queue: &str) -> Result<Call, Failure> {
+    let body = json!({"entries": [{"queue": queue, "limit": 1}]});
+    Call::post(&["api", "v1", "partitions", "changed"], &body)
+}
+
+/// Whether the response to a [`probe`] found the queue.
+pub(crate) fn is_found(reply: &Reply) -> Result<bool, Failure> {
+    #[derive(Deserialize)]
+    struct Response {
+        entries: Vec<Entry>,
+    }
+    #[derive(Deserialize)]
+    struct Entry {
+        error: Option<String>,
+    }
+    let entries = reply.read::<Response>()?.entries;
+    Ok(entries.iter().all(|entry| entry.error.as_deref() != Some(UNKNOWN_QUEUE)))
+}
+
+pub(crate) fn queue_exists(node: &Node, queue: &str) -> Result<bool, Failure> {
+    is_found(&node.call(&probe(queue)?)?)
+}
+
+pub(crate) fn require_queue(node: &Node, queue: &str) -> Result<(), Failure> {
+    if queue_exists(node, queue)? { Ok(()) } else { Err(no_queue(node, queue)) }
+}
+
+/// The subscriptions of a group, on one queue or on all. Fails if there are none.
+pub(crate) fn require_group(
+    node: &Node,
+    group: &str,
+    queue: Option<&str>,
+) -> Result<Vec<Subscription>, Failure> {
+    if let Some(queue) = queue {
+        require_queue(node, queue)?;
+    }
+    let mut rows = subscriptions(node)?;
+    rows.retain(|row| queue.is_none_or(|queue| row.queue_name == queue));
+    if rows.iter().any(|row| row.name == group) {
+        rows.retain(|row| row.name == group);
+        return Ok(rows);
+    }
+    let scope = queue.map_or_else(String::new, |queue| format!(" on queue {queue}"));
+    let advice = did_you_mean(group, rows.iter().map(|row| &*row.name))
+        .unwrap_or_else(|| "run `queen groups` to list groups".to_owned());
+    Err(Failure::said(format!("group {group} not found{scope}: {advice}")))
+}
+
+/// Checks the names in a filter.
+pub(crate) fn require(
+    node: &Node,
+    queue: Option<&str>,
+    group: Option<&str>,
+) -> Result<(), Failure> {
+    match (queue, group) {
+        (_, Some(group)) => require_group(node, group, queue).map(drop),
+        (Some(queue), None) => require_queue(node, queue),
+        (None, None) => Ok(()),
+    }
+}
+
+/// Explains an empty result on standard error if a name in the filter does not exist. The command still succeeds.
+pub(crate) fn warn_if_missing(node: &Node, queue: Option<&str>, group: Option<&str>) {
+    if let Err(Failure::Said(text)) = require(node, queue, group) {
+        note(&format!("warning: {text}"));
+    }
+}
+
+/// The error for a queue that does not exist.
+pub(crate) fn no_queue(node: &Node, queue: &str) -> Failure {
+    let advice = suggest_queue(node, queue).unwrap_or_else(|| {
+        "run `queen queues` to list queues, or push a message to create it".to_owned()
+    });
+    Failure::said(format!("queue {queue} not found: {advice}"))
+}
+
+/// Suggests another queue with a similar name. There is no suggestion if the token may not list queues.
+pub(crate) fn suggest_queue(node: &Node, queue: &str) -> Option<String> {
+    did_you_mean(queue, queues(node).ok()?.iter().map(|row| &*row.name))
+}
+
+/// Suggests the closest other name, if it differs in case or by about one edit in four characters.
+pub(crate) fn did_you_mean<'a>(
+    name: &str,
+    known: impl IntoIterator<Item = &'a str>,
+) -> Option<String> {
+    let lowercase = name.to_lowercase();
+    let edits_max = ((name.chars().count() + 1) / 4).min(3);
+    known
+        .into_iter()
+        .filter(|other| *other != name)
+        .map(|other| (strsim::osa_distance(&lowercase, &other.to_lowercase()), other))
+        .filter(|(edits, _)| *edits <= edits_max)
+        .min()
+        .map(|(_, other)| format!("did you mean {other}?"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_close_name_is_suggested() {
+        let suggest = |name| did_you_mean(name, ["orders", "order-events", "q"]);
+        for typo in ["ordres", "order", "ORDERS", "orders "] {
+            assert_eq!(suggest(typo).unwrap(), "did you mean orders?");
+        }
+        for other in ["orders", "payments", "r", ""] {
+            assert_eq!(suggest(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! `queen queue`: creates, configures, inspects and deletes a queue.
+
+mod options;
+
+use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::activity::Activity;
+use crate::confirm::Confirmation;
+use crate::failure::Failure;
+use crate::names::{self, Subscription};
+use crate::node::{Call, Connection, Node};
+use crate::output::{Output, print_line};
+use crate::table::{Column, Table};
+use crate::{counted, group, note, queues};
+use options::Options;
+
+const PROPERTIES: &[Column] = &[Column::Text("PROPERTY"), Column::Text("VALUE")];
+const OPTIONS: &[Column] = &[Column::Text("OPTION"), Column::Text("VALUE")];
+
+/// The arguments of `queen queue`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  queen queue create orders --lease-time 30s --retry-limit 5 --retry-delay 2s
+  queen queue configure orders --completed-retention 7d --set retryJitter=0.2
+  queen queue info orders
+  queen queue delete orders
+
+`queen queues` lists all queues.")]
+pub struct Args {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Create a queue; fails if it exists.
+    Create {
+        /// Queue name.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        queue: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Change options of an existing queue, and keep the others.
+    Configure {
+        /// Queue name.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        queue: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Show a queue's message counts, options and consumer groups.
+    Info {
+        /// Queue name.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        queue: String,
+        /// Print the result as a JSON object.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Delete a queue with its messages, dead letters and cursors.
+    Delete {
+        /// Queue name.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        queue: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Detail {
+    name: String,
+    created_at: String,
+    retained_bytes: i64,
+    pub(crate) totals: Totals,
+    #[serde(flatten)]
+    config: Config,
+    retry_policy: Option<Value>,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Totals {
+    pub(crate) total: u64,
+    pending: u64,
+    processing: u64,
+    completed: u64,
+    dead_letter: u64,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Config {
+    namespace: String,
+    task: String,
+    options: Map<String, Value>,
+}
+
+impl Config {
+    /// Everything that `--set` accepts, with its value.
+    fn settings(&self) -> Map<String, Value> {
+        let mut settings = self.options.clone();
+        settings.insert("namespace".to_owned(), self.namespace.clone().into());
+        settings.insert("task".to_owned(), self.task.clone().into());
+        settings
+    }
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    let node = Node::new(&args.connection)?;
+    match &args.action {
+        Action::Create { queue, options } => create(&node, queue, options),
+        Action::Configure { queue, confirmation, options } => {
+            configure(&node, queue, options, confirmation)
+        }
+        Action::Info { queue, json } => info(&node, queue, *json),
+        Action::Delete { queue, confirmation } => delete(&node, queue, confirmation),
+    }
+}
+
+pub(crate) fn detail(node: &Node, queue: &str) -> Result<Detail, Failure> {
+    let call = Call::get(&["api", "v1", "resources", "queues", queue]).query("limit", 1);
+    node.call(&call).map_err(|error| queues::missing(node, error, queue))?.read()
+}
+
+/// Sends options, and returns all settings of the queue afterwards.
+fn apply(
+    node: &Node,
+    queue: &str,
+    options: &Map<String, Value>,
+) -> Result<Map<String, Value>, Failure> {
+    let call =
+        Call::post(&["api", "v1", "configure"], &json!({"queue": queue, "options": options}));
+    Ok(node.call(&call?)?.read::<Config>()?.settings())
+}
+
+/// Names the first of `changes` that is not a setting. The node would only warn about it.
+fn unknown_option(changes: &Map<String, Value>, settings: &Map<String, Value>) -> Option<String> {
+    let name = changes.keys().find(|name| !settings.contains_key(*name))?;
+    let advice = names::did_you_mean(name, settings.keys().map(String::as_str))
+        .unwrap_or_else(|| "`queen queue info` lists the options".to_owned());
+    Some(format!("unknown option {name}: {advice}"))
+}
+
+fn create(node: &Node, queue: &str, options: &Options) -> Result<(), Failure> {
+    let options = options.to_json()?;
+    if names::queue_exists(node, queue)? {
+        return Err(Failure::said(format!(
+            "queue {queue} already exists: change its options with `queen queue configure`"
+        )));
+    }
+    let settings = apply(node, queue, &options)?;
+    print_line(&format!("created queue {queue}"))?;
+    match unknown_option(&options, &settings) {
+        Some(error) => Err(Failure::said(format!("the queue was created without the {error}"))),
+        None => Ok(()),
+    }
+}
+
+fn configure(
+    node: &Node,
+    queue: &str,
+    options: &Options,
+    confirmation: &Confirmation,
+) -> Result<(), Failure> {
+    let changes = options.to_json()?;
+    if changes.is_empty() {
+        return Err(Failure::said("no option was given: see `queen queue configure --help`"));
+    }
+    let Detail { config, totals, .. } = detail(node, queue)?;
+    let before = config.settings();
+    if let Some(error) = unknown_option(&changes, &before) {
+        return Err(Failure::said(error));
+    }
+    let deletions = options::new_deletions(&before, &changes);
+    if !deletions.is_empty() && totals.total > 0 {
+        confirmation.ask(&format!(
+            "{} would be permanently deleted from queue {queue}, which holds {}",
+            deletions.join(" and "),
+            counted(totals.total, "message")
+        ))?;
+    }
+    let after = apply(node, queue, &changes)?;
+    print_line(&format!("configured queue {queue}"))?;
+    for (name, new) in &after {
+        match before.get(name) {
+            Some(old) if old != new => print_line(&format!("{name}: {old} -> {new}"))?,
+            _ if changes.contains_key(name) => print_line(&format!("{name}: {new} (unchanged)"))?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn groups_of(node: &Node, queue: &str) -> Result<Vec<Subscription>, Failure> {
+    let mut groups = names::subscriptions(node)?;
+    groups.retain(|row| row.queue_name == queue);
+    Ok(groups)
+}
+
+fn info(node: &Node, queue: &str, json: bool) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Info<'a, G> {
+        #[serde(flatten)]
+        detail: &'a Detail,
+        partitions: u64,
+        groups: Vec<G>,
+    }
+    let detail = detail(node, queue)?;
+    let summary = names::queues(node)?.into_iter().find(|row| row.name == queue);
+    let partitions = summary.ok_or_else(|| names::no_queue(node, queue))?.partitions;
+    let groups = groups_of(node, queue)?;
+    let activity = Activity::fetch(node)?;
+    let mut output = Output::new();
+    if json {
+        let groups = groups.iter().map(|row| activity.attach(row, &row.name, queue)).collect();
+        output.json_of(&Info { detail: &detail, partitions, groups })?;
+        return output.flush();
+    }
+    let mut properties = Table::new(PROPERTIES);
+    properties.row(&[&"name", &detail.name]);
+    properties.row(&[&"created", &detail.created_at]);
+    properties.row(&[&"partitions", &partitions]);
+    properties.row(&[&"messages", &detail.totals.total]);
+    properties.row(&[&"pending", &detail.totals.pending]);
+    properties.row(&[&"processing", &detail.totals.processing]);
+    properties.row(&[&"completed", &detail.totals.completed]);
+    properties.row(&[&"dead letters", &detail.totals.dead_letter]);
+    properties.row(&[&"retained bytes", &detail.retained_bytes]);
+    // The `retryDelay` option shows 1000 when it is not set.
+    if let Some(delay_ms) = detail.retry_policy.as_ref().and_then(|policy| policy.get("delayMs")) {
+        properties.row(&[&"effective retry delay", &format!("{delay_ms} ms")]);
+    }
+    let mut options = Table::new(OPTIONS);
+    for (name, value) in &detail.config.settings() {
+        options.row(&[name, value]);
+    }
+    output.table(&properties, "")?;
+    output.line("")?;
+    output.table(&options, "no options")?;
+    output.line("")?;
+    output.table(&group::table(&groups, &activity), "no consumer groups")?;
+    output.flush()?;
+    for warning in &detail.warnings {
+        note(&format!("warning: {warning}"));
+    }
+    Ok(())
+}
+
+fn delete(node: &Node, queue: &str, confirmation: &Confirmation) -> Result<(), Failure> {
+    let Totals { total, pending, dead_letter, .. } = detail(node, queue)?.totals;
+    let contents = format!(
+        "{} ({pending} pending), {} and {}",
+        counted(total, "message"),
+        counted(dead_letter, "dead letter"),
+        counted(groups_of(node, queue)?.len() as u64, "consumer group")
+    );
+    confirmation.ask(&format!("queue {queue} would be permanently deleted with {contents}"))?;
+    node.call(&Call::delete(&["api", "v1", "resources", "queues", queue]))?;
+    print_line(&format!("deleted queue {queue} with {contents}"))
+}

@@ -1,0 +1,273 @@
+//! `queen timer`: schedules, shows and cancels messages that the broker pushes later.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use crate::confirm::Confirmation;
+use crate::failure::Failure;
+use crate::node::{Call, CallError, Connection, Node};
+use crate::output::{Output, print_line};
+use crate::table::{Column, Table};
+use crate::{escape, names, note, payload, time};
+
+/// Timers in one request.
+const PAGE: usize = 1000;
+
+const TIMERS: &[Column] = &[
+    Column::Text("KEY"),
+    Column::Text("DUE"),
+    Column::Text("PARTITION"),
+    Column::Text("TRANSACTION"),
+];
+const PROPERTIES: &[Column] = &[Column::Text("PROPERTY"), Column::Text("VALUE")];
+
+/// The arguments of `queen timer`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = r#"Examples:
+  queen timer set reminders order-17 '{"order":17}' --in 30m
+  queen timer set reminders order-18 '{"order":18}' --at 2030-01-31T09:00:00+01:00
+  queen timer list reminders
+  queen timer cancel reminders order-17"#)]
+pub struct Args {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Schedule a message. This replaces a pending timer with the same key.
+    Set(Set),
+    /// Show a pending timer with its payload.
+    Get {
+        #[command(flatten)]
+        timer: Name,
+        /// Print the result as a JSON object.
+        #[arg(long)]
+        json: bool,
+    },
+    /// List the pending timers of a queue, ordered by key.
+    List(List),
+    /// Cancel a pending timer.
+    Cancel {
+        #[command(flatten)]
+        timer: Name,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Name {
+    /// The queue that receives the message.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// The timer's key, unique within the queue.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    key: String,
+}
+
+#[derive(Debug, clap::Args)]
+struct Set {
+    #[command(flatten)]
+    timer: Name,
+    /// A JSON document.
+    #[arg(allow_negative_numbers = true)]
+    payload: String,
+    /// When to push the message: a delay such as 30m, or a time (UTC unless it has an offset).
+    #[arg(long = "in", visible_alias = "at", value_name = "DURATION|TIME",
+        value_parser = time::millis_until)]
+    delay_ms: u64,
+    /// Partition name; defaults to `Default`.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    partition: Option<String>,
+    /// The message's transactionId; defaults to a new UUID.
+    #[arg(long, value_name = "TRANSACTION_ID", value_parser = NonEmptyStringValueParser::new())]
+    id: Option<String>,
+    /// Send the payload as a JSON string.
+    #[arg(long)]
+    text: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct List {
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// Only keys that sort after this one.
+    #[arg(long, value_name = "KEY")]
+    after: Option<String>,
+    /// Maximum number of timers.
+    #[arg(long, value_name = "N", default_value_t = 100,
+        value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+    /// Print the result as a JSON array.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Timer {
+    queue: String,
+    #[serde(rename = "timerKey")]
+    key: String,
+    partition: String,
+    deliver_at: String,
+    txn: String,
+    created_at: String,
+    payload_zstd: bool,
+    encrypted: bool,
+    /// Base64. Lists omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<String>,
+    /// The decoded payload, if it is plain JSON.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    data: Option<Box<RawValue>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Outcome {
+    status: String,
+    deliver_at: Option<String>,
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    let node = Node::new(&args.connection)?;
+    match &args.action {
+        Action::Set(args) => set(&node, args),
+        Action::Get { timer, json } => show(&get(&node, timer)?, *json),
+        Action::List(args) => list(&node, args),
+        Action::Cancel { timer, confirmation } => cancel(&node, timer, confirmation),
+    }
+}
+
+fn set(node: &Node, args: &Set) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Response {
+        results: [Outcome; 1],
+    }
+    let Name { queue, key } = &args.timer;
+    let payload = payload::argument("payload", &args.payload, args.text)?;
+    let operation = json!([{
+        "op": "schedule",
+        "queue": queue,
+        "timerKey": key,
+        "partition": args.partition.as_deref().unwrap_or("Default"),
+        "delayMs": args.delay_ms,
+        "txn": args.id.clone().unwrap_or_else(|| Uuid::now_v7().to_string()),
+        "payload": STANDARD.encode(payload.get()),
+    }]);
+    // A write-only token may set timers but cannot check the name.
+    if matches!(names::queue_exists(node, queue), Ok(false))
+        && let Some(advice) = names::suggest_queue(node, queue)
+    {
+        note(&format!("warning: queue {queue} does not exist yet: {advice}"));
+    }
+    let reply = node.call(&Call::post(&["api", "v1", "timers"], &operation)?);
+    let Response { results: [outcome] } = reply.map_err(CallError::into_write_failure)?.read()?;
+    let due = outcome.deliver_at.map(|time| format!(" for {time}")).unwrap_or_default();
+    print_line(&format!("{} timer {key}{due}", outcome.status))
+}
+
+fn not_pending(node: &Node, Name { queue, key }: &Name) -> Failure {
+    names::warn_if_missing(node, Some(queue), None);
+    Failure::said(format!(
+        "timer {key} is not pending on queue {queue}, and may have fired already: run `queen timer list {queue}`"
+    ))
+}
+
+fn get(node: &Node, name: &Name) -> Result<Timer, Failure> {
+    #[derive(Deserialize)]
+    struct Response {
+        found: bool,
+    }
+    let reply = node.call(&Call::get(&["api", "v1", "timers", &name.queue, &name.key]))?;
+    if !reply.read::<Response>()?.found {
+        return Err(not_pending(node, name));
+    }
+    let mut timer: Timer = reply.read()?;
+    // Other clients may schedule any bytes. Those stay in base64.
+    let bytes = timer.payload.as_ref().and_then(|payload| STANDARD.decode(payload).ok());
+    timer.data = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    Ok(timer)
+}
+
+fn show(timer: &Timer, json: bool) -> Result<(), Failure> {
+    let mut output = Output::new();
+    if json {
+        output.json_of(timer)?;
+        return output.flush();
+    }
+    let mut table = Table::new(PROPERTIES);
+    table.row(&[&"key", &timer.key]);
+    table.row(&[&"due", &timer.deliver_at]);
+    table.row(&[&"queue", &timer.queue]);
+    table.row(&[&"partition", &timer.partition]);
+    table.row(&[&"transactionId", &timer.txn]);
+    match (&timer.data, &timer.payload) {
+        (Some(data), _) => table.row(&[&"payload", &escape::json(data.get())]),
+        (None, Some(encoded)) => table.row(&[&"payload (base64)", encoded]),
+        (None, None) => {}
+    }
+    output.table(&table, "")?;
+    output.flush()
+}
+
+fn list(node: &Node, args: &List) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Page {
+        rows: Vec<Timer>,
+        next_after: Option<String>,
+    }
+    let limit = args.limit as usize;
+    let (mut rows, mut after) = (Vec::new(), args.after.clone());
+    loop {
+        let call = Call::get(&["api", "v1", "timers", &args.queue])
+            .query_some("after", after)
+            .query("limit", PAGE.min(limit - rows.len()));
+        let page: Page = node.call(&call)?.read()?;
+        rows.extend(page.rows);
+        after = page.next_after;
+        if after.is_none() || rows.len() >= limit {
+            break;
+        }
+    }
+    if let Some(after) = after {
+        note(&format!("more timers exist: raise --limit, or continue with --after {after:?}"));
+    } else if rows.is_empty() {
+        names::warn_if_missing(node, Some(&args.queue), None);
+    }
+    let mut output = Output::new();
+    if args.json {
+        output.json_of(&rows)?;
+    } else {
+        let mut table = Table::new(TIMERS);
+        for row in &rows {
+            table.row(&[&row.key, &row.deliver_at, &row.partition, &row.txn]);
+        }
+        output.table(&table, "no timers")?;
+    }
+    output.flush()
+}
+
+fn cancel(node: &Node, name: &Name, confirmation: &Confirmation) -> Result<(), Failure> {
+    let Name { queue, key } = name;
+    let due = get(node, name)?.deliver_at;
+    confirmation.ask(&format!("timer {key} of queue {queue}, due at {due}, would be cancelled"))?;
+    let outcome: Outcome =
+        node.call(&Call::delete(&["api", "v1", "timers", queue, key]))?.read()?;
+    if outcome.status != "cancelled" {
+        return Err(not_pending(node, name));
+    }
+    print_line(&format!("cancelled timer {key}"))
+}
