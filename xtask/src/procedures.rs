@@ -24,10 +24,15 @@ const COMMAND_LIMIT: Duration = Duration::from_mins(1);
 /// A state that a cluster does not reach in this time, it never does.
 const WAIT_MAX: Duration = Duration::from_mins(1);
 
-const WRITE: &str = "Start with a write";
-const WELL: &str = "Is it well?";
+const WRITE: &str = "Checking writes";
+const HEALTH: &str = "Checking cluster health";
+const ADD: &str = "Adding a node";
+const REMOVE: &str = "Removing a node";
+const TRANSFER: &str = "Transferring leadership";
 const REPLACE: &str = "Replacing a node";
 const GROW: &str = "From one node to three";
+
+type Procedure = fn(&Page, Cluster) -> anyhow::Result<()>;
 
 /// Runs them; each procedure counts as one.
 pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
@@ -41,9 +46,9 @@ pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
     let ips: [Ipv4Addr; MEMBERS] = [11, 12, 13].map(|host| Ipv4Addr::new(a, b, c, host));
     let mut tally = Tally::default();
     let scratch = Scratch::new("procedures")?;
-    for (name, procedure) in
-        [("replace", replace as fn(&Page, Cluster) -> anyhow::Result<()>), ("grow", grow)]
-    {
+    let procedures: [(&str, Procedure); 3] =
+        [("replace", replace), ("replace-http", replace_over_http), ("grow", grow)];
+    for (name, procedure) in procedures {
         let base = scratch.path().join(name);
         fs::create_dir(&base)?;
         let done = procedure(&page, Cluster::on(&base, binary, ips)?);
@@ -55,22 +60,49 @@ pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
     Ok(tally)
 }
 
-/// A cluster that is well, a node that loses its disk, and a cluster that is well again.
+/// Replaces a node that lost its disk, moves the leadership, then removes and adds a node, all with `queen cluster`.
 fn replace(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
+    cluster.launch_all()?;
+    until(&mut cluster, || is_healthy(page))?;
+    lose_disk(&mut cluster)?;
+    let [replace, _, _] = page.blocks(REPLACE)?;
+    until(&mut cluster, || page.text(&format!("{replace} --yes --timeout 5s"), "").map(drop))?;
+    until(&mut cluster, || is_healthy(page))?;
+    let [transfer] = page.blocks(TRANSFER)?;
+    let before = cluster.leader()?;
+    page.text(transfer, "")?;
+    ensure!(cluster.leader()? != before, "the leader did not change");
+    // The page removes and adds a fourth node. Here it is the third.
+    let as_third = |block: &str| block.replace(" 4 ", " 3 ").replace(".14:", ".13:");
+    let ([remove], [add, _]) = (page.blocks(REMOVE)?, page.blocks(ADD)?);
+    until(&mut cluster, || page.text(&format!("{} --yes", as_third(remove)), "").map(drop))?;
+    lose_disk(&mut cluster)?;
+    until(&mut cluster, || page.text(&format!("{} --timeout 5s", as_third(add)), "").map(drop))?;
+    until(&mut cluster, || is_healthy(page))?;
+    commits(page)?;
+    cluster.stop_all()
+}
+
+/// Restarts node 3 on an empty directory.
+fn lose_disk(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.stop(2)?;
+    fs::remove_dir_all(&cluster.options(2)?.directory)?;
+    cluster.launch_with(2, &[("QUEEN_RAFT_JOIN", "true")])
+}
+
+/// Replaces a node that lost its disk, with the HTTP requests.
+fn replace_over_http(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
     cluster.launch_all()?;
     cluster.leader()?;
     commits(page)?;
-    is_well(page)?;
-    let [remove, add] = page.blocks(REPLACE)?;
+    until(&mut cluster, || is_healthy(page))?;
+    let [_, remove, add] = page.blocks(REPLACE)?;
     let removed = page.run(remove, "")?;
     let left = removed.get("membership").and_then(|it| it.get("voters"));
     ensure!(left == Some(&serde_json::json!([1, 2])), "{removed}");
-    cluster.stop(2)?;
-    let data = cluster.options(2)?.directory.clone();
-    fs::rename(&data, data.with_extension("broken"))?;
-    cluster.launch_with(2, &[("QUEEN_RAFT_JOIN", "true")])?;
+    lose_disk(&mut cluster)?;
     grown(page, &mut cluster, add)?;
-    until(&mut cluster, || is_well(page))?;
+    until(&mut cluster, || is_healthy(page))?;
     commits(page)?;
     cluster.stop_all()
 }
@@ -87,7 +119,7 @@ fn grow(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
     cluster.launch(0)?;
     cluster.leader()?;
     cluster.launch_with(2, &[("QUEEN_RAFT_JOIN", "true")])?;
-    let [_, add] = page.blocks(REPLACE)?;
+    let [_, _, add] = page.blocks(REPLACE)?;
     grown(page, &mut cluster, add)?;
     commits(page)?;
     cluster.stop_all()
@@ -96,14 +128,15 @@ fn grow(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
 /// Whether a write is taken at once.
 fn commits(page: &Page) -> anyhow::Result<()> {
     let [probe] = page.blocks(WRITE)?;
-    let answer = page.run(probe, "")?;
-    ensure!(answer.get("applied") == Some(&Value::Bool(true)), "the probe: {answer}");
+    let answer = page.text(probe, "")?;
+    ensure!(answer.starts_with("stored version"), "the probe: {answer}");
     Ok(())
 }
 
-/// Whether the page's commands show three nodes that are well.
-fn is_well(page: &Page) -> anyhow::Result<()> {
-    let [health, members] = page.blocks(WELL)?;
+/// Whether the page's commands show three healthy nodes.
+fn is_healthy(page: &Page) -> anyhow::Result<()> {
+    let [status, health, members] = page.blocks(HEALTH)?;
+    page.text(status, "")?;
     let shown = page.text(health, "")?;
     let healthy = shown.lines().filter(|line| line.contains(r#""status":"healthy""#)).count();
     ensure!(healthy == MEMBERS, "{shown}");
