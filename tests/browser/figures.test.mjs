@@ -181,8 +181,13 @@ test("charts open with the recorded history", async () => {
   await page.reload();
   await page.getByRole("img", { name: /^Messages per second\. pushed: [^,]+ now, [1-9]/ }).waitFor();
   await page.getByRole("img", { name: /^Delivery latency\. average: [^,]+ now, \d/ }).waitFor();
-  await dash.go("system");
   // A single live sample draws no line segment.
+  const backlog = page.getByRole("img", { name: /^Backlog\./ }).locator("path.line[d*=L]");
+  await backlog.waitFor({ state: "attached" });
+  await dash.go("queues/flights");
+  await page.getByRole("heading", { name: "flights", level: 1 }).waitFor();
+  await backlog.waitFor({ state: "attached" });
+  await dash.go("system");
   await page.getByRole("img", { name: /^Memory\./ }).locator("path.line[d*=L]").waitFor({ state: "attached" });
   await page.clock.resume();
 });

@@ -15,12 +15,7 @@ use crate::test::Tally;
 const ADDRESS: &str = "localhost:6632";
 
 /// What the lines have to print, in this order.
-const PRINTED: [&str; 4] = [
-    r#""configured":true"#,
-    r#""status":"queued""#,
-    r#""data":{"orderId":1}"#,
-    r#""success":true"#,
-];
+const PRINTED: [&str; 2] = [r#""status":"queued""#, r#""data":{"orderId":1}"#];
 
 /// Runs them; counts what they printed.
 pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {

@@ -103,5 +103,5 @@ pub use transaction::{
 };
 pub use writes::Api;
 
-/// The most connections that are open beyond [`crate::ServeOptions::connections_max`].
+/// The most connections that are open beyond the connection limit.
 pub const OVERFLOW_CONNECTIONS_MAX: u32 = 48;

@@ -24,6 +24,12 @@ Push a message, list the queues, and pop the message:
   queen queues
   queen pop orders
 
+Import a file, run a program for each message, and see why messages are waiting:
+
+  queen push orders --partition-field customer < orders.jsonl
+  queen work orders --group billing --from start -- ./charge.py
+  queen lag orders
+
 Run `queen help COMMAND` for details. Over HTTP, pop and ack are separate requests:
 
   curl -X POST localhost:6632/api/v1/push -d '{"items":[{"queue":"orders","payload":{"orderId":1}}]}'
@@ -100,6 +106,7 @@ fn command_settings(flags: &Flags) -> anyhow::Result<Environment> {
 }
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "parsed once per process")]
 enum Command {
     /// Print every setting with its effective value, source, default, unit and description.
     Config {

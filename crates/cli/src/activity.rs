@@ -11,7 +11,7 @@ use crate::time::span;
 /// The latest poll of one group on one queue.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Poll {
+pub(crate) struct PollStatus {
     polling: bool,
     last_polled_at: Option<String>,
     seconds_since_poll: Option<u64>,
@@ -21,7 +21,7 @@ pub(crate) struct Poll {
 #[derive(Debug)]
 pub(crate) struct Activity {
     /// By group and queue.
-    polls: BTreeMap<(String, String), Poll>,
+    polls: BTreeMap<(String, String), PollStatus>,
     observed_seconds: u64,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct WithPoll<T> {
     #[serde(flatten)]
     row: T,
     #[serde(flatten)]
-    poll: Poll,
+    poll: PollStatus,
 }
 
 impl Activity {
@@ -48,7 +48,7 @@ impl Activity {
             consumer_group: String,
             queue: String,
             #[serde(flatten)]
-            poll: Poll,
+            poll: PollStatus,
         }
         let call = Call::get(&["api", "v1", "resources", "consumer-activity"]);
         let Response { groups, observed_seconds } = node.call(&call)?.read()?;
@@ -56,7 +56,7 @@ impl Activity {
         Ok(Self { polls: polls.collect(), observed_seconds })
     }
 
-    fn poll(&self, group: &str, queue: &str) -> Poll {
+    fn poll(&self, group: &str, queue: &str) -> PollStatus {
         self.polls.get(&(group.to_owned(), queue.to_owned())).cloned().unwrap_or_default()
     }
 
@@ -67,8 +67,10 @@ impl Activity {
     /// A table cell. It never says "never", because polls before the last leader change are unknown.
     pub(crate) fn describe(&self, group: &str, queue: &str) -> String {
         match self.poll(group, queue) {
-            Poll { polling: true, .. } => "now".to_owned(),
-            Poll { seconds_since_poll: Some(seconds), .. } => format!("{} ago", span(seconds)),
+            PollStatus { polling: true, .. } => "now".to_owned(),
+            PollStatus { seconds_since_poll: Some(seconds), .. } => {
+                format!("{} ago", span(seconds))
+            }
             _ => format!("none in the last {}", span(self.observed_seconds)),
         }
     }

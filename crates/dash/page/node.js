@@ -75,7 +75,7 @@ function keep(samples, sample) {
 
 function sampleBacklog() {
   const { messages, lag } = node.overview ?? {};
-  keep(node.backlog, { at: Date.now(), waiting: messages?.pending ?? null, wait: lag?.time.max ?? null });
+  keep(node.backlog, { at: Date.now(), waiting: messages ? messages.pending + messages.processing : null, wait: lag?.time.max ?? null });
 }
 
 function sampleWork() {

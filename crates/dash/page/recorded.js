@@ -67,6 +67,21 @@ export function watchUsage(life, changed) {
 }
 
 /**
+ * The backlog of one queue, or of all.
+ * @param {AbortSignal} life
+ * @param {string | undefined} queue
+ * @param {(samples: Sample[]) => void} changed
+ */
+export function watchBacklog(life, queue, changed) {
+  watch(
+    life,
+    () => get(`api/v1/analytics/backlog${query({ queue })}`, { signal: life }),
+    (/** @type {{ data?: { series: { bucket: string, backlog: number }[] } }} */ { data }) =>
+      data && changed(data.series.map(({ bucket, backlog }) => ({ at: Date.parse(bucket), waiting: backlog, leased: null }))),
+  );
+}
+
+/**
  * Recorded samples up to the first live sample that has a value for `key`, then the live ones.
  * @param {Sample[]} recorded
  * @param {Sample[]} live

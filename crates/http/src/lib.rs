@@ -31,6 +31,7 @@ mod activity;
 mod answer;
 mod app;
 mod attempt;
+mod backlog_history;
 mod binary;
 mod body;
 mod budget;
@@ -56,6 +57,7 @@ mod warning;
 
 pub use activity::{Activity, Served};
 pub use app::App;
+pub use backlog_history::BacklogHistory;
 pub use gate::Gate;
 pub use guard::LoadLimits;
 pub use metrics::HttpMetrics;

@@ -80,7 +80,7 @@ impl Route {
             self.spec.op,
             Op::Health | Op::Metrics | Op::Prometheus | Op::Status | Op::OpenApi | Op::Backup
         ) || matches!(self.spec.op, Op::RaftStatus | Op::RaftMembers | Op::RaftLiveness)
-            || matches!(self.spec.op, Op::NodeHistory | Op::QueueHistory)
+            || matches!(self.spec.op, Op::NodeHistory | Op::QueueHistory | Op::BacklogHistory)
             || matches!(self.spec.op, Op::Page | Op::PageFile)
     }
 
@@ -283,6 +283,7 @@ async fn dispatch_other<A: Api>(
         Op::QueueOperations => analytics::queues::operations(call).await,
         Op::QueueLags => analytics::queues::lags(call).await,
         Op::QueueParked => analytics::queues::parked_by_node(call).await,
+        Op::BacklogHistory => analytics::backlog::series(call),
         Op::Workload => analytics::workload::workload(call).await,
         Op::Removals => analytics::queues::retention(call).await,
         Op::Signatures => analytics::findings::signatures(call).await,

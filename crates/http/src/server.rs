@@ -96,7 +96,7 @@ pub async fn serve<A: Api>(
                 tokio::spawn(connection.run(stream));
             }
             Err(error) if is_of_one_connection(&error) => {
-                debug!(%error, "failed to accept a connection")
+                debug!(%error, "failed to accept a connection");
             }
             Err(error) => {
                 warn!(%error, "cannot accept connections");

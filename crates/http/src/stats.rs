@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use queen_record::ids::{Micros, Tenant};
 
 use crate::activity::Activity;
+use crate::backlog_history::BacklogHistory;
 
 /// Requests and messages by verb; relaxed counters, each only rises.
 #[derive(Debug)]
@@ -42,6 +43,8 @@ pub struct HttpStats {
     pub pop_lag_most_ms: AtomicU64,
     /// What was served for each queue.
     pub queues: Activity,
+    /// Recent backlogs.
+    pub backlog: BacklogHistory,
 }
 
 impl HttpStats {
@@ -65,6 +68,7 @@ impl HttpStats {
             pop_lag_ms: AtomicU64::new(0),
             pop_lag_most_ms: AtomicU64::new(0),
             queues: Activity::default(),
+            backlog: BacklogHistory::default(),
         }
     }
 

@@ -71,6 +71,9 @@ impl Sampler {
             if is_last {
                 return;
             }
+            if let Some(queues) = &queues {
+                queues.sample_backlog(minute).await;
+            }
             (since, looks, late, latest) = (Instant::now(), 0, 0, 0);
         }
     }

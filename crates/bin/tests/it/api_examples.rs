@@ -12,6 +12,7 @@ use crate::program::Program;
 
 /// Paths in a response whose values depend on timing, the host or the build. Only their types are compared.
 const VOLATILE: &[&str] = &[
+    ".groups.secondsSincePoll",
     ".lag.time.avg",
     ".lag.time.max",
     ".lag.time.median",
@@ -24,6 +25,8 @@ const VOLATILE: &[&str] = &[
     ".membership.members.raft",
     ".membership.membershipIndex",
     ".membership.term",
+    ".observedSeconds",
+    ".partitions.lagSeconds",
     ".queues.retainedBytes",
     ".raft.applied",
     ".raft.clusterVersion",

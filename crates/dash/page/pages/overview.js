@@ -8,7 +8,7 @@ import { h, show } from "../dom.js";
 import { count, short, span } from "../format.js";
 import { follow, node } from "../node.js";
 import { figure, figures, part, section, to } from "../parts.js";
-import { RECORDED_GAP_MS, joined, watchTraffic } from "../recorded.js";
+import { RECORDED_GAP_MS, joined, watchBacklog, watchTraffic } from "../recorded.js";
 import { WRONG, findings, verdict } from "../verdict.js";
 import { watch } from "../watch.js";
 
@@ -26,9 +26,8 @@ export function open(root, _, life) {
   const work = flow({ note: "this node" });
   const waits = delay({ note: "this node" });
   const waiting = chart({
-    title: "Pending",
-    note: "since the dashboard was opened",
-    minutes: 1,
+    title: "Backlog",
+    note: "pending and in flight",
     format: short,
     lines: [{ key: "waiting", name: "messages" }],
   });
@@ -46,6 +45,7 @@ export function open(root, _, life) {
 
   const known = {};
   let recorded = [];
+  let backlog = [];
   const draw = () => {
     const found = findings({ ...node, ...known });
     const [said, why] = verdict({ ...node, found, isKnown: "queues" in known && "groups" in known });
@@ -55,7 +55,7 @@ export function open(root, _, life) {
     show(numbers, totals(node.overview));
     work.draw(joined(recorded, node.work, "pushed"), RECORDED_GAP_MS);
     waits.draw(recorded, RECORDED_GAP_MS);
-    waiting.draw(node.backlog);
+    waiting.draw(joined(backlog, node.backlog, "waiting"), RECORDED_GAP_MS);
   };
   const keep =
     (name, read = (data) => data) =>
@@ -64,6 +64,10 @@ export function open(root, _, life) {
       draw();
     };
   follow(life, draw);
+  watchBacklog(life, undefined, (samples) => {
+    backlog = samples;
+    draw();
+  });
   watchTraffic(life, (samples) => {
     recorded = samples;
     draw();

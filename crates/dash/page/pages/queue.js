@@ -13,7 +13,7 @@ import { lagging } from "../lag.js";
 import { edit, notable } from "../options.js";
 import { bar, button, facts, figure, figures, head, link, part, say, section, table, to, when } from "../parts.js";
 import { push } from "../push.js";
-import { withIdleMinutes } from "../recorded.js";
+import { RECORDED_GAP_MS, joined, watchBacklog, withIdleMinutes } from "../recorded.js";
 import { watch } from "../watch.js";
 
 export const title = ([queue]) => queue;
@@ -37,14 +37,19 @@ export function open(root, [queue], life) {
   });
   cells.element.hidden = true;
   const waiting = chart({
-    title: "Pending",
-    note: "since this page was opened",
-    minutes: 1,
+    title: "Backlog",
+    note: "up to one hour",
     format: short,
     lines: [
       { key: "waiting", name: "messages" },
       { key: "leased", name: "in flight" },
     ],
+  });
+  let recorded = [];
+  const drawBacklog = () => waiting.draw(joined(recorded, samples, "waiting"), RECORDED_GAP_MS);
+  watchBacklog(life, queue, (found) => {
+    recorded = found;
+    drawBacklog();
   });
   const hour = { note: "up to one hour" };
   const work = flow(hour);
@@ -78,8 +83,9 @@ export function open(root, [queue], life) {
       const isGone = state.failure ? state.failure.status === 404 || sections[0].hidden : false;
       for (const each of [links, ...others, ...sections]) each.hidden = isGone;
       if (state.failure) return;
-      samples.push({ at: Date.now(), waiting: row.messages.pending, leased: row.messages.processing });
-      waiting.draw(samples);
+      const { pending, processing } = row.messages;
+      samples.push({ at: Date.now(), waiting: pending + processing, leased: processing });
+      drawBacklog();
       show(options, described(row));
       show(places, partitions(state.data, queue));
       const rows = state.data.partitions.slice(0, CELLS_MAX);

@@ -14,6 +14,7 @@ use super::{
         ack::ack,
         activity::groups,
         activity::partition_lag,
+        analytics::backlog::series,
         analytics::findings::liveness,
         analytics::findings::signatures,
         analytics::queues::lags,

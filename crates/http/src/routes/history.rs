@@ -333,7 +333,7 @@ async fn ask_others<A: Api, T: Send + 'static>(
             (
                 node,
                 told.inspect_err(|error| {
-                    debug!("cannot get the metrics history of node {node}: {error}")
+                    debug!("cannot get the metrics history of node {node}: {error}");
                 })
                 .ok(),
             )

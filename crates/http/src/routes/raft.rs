@@ -180,7 +180,7 @@ async fn leader_liveness<A: Api>(call: &Call<'_, A>, members: &Members) -> Optio
     let body = call.forwarder.ask(call.headers, address, LIVENESS, BLOCK_BYTES_MAX).await;
     let body = body
         .inspect_err(|error| {
-            tracing::debug!("cannot get the liveness view from the leader: {error}")
+            tracing::debug!("cannot get the liveness view from the leader: {error}");
         })
         .ok()?;
     let mut view: Value = serde_json::from_slice(&body).ok()?;

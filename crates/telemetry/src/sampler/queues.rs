@@ -43,6 +43,15 @@ impl<A: Api> QueueSampler<A> {
         }
     }
 
+    /// Records the backlog of every queue.
+    pub(crate) async fn sample_backlog(&self, minute: u32) {
+        let Ok(api) = self.gate.api() else { return };
+        match api.lag_report().await {
+            Ok(report) => self.stats.backlog.record(minute, report.queues),
+            Err(error) => warn!("cannot sample the backlog: {error}"),
+        }
+    }
+
     /// What happened since the last time; queues without anything are left out.
     fn rows(&mut self, tallies: Vec<QueueTally>) -> Vec<(Tenant, String, QueueRow)> {
         let (mut rows, mut now) = (Vec::new(), BTreeMap::new());
