@@ -178,13 +178,15 @@ test("charts open with the recorded history", async () => {
   // With the clock paused the page takes no second live sample, so any rate comes from the history.
   await dash.go("");
   await page.clock.pauseAt((await page.evaluate(() => Date.now())) + 60_000);
+  // Earlier tests moved the clock ahead, and a line is not drawn across a long gap.
+  await page.clock.setSystemTime(Date.now());
   await page.reload();
   await page.getByRole("img", { name: /^Messages per second\. pushed: [^,]+ now, [1-9]/ }).waitFor();
   await page.getByRole("img", { name: /^Delivery latency\. average: [^,]+ now, \d/ }).waitFor();
   // A single live sample draws no line segment.
   const backlog = page.getByRole("img", { name: /^Backlog\./ }).locator("path.line[d*=L]");
   await backlog.waitFor({ state: "attached" });
-  await dash.go("queues/flights");
+  await dash.go("queues", "flights");
   await page.getByRole("heading", { name: "flights", level: 1 }).waitFor();
   await backlog.waitFor({ state: "attached" });
   await dash.go("system");

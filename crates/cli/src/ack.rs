@@ -165,7 +165,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         ack_input(args, &node, &mut totals)
     };
     let Totals { acknowledged, dead_lettered, rejected } = totals;
-    print_line(&format!("acknowledged {acknowledged}, dead-lettered {dead_lettered}"))?;
+    print_line(&format!("acknowledged {acknowledged} ({dead_lettered} dead-lettered)"))?;
     result?;
     match rejected {
         0 => Ok(()),

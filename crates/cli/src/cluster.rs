@@ -4,6 +4,8 @@ mod membership;
 mod procedure;
 mod view;
 
+use std::time::{Duration, Instant};
+
 use clap::Subcommand;
 use clap::builder::RangedU64ValueParser;
 
@@ -11,7 +13,7 @@ use crate::failure::Failure;
 use crate::node::{Connection, Node};
 use crate::output::{Output, print_line};
 use crate::table::{Column, Table, or_dash};
-use crate::{note, time};
+use crate::{note, retry, time};
 use procedure::Procedure;
 use view::View;
 
@@ -24,6 +26,9 @@ const COLUMNS: &[Column] = &[
     Column::Text("RAFT"),
     Column::Text("HTTP"),
 ];
+
+/// Longer than a failover takes with the default settings.
+const ELECTION_WAIT: Duration = Duration::from_secs(4);
 
 const NO_LEADER: &str = "the cluster has no leader: restart the nodes that are down, and see \"A majority is down\" in docs/cluster.md";
 
@@ -85,7 +90,17 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 }
 
 fn view_with_leader(node: &Node) -> Result<View, Failure> {
-    Some(View::fetch(node)?).filter(View::has_leader).ok_or_else(|| Failure::said(NO_LEADER))
+    let started = Instant::now();
+    loop {
+        let view = View::fetch(node)?;
+        if view.has_leader() {
+            return Ok(view);
+        }
+        if started.elapsed() >= ELECTION_WAIT {
+            return Err(Failure::said(NO_LEADER));
+        }
+        retry::pause(ELECTION_WAIT / 20);
+    }
 }
 
 fn status(node: &Node, json: bool) -> Result<(), Failure> {

@@ -181,16 +181,21 @@ fn seek(args: &Seek, node: &Node) -> Result<(), Failure> {
         Position::End => {
             (json!({"toEnd": true}), "the end".to_owned(), "skip every unacknowledged message")
         }
+        Position::Time(time) if time.is_future() => {
+            return Err(Failure::said(format!(
+                "{time} is in the future (UTC unless it has an offset): use --to end to skip the whole backlog"
+            )));
+        }
         Position::Time(time) => (
             json!({"timestamp": time.to_string()}),
             time.to_string(),
-            "skip earlier messages and receive later ones again",
+            "continue with the first message at or after that time",
         ),
     };
     let before = backlog(node, group, queue)?;
     args.confirmation.ask(&format!(
-        "group {group} would move to {target} on {scope}, lose its leases there, and {effect} \
-         (its backlog on the queue is {before})"
+        "group {group} would move to {target} on {scope} and {effect} \
+         (its leases there would end; its backlog on the queue is {before})"
     ))?;
     node.call(&Call::post(&route, &body)?).map_err(|error| {
         if error.is_missing() {

@@ -44,7 +44,10 @@ const CURSORS: &[Column] = &[
   queen groups --json | jq '.[] | select(.totalLag > 1000)'
 
 LAG is the number of messages that the group has not yet acknowledged, and SECONDS is the age of the oldest one. A group
-is created by its first pop. Pops without a group use __QUEUE_MODE__.")]
+is created by its first pop. Pops without a group use __QUEUE_MODE__.
+
+STATE is Lagging if SECONDS is above 300, New until the group completes its first message, and otherwise Stable. Output
+for scripts has Dead instead of New. Only LAST POLL shows whether consumers are running.")]
 pub struct Args {
     /// Show this group by partition.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -143,10 +146,12 @@ fn groups(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
     let mut table = Table::new(GROUPS);
     for row in &rows {
         let mode = or_dash(row.subscription_mode.as_ref());
+        // Scripts keep the API's word, which people take for a failure.
+        let state = if activity.is_some() && row.state == "Dead" { "New" } else { &row.state };
         table.row(&[
             &row.name,
             &row.queue_name,
-            &row.state,
+            &state,
             &row.total_lag,
             &row.max_time_lag,
             &row.partitions.unwrap_or(row.partition_cursors),

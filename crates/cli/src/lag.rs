@@ -8,7 +8,10 @@ use crate::failure::Failure;
 use crate::node::{Call, Connection, Node};
 use crate::output::Output;
 use crate::table::{Column, Table};
-use crate::{names, note, time};
+use crate::{names, note, retry, time};
+
+/// More rows than a group has leases in practice.
+const UNLEASED_SEARCH_ROWS: u32 = 1000;
 
 const COLUMNS: &[Column] = &[
     Column::Text("QUEUE"),
@@ -95,6 +98,21 @@ pub(crate) fn fetch(node: &Node, call: &Call) -> Result<(Report, Table), Failure
     Ok((report, table))
 }
 
+/// Describes a partition with a backlog that no consumer has leased, if there is one.
+pub(crate) fn first_unleased(
+    node: &Node,
+    queue: &str,
+    group: &str,
+    partition: Option<&str>,
+) -> Result<Option<String>, Failure> {
+    let call =
+        request(Some(queue), Some(group), UNLEASED_SEARCH_ROWS).query_some("partition", partition);
+    let reply = retry::patiently(|| node.call(&call))?;
+    let rows: Vec<Row> = reply.part(&reply.read::<Report>()?.partitions)?;
+    let row = rows.into_iter().find(|row| row.reason != "leased");
+    Ok(row.map(|row| format!("partition {}: {}", row.partition, row.explanation)))
+}
+
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
     let (queue, group) = (args.queue.as_deref(), args.group.as_deref());
@@ -112,6 +130,9 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     output.flush()?;
     if report.truncated {
         note("the list is truncated: raise --limit, or select a queue, group or partition");
+    }
+    if table.is_empty() {
+        names::warn_if_no_partition(&node, queue, args.partition.as_deref());
     }
     if let Some(queue) = queue
         && table.is_empty()

@@ -124,6 +124,27 @@ pub(crate) fn warn_if_missing(node: &Node, queue: Option<&str>, group: Option<&s
     }
 }
 
+/// Explains an empty result on standard error if the partition of a filter has never had a message.
+pub(crate) fn warn_if_no_partition(node: &Node, queue: Option<&str>, partition: Option<&str>) {
+    let (Some(queue), Some(partition)) = (queue, partition) else { return };
+    let body =
+        json!({"entries": [{"queue": queue, "partition": partition, "timestamp": "latest"}]});
+    let is_missing = || -> Result<bool, Failure> {
+        let call = Call::post(&["api", "v1", "fetch", "offsets"], &body)?;
+        let response: serde_json::Value = node.call(&call)?.read()?;
+        Ok(response.pointer("/entries/0/highWatermark") == Some(&json!(0)))
+    };
+    match is_missing() {
+        Ok(true) => note(&format!(
+            "warning: queue {queue} has no partition {partition}: run `queen queues {queue}` to list partitions"
+        )),
+        Err(Failure::Said(reason)) => {
+            note(&format!("warning: cannot check the partition: {reason}"));
+        }
+        _ => {}
+    }
+}
+
 /// The error for a queue that does not exist.
 pub(crate) fn no_queue(node: &Node, queue: &str) -> Failure {
     let advice = suggest_queue(node, queue).unwrap_or_else(|| {

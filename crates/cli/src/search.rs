@@ -149,6 +149,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         ));
     } else if summary.found == 0 {
         note(&format!("no matching messages{range}"));
+        names::warn_if_no_partition(&node, args.queue.as_deref(), args.partition.as_deref());
     }
     match summary.unreadable_partitions {
         0 => Ok(()),

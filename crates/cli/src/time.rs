@@ -14,6 +14,10 @@ const DURATION_MAX: Duration = Duration::from_secs((1 << 31) - 1);
 /// Parses a duration with a unit, such as `90s` or `1h30m`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text.trim()) {
+        // The library reads `5M` as months.
+        Ok(_) if text.contains('M') => {
+            Err("M is ambiguous: use m for minutes, or d for days".to_owned())
+        }
         Ok(duration) if duration <= DURATION_MAX => Ok(duration),
         Ok(_) => Err("the longest duration is 68 years".to_owned()),
         Err(_) => Err("use a number with a unit, such as 500ms, 30s, 10m, 2h or 7d".to_owned()),
@@ -90,6 +94,11 @@ impl FromStr for Time {
 }
 
 impl Time {
+    pub(crate) fn is_future(&self) -> bool {
+        UNIX_EPOCH + Duration::from_micros(u64::try_from(self.micros).unwrap_or(0))
+            > SystemTime::now()
+    }
+
     pub(crate) fn of_response(text: &str) -> Result<Self, Failure> {
         text.parse()
             .map_err(|_| Failure::said(format!("the node returned an invalid time {text:?}")))
@@ -199,7 +208,7 @@ mod tests {
         assert_eq!(micros("1970-01-02"), 86_400_000_000);
         let difference = micros("10m") - micros("1h 10m ago");
         assert!((3_590_000_000..=3_600_000_000).contains(&difference), "{difference}");
-        for text in ["", "10", "-5m", "tomorow", "01/02/2026", "9999years"] {
+        for text in ["", "10", "-5m", "5M", "tomorow", "01/02/2026", "9999years"] {
             assert!(text.parse::<Time>().is_err(), "{text}");
         }
     }

@@ -4,6 +4,7 @@
 //! the order within it.
 
 mod program;
+mod watchdog;
 mod worker;
 
 use std::ffi::OsString;
@@ -59,7 +60,7 @@ pub struct Args {
     /// End a command after this time, and fail its message.
     #[arg(long, value_name = "DURATION", value_parser = time::positive_seconds)]
     timeout: Option<u64>,
-    /// Exit when no message is available and no command is running.
+    /// Exit when the backlog is processed, including messages that wait for a retry or a delay.
     #[arg(long)]
     drain: bool,
     /// Pass a payload that is a JSON string as plain text.
@@ -89,6 +90,8 @@ struct Shared {
     /// The number of SIGINT and SIGTERM signals received.
     signals: AtomicU64,
     has_failed: AtomicBool,
+    /// Whether `--drain` has reported that it waits.
+    has_waited: AtomicBool,
     /// Workers that hold a message.
     busy: AtomicU64,
     completed: AtomicU64,

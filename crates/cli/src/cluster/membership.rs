@@ -241,12 +241,11 @@ fn leave(procedure: &Procedure<'_>, view: &View, id: u64) -> Result<View, Failur
 }
 
 fn start_instructions(id: u64, addresses: &Addresses) -> String {
-    let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
+    let Addresses { raft, http } = addresses;
     format!(
         "start queen on an empty directory with QUEEN_RAFT_REPLICATOR=openraft QUEEN_RAFT_NODE_ID={id} \
-         QUEEN_RAFT_JOIN=true QUEEN_RAFT_LISTEN=0.0.0.0:{} PORT={} and the cluster's QUEEN_RAFT_TOKEN",
-        port(&addresses.raft),
-        port(&addresses.http)
+         QUEEN_RAFT_JOIN=true and the cluster's QUEEN_RAFT_TOKEN, reachable at {raft} (QUEEN_RAFT_LISTEN) and {http} \
+         (QUEEN_BIND_ADDR, PORT)"
     )
 }
 

@@ -76,7 +76,7 @@ impl<'a> Procedure<'a> {
                 )));
             }
             if reported.is_none_or(|time| time.elapsed() >= PROGRESS_INTERVAL) {
-                note(&format!("waiting for {goal}: {reason}"));
+                note(&format!("waiting for {goal}: {}", reason.trim_end_matches(": retry later")));
                 reported = Some(Instant::now());
             }
             retry::pause(INTERVAL);
@@ -92,7 +92,10 @@ impl<'a> Procedure<'a> {
             match self.node.call(&call.within(limit + RESPONSE_MARGIN)) {
                 Ok(reply) => View::parse(&reply).map(Attempt::Done),
                 Err(error) if is_temporary(&error) => Ok(Attempt::Waiting(error.reason)),
-                Err(error) => Err(Failure::said(format!("{}; {}", error.text, self.resume))),
+                Err(error) => Err(Failure::said(format!(
+                    "{}; once that is fixed, {}",
+                    error.text, self.resume
+                ))),
             }
         })
     }

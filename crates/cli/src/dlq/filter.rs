@@ -57,14 +57,23 @@ impl Filter<'_> {
 
     /// Called only if nothing matched, because dead letters outlive their group.
     pub(super) fn warn_if_missing(&self, node: &Node) {
-        names::warn_if_missing(node, self.queue, self.group);
+        if let Err(Failure::Said(text)) = self.require_names(node) {
+            crate::note(&format!("warning: {text}"));
+        }
+    }
+
+    /// Like [`Filter::warn_if_missing`], but a missing queue or group is an error.
+    pub(super) fn require_names(&self, node: &Node) -> Result<(), Failure> {
+        names::require(node, self.queue, self.group)?;
+        names::warn_if_no_partition(node, self.queue, self.partition);
+        Ok(())
     }
 }
 
 impl Display for Filter<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts =
-            [("of queue", self.queue), ("of group", self.group), ("in partition", self.partition)];
+            [("of queue", self.queue), ("for group", self.group), ("in partition", self.partition)];
         for (label, name) in parts {
             if let Some(name) = name {
                 write!(f, " {label} {name}")?;

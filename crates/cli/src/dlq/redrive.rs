@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::node::{Call, Node};
 use crate::output::print_line;
 use crate::time::Time;
-use crate::{counted, note};
+use crate::{counted, names, note};
 
 /// Dead letters that one request replays.
 const STEP: u64 = 1000;
@@ -56,7 +56,9 @@ pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
     if args.parallel.is_some() {
         note("warning: --parallel has no effect");
     }
-    let mut filter = args.filter.resolve(args.name.as_deref().or(args.queue.as_deref()))?;
+    let queue = args.name.as_deref().or(args.queue.as_deref());
+    let mut filter = args.filter.resolve(queue)?;
+    names::require(node, queue, None)?;
     let max = if args.all { u64::MAX } else { args.max };
     let request = |filter: &Filter<'_>| {
         let call = filter.apply(Call::bare_post(&["api", "v1", "dlq", "replay"]));
@@ -65,16 +67,16 @@ pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
     let Progress { mut remaining, to, .. } =
         node.call(&request(&filter).query("dryRun", true))?.read()?;
     if remaining == 0 {
-        filter.warn_if_missing(node);
+        filter.require_names(node)?;
     }
     let planned = remaining.min(max);
     let plan = format!("would replay {planned} of {}", counted(remaining, "dead letter"));
     if args.dry_run {
         return print_line(&plan);
     }
-    let receivers =
-        if args.failed_group_only { "the group that failed each" } else { "every group" };
-    args.confirmation.ask(&format!("{plan}{filter} to {receivers}"))?;
+    let receivers = if args.failed_group_only { "only its failed group" } else { "every group" };
+    args.confirmation
+        .ask(&format!("{plan}{filter}; each message would be delivered to {receivers}"))?;
     // Excludes copies that fail again during the replay.
     filter.range.until = Some(Time::of_response(&to)?);
     let progress = ProgressBar::new(planned).with_finish(ProgressFinish::AndClear);

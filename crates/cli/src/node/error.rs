@@ -59,6 +59,8 @@ impl CallError {
         let is_foreign = status == 404 && refusal.error.is_none();
         let code = if is_foreign { Some(NO_ROUTE.to_owned()) } else { refusal.code };
         let shown = || String::from_utf8_lossy(body).chars().take(SHOWN_MAX).collect();
+        // A limit or a disabled feature also has status 403, but with a code or details.
+        let is_role_error = code.is_none() && refusal.detail.is_none();
         let error = match (refusal.error, refusal.detail) {
             (Some(error), Some(detail)) => format!("{error}: {detail}"),
             (error, _) => error.unwrap_or_else(shown),
@@ -73,7 +75,7 @@ impl CallError {
             (401, _) => {
                 format!("{base} rejected the token ({error}): check QUEEN_TOKEN or --token")
             }
-            (403, _) => format!(
+            (403, _) if is_role_error => format!(
                 "{base} denied permission ({error}): set QUEEN_TOKEN or --token to a token with the required role"
             ),
             (404, Some(NO_ROUTE)) | (405, _) => format!(
@@ -130,6 +132,7 @@ mod tests {
         check(401, bare, false, "(E): set QUEEN_TOKEN");
         check(401, bare, true, "(E): check QUEEN_TOKEN");
         check(403, bare, true, "to a token with the required role");
+        check(403, r#"{"error":"E","detail":"D"}"#, true, "rejected the request (403: E: D)");
         check(413, "the request body is larger", false, "(413: the request body is larger");
         check(500, r#"{"error":"E","code":"internal"}"#, false, "failed (E): check its log");
         check(507, bare, false, "no disk space left (E): free disk space");

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Once;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use rustix::fs::{Access, access};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
+use super::watchdog::Watchdog;
 use crate::failure::Failure;
 use crate::note;
 
@@ -36,6 +38,8 @@ pub(super) fn check(program: &OsStr) -> Result<(), Failure> {
 /// A running program.
 pub(super) struct Process {
     child: Child,
+    /// Absent on a system without `/bin/sh`.
+    watchdog: Option<Watchdog>,
     /// Disconnects when the process has exited.
     exited: Receiver<()>,
 }
@@ -43,7 +47,15 @@ pub(super) struct Process {
 impl Process {
     /// Starts the program in its own process group, so that Ctrl-C on the terminal lets it finish.
     pub(super) fn start(command: &mut Command, input: String) -> io::Result<Self> {
-        let mut child = command.stdin(Stdio::piped()).process_group(0).spawn()?;
+        static WARNED: Once = Once::new();
+        let warn = |error: &io::Error| {
+            WARNED.call_once(|| {
+                note(&format!("warning: cannot start /bin/sh ({error}): commands will keep running if queen work is killed"));
+            });
+        };
+        let watchdog = Watchdog::start().inspect_err(warn).ok();
+        let group = watchdog.as_ref().map_or(0, |watchdog| watchdog.group().as_raw_pid());
+        let mut child = command.stdin(Stdio::piped()).process_group(group).spawn()?;
         let (stdin, pid) = (child.stdin.take(), Pid::from_child(&child));
         let (sender, exited) = channel();
         thread::spawn(move || {
@@ -62,7 +74,7 @@ impl Process {
                 note(&format!("warning: cannot watch process {pid}: {error}"));
             }
         });
-        Ok(Self { child, exited })
+        Ok(Self { child, watchdog, exited })
     }
 
     /// Returns the exit status, or `None` if the program still runs after `timeout`.
@@ -75,7 +87,7 @@ impl Process {
 
     /// Signals the program and its children.
     pub(super) fn signal(&self, signal: Signal) {
-        let pid = Pid::from_child(&self.child);
+        let pid = self.watchdog.as_ref().map_or(Pid::from_child(&self.child), Watchdog::group);
         match kill_process_group(pid, signal) {
             Ok(()) | Err(Errno::SRCH) => {}
             Err(error) => note(&format!("warning: cannot signal process {pid}: {error}")),

@@ -17,11 +17,11 @@ use crate::ack::{self, Ack, Outcome, Status};
 use crate::failure::Failure;
 use crate::node::{Call, Node};
 use crate::time::span;
-use crate::{note, retry};
+use crate::{lag, note, retry};
 
 /// The length of a long poll, and so the time that an idle worker needs to stop.
 const POLL: Duration = Duration::from_secs(1);
-/// With `--drain`, an empty poll ends the command.
+/// With `--drain`, an empty poll may end the command.
 const DRAIN_POLL: Duration = Duration::from_millis(100);
 /// How often a worker with a running program checks for signals and deadlines.
 const TICK: Duration = Duration::from_millis(100);
@@ -100,7 +100,7 @@ impl Worker<'_> {
             is_offline = false;
             let messages =
                 if reply.is_empty() { Vec::new() } else { reply.read::<Response>()?.messages };
-            if messages.is_empty() && self.args.drain && self.shared.busy.load(SeqCst) == 0 {
+            if messages.is_empty() && self.args.drain && self.is_drained()? {
                 break;
             }
             for message in &messages {
@@ -112,6 +112,22 @@ impl Worker<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether no command is running, and other consumers have leased whatever remains of the backlog.
+    fn is_drained(&self) -> Result<bool, Failure> {
+        let Args { queue, group, partition, .. } = self.args;
+        if self.shared.busy.load(SeqCst) > 0 {
+            return Ok(false);
+        }
+        let Some(reason) = lag::first_unleased(&self.node, queue, group, partition.as_deref())?
+        else {
+            return Ok(self.shared.busy.load(SeqCst) == 0);
+        };
+        if !self.shared.has_waited.swap(true, SeqCst) {
+            note(&format!("waiting for the remaining messages: {reason}"));
+        }
+        Ok(false)
     }
 
     fn process(&self, message: &Message) -> Result<Verdict, Failure> {
@@ -140,6 +156,12 @@ impl Worker<'_> {
             Ok(process) => {
                 let (status, abort) = self.supervise(process, message)?;
                 Ok(self.verdict(status, abort))
+            }
+            // The program itself was found before the first pop.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                Ok(Verdict::CannotStart(format!(
+                    "{error}; check the interpreter in its #! line, and that it has no Windows line endings"
+                )))
             }
             Err(error) => Ok(Verdict::CannotStart(error.to_string())),
         }

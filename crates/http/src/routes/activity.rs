@@ -116,7 +116,7 @@ fn row(lag: &PartitionLag) -> PartitionLagRow<'_> {
         }
         _ => {
             let reason = if lag.redeliveries > 0 { Reason::Redelivered } else { Reason::Ready };
-            (reason, None, "Ready: waiting for a free consumer.".to_owned())
+            (reason, None, "Ready for the group's next pop.".to_owned())
         }
     };
     match lag.redeliveries {

@@ -61,13 +61,13 @@ fn a_leased_message_shows_as_lag_until_it_is_acknowledged() {
     assert_eq!(fresh.cli("lag orders --group billing --json").json()[0]["reason"], "leased");
     assert!(fresh.cli("lag --partition a").printed().contains("leased"));
     let done = run(&fresh.url(), &["ack"], held.out.as_bytes());
-    assert_eq!(done.printed(), "acknowledged 1, dead-lettered 0\n");
+    assert_eq!(done.printed(), "acknowledged 1 (0 dead-lettered)\n");
     let held = fresh.cli("pop orders --group billing --keep --json").json();
     let (id, partition) =
         (held["transactionId"].as_str().unwrap(), held["partitionId"].as_str().unwrap());
     let ack = format!("ack {id} --partition-id {partition} --group billing --status dlq");
     assert!(fresh.cli(&ack).failed().contains("--yes"));
-    assert_eq!(fresh.cli(&format!("{ack} --yes")).printed(), "acknowledged 1, dead-lettered 1\n");
+    assert_eq!(fresh.cli(&format!("{ack} --yes")).printed(), "acknowledged 1 (1 dead-lettered)\n");
     assert_eq!(fresh.cli("lag").printed(), "no lagging partitions\n");
     assert_eq!(
         fresh.cli(&format!("ack unknown --partition-id {partition} --group billing -y")).code,
@@ -164,4 +164,25 @@ fn timers_are_set_listed_cancelled_and_fired() {
     assert_eq!(fresh.cli("timer set q k 1 --at 2001-01-01").code, Some(2));
     fresh.cli("timer set q k 2 --in 1ms").printed();
     assert_eq!(fresh.cli("pop q --wait 60 --json").json()["data"], 2);
+}
+
+#[test]
+fn a_mistake_that_would_select_nothing_or_everything_is_reported() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("orders", "p", &["1"]);
+    fresh.cli("pop orders --group billing --from start --keep").printed();
+    for (command, error) in [
+        ("dlq redrive ordres --yes", "did you mean orders?"),
+        ("dlq redrive orders --group biling --yes", "did you mean billing?"),
+        ("group seek billing orders --to 2999-01-01 --yes", "in the future"),
+        ("timer set orders k 1 --in 9000d", "rejected the request"),
+    ] {
+        assert!(fresh.cli(command).failed().contains(error), "{command}");
+    }
+    for command in ["lag orders", "dlq orders", "search absent --queue orders"] {
+        fresh.cli(&format!("{command} --partition other")).warned("has no partition other");
+        assert!(!fresh.cli(&format!("{command} --partition p")).said.contains("no partition"));
+    }
+    assert!(fresh.cli("groups --activity").printed().contains(" New "));
+    assert!(fresh.cli("groups").printed().contains(" Dead "));
 }

@@ -77,3 +77,24 @@ fn a_second_signal_releases_the_message_and_a_timeout_fails_it() {
     let done = run(&fresh.url(), &arguments(&["--drain", "--timeout", "1s"], script), b"");
     done.warned("is now a dead letter: the command timed out");
 }
+
+#[test]
+fn a_command_does_not_outlive_a_killed_worker() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("q", "p", &["1"]);
+    let work =
+        Running::start(&fresh.url(), &arguments(&[], "echo started; sleep 20; echo survived"));
+    assert_eq!(work.line(), "started");
+    kill_process(Pid::from_child(&work.child), Signal::KILL).unwrap();
+    // The output ends when the last process that holds the pipe has exited.
+    assert_eq!(work.end().1, [""; 0]);
+}
+
+#[test]
+fn a_drain_waits_for_retries() {
+    let fresh = Fresh::new(&[]);
+    fresh.cli("queue create q --retry-delay 500ms").printed();
+    fresh.push("q", "p", &["1"]);
+    let done = fresh.run(&arguments(&["--drain"], "test $QUEEN_MESSAGE_ATTEMPT = 2"));
+    done.warned("completed 1, failed 1");
+}
