@@ -29,7 +29,7 @@ const BESIDE: [&str; 8] = [
 const SHELLS: [(&str, &str); 3] =
     [("bash", "queen.bash"), ("zsh", "_queen"), ("fish", "queen.fish")];
 /// Where the program's version stands.
-const MANIFEST: &str = "crates/bin/Cargo.toml";
+const MANIFEST: &str = "Cargo.toml";
 /// The heading of what no version has yet.
 const UNRELEASED: &str = "## Unreleased";
 
@@ -44,11 +44,11 @@ pub(crate) fn dist(args: Args) -> anyhow::Result<()> {
 
 /// Makes all files; where they are.
 fn make() -> anyhow::Result<Vec<PathBuf>> {
+    let (version, triple) = (version()?, triple()?);
     let mut build = shell::cargo();
     build.args(["build", "--quiet", "--locked", "--profile", "dist", "--package", "queen"]);
     shell::must(&mut build, BUILD_LIMIT)?;
     let program = shell::target()?.join("dist").join("queen");
-    let (version, triple) = (version()?, triple()?);
     let told = shell::must(Command::new(&program).arg("--version"), LIMIT)?;
     ensure!(told.trim().ends_with(&format!(" {version}")), "the program is {told}, not {version}");
     let name = format!("queen-{version}-{triple}");
@@ -216,6 +216,13 @@ fn git(arguments: &[&str]) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_version_is_that_of_the_program() {
+        let packages = shell::metadata().unwrap()["packages"].as_array().unwrap();
+        let program = packages.iter().find(|package| package["name"] == "queen").unwrap();
+        assert_eq!(program["version"], version().unwrap());
+    }
 
     #[test]
     fn what_is_unreleased_gets_a_name() {
