@@ -5,15 +5,18 @@
 #![forbid(unsafe_code)]
 
 pub mod auth;
+mod choices;
 mod file;
 mod names;
 mod normalize;
 pub mod show;
 mod source;
 mod table;
+pub mod tls;
 mod units;
 mod values;
 
+pub use choices::{ClientAuth, RaftTls};
 pub use source::{Environment, Flags};
 pub use values::{
     Algorithm, ByteBudget, Filter, Host, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,

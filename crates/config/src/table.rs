@@ -1,5 +1,6 @@
 //! The table of settings: names, defaults, ranges and meaning.
 
+use crate::choices::{ClientAuth, RaftTls};
 use crate::source::Environment;
 use crate::values::{
     self, Algorithm, ByteBudget, Filter, Host, LogFiles, NodeId, OwnNumber, Parse, Peers, Percent,
@@ -112,6 +113,8 @@ settings! {
             "Maximum open HTTP connections, subject to the open-file limit. Further connections serve one request and cannot long-poll";
         header_timeout_ms: u64 = ["QUEEN_HTTP_HEADER_READ_TIMEOUT_MS"], "0", (0, 86_400_000), "ms",
             "Close an HTTP/1 connection after this long idle or without complete request headers; 0 is 75 s idle and 10 s for headers";
+        idle_timeout_ms: u64 = ["QUEEN_HTTP_IDLE_TIMEOUT_MS"], "0", (0, 86_400_000), "ms",
+            "Close an HTTP/1 connection after this long without a request. Set it above the idle timeout of your load balancer; 0 leaves it to `QUEEN_HTTP_HEADER_READ_TIMEOUT_MS`";
         parked_pops_max: u64 = ["QUEEN_MAX_PARKED_POPS"], "0", (0, 1 << 24), "pops",
             "Maximum concurrent pops with `wait=true` on this node. Further pops return immediately, empty if no message is ready; 0 is unlimited";
         memory_limit_bytes: u64 = ["QUEEN_MEMORY_LIMIT_BYTES"], "0", ANY, "bytes",
@@ -130,6 +133,28 @@ settings! {
             "Log level, or a list of target=level filters";
         log_json: bool = ["QUEEN_LOG_JSON"], "false", ANY, "", "Log one JSON object per line";
     }
+    "tls" {
+        tls_cert_file: String = ["QUEEN_TLS_CERT_FILE"], "", ANY, "",
+            "PEM certificate chain of the HTTP port; empty serves plain HTTP";
+        tls_key_file: String = ["QUEEN_TLS_KEY_FILE"], "", ANY, "",
+            "PEM private key of `QUEEN_TLS_CERT_FILE`";
+        tls_client_ca_file: String = ["QUEEN_TLS_CLIENT_CA_FILE"], "", ANY, "",
+            "PEM certificates of the CAs that sign client certificates; empty asks for no client certificate";
+        tls_client_auth: ClientAuth = ["QUEEN_TLS_CLIENT_AUTH"], "required", ANY, "",
+            "Whether a client must present a certificate when `QUEEN_TLS_CLIENT_CA_FILE` is set";
+        tls_allow_plaintext: bool = ["QUEEN_TLS_ALLOW_PLAINTEXT"], "false", ANY, "",
+            "Also accept plain HTTP on the TLS port, while clients move to TLS";
+        tls_reload_ms: u64 = ["QUEEN_TLS_RELOAD_INTERVAL_MS"], "5000", (10, 86_400_000), "ms",
+            "Interval at which certificate, key, CA and Raft token files are read again";
+        raft_tls: RaftTls = ["QUEEN_RAFT_TLS"], "auto", ANY, "",
+            "Mutual TLS between nodes. accept takes both kinds of connection and connects without TLS, prefer takes both and connects with TLS, require uses only TLS; auto is require if `QUEEN_RAFT_TLS_CA_FILE` is set, and otherwise off";
+        raft_tls_ca_file: String = ["QUEEN_RAFT_TLS_CA_FILE"], "", ANY, "",
+            "PEM certificates of the CAs that sign the nodes' certificates";
+        raft_tls_cert_file: String = ["QUEEN_RAFT_TLS_CERT_FILE"], "", ANY, "",
+            "PEM certificate chain that this node presents to other nodes; empty uses `QUEEN_TLS_CERT_FILE`";
+        raft_tls_key_file: String = ["QUEEN_RAFT_TLS_KEY_FILE"], "", ANY, "",
+            "PEM private key of `QUEEN_RAFT_TLS_CERT_FILE`; empty uses `QUEEN_TLS_KEY_FILE`";
+    }
     "auth" {
         jwt_enabled: bool = ["JWT_ENABLED"], "false", ANY, "",
             "Require a token on every request; with false, any client that can reach the port has full access";
@@ -137,16 +162,16 @@ settings! {
             "Token signature algorithm. RS256, RS384 and RS512 each accept all three; auto accepts any algorithm with a configured key";
         jwt_secret: Secret = ["JWT_SECRET"], "", ANY, "", "Secret for HS256, HS384 and HS512";
         jwt_public_key: Secret = ["JWT_PUBLIC_KEY"], "", ANY, "",
-            "An RSA or Ed25519 public key as PEM; line breaks may be written as `\\n`";
+            "An RSA, P-256, P-384 or Ed25519 public key as PEM; line breaks may be written as `\\n`";
         jwt_jwks_url: String = ["JWT_JWKS_URL"], "", ANY, "",
-            "HTTP or HTTPS URL of the identity provider's public keys (JWKS)";
+            "HTTP or HTTPS URL of the identity provider's public keys (JWKS). If no key is configured, it is discovered from `JWT_ISSUER`";
         jwt_jwks_refresh_s: u64 = ["JWT_JWKS_REFRESH_INTERVAL"], "3600", (1, 31_536_000), "s",
             "JWKS refresh interval. An unknown key ID triggers an immediate refresh, at most every 5 s";
         jwt_jwks_timeout_ms: u64 = ["JWT_JWKS_TIMEOUT_MS"], "5000", (1, 60_000), "ms",
             "Timeout for a JWKS request";
         jwt_issuer: String = ["JWT_ISSUER"], "", ANY, "", "Required `iss` claim; empty accepts any";
         jwt_audience: String = ["JWT_AUDIENCE"], "", ANY, "",
-            "Value that the `aud` claim must equal or contain; empty accepts any";
+            "Value that the `aud` claim must equal or contain, or `client_id` in a token without `aud`; empty accepts any";
         jwt_clock_skew_s: u64 = ["JWT_CLOCK_SKEW"], "30", (0, 86_400), "s",
             "Allowed clock skew when checking `exp`, `nbf` and `iat`";
         jwt_require_exp: bool = ["JWT_REQUIRE_EXP"], "false", ANY, "",
@@ -154,9 +179,15 @@ settings! {
         jwt_skip_paths: String = ["JWT_SKIP_PATHS"], "/health,/metrics/prometheus,/metrics,/", ANY, "",
             "Paths that need no token, comma-separated. An entry that ends in `/`, other than `/` itself, matches every path below it";
         jwt_roles_claim: String = ["JWT_ROLES_CLAIM"], "role", ANY, "",
-            "Claim that holds a single role as a string; empty disables it";
+            "Claim that holds roles, as a space-separated string or an array. A path such as `realm_access.roles` names a nested claim; empty disables it";
         jwt_roles_array_claim: String = ["JWT_ROLES_ARRAY_CLAIM"], "roles", ANY, "",
-            "Claim that holds an array of roles; empty disables it";
+            "A second claim that holds roles; empty disables it";
+        jwt_grants_claim: String = ["JWT_GRANTS_CLAIM"], "queen_grants", ANY, "",
+            "Claim that limits a token to certain queues, partitions, groups and KV namespaces; empty disables it";
+        jwt_role_grants_file: String = ["JWT_ROLE_GRANTS_FILE"], "", ANY, "",
+            "JSON file that maps role names to grants, for providers that cannot add a claim";
+        jwt_tenant_claim: String = ["JWT_TENANT_CLAIM"], "", ANY, "",
+            "Claim that selects the tenant; empty disables it";
         jwt_role_admin: String = ["JWT_ROLE_ADMIN"], "admin", ANY, "",
             "Name of the role with full access. An empty name disables a role, here and below";
         jwt_role_read_write: String = ["JWT_ROLE_READ_WRITE"], "read-write", ANY, "",
@@ -237,9 +268,11 @@ settings! {
         peers: Peers = ["QUEEN_RAFT_PEERS"], "", ANY, "",
             "Initial voters of a new cluster, identical on every node. After that, the membership stored in the log applies";
         raft_listen: String = ["QUEEN_RAFT_LISTEN"], "", ANY, "",
-            "Listen address for Raft traffic; empty is `0.0.0.0` with the port of this node's Raft address, or 7400 if that is unknown";
+            "Listen address for Raft traffic; empty is this node's Raft address if that is loopback, and otherwise `0.0.0.0` with its port, or 7400 if that is unknown";
         raft_token: Secret = ["QUEEN_RAFT_TOKEN"], "", ANY, "",
             "Shared secret that authenticates cluster members. Without it, anyone who can reach the Raft port can write to the log";
+        raft_token_accept: Secret = ["QUEEN_RAFT_TOKEN_ACCEPT"], "", ANY, "",
+            "A second secret that this node accepts from other members, for rotating `QUEEN_RAFT_TOKEN`";
         raft_join: bool = ["QUEEN_RAFT_JOIN"], "false", ANY, "",
             "Start an empty node without creating a cluster, and wait to be added to an existing one";
         force_recover: OwnNumber = ["QUEEN_RAFT_FORCE_RECOVER"], "", ANY, "",

@@ -17,6 +17,7 @@
 
 #![forbid(unsafe_code)]
 
+mod authorize;
 mod call;
 pub mod fuzzing;
 #[doc(hidden)]

@@ -13,8 +13,9 @@ use queen_api::Api;
 use tower::{ServiceBuilder, ServiceExt};
 
 use crate::app::{App, Caller};
+use crate::authorize::authorize;
 use crate::link::Link;
-use crate::middleware::{authorize, refusal, report};
+use crate::middleware::{refusal, report};
 use crate::router::{self, Routed};
 
 pub(crate) struct Service<A> {

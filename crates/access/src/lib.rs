@@ -1,0 +1,1 @@
+//! Limits a caller to the queues and keys that it was granted.

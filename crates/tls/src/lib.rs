@@ -1,0 +1,1 @@
+//! Loads and reloads certificates, and makes TLS connections.
