@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::signing::SigningAlgorithm;
+
 /// What a token may be signed with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
@@ -29,10 +31,12 @@ pub(super) enum Family {
     Hmac,
     Rsa,
     Ed25519,
+    P256,
+    P384,
 }
 
 impl Algorithm {
-    const ALL: [Self; 7] =
+    pub(super) const ALL: [Self; 7] =
         [Self::Hs256, Self::Hs384, Self::Hs512, Self::Rs256, Self::Rs384, Self::Rs512, Self::EdDsa];
 
     /// The name in a token's header, which is matched letter by letter.
@@ -46,14 +50,6 @@ impl Algorithm {
             Self::Rs512 => "RS512",
             Self::EdDsa => "EdDSA",
         }
-    }
-
-    pub(super) fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|algorithm| algorithm.name() == name)
-    }
-
-    pub(super) fn of_library(named: jsonwebtoken::Algorithm) -> Option<Self> {
-        Self::ALL.into_iter().find(|algorithm| algorithm.name().parse().ok() == Some(named))
     }
 
     pub(super) fn family(self) -> Family {
@@ -75,11 +71,11 @@ pub enum Accepted {
 }
 
 impl Accepted {
-    pub(super) fn takes(self, algorithm: Algorithm) -> bool {
+    /// The one algorithm that is named.
+    pub(super) fn only(self) -> Option<SigningAlgorithm> {
         match self {
-            Self::Auto => true,
-            Self::One(own) if own.family() == Family::Rsa => algorithm.family() == Family::Rsa,
-            Self::One(own) => own == algorithm,
+            Self::Auto => None,
+            Self::One(own) => Some(own.into()),
         }
     }
 }
@@ -96,7 +92,8 @@ impl fmt::Display for Accepted {
 /// The text names no algorithm of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "is not a supported algorithm: use HS256, HS384, HS512, RS256, RS384, RS512, EdDSA or auto"
+    "is not a supported algorithm: use HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, \
+     ES256, ES384, EdDSA or auto"
 )]
 pub struct UnknownAlgorithm;
 
@@ -121,7 +118,9 @@ mod tests {
 
     fn check(setting: &str, expected: &[&str]) {
         let accepted: Accepted = setting.parse().unwrap();
-        let taken = Algorithm::ALL.into_iter().filter(|algorithm| accepted.takes(*algorithm));
+        let taken = Algorithm::ALL
+            .into_iter()
+            .filter(|algorithm| accepted.only().is_none_or(|only| only.takes((*algorithm).into())));
         assert_eq!(taken.map(Algorithm::name).collect::<Vec<_>>(), expected, "{setting}");
     }
 
@@ -143,7 +142,7 @@ mod tests {
             assert_eq!(name.parse::<Accepted>(), Err(UnknownAlgorithm), "{name}");
         }
         for name in ["hs256", "eddsa", "EDDSA", "none", "auto", ""] {
-            assert_eq!(Algorithm::named(name), None, "{name}");
+            assert_eq!(SigningAlgorithm::named(name), None, "{name}");
         }
     }
 }

@@ -1,9 +1,11 @@
 //! What a signed token says: when it is valid, from whom, for whom, and what its holder may do.
 
+use std::sync::Arc;
+
 use serde_json::Value;
 
 use crate::object::{NoObject, Object};
-use crate::{AuthOptions, Denied, Identity, RoleNames, Roles};
+use crate::{AuthOptions, Denied, Principal, RoleNames, Roles};
 
 /// The operator's demands.
 #[derive(Debug)]
@@ -15,14 +17,23 @@ pub(super) struct Rules {
     roles_claim: String,
     roles_array_claim: String,
     role_names: RoleNames,
+    pub(super) grants_claim: String,
+    pub(super) tenant_claim: String,
 }
 
 /// Claims that hold.
 #[derive(Debug, PartialEq)]
 pub(super) struct Checked {
-    pub(super) identity: Identity,
-    /// Whether the token ends by itself.
-    pub(super) ends: bool,
+    pub(super) principal: Arc<Principal>,
+    pub(super) times: Times,
+}
+
+/// The time claims, in seconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Times {
+    pub(super) exp: Option<f64>,
+    nbf: Option<f64>,
+    iat: Option<f64>,
 }
 
 impl Rules {
@@ -35,13 +46,14 @@ impl Rules {
             roles_claim: options.roles_claim.clone(),
             roles_array_claim: options.roles_array_claim.clone(),
             role_names: options.role_names.clone(),
+            grants_claim: String::new(),
+            tenant_claim: String::new(),
         }
     }
 
     /// Units: `now_s` is seconds since the Unix epoch, as are the claims.
-    pub(super) fn check(&self, claims: &Object, now_s: f64) -> Result<Checked, Denied> {
-        let seconds = |name| claims.number(name).map_err(|_| Denied::Claims);
-        let (exp, nbf, iat) = (seconds("exp")?, seconds("nbf")?, seconds("iat")?);
+    pub(super) fn check_times(&self, times: Times, now_s: f64) -> Result<(), Denied> {
+        let Times { exp, nbf, iat } = times;
         if exp.is_none() && self.require_exp {
             return Err(Denied::NoExpiry);
         }
@@ -54,41 +66,69 @@ impl Rules {
         if iat.is_some_and(|iat| iat > now_s + self.skew_s) {
             return Err(Denied::IssuedInFuture);
         }
+        Ok(())
+    }
+
+    pub(super) fn check(&self, claims: &Object, now_s: f64) -> Result<Checked, Denied> {
+        let seconds = |name| claims.number(name).map_err(|_| Denied::Claims);
+        let times = Times { exp: seconds("exp")?, nbf: seconds("nbf")?, iat: seconds("iat")? };
+        self.check_times(times, now_s)?;
         let is_from = |issuer: &String| claims.text("iss").ok().flatten() == Some(issuer);
         if !self.issuer.as_ref().is_none_or(is_from) {
             return Err(Denied::Issuer);
         }
-        let is_for = |audience: &String| is_or_holds(claims.value("aud"), audience);
+        // The access tokens of Amazon Cognito have no `aud`.
+        let intended = claims.value("aud").or_else(|| claims.value("client_id"));
+        let is_for = |audience: &String| is_or_holds(intended, audience);
         if !self.audience.as_ref().is_none_or(is_for) {
             return Err(Denied::Audience);
         }
-        let roles = self.roles(claims).map_err(|_| Denied::Claims)?;
-        let sub = claims.text("sub").map_err(|_| Denied::Claims)?;
-        let sub = sub.filter(|sub| !sub.is_empty()).map(str::to_owned);
-        Ok(Checked { identity: Identity { sub, roles }, ends: exp.is_some() })
+        let principal = self.principal(claims).map_err(|_| Denied::Claims)?;
+        Ok(Checked { principal: Arc::new(principal), times })
     }
 
-    fn roles(&self, claims: &Object) -> Result<Roles, NoObject> {
+    fn principal(&self, claims: &Object) -> Result<Principal, NoObject> {
+        let role_names = self.role_names(claims)?;
         let mut roles = Roles::default();
-        for name in [&self.roles_claim, &self.roles_array_claim] {
-            let may_be_text = *name == self.roles_claim;
-            let may_be_array = *name == self.roles_array_claim;
-            let value = if name.is_empty() { None } else { claims.value(name) };
-            match value {
+        for name in &role_names {
+            self.role_names.add_to(&mut roles, name);
+        }
+        Ok(Principal {
+            sub: claims.text("sub")?.filter(|sub| !sub.is_empty()).map(str::to_owned),
+            roles,
+            role_names,
+            grants: claims.at(&self.grants_claim)?.cloned(),
+            tenant: claims.at(&self.tenant_claim)?.cloned(),
+        })
+    }
+
+    /// Sorted, without duplicates.
+    fn role_names(&self, claims: &Object) -> Result<Vec<String>, NoObject> {
+        let mut names = Vec::new();
+        for path in [&self.roles_claim, &self.roles_array_claim] {
+            match claims.at(path)? {
                 None => {}
-                Some(Value::String(role)) if may_be_text => {
-                    self.role_names.add_to(&mut roles, role);
+                Some(Value::String(text)) if is_scope(path) && !self.role_names.contains(text) => {
+                    names.extend(text.split(' '));
                 }
-                Some(Value::Array(values)) if may_be_array => {
+                Some(Value::String(text)) => names.push(text.as_str()),
+                Some(Value::Array(values)) => {
                     for value in values {
-                        self.role_names.add_to(&mut roles, value.as_str().ok_or(NoObject)?);
+                        names.push(value.as_str().ok_or(NoObject)?);
                     }
                 }
                 Some(_) => return Err(NoObject),
             }
         }
-        Ok(roles)
+        names.sort_unstable();
+        names.dedup();
+        Ok(names.into_iter().filter(|name| !name.is_empty()).map(str::to_owned).collect())
     }
+}
+
+/// Only OAuth scopes are space-separated. Splitting any other claim would turn the role "not admin" into "admin".
+fn is_scope(path: &str) -> bool {
+    matches!(path.rsplit('.').next(), Some("scope" | "scp"))
 }
 
 fn is_or_holds(value: Option<&Value>, wanted: &str) -> bool {
@@ -137,12 +177,12 @@ mod tests {
     #[test]
     fn an_end_can_be_required() {
         let mut options = options();
-        assert!(!verdict(&Rules::new(&options), "{}").unwrap().ends);
+        assert!(verdict(&Rules::new(&options), "{}").unwrap().times.exp.is_none());
         options.require_exp = true;
         let rules = Rules::new(&options);
         assert_eq!(verdict(&rules, "{}").err(), Some(Denied::NoExpiry));
         assert_eq!(verdict(&rules, r#"{"exp":null}"#).err(), Some(Denied::NoExpiry));
-        assert!(verdict(&rules, r#"{"exp":1000000}"#).unwrap().ends);
+        assert!(verdict(&rules, r#"{"exp":1000000}"#).unwrap().times.exp.is_some());
     }
 
     #[test]
@@ -173,7 +213,8 @@ mod tests {
     fn roles_come_from_a_text_and_from_a_list() {
         let rules = Rules::new(&options());
         let roles = |claims: &str| {
-            verdict(&rules, claims).map(|checked| checked.identity.roles.iter().collect::<Vec<_>>())
+            verdict(&rules, claims)
+                .map(|checked| checked.principal.roles.iter().collect::<Vec<_>>())
         };
         assert_eq!(roles("{}"), Ok(vec![]));
         assert_eq!(roles(r#"{"role":"read-only"}"#), Ok(vec![Role::ReadOnly]));
@@ -181,12 +222,10 @@ mod tests {
         let both = r#"{"role":"read-only","roles":["write-only"]}"#;
         assert_eq!(roles(both), Ok(vec![Role::ReadOnly, Role::WriteOnly]));
         assert_eq!(roles(r#"{"role":"Admin","roles":null}"#), Ok(vec![]));
-        for claims in [
-            r#"{"role":{"admin":true}}"#,
-            r#"{"role":["admin"]}"#,
-            r#"{"roles":"admin"}"#,
-            r#"{"roles":["admin",1]}"#,
-        ] {
+        assert_eq!(roles(r#"{"role":["x","admin"]}"#), Ok(vec![Role::Admin]));
+        assert_eq!(roles(r#"{"roles":"admin"}"#), Ok(vec![Role::Admin]));
+        assert_eq!(roles(r#"{"role":"not admin","roles":["not admin"]}"#), Ok(vec![]));
+        for claims in [r#"{"role":{"admin":true}}"#, r#"{"roles":["admin",1]}"#] {
             assert_eq!(roles(claims), Err(Denied::Claims), "{claims}");
         }
     }
@@ -200,20 +239,57 @@ mod tests {
         for claims in
             [r#"{"scope":"admin"}"#, r#"{"scope":["admin"]}"#, r#"{"scope":"admin","role":5}"#]
         {
-            let roles = verdict(&rules, claims).unwrap().identity.roles;
+            let roles = verdict(&rules, claims).unwrap().principal.roles;
             assert_eq!(roles.iter().collect::<Vec<_>>(), [Role::Admin], "{claims}");
         }
         options.roles_claim = String::new();
         options.roles_array_claim = String::new();
         let rules = Rules::new(&options);
-        let roles = verdict(&rules, r#"{"":"admin"}"#).unwrap().identity.roles;
+        let roles = verdict(&rules, r#"{"":"admin"}"#).unwrap().principal.roles;
         assert_eq!(roles, Roles::default());
+    }
+
+    #[test]
+    fn a_scope_is_split_unless_it_is_the_name_of_a_role() {
+        let mut options = options();
+        options.roles_claim = "scope".to_owned();
+        options.role_names.read_only = "not admin".to_owned();
+        let rules = Rules::new(&options);
+        let split = verdict(&rules, r#"{"scope":"openid  admin"}"#).unwrap().principal;
+        assert_eq!(split.role_names, ["admin", "openid"]);
+        assert_eq!(split.roles.iter().collect::<Vec<_>>(), [Role::Admin]);
+        let whole = verdict(&rules, r#"{"scope":"not admin"}"#).unwrap().principal;
+        assert_eq!(whole.roles.iter().collect::<Vec<_>>(), [Role::ReadOnly]);
+    }
+
+    #[test]
+    fn client_id_counts_only_without_an_audience() {
+        let rules = Rules::new(&AuthOptions { audience: Some("queen".to_owned()), ..options() });
+        assert!(verdict(&rules, r#"{"client_id":"queen"}"#).is_ok());
+        for claims in [r#"{"client_id":"queen","aud":"other"}"#, r#"{"client_id":"other"}"#, "{}"] {
+            assert_eq!(verdict(&rules, claims), Err(Denied::Audience), "{claims}");
+        }
+    }
+
+    #[test]
+    fn a_restriction_is_never_dropped() {
+        let mut rules = Rules::new(&options());
+        (rules.grants_claim, rules.tenant_claim) = ("queen.grants".into(), "org".into());
+        let found = verdict(&rules, r#"{"queen":{"grants":[]},"org":"a"}"#).unwrap().principal;
+        assert_eq!(found.grants, Some(Value::Array(Vec::new())));
+        assert_eq!(found.tenant, Some("a".into()));
+        let none = verdict(&rules, r#"{"queen":{"grants":null},"org":null}"#).unwrap().principal;
+        assert_eq!((&none.grants, &none.tenant), (&None, &None));
+        for claims in [r#"{"queen":"grants"}"#, r#"{"queen":{"grants":[{"q":"a","q":"*"}]}}"#] {
+            assert_eq!(verdict(&rules, claims), Err(Denied::Claims), "{claims}");
+        }
     }
 
     #[test]
     fn the_subject() {
         let rules = Rules::new(&options());
-        let sub = |claims: &str| verdict(&rules, claims).map(|checked| checked.identity.sub);
+        let sub =
+            |claims: &str| verdict(&rules, claims).map(|checked| checked.principal.sub.clone());
         assert_eq!(sub(r#"{"sub":"a b"}"#), Ok(Some("a b".to_owned())));
         assert_eq!(sub(r#"{"sub":""}"#), Ok(None));
         assert_eq!(sub("{}"), Ok(None));

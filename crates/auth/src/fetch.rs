@@ -1,21 +1,29 @@
-//! One GET of a small document: own connection, no redirect, a limit for time and for bytes.
+//! One GET of a small document: own connection, directly or through a proxy, no redirect, a limit for bytes.
 
 use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
-use hyper::header::{ACCEPT, USER_AGENT};
+use hyper::client::conn::http1;
+use hyper::header::{ACCEPT, HOST, PROXY_AUTHORIZATION, USER_AGENT};
+use hyper::http::request;
+use hyper::http::uri::Authority;
+use hyper::rt::{Read, Write};
 use hyper::{Request, StatusCode, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Intercept;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tower::ServiceExt;
 
 use crate::AuthError;
+use crate::proxy::Proxies;
+
+type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Bytes of a document at most: thousands of keys.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
@@ -40,8 +48,10 @@ pub(super) fn parse_url(url: &str) -> Result<Uri, &'static str> {
 /// Why a document did not come.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {
-    #[error("{}", with_causes(.0))]
-    Request(#[from] hyper_util::client::legacy::Error),
+    #[error("{}", with_causes(.0.as_ref()))]
+    Request(BoxError),
+    #[error("{0} (through the proxy)")]
+    Proxied(Box<Self>),
     #[error("returned {0}, and redirects are not followed")]
     Redirect(StatusCode),
     #[error("returned {0}")]
@@ -49,9 +59,7 @@ pub(super) enum FetchError {
     #[error("the document is larger than {BODY_BYTES_MAX} bytes")]
     TooLarge,
     #[error("the response was interrupted: {0}")]
-    Body(Box<dyn Error + Send + Sync>),
-    #[error("no complete response within {} ms", .0.as_millis())]
-    Slow(Duration),
+    Body(BoxError),
 }
 
 /// The client's own message names only the stage that failed.
@@ -61,77 +69,107 @@ fn with_causes(error: &dyn Error) -> String {
         .map_or_else(|| error.to_string(), |cause| format!("{error}: {}", with_causes(cause)))
 }
 
-/// Reads one URL, as often as it is asked to.
+/// Reads URLs. The caller limits the time.
 pub(super) struct Fetcher {
-    uri: Uri,
-    client: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
-    timeout: Duration,
+    tls: Arc<ClientConfig>,
+    direct: HttpsConnector<HttpConnector>,
+    proxies: Proxies,
 }
 
 impl Fetcher {
     /// # Errors
-    /// A URL that is none, or a system without root certificates for a URL that needs them.
-    pub(super) fn new(url: &str, timeout: Duration) -> Result<Self, AuthError> {
-        let uri = parse_url(url).map_err(AuthError::Url)?;
-        let roots = if uri.scheme_str() == Some("https") {
-            system_roots()?
-        } else {
-            RootCertStore::empty()
-        };
-        Self::with_roots(uri, roots, timeout)
+    /// `first` is an https URL, and the system has no root certificates.
+    pub(super) fn new(first: &Uri) -> Result<Self, AuthError> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if roots.is_empty() && first.scheme_str() == Some("https") {
+            return Err(AuthError::NoRoots);
+        }
+        Self::with(roots, Proxies::from_env())
     }
 
-    fn with_roots(uri: Uri, roots: RootCertStore, timeout: Duration) -> Result<Self, AuthError> {
+    fn with(roots: RootCertStore, proxies: Proxies) -> Result<Self, AuthError> {
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|_| AuthError::Url("requires a TLS version that this build does not support"))?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(config)
+        let direct = HttpsConnectorBuilder::new()
+            .with_tls_config(config.clone())
             .https_or_http()
             .enable_http1()
             .build();
-        let client = Client::builder(TokioExecutor::new())
-            .pool_max_idle_per_host(0)
-            .http1_max_buf_size(HEAD_BYTES_MAX)
-            .build(connector);
-        Ok(Self { uri, client, timeout })
+        Ok(Self { tls: Arc::new(config), direct, proxies })
     }
 
     /// The document.
-    pub(super) async fn get(&self) -> Result<Bytes, FetchError> {
-        let got = tokio::time::timeout(self.timeout, self.request()).await;
-        got.unwrap_or(Err(FetchError::Slow(self.timeout)))
+    pub(super) async fn get(&self, uri: &Uri) -> Result<Bytes, FetchError> {
+        let request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()))
+            .header(HOST, uri.authority().map_or("", Authority::as_str))
+            .header(ACCEPT, "application/json")
+            .header(USER_AGENT, "queen");
+        if let Some(proxy) = self.proxies.select(uri) {
+            let got = self.get_through(&proxy, uri, request).await;
+            return got.map_err(|error| FetchError::Proxied(Box::new(error)));
+        }
+        let stream = self.direct.clone().oneshot(uri.clone()).await;
+        exchange(stream.map_err(FetchError::Request)?, request).await
     }
 
-    async fn request(&self) -> Result<Bytes, FetchError> {
-        let request = Request::get(&self.uri)
-            .header(ACCEPT, "application/json")
-            .header(USER_AGENT, "queen")
-            .body(Empty::new());
-        let answer =
-            self.client.request(request.map_err(|error| FetchError::Body(error.into()))?).await?;
-        match answer.status() {
+    /// HTTPS uses a CONNECT tunnel. Plain HTTP sends the absolute URL, because proxies often refuse to tunnel it.
+    async fn get_through(
+        &self,
+        proxy: &Intercept,
+        uri: &Uri,
+        mut request: request::Builder,
+    ) -> Result<Bytes, FetchError> {
+        if uri.scheme_str() == Some("https") {
+            let mut tunnel = Tunnel::new(proxy.uri().clone(), self.direct.clone());
+            if let Some(credentials) = proxy.basic_auth() {
+                tunnel = tunnel.with_auth(credentials.clone());
+            }
+            let connector = HttpsConnector::from((tunnel, Arc::clone(&self.tls)));
+            let stream = connector.oneshot(uri.clone()).await;
+            return exchange(stream.map_err(FetchError::Request)?, request).await;
+        }
+        if let Some(credentials) = proxy.basic_auth() {
+            request = request.header(PROXY_AUTHORIZATION, credentials);
+        }
+        let stream = self.direct.clone().oneshot(proxy.uri().clone()).await;
+        exchange(stream.map_err(FetchError::Request)?, request.uri(uri)).await
+    }
+}
+
+/// Sends one request on a new connection and reads the response body.
+async fn exchange(
+    stream: impl Read + Write + Unpin,
+    request: request::Builder,
+) -> Result<Bytes, FetchError> {
+    let failed = |error: hyper::Error| FetchError::Request(error.into());
+    let request = request.body(Empty::<Bytes>::new());
+    let request = request.map_err(|error| FetchError::Request(error.into()))?;
+    let handshake = http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).handshake(stream);
+    let (mut sender, connection) = handshake.await.map_err(failed)?;
+    let mut document = pin!(async {
+        let response = sender.send_request(request).await.map_err(failed)?;
+        match response.status() {
             StatusCode::OK => {}
             status if status.is_redirection() => return Err(FetchError::Redirect(status)),
             status => return Err(FetchError::Status(status)),
         }
-        let body = Limited::new(answer.into_body(), BODY_BYTES_MAX).collect().await;
+        let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
         let body = body.map_err(|error| match error.downcast::<LengthLimitError>() {
             Ok(_) => FetchError::TooLarge,
             Err(error) => FetchError::Body(error),
         })?;
         Ok(body.to_bytes())
+    });
+    tokio::select! {
+        document = &mut document => return document,
+        // An error of the connection also reaches the response.
+        _ = connection => {}
     }
-}
-
-/// What the operating system trusts.
-fn system_roots() -> Result<RootCertStore, AuthError> {
-    let mut roots = RootCertStore::empty();
-    let loaded = rustls_native_certs::load_native_certs();
-    let (added, _) = roots.add_parsable_certificates(loaded.certs);
-    if added == 0 { Err(AuthError::NoRoots) } else { Ok(roots) }
+    document.await
 }
 
 #[cfg(test)]
@@ -144,6 +182,7 @@ mod tests {
     use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
     use super::*;
+    use crate::proxy::tests::proxies;
     use crate::tests::{TLS_CERTIFICATE, TLS_KEY};
 
     #[test]
@@ -159,9 +198,9 @@ mod tests {
         assert!(parse_url("https://user:word@host/").unwrap_err().contains("user name"));
     }
 
-    fn acceptor() -> TlsAcceptor {
-        let chain = vec![CertificateDer::from_pem_slice(TLS_CERTIFICATE.as_bytes()).unwrap()];
-        let key = PrivateKeyDer::from_pem_slice(TLS_KEY.as_bytes()).unwrap();
+    fn acceptor(certificate: &str, key: &str) -> TlsAcceptor {
+        let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -177,19 +216,86 @@ mod tests {
         let url = format!("https://{host}:{}/keys", listener.local_addr().unwrap().port());
         let serve = async {
             let (stream, _) = listener.accept().await.unwrap();
-            let Ok(mut stream) = acceptor().accept(stream).await else { return };
-            let mut head = Vec::new();
-            while !head.ends_with(b"\r\n\r\n") {
-                head.push(stream.read_u8().await.unwrap());
-            }
-            let head = String::from_utf8(head).unwrap();
+            let Ok(mut stream) = acceptor(TLS_CERTIFICATE, TLS_KEY).accept(stream).await else {
+                return;
+            };
+            let head = read_head(&mut stream).await;
             assert!(head.starts_with("GET /keys HTTP/1.1\r\n"), "{head}");
             stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").await.unwrap();
             stream.flush().await.unwrap();
         };
         let target = parse_url(&url).unwrap();
-        let fetcher = Fetcher::with_roots(target, roots, Duration::from_secs(30)).unwrap();
-        tokio::join!(fetcher.get(), serve).0
+        let fetcher = Fetcher::with(roots, proxies(&[])).unwrap();
+        tokio::join!(fetcher.get(&target), serve).0
+    }
+
+    async fn read_head(stream: &mut (impl AsyncReadExt + Unpin)) -> String {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap());
+        }
+        String::from_utf8(head).unwrap()
+    }
+
+    /// A proxy on a free port, and a fetcher that uses it with a password.
+    async fn proxied(variable: &str, roots: RootCertStore) -> (TcpListener, Fetcher) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://user:s3cr3t@{}", listener.local_addr().unwrap());
+        (listener, Fetcher::with(roots, proxies(&[(variable, &url)])).unwrap())
+    }
+
+    const CREDENTIALS: &str = "Basic dXNlcjpzM2NyM3Q=";
+    const DOCUMENT: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
+
+    #[tokio::test]
+    async fn https_is_tunnelled_and_verified_end_to_end() {
+        let issuer = rcgen::generate_simple_self_signed(["issuer.test".to_owned()]).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(issuer.cert.der().clone()).unwrap();
+        let (listener, fetcher) = proxied("HTTPS_PROXY", roots).await;
+        let proxy = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let head = read_head(&mut stream).await;
+            assert!(head.starts_with("CONNECT issuer.test:443 "), "{head}");
+            assert!(head.contains(CREDENTIALS), "{head}");
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            let acceptor = acceptor(&issuer.cert.pem(), &issuer.signing_key.serialize_pem());
+            let mut stream = acceptor.accept(stream).await.unwrap();
+            let head = read_head(&mut stream).await;
+            assert!(head.starts_with("GET /keys ") && !head.contains(CREDENTIALS), "{head}");
+            stream.write_all(DOCUMENT).await.unwrap();
+            stream.flush().await.unwrap();
+        };
+        let uri = parse_url("https://issuer.test/keys").unwrap();
+        assert_eq!(tokio::join!(fetcher.get(&uri), proxy).0.unwrap(), "{}");
+    }
+
+    #[tokio::test]
+    async fn http_sends_the_absolute_url_to_the_proxy() {
+        let (listener, fetcher) = proxied("HTTP_PROXY", RootCertStore::empty()).await;
+        let proxy = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let head = read_head(&mut stream).await;
+            assert!(head.starts_with("GET http://issuer.test/keys HTTP/1.1\r\n"), "{head}");
+            assert!(head.contains(CREDENTIALS), "{head}");
+            stream.write_all(DOCUMENT).await.unwrap();
+        };
+        let uri = parse_url("http://issuer.test/keys").unwrap();
+        assert_eq!(tokio::join!(fetcher.get(&uri), proxy).0.unwrap(), "{}");
+    }
+
+    #[tokio::test]
+    async fn a_refusal_names_the_proxy_but_not_its_password() {
+        let (listener, fetcher) = proxied("HTTPS_PROXY", RootCertStore::empty()).await;
+        let proxy = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            read_head(&mut stream).await;
+            stream.write_all(b"HTTP/1.1 407 No\r\n\r\n").await.unwrap();
+        };
+        let uri = parse_url("https://issuer.test/keys").unwrap();
+        let error = tokio::join!(fetcher.get(&uri), proxy).0.unwrap_err().to_string();
+        assert!(error.contains("proxy authorization required"), "{error}");
+        assert!(!error.contains("s3cr3t"), "{error}");
     }
 
     fn own_root() -> RootCertStore {

@@ -1,4 +1,4 @@
-//! The document of published keys (RFC 7517): RSA and Ed25519 keys for signatures, found by their id.
+//! The document of published keys (RFC 7517): RSA, ECDSA and Ed25519 keys for signatures, found by their id.
 //!
 //! What cannot be used here is left out: keys for encryption, of other kinds, and above all secrets, which nobody
 //! publishes who means to keep them.
@@ -10,8 +10,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::algorithm::Algorithm;
 use crate::keys::PublicKey;
+use crate::signing::SigningAlgorithm;
 
 /// Keys in the order of the document.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(super) struct KeySet(Vec<Published>);
 struct Published {
     id: Option<String>,
     /// The only algorithm it is for.
-    algorithm: Option<Algorithm>,
+    algorithm: Option<SigningAlgorithm>,
     key: Arc<PublicKey>,
 }
 
@@ -42,6 +42,7 @@ struct Jwk<'a> {
     n: Option<&'a str>,
     e: Option<&'a str>,
     x: Option<&'a str>,
+    y: Option<&'a str>,
 }
 
 impl KeySet {
@@ -57,7 +58,11 @@ impl KeySet {
     }
 
     /// The key of a token: by id, and without one the only key that can be meant.
-    pub(super) fn find(&self, id: Option<&str>, algorithm: Algorithm) -> Option<Arc<PublicKey>> {
+    pub(super) fn find(
+        &self,
+        id: Option<&str>,
+        algorithm: SigningAlgorithm,
+    ) -> Option<Arc<PublicKey>> {
         let mut fitting = self.0.iter().filter(|published| {
             let is_meant = id.is_none() || published.id.as_deref() == id;
             is_meant
@@ -82,12 +87,16 @@ impl Jwk<'_> {
         }
         let algorithm = match self.alg {
             None => None,
-            Some(name) => Some(Algorithm::named(name)?),
+            Some(name) => Some(SigningAlgorithm::named(name)?),
         };
         let bytes = |text: Option<&str>| BASE64.decode(text?).ok();
         let key = match (self.kty, self.crv) {
             ("RSA", _) => PublicKey::rsa(&bytes(self.n)?, &bytes(self.e)?),
             ("OKP", Some("Ed25519")) => PublicKey::ed25519(&bytes(self.x)?),
+            ("EC", Some(curve @ ("P-256" | "P-384"))) => {
+                let width = if curve == "P-256" { 32 } else { 48 };
+                PublicKey::ecdsa(&point(width, &bytes(self.x)?, &bytes(self.y)?)?)
+            }
             _ => return None,
         };
         let key = Arc::new(key.ok()?);
@@ -95,11 +104,22 @@ impl Jwk<'_> {
     }
 }
 
+/// An uncompressed SEC 1 point. Some providers omit the leading zeros of a coordinate.
+fn point(width: usize, x: &[u8], y: &[u8]) -> Option<Vec<u8>> {
+    let mut point = vec![4];
+    for coordinate in [x, y] {
+        point.resize(point.len() + width.checked_sub(coordinate.len())?, 0);
+        point.extend_from_slice(coordinate);
+    }
+    Some(point)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::Algorithm;
 
     fn rsa(id: &str) -> Value {
         json!({"kty": "RSA", "kid": id, "use": "sig", "n": BASE64.encode([0xff; 256]), "e": "AQAB"})
@@ -118,7 +138,8 @@ mod tests {
         let set = set(&[rsa("a"), rsa("b"), ed("a")]);
         assert_eq!(set.len(), 3);
         let found = |id, algorithm| set.find(id, algorithm).map(|key| key.family());
-        let (rs256, eddsa) = (Algorithm::Rs256, Algorithm::EdDsa);
+        let (rs256, eddsa) =
+            (SigningAlgorithm::Basic(Algorithm::Rs256), SigningAlgorithm::Basic(Algorithm::EdDsa));
         assert_eq!(found(Some("a"), rs256), Some(rs256.family()));
         assert_eq!(found(Some("a"), eddsa), Some(eddsa.family()));
         assert_eq!(found(Some("b"), eddsa), None);
@@ -133,9 +154,9 @@ mod tests {
         let mut key = rsa("a");
         key["alg"] = "RS512".into();
         let set = set(&[key]);
-        assert!(set.find(Some("a"), Algorithm::Rs512).is_some());
-        assert!(set.find(Some("a"), Algorithm::Rs256).is_none());
-        assert!(set.find(None, Algorithm::Rs256).is_none());
+        assert!(set.find(Some("a"), SigningAlgorithm::Basic(Algorithm::Rs512)).is_some());
+        assert!(set.find(Some("a"), SigningAlgorithm::Basic(Algorithm::Rs256)).is_none());
+        assert!(set.find(None, SigningAlgorithm::Basic(Algorithm::Rs256)).is_none());
     }
 
     #[test]

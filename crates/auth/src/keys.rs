@@ -5,9 +5,10 @@ use std::sync::Arc;
 use jsonwebtoken::crypto::rust_crypto::DEFAULT_PROVIDER;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey};
 
-use crate::algorithm::{Accepted, Algorithm, Family};
-use crate::options::{AuthError, AuthOptions};
+use crate::algorithm::{Accepted, Family};
+use crate::options::{AuthError, AuthOptions, NoKeyFor};
 use crate::pem;
+use crate::signing::SigningAlgorithm;
 
 /// Bits of an RSA modulus: below, signatures can be forged; above, checking one costs too much.
 const RSA_BITS_MIN: usize = 2048;
@@ -22,6 +23,9 @@ pub(super) enum PublicKey {
         e: Vec<u8>,
     },
     Ed25519([u8; 32]),
+    /// A point in SEC 1 encoding.
+    P256(Vec<u8>),
+    P384(Vec<u8>),
 }
 
 impl PublicKey {
@@ -47,9 +51,25 @@ impl PublicKey {
         key.try_into().map(Self::Ed25519).map_err(|_| "its Ed25519 key is not 32 bytes long")
     }
 
+    /// An ECDSA key from a point in SEC 1 encoding, as [`Self::rsa`].
+    pub(super) fn ecdsa(point: &[u8]) -> Result<Self, &'static str> {
+        let key = DecodingKey::from_ec_der(point);
+        let is_for = |algorithm| (DEFAULT_PROVIDER.verifier_factory)(&algorithm, &key).is_ok();
+        if is_for(jsonwebtoken::Algorithm::ES256) {
+            Ok(Self::P256(point.to_vec()))
+        } else if is_for(jsonwebtoken::Algorithm::ES384) {
+            Ok(Self::P384(point.to_vec()))
+        } else {
+            Err("its elliptic curve is neither P-256 nor P-384")
+        }
+    }
+
     pub(super) fn pem(text: &str) -> Result<Self, &'static str> {
         let key = pem::read(text)?;
         let bytes = key.try_get_as_bytes().map_err(|_| "its content is damaged")?;
+        if key.family() == AlgorithmFamily::Ec {
+            return Self::ecdsa(bytes);
+        }
         if key.family() != AlgorithmFamily::Rsa {
             return Self::ed25519(bytes);
         }
@@ -63,6 +83,8 @@ impl PublicKey {
         match self {
             Self::Rsa { .. } => Family::Rsa,
             Self::Ed25519(_) => Family::Ed25519,
+            Self::P256(_) => Family::P256,
+            Self::P384(_) => Family::P384,
         }
     }
 
@@ -70,6 +92,7 @@ impl PublicKey {
         match self {
             Self::Rsa { n, e } => DecodingKey::from_rsa_raw_components(n, e),
             Self::Ed25519(key) => DecodingKey::from_ed_der(key),
+            Self::P256(point) | Self::P384(point) => DecodingKey::from_ec_der(point),
         }
     }
 }
@@ -82,7 +105,8 @@ fn without_zeros(number: &[u8]) -> &[u8] {
 /// The keys of the settings; those that an identity provider publishes come beside them.
 #[derive(Debug)]
 pub(super) struct Keys {
-    accepted: Accepted,
+    /// None accepts every algorithm that has a key.
+    only: Option<SigningAlgorithm>,
     secret: Option<DecodingKey>,
     public: Option<Arc<PublicKey>>,
     /// Whether more public keys come from elsewhere.
@@ -97,7 +121,8 @@ impl Keys {
         let secret = options.secret.as_deref().map(secret_key).transpose()?;
         let public = options.public_key.as_deref().map(PublicKey::pem).transpose();
         let public = public.map_err(AuthError::PublicKey)?.map(Arc::new);
-        let keys = Self { accepted, secret, public, has_published: options.jwks.is_some() };
+        let keys =
+            Self { only: accepted.only(), secret, public, has_published: options.jwks.is_some() };
         if let Accepted::One(algorithm) = accepted {
             if let Some(public) = &keys.public
                 && algorithm.family() != Family::Hmac
@@ -119,6 +144,17 @@ impl Keys {
         Ok(keys)
     }
 
+    /// Accepts only `algorithm`.
+    pub(super) fn restrict(&mut self, algorithm: SigningAlgorithm) -> Result<(), NoKeyFor> {
+        let is_other = |key: &Arc<PublicKey>| key.family() != algorithm.family();
+        let has_other = !algorithm.uses_secret() && self.public.as_ref().is_some_and(is_other);
+        if has_other || !self.have(algorithm.family()) {
+            return Err(NoKeyFor(algorithm));
+        }
+        self.only = Some(algorithm);
+        Ok(())
+    }
+
     fn have(&self, family: Family) -> bool {
         match family {
             Family::Hmac => self.secret.is_some(),
@@ -129,22 +165,18 @@ impl Keys {
         }
     }
 
-    /// The algorithm of a token, when it is accepted and there can be a key for it.
-    pub(super) fn algorithm(&self, named: jsonwebtoken::Algorithm) -> Option<Algorithm> {
-        let algorithm = Algorithm::of_library(named)?;
-        (self.accepted.takes(algorithm) && self.have(algorithm.family())).then_some(algorithm)
+    /// Whether the algorithm is accepted and there can be a key for it.
+    pub(super) fn accepts(&self, algorithm: SigningAlgorithm) -> bool {
+        self.only.is_none_or(|only| only.takes(algorithm)) && self.have(algorithm.family())
     }
 
     /// Whether a key from elsewhere can ever be asked for.
     pub(super) fn wants_published(&self) -> bool {
-        match self.accepted {
-            Accepted::Auto => true,
-            Accepted::One(algorithm) => algorithm.family() != Family::Hmac,
-        }
+        self.only.is_none_or(|only| !only.uses_secret())
     }
 
     /// The public key of the settings, when it is one for this algorithm.
-    pub(super) fn public(&self, algorithm: Algorithm) -> Option<Arc<PublicKey>> {
+    pub(super) fn public(&self, algorithm: SigningAlgorithm) -> Option<Arc<PublicKey>> {
         self.public.clone().filter(|key| key.family() == algorithm.family())
     }
 
@@ -208,7 +240,7 @@ mod tests {
             ("-----BEGIN PUBLIC KEY-----\n!\n-----END PUBLIC KEY-----", "damaged"),
             (&cut, "damaged"),
             (RSA_PRIVATE, "private key"),
-            (EC_PUBLIC, "neither an RSA nor an Ed25519 key"),
+            (include_str!("../tests/keys/p521.pub.pem"), "neither P-256 nor P-384"),
             (SHORT_RSA_PUBLIC, "less than 2048 bits"),
             (TLS_CERTIFICATE, "certificate"),
         ] {
@@ -222,7 +254,8 @@ mod tests {
 
     #[test]
     fn a_key_of_another_family_is_refused() {
-        for (algorithm, key) in [("RS256", ED_PUBLIC), ("EdDSA", RSA_PUBLIC)] {
+        for (algorithm, key) in [("RS256", ED_PUBLIC), ("RS256", EC_PUBLIC), ("EdDSA", RSA_PUBLIC)]
+        {
             let set = |options: &mut AuthOptions| {
                 options.algorithm = algorithm.parse().unwrap();
                 options.public_key = Some(key.to_owned());

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Authorization -> token (three parts, header) -> key: secret, public key, published keys -> signature
-//!                 -> claims (times, issuer, audience) -> Identity { sub, roles } -> level of the route
+//!                 -> claims (times, issuer, audience) -> Principal -> level of the route
 //! ```
 //!
 //! Invariants:
@@ -15,6 +15,7 @@
 mod algorithm;
 mod claims;
 mod denied;
+mod discovery;
 mod fetch;
 mod key_set;
 mod keys;
@@ -22,36 +23,41 @@ mod level;
 mod object;
 mod options;
 mod pem;
+mod principal;
+mod proxy;
 mod published;
 mod role;
+mod signing;
 mod skip;
 mod token;
+mod verified;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use hyper::header::HeaderMap;
-use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 use tracing::warn;
 
-use algorithm::Family;
 pub use algorithm::{Accepted, Algorithm, UnknownAlgorithm};
 use claims::Rules;
 pub use denied::Denied;
+pub use discovery::discovery_url;
 use keys::{Keys, PublicKey};
 pub use level::Level;
-pub use options::{AuthError, AuthOptions, JwksOptions};
+pub use options::{AuthError, AuthOptions, JwksOptions, NoKeyFor};
+pub use principal::{Principal, Rejected};
 pub use published::Keeper;
 use published::PublishedKeys;
 pub use role::{Role, RoleNames, Roles};
+pub use signing::{SignError, SigningAlgorithm, sign};
 use skip::SkipPaths;
-use token::Token;
+use token::{TOKEN_BYTES_MAX, Token};
+use verified::{TokenHash, Verified, VerifiedTokens};
 
 /// Bytes below which a secret can be guessed faster than its algorithm be broken (RFC 7518, 3.2).
 const SECRET_BYTES_MIN: usize = 32;
-const VERIFIED_TOKENS_MAX: usize = 32_768;
 
 /// Who calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,8 +73,7 @@ pub struct Identity {
 pub struct Authenticator {
     keys: Keys,
     published: Option<PublishedKeys>,
-    /// The public key that verified a token, by the token's hash. Verifying costs far more than a request.
-    verified: Cache<[u8; 32], Arc<PublicKey>>,
+    verified: VerifiedTokens,
     rules: Rules,
     skip_paths: SkipPaths,
     /// Whether a token that never ends was told of.
@@ -86,20 +91,34 @@ impl Authenticator {
         warn_of(&options, &keys);
         let rules = Rules::new(&options);
         let jwks = options.jwks.filter(|_| keys.wants_published());
-        let (published, keeper) = jwks.map(published::open).transpose()?.unzip();
+        let (published, keeper) =
+            jwks.map(|jwks| published::open(jwks, options.issuer)).transpose()?.unzip();
         let skip_paths = SkipPaths::new(options.skip_paths);
         let has_warned = AtomicBool::new(false);
         Ok((
-            Self {
-                keys,
-                published,
-                verified: Cache::new(VERIFIED_TOKENS_MAX),
-                rules,
-                skip_paths,
-                has_warned,
-            },
+            Self { keys, published, verified: verified::cache(), rules, skip_paths, has_warned },
             keeper,
         ))
+    }
+
+    /// Sets the claims, or paths of nested claims, for [`Principal::grants`] and [`Principal::tenant`]. An empty name
+    /// disables the claim, which is the default.
+    #[must_use]
+    pub fn with_claims(mut self, grants_claim: &str, tenant_claim: &str) -> Self {
+        grants_claim.clone_into(&mut self.rules.grants_claim);
+        tenant_claim.clone_into(&mut self.rules.tenant_claim);
+        self.verified.clear();
+        self
+    }
+
+    /// Narrows [`Accepted::Auto`] to one algorithm, including those that [`Accepted`] cannot name.
+    ///
+    /// # Errors
+    /// The options have no key for the algorithm.
+    pub fn with_algorithm(mut self, algorithm: SigningAlgorithm) -> Result<Self, NoKeyFor> {
+        self.keys.restrict(algorithm)?;
+        self.verified.clear();
+        Ok(self)
     }
 
     /// Whether a path needs no token.
@@ -112,38 +131,88 @@ impl Authenticator {
     /// # Errors
     /// Why its token is not accepted; never [`Denied::Level`], which is about a route.
     pub async fn identify(&self, headers: &HeaderMap, now: SystemTime) -> Result<Identity, Denied> {
-        let token = Token::split(token::of_request(headers)?)?;
-        let algorithm = self.keys.algorithm(token.algorithm).ok_or(Denied::Algorithm)?;
-        if algorithm.family() == Family::Hmac {
-            token.verify(self.keys.secret().ok_or(Denied::Algorithm)?)?;
-        } else {
-            let key = self.public_key(&token, algorithm).await.ok_or(Denied::KeyId)?;
-            let digest: [u8; 32] = Sha256::digest(token.text).into();
-            if self.verified.get(&digest).is_none_or(|signer| signer != key) {
-                token.verify(&key.decoding_key())?;
-                self.verified.insert(digest, key);
-            }
+        match self.authenticate(headers, now).await {
+            Ok(principal) => Ok(Identity { sub: principal.sub.clone(), roles: principal.roles }),
+            Err(Rejected::Denied(denied)) => Err(denied),
+            Err(Rejected::KeysUnavailable(_)) => Err(Denied::KeyId),
+        }
+    }
+
+    /// Authenticates a request by its headers.
+    ///
+    /// # Errors
+    /// The token is missing or invalid, or the published keys that it needs could not be loaded.
+    pub async fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        now: SystemTime,
+    ) -> Result<Arc<Principal>, Rejected> {
+        let text = token::of_request(headers)?;
+        if text.len() > TOKEN_BYTES_MAX {
+            return Err(Denied::Header.into());
         }
         // A clock before 1970 is no reason to let expired tokens in: they are all from later.
-        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let checked = self.rules.check(&token.claims()?, now.as_secs_f64())?;
-        if !checked.ends && !self.has_warned.swap(true, Ordering::Relaxed) {
+        let now_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let hash: TokenHash = Sha256::digest(text).into();
+        if let Some(known) = self.verified.get(&hash).filter(|known| self.is_trusted(known)) {
+            self.rules.check_times(known.claims.times, now_s)?;
+            return Ok(Arc::clone(&known.claims.principal));
+        }
+        // Boxed, so that the future of a cached token stays small.
+        let verified = Box::pin(self.verify(text, now_s)).await?;
+        let principal = Arc::clone(&verified.claims.principal);
+        self.verified.insert(hash, Arc::new(verified));
+        Ok(principal)
+    }
+
+    /// Whether the key that verified a cached token would still be selected for it.
+    fn is_trusted(&self, token: &Verified) -> bool {
+        let Some(signer) = &token.signer else { return true };
+        let id = token.key_id.as_deref();
+        let own = self.keys.public(token.algorithm);
+        let published = self.published.as_ref().filter(|_| id.is_some() || own.is_none());
+        let key = published.and_then(|published| published.known(id, token.algorithm)).or(own);
+        key.as_ref() == Some(signer)
+    }
+
+    async fn verify(&self, text: &str, now_s: f64) -> Result<Verified, Rejected> {
+        let token = Token::split(text)?;
+        if !self.keys.accepts(token.algorithm) {
+            return Err(Denied::Algorithm.into());
+        }
+        let signer = if token.algorithm.uses_secret() {
+            token.verify(self.keys.secret().ok_or(Denied::Algorithm)?)?;
+            None
+        } else {
+            Some(self.signer(&token).await?)
+        };
+        let claims = self.rules.check(&token.claims()?, now_s)?;
+        if claims.times.exp.is_none() && !self.has_warned.swap(true, Ordering::Relaxed) {
             warn!(
                 "accepted a token without exp, which never expires; set JWT_REQUIRE_EXP=true to reject such tokens"
             );
         }
-        Ok(checked.identity)
+        let Token { algorithm, key_id, .. } = token;
+        Ok(Verified { algorithm, key_id, signer, claims, token_bytes: text.len() })
     }
 
-    /// A published key for a token that names one, and the key of the settings for all others.
-    async fn public_key(&self, token: &Token<'_>, algorithm: Algorithm) -> Option<Arc<PublicKey>> {
-        let own = self.keys.public(algorithm);
-        let Some(published) = &self.published else { return own };
+    /// Verifies the signature with a published key if the token names one, and otherwise with the configured key.
+    async fn signer(&self, token: &Token<'_>) -> Result<Arc<PublicKey>, Rejected> {
         let id = token.key_id.as_deref();
-        if id.is_none() && own.is_some() {
-            return own;
-        }
-        published.find(id, algorithm).await.or(own)
+        let own = self.keys.public(token.algorithm);
+        let published = self.published.as_ref().filter(|_| id.is_some() || own.is_none());
+        let key = match published {
+            Some(published) => published.find(id, token.algorithm).await.or(own),
+            None => own,
+        };
+        let verified = key.ok_or(Denied::KeyId).and_then(|key| {
+            token.verify(&key.decoding_key())?;
+            Ok(key)
+        });
+        verified.map_err(|denied| match published.and_then(PublishedKeys::unavailable) {
+            Some(cause) => Rejected::KeysUnavailable(cause),
+            None => denied.into(),
+        })
     }
 }
 

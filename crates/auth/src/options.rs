@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::algorithm::{Accepted, Algorithm};
 use crate::keys::Keys;
+use crate::signing::SigningAlgorithm;
 use crate::{RoleNames, fetch};
 
 /// The settings of authentication, when it is on.
@@ -26,9 +27,9 @@ pub struct AuthOptions {
     pub clock_skew: Duration,
     /// Refuse tokens that never end.
     pub require_exp: bool,
-    /// Claim with one role as a text; empty for none.
+    /// Name or path of a claim with roles, as a string or an array; empty for none.
     pub roles_claim: String,
-    /// Claim with a list of roles; empty for none.
+    /// A second such claim; empty for none.
     pub roles_array_claim: String,
     /// How roles are called in tokens.
     pub role_names: RoleNames,
@@ -39,7 +40,7 @@ pub struct AuthOptions {
 /// A set of public keys that is published under a URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwksOptions {
-    /// `http` or `https`.
+    /// `http` or `https`. The [`discovery_url`](crate::discovery_url) of the issuer selects discovery.
     pub url: String,
     /// How often it is read again.
     pub refresh: Duration,
@@ -85,6 +86,14 @@ impl AuthOptions {
         }
         Keys::new(self).map(drop)
     }
+
+    /// Whether [`Authenticator::with_algorithm`](crate::Authenticator::with_algorithm) can be used with these.
+    ///
+    /// # Errors
+    /// These options have no valid key for the algorithm.
+    pub fn check_algorithm(&self, algorithm: SigningAlgorithm) -> Result<(), NoKeyFor> {
+        Keys::new(self).map_err(|_| NoKeyFor(algorithm))?.restrict(algorithm)
+    }
 }
 
 impl fmt::Debug for AuthOptions {
@@ -100,6 +109,14 @@ impl fmt::Debug for AuthOptions {
             .finish_non_exhaustive()
     }
 }
+
+/// The configured keys do not match an algorithm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "JWT_ALGORITHM={0} has no matching key: set JWT_PUBLIC_KEY to a key for this algorithm, or set \
+     JWT_JWKS_URL instead"
+)]
+pub struct NoKeyFor(pub(super) SigningAlgorithm);
 
 /// Settings that a node cannot run with; the text names the variable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -129,7 +146,7 @@ pub enum AuthError {
     Url(&'static str),
     /// The machine has no certificates to check a server with.
     #[error(
-        "JWT_JWKS_URL is an https URL, but this system has no root certificates: install them, or set \
+        "JWT_JWKS_URL or JWT_ISSUER is an https URL, but this system has no root certificates: install them, or set \
          SSL_CERT_FILE to a certificate file"
     )]
     NoRoots,

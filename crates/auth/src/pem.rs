@@ -19,8 +19,10 @@ pub(super) fn read(text: &str) -> Result<DecodingKey, &'static str> {
     }
     let body: String = body.split_whitespace().collect();
     let pem = format!("-----{begin}-----\n{body}\n-----{end}-----\n").into_bytes();
-    let key = DecodingKey::from_rsa_pem(&pem).or_else(|_| DecodingKey::from_ed_pem(&pem));
-    key.map_err(|_| "it is damaged, or neither an RSA nor an Ed25519 key")
+    let key = DecodingKey::from_rsa_pem(&pem)
+        .or_else(|_| DecodingKey::from_ed_pem(&pem))
+        .or_else(|_| DecodingKey::from_ec_pem(&pem));
+    key.map_err(|_| "it is damaged, or not an RSA, P-256, P-384 or Ed25519 key")
 }
 
 #[cfg(test)]

@@ -12,15 +12,17 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::Uri;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::algorithm::Algorithm;
-use crate::fetch::{FetchError, Fetcher};
+use crate::discovery::{self, DiscoveryError};
+use crate::fetch::{FetchError, Fetcher, parse_url};
 use crate::key_set::KeySet;
 use crate::keys::PublicKey;
 use crate::options::{AuthError, JwksOptions};
+use crate::signing::SigningAlgorithm;
 
 /// First wait after a failed fetch; it doubles up to the setting.
 const RETRY_FIRST: Duration = Duration::from_secs(5);
@@ -34,6 +36,8 @@ struct State {
     is_fetching: bool,
     /// When the last one began.
     began: Option<Instant>,
+    /// Why the last one failed.
+    failure: Option<String>,
 }
 
 impl State {
@@ -56,6 +60,9 @@ pub(super) struct PublishedKeys {
 #[must_use = "without it there are no keys"]
 pub struct Keeper {
     fetcher: Fetcher,
+    uri: Uri,
+    /// Set if `uri` is this issuer's discovery document instead of a JWKS.
+    issuer: Option<String>,
     options: JwksOptions,
     state: watch::Sender<State>,
     /// The number of rounds that some request waits for.
@@ -69,8 +76,14 @@ impl fmt::Debug for Keeper {
 }
 
 /// Both sides of one document.
-pub(super) fn open(options: JwksOptions) -> Result<(PublishedKeys, Keeper), AuthError> {
-    let fetcher = Fetcher::new(&options.url, options.timeout)?;
+pub(super) fn open(
+    options: JwksOptions,
+    issuer: Option<String>,
+) -> Result<(PublishedKeys, Keeper), AuthError> {
+    let uri = parse_url(&options.url).map_err(AuthError::Url)?;
+    let fetcher = Fetcher::new(&uri)?;
+    let issuer =
+        issuer.filter(|issuer| discovery::discovery_url(issuer).as_ref() == Some(&options.url));
     let (sender, state) = watch::channel(State::default());
     let wanted = Arc::new(watch::Sender::new(0));
     let keys = PublishedKeys {
@@ -79,24 +92,47 @@ pub(super) fn open(options: JwksOptions) -> Result<(PublishedKeys, Keeper), Auth
         pause: options.unknown_key_pause,
         wait_max: options.timeout.saturating_mul(2),
     };
-    Ok((keys, Keeper { fetcher, options, state: sender, wanted }))
+    Ok((keys, Keeper { fetcher, uri, issuer, options, state: sender, wanted }))
 }
 
 impl PublishedKeys {
+    /// The key of a token among those that are loaded.
+    pub(super) fn known(
+        &self,
+        id: Option<&str>,
+        algorithm: SigningAlgorithm,
+    ) -> Option<Arc<PublicKey>> {
+        self.state.borrow().keys.find(id, algorithm)
+    }
+
     /// The key of a token, after another fetch if it is not known and one is due.
     pub(super) async fn find(
         &self,
         id: Option<&str>,
-        algorithm: Algorithm,
+        algorithm: SigningAlgorithm,
     ) -> Option<Arc<PublicKey>> {
-        let known = self.state.borrow().keys.find(id, algorithm);
+        let known = self.known(id, algorithm);
         if known.is_some() {
             return known;
         }
         tokio::time::timeout(self.wait_max, self.find_newer(id, algorithm)).await.ok().flatten()
     }
 
-    async fn find_newer(&self, id: Option<&str>, algorithm: Algorithm) -> Option<Arc<PublicKey>> {
+    /// Why there are no keys, if there are none.
+    pub(super) fn unavailable(&self) -> Option<String> {
+        let state = self.state.borrow();
+        (state.keys.len() == 0).then(|| match &state.failure {
+            Some(failure) => failure.clone(),
+            None if state.rounds == 0 => "the first JWKS request has not finished".to_owned(),
+            None => "the JWKS contains no usable key".to_owned(),
+        })
+    }
+
+    async fn find_newer(
+        &self,
+        id: Option<&str>,
+        algorithm: SigningAlgorithm,
+    ) -> Option<Arc<PublicKey>> {
         let mut state = self.state.clone();
         loop {
             let (rounds, is_asked) = {
@@ -137,7 +173,9 @@ impl Keeper {
                 state.is_fetching = true;
                 state.began = Some(began);
             });
-            let fetched = self.fetch().await;
+            let timeout = self.options.timeout;
+            let fetched = tokio::time::timeout(timeout, self.fetch()).await;
+            let fetched = fetched.unwrap_or(Err(Failure::Slow(timeout)));
             let pause = match &fetched {
                 Ok(_) => {
                     retry = RETRY_FIRST;
@@ -153,6 +191,7 @@ impl Keeper {
             self.state.send_modify(|state| {
                 state.is_fetching = false;
                 state.rounds += 1;
+                state.failure = fetched.as_ref().err().map(Failure::to_string);
                 if let Ok(keys) = fetched {
                     replace(&mut state.keys, keys);
                 }
@@ -162,7 +201,15 @@ impl Keeper {
     }
 
     async fn fetch(&self) -> Result<KeySet, Failure> {
-        let document = self.fetcher.get().await?;
+        let uri = match &self.issuer {
+            Some(issuer) => {
+                let document =
+                    self.fetcher.get(&self.uri).await.map_err(Failure::FetchDiscovery)?;
+                discovery::jwks_uri(issuer, &document)?
+            }
+            None => self.uri.clone(),
+        };
+        let document = self.fetcher.get(&uri).await?;
         Ok(KeySet::read(&document)?)
     }
 
@@ -170,7 +217,7 @@ impl Keeper {
         let url = &self.options.url;
         let known = self.state.borrow().keys.len();
         if known == 0 {
-            warn!(url, %error, "cannot load the JWKS: tokens that need its keys get 401 until it loads");
+            warn!(url, %error, "cannot load the JWKS: tokens that need its keys get 503 until it loads");
         } else {
             warn!(url, %error, keys = known, "cannot refresh the JWKS: keeping the cached keys");
         }
@@ -201,8 +248,14 @@ fn replace(keys: &mut Arc<KeySet>, fetched: KeySet) {
 /// Why there are no newer keys.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error(transparent)]
+    #[error("the JWKS request failed: {0}")]
     Fetch(#[from] FetchError),
+    #[error("the request for the discovery document failed: {0}")]
+    FetchDiscovery(FetchError),
+    #[error(transparent)]
+    Discovery(#[from] DiscoveryError),
+    #[error("no complete response within {} ms", .0.as_millis())]
+    Slow(Duration),
     #[error("the response is not a valid JWKS: {0}")]
     Document(#[from] serde_json::Error),
 }

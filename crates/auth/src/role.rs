@@ -79,6 +79,13 @@ impl Default for RoleNames {
 }
 
 impl RoleNames {
+    /// Whether `name` is the name of a role.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        let mut roles = Roles::default();
+        self.add_to(&mut roles, name);
+        roles != Roles::default()
+    }
+
     /// Adds what `name` stands for; a name that is none of ours stands for nothing.
     pub(super) fn add_to(&self, roles: &mut Roles, name: &str) {
         for role in Role::ALL {

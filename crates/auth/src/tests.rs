@@ -117,7 +117,7 @@ fn what_is_not_signed_is_not_accepted() {
     let claims = BASE64.encode(r#"{"role":"admin"}"#);
     let both = with("auto", Some(SECRET), Some(RSA_PUBLIC));
     for name in
-        ["none", "None", "NONE", "nOnE", "", "hs256", "Hs256", "HS-256", "RS", "ES256", "PS256"]
+        ["none", "None", "NONE", "nOnE", "", "hs256", "Hs256", "HS-256", "RS", "ES256", "ES512"]
     {
         let header = BASE64.encode(json!({"alg": name}).to_string());
         for signature in ["", "AA", "c2ln"] {
@@ -125,7 +125,7 @@ fn what_is_not_signed_is_not_accepted() {
             check(&both, &token, Err(Denied::Algorithm));
         }
     }
-    for name in ["HS256", "RS256"] {
+    for name in ["HS256", "RS256", "PS256"] {
         let header = BASE64.encode(json!({"alg": name}).to_string());
         for signature in ["", "AA", "!!", "c2ln=", "c2lnbmF0dXJl"] {
             let token = format!("{header}.{claims}.{signature}");
@@ -186,13 +186,15 @@ fn keys_in_a_header_are_not_looked_at() {
         ("x5u", json!("http://127.0.0.1:1/keys")),
         ("jwk", json!({"kty": "oct", "k": BASE64.encode("mine")})),
         ("x5c", json!(["AA"])),
-        ("crit", json!(["exp"])),
+        ("jwk", json!({"kty": "unknown"})),
     ] {
         let mut header = json!({"alg": "HS256"});
         header[field] = value;
-        check(&hs, &sign(&header, "{}", &secret("mine"), "HS256"), Err(Denied::Header));
-        check(&hs, &sign(&header, "{}", &secret(SECRET), "HS256"), Err(Denied::Header));
+        check(&hs, &sign(&header, "{}", &secret("mine"), "HS256"), Err(Denied::Signature));
+        check(&hs, &sign(&header, "{}", &secret(SECRET), "HS256"), Ok(()));
     }
+    let critical = json!({"alg": "HS256", "crit": ["exp"]});
+    check(&hs, &sign(&critical, "{}", &secret(SECRET), "HS256"), Err(Denied::Header));
 }
 
 #[test]
@@ -235,6 +237,41 @@ fn what_fits_the_reference_and_nothing_else() {
             assert_eq!(accepted, changed == good, "{changed}");
         }
     }
+}
+
+#[test]
+fn a_cached_token_expires() {
+    let hs = with("HS256", Some(SECRET), None);
+    let token = crate::sign(Algorithm::Hs256, SECRET.as_bytes(), None, &json!({"exp": NOW_S}));
+    let headers = HeaderMap::from_iter([(AUTHORIZATION, token.unwrap().parse().unwrap())]);
+    let at = |now_s| block_on(hs.authenticate(&headers, UNIX_EPOCH + Duration::from_secs(now_s)));
+    assert!(Arc::ptr_eq(&at(NOW_S).unwrap(), &at(NOW_S + 30).unwrap()));
+    assert_eq!(at(NOW_S + 31), Err(Denied::Expired.into()));
+}
+
+#[test]
+fn ecdsa_and_pss_with_a_pem_key() {
+    let p256 = (include_str!("../tests/keys/p256.pem"), include_str!("../tests/keys/p256.pub.pem"));
+    let p384 = (include_str!("../tests/keys/p384.pem"), include_str!("../tests/keys/p384.pub.pem"));
+    let rsa = (RSA_PRIVATE, RSA_PUBLIC);
+    for (name, (private, public)) in
+        [("ES256", p256), ("ES384", p384), ("PS256", rsa), ("PS384", rsa), ("PS512", rsa)]
+    {
+        let algorithm: SigningAlgorithm = name.parse().unwrap();
+        let signed = crate::sign(algorithm, private.as_bytes(), None, &json!({})).unwrap();
+        let auto = || with("auto", Some(SECRET), Some(public));
+        check(&auto(), &signed, Ok(()));
+        let only = auto().with_algorithm(algorithm).unwrap();
+        check(&only, &signed, Ok(()));
+        check(&only, &token("HS256", &secret(SECRET)), Err(Denied::Algorithm));
+        check(&only, &token("RS256", &self::rsa(RSA_PRIVATE)), Err(Denied::Algorithm));
+        check(&with("RS256", None, Some(RSA_PUBLIC)), &signed, Err(Denied::Algorithm));
+        assert!(with("auto", None, Some(ED_PUBLIC)).with_algorithm(algorithm).is_err());
+    }
+    let other = crate::sign(SigningAlgorithm::Es256, p256.0.as_bytes(), None, &json!({})).unwrap();
+    check(&with("auto", None, Some(EC_PUBLIC)), &other, Err(Denied::Signature));
+    let wrong = crate::sign(SigningAlgorithm::Es384, p256.0.as_bytes(), None, &json!({}));
+    assert!(wrong.unwrap_err().to_string().contains("P-384 private key"));
 }
 
 #[test]

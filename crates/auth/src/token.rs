@@ -1,18 +1,20 @@
 //! From the `Authorization` header to the parts of a token, before anything in it is believed.
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use hyper::header::{AUTHORIZATION, HeaderMap};
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Algorithm, DecodingKey, Header, crypto, dangerous, decode_header};
+use jsonwebtoken::{DecodingKey, crypto, dangerous};
 
 use crate::Denied;
 use crate::object::Object;
+use crate::signing::SigningAlgorithm;
 
 /// Bytes of a token at most. Directories that list a person's groups make tokens of several KiB.
 pub(super) const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
 /// A token whose header was read.
 pub(super) struct Token<'a> {
-    pub(super) algorithm: Algorithm,
+    pub(super) algorithm: SigningAlgorithm,
     pub(super) key_id: Option<String>,
     pub(super) text: &'a str,
 }
@@ -40,25 +42,24 @@ impl<'a> Token<'a> {
         if text.len() > TOKEN_BYTES_MAX {
             return Err(Denied::Header);
         }
-        let header = decode_header(text).map_err(|error| match error.kind() {
-            // The library has no error kind for an algorithm that it does not know, such as `none`.
-            ErrorKind::Json(error) if error.to_string().starts_with("unknown variant") => {
-                Denied::Algorithm
-            }
-            _ => Denied::Header,
-        })?;
-        // A key from the token itself would prove nothing, and no `crit` extension is supported.
-        let Header { alg, kid, jwk: None, jku: None, x5c: None, x5u: None, crit: None, .. } =
-            header
+        let mut parts = text.split('.');
+        let (Some(header), 2) = (parts.next(), parts.count()) else { return Err(Denied::Header) };
+        let header = BASE64.decode(header).map_err(|_| Denied::Header)?;
+        let header = Object::read(&header).map_err(|_| Denied::Header)?;
+        // No `crit` extension is supported. `jwk`, `jku`, `x5c` and `x5u` are not read: a key from the token itself
+        // would prove nothing.
+        let (Ok(Some(name)), Ok(key_id), None) =
+            (header.text("alg"), header.text("kid"), header.value("crit"))
         else {
             return Err(Denied::Header);
         };
-        Ok(Self { algorithm: alg, key_id: kid, text })
+        let algorithm = SigningAlgorithm::named(name).ok_or(Denied::Algorithm)?;
+        Ok(Self { algorithm, key_id: key_id.map(str::to_owned), text })
     }
 
     pub(super) fn verify(&self, key: &DecodingKey) -> Result<(), Denied> {
         let (signed, signature) = self.text.rsplit_once('.').ok_or(Denied::Header)?;
-        match crypto::verify(signature, signed.as_bytes(), key, self.algorithm) {
+        match crypto::verify(signature, signed.as_bytes(), key, self.algorithm.in_library()) {
             Ok(true) => Ok(()),
             Ok(false) | Err(_) => Err(Denied::Signature),
         }
@@ -72,9 +73,6 @@ impl<'a> Token<'a> {
 
 #[cfg(test)]
 mod tests {
-    use base64::Engine;
-    use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-
     use super::*;
 
     fn request(values: &[&str]) -> Result<String, Denied> {
@@ -99,7 +97,7 @@ mod tests {
 
     fn header(json: &str) -> Result<(String, Option<String>), Denied> {
         let text = format!("{}.e30.c2ln", BASE64.encode(json));
-        Token::split(&text).map(|token| (format!("{:?}", token.algorithm), token.key_id))
+        Token::split(&text).map(|token| (token.algorithm.to_string(), token.key_id))
     }
 
     #[test]
@@ -117,10 +115,6 @@ mod tests {
             r#"{"alg":"HS256","kid":5}"#,
             r#"{"alg":"HS256","alg":"none"}"#,
             r#"{"alg":"HS256","crit":["exp"],"exp":1}"#,
-            r#"{"alg":"HS256","jku":"http://keys/"}"#,
-            r#"{"alg":"HS256","x5u":"http://keys/"}"#,
-            r#"{"alg":"HS256","jwk":{}}"#,
-            r#"{"alg":"HS256","x5c":[]}"#,
         ] {
             assert_eq!(header(json), Err(Denied::Header), "{json}");
         }

@@ -356,7 +356,10 @@ async fn an_address_in_a_token_is_not_visited() {
     let token = encode(&header, &json!({}), &key).unwrap();
     let mut headers = HeaderMap::new();
     headers.insert(AUTHORIZATION, token.parse().unwrap());
-    assert_eq!(identify(&authenticator, &headers).await, Err(Denied::Header));
+    assert_eq!(identify(&authenticator, &headers).await, Err(Denied::Signature));
+    let token = encode(&header, &json!({}), &private("a").0).unwrap();
+    headers.insert(AUTHORIZATION, token.parse().unwrap());
+    assert_eq!(identify(&authenticator, &headers).await, Ok(()));
     check(&authenticator, "a", None, Ok(())).await;
     assert_eq!(provider.hits(), 0);
 }

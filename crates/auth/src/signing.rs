@@ -1,0 +1,154 @@
+//! Every supported signature algorithm, and creating tokens with one.
+
+use std::fmt;
+use std::str::FromStr;
+
+use jsonwebtoken::{EncodingKey, Header};
+use serde_json::Value;
+
+use crate::algorithm::{Algorithm, Family, UnknownAlgorithm};
+
+/// A signature algorithm. It extends [`Algorithm`], which is exhaustive, with RSASSA-PSS and ECDSA.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SigningAlgorithm {
+    /// An algorithm that [`Algorithm`] names.
+    Basic(Algorithm),
+    /// RSASSA-PSS with SHA-256.
+    Ps256,
+    /// RSASSA-PSS with SHA-384.
+    Ps384,
+    /// RSASSA-PSS with SHA-512.
+    Ps512,
+    /// ECDSA with P-256 and SHA-256.
+    Es256,
+    /// ECDSA with P-384 and SHA-384.
+    Es384,
+}
+
+impl SigningAlgorithm {
+    fn all() -> impl Iterator<Item = Self> {
+        let others = [Self::Ps256, Self::Ps384, Self::Ps512, Self::Es256, Self::Es384];
+        Algorithm::ALL.into_iter().map(Self::Basic).chain(others)
+    }
+
+    /// The name in a token's header.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Basic(algorithm) => algorithm.name(),
+            Self::Ps256 => "PS256",
+            Self::Ps384 => "PS384",
+            Self::Ps512 => "PS512",
+            Self::Es256 => "ES256",
+            Self::Es384 => "ES384",
+        }
+    }
+
+    /// Whether the key is a shared secret instead of a key pair.
+    pub fn uses_secret(self) -> bool {
+        self.family() == Family::Hmac
+    }
+
+    /// Case-sensitive, as in a token's header.
+    pub(super) fn named(name: &str) -> Option<Self> {
+        Self::all().find(|algorithm| algorithm.name() == name)
+    }
+
+    pub(super) fn family(self) -> Family {
+        match self {
+            Self::Basic(algorithm) => algorithm.family(),
+            Self::Ps256 | Self::Ps384 | Self::Ps512 => Family::Rsa,
+            Self::Es256 => Family::P256,
+            Self::Es384 => Family::P384,
+        }
+    }
+
+    /// Whether this setting accepts `other`. An RSA algorithm accepts every hash size of its padding.
+    pub(super) fn takes(self, other: Self) -> bool {
+        let is_pss = |algorithm| matches!(algorithm, Self::Ps256 | Self::Ps384 | Self::Ps512);
+        let are_rsa = self.family() == Family::Rsa && other.family() == Family::Rsa;
+        self == other || (are_rsa && is_pss(self) == is_pss(other))
+    }
+
+    pub(super) fn in_library(self) -> jsonwebtoken::Algorithm {
+        use jsonwebtoken::Algorithm as Library;
+        match self {
+            Self::Basic(Algorithm::Hs256) => Library::HS256,
+            Self::Basic(Algorithm::Hs384) => Library::HS384,
+            Self::Basic(Algorithm::Hs512) => Library::HS512,
+            Self::Basic(Algorithm::Rs256) => Library::RS256,
+            Self::Basic(Algorithm::Rs384) => Library::RS384,
+            Self::Basic(Algorithm::Rs512) => Library::RS512,
+            Self::Basic(Algorithm::EdDsa) => Library::EdDSA,
+            Self::Ps256 => Library::PS256,
+            Self::Ps384 => Library::PS384,
+            Self::Ps512 => Library::PS512,
+            Self::Es256 => Library::ES256,
+            Self::Es384 => Library::ES384,
+        }
+    }
+}
+
+impl From<Algorithm> for SigningAlgorithm {
+    fn from(algorithm: Algorithm) -> Self {
+        Self::Basic(algorithm)
+    }
+}
+
+impl fmt::Display for SigningAlgorithm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for SigningAlgorithm {
+    type Err = UnknownAlgorithm;
+
+    /// Parses a setting, in any letter case.
+    fn from_str(text: &str) -> Result<Self, UnknownAlgorithm> {
+        let found = Self::all().find(|known| text.trim().eq_ignore_ascii_case(known.name()));
+        found.ok_or(UnknownAlgorithm)
+    }
+}
+
+/// The key cannot sign with the algorithm.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot sign with {algorithm}: the key must be {} ({cause})", self.expected())]
+pub struct SignError {
+    algorithm: SigningAlgorithm,
+    cause: jsonwebtoken::errors::Error,
+}
+
+impl SignError {
+    fn expected(&self) -> &'static str {
+        match self.algorithm.family() {
+            Family::Hmac => "a secret that is not empty",
+            Family::Rsa => "an RSA private key in PEM format",
+            Family::Ed25519 => "an Ed25519 private key in PKCS #8 PEM format",
+            Family::P256 => "a P-256 private key in PKCS #8 PEM format",
+            Family::P384 => "a P-384 private key in PKCS #8 PEM format",
+        }
+    }
+}
+
+/// Creates a token. `key` is the secret, or a private key as PEM.
+///
+/// # Errors
+/// The key is invalid or belongs to another algorithm.
+pub fn sign(
+    algorithm: impl Into<SigningAlgorithm>,
+    key: &[u8],
+    key_id: Option<&str>,
+    claims: &Value,
+) -> Result<String, SignError> {
+    let algorithm = algorithm.into();
+    let key = match algorithm.family() {
+        Family::Hmac => EncodingKey::from_secret(key),
+        Family::Rsa => EncodingKey::from_rsa_pem(key),
+        Family::Ed25519 => EncodingKey::from_ed_pem(key),
+        Family::P256 | Family::P384 => EncodingKey::from_ec_pem(key),
+    };
+    let header = Header { kid: key_id.map(str::to_owned), ..Header::new(algorithm.in_library()) };
+    key.and_then(|key| jsonwebtoken::encode(&header, claims, &key))
+        .map_err(|cause| SignError { algorithm, cause })
+}
