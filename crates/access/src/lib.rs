@@ -1,1 +1,24 @@
 //! Limits a caller to the queues and keys that it was granted.
+//!
+//! A front end wraps the broker in a [`Scoped`] for each request, and calls only that. `Scoped` does not implement or
+//! dereference to the broker's traits, so a new operation cannot be used until it has a rule here.
+//!
+//! Invariants:
+//! - G1: a request that is refused changes nothing. One forbidden item refuses the whole batch or transaction.
+//! - G2: a listing is either filtered to what the caller may read, or refused.
+//! - G3: an error names only what the caller sent, never the names behind an ID.
+//! - G4: the subject is always matched literally, whatever characters it has.
+#![forbid(unsafe_code)]
+
+mod error;
+mod grant;
+mod grants;
+mod pattern;
+mod policy;
+mod scoped;
+
+pub use error::{Error, Forbidden, InvalidGrant};
+pub use grant::{Action, GrantSpec};
+pub use grants::Grants;
+pub use policy::{RoleGrants, tenant_of};
+pub use scoped::Scoped;

@@ -9,7 +9,7 @@ use queen_record::ids::Tenant;
 
 use super::CallError;
 pub use queen_ephemeral::{
-    Delivered, Depth, Drops, GivenOptions, GroupDepth, Outcome, PartitionDepth, Pop, QueueFigures,
+    Delivered, Depth, Drops, GivenOptions, GroupDepth, MessageId, Outcome, PartitionDepth, Pop, QueueFigures,
     Rates, Refused, Verdict,
 };
 

@@ -13,6 +13,7 @@ mod depth;
 pub mod ephemeral;
 mod error;
 mod fetch;
+mod filter;
 mod flags;
 mod groups;
 mod health;
@@ -23,6 +24,7 @@ mod messages;
 mod monitoring;
 pub mod offload;
 mod overview;
+pub mod panic;
 mod push;
 mod queues;
 mod reads;
@@ -55,6 +57,7 @@ pub use fetch::{
     FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
     Fetched, OffsetFound, OffsetQuery,
 };
+pub use filter::{LetterOrigin, PartitionFilter};
 pub use flags::Switches;
 pub use groups::{
     GroupDeleted, GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor, Position,

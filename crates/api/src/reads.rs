@@ -64,6 +64,25 @@ pub trait Reads: Send + Sync + 'static {
         async { Err(super::retries::unsupported("searching messages")) }
     }
 
+    /// The queue and name of a partition of this tenant, from memory only.
+    fn partition_names(&self, _tenant: Tenant, _id: PartitionId) -> Option<(String, String)> {
+        None
+    }
+
+    /// The source queue of the stream query with this name, from memory only.
+    fn query_source(&self, _tenant: Tenant, _name: &str) -> Option<String> {
+        None
+    }
+
+    /// Where a dead letter came from; `None` if it does not exist.
+    fn locate_letter(
+        &self,
+        _tenant: Tenant,
+        _letter: super::LetterRef,
+    ) -> impl Future<Output = Result<Option<super::LetterOrigin>, CallError>> + Send {
+        async { Err(super::retries::unsupported("grants")) }
+    }
+
     /// How much is stored beside messages, from memory only.
     fn stored(&self, tenant: Tenant) -> Stored;
 

@@ -1,6 +1,7 @@
 //! The calls that change something.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use queen_model::{OptionsPatch, RetryPatch, RetryPolicy};
@@ -10,7 +11,7 @@ use crate::{
     AckAnswer, AckItem, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
     Compared, Configured, CycleAnswer, DeadLetterQuery, Extended, GroupDeleted, Health, KvOp,
     KvOutcome, LetterRef, LetterSelect, Members, MembersChange, MembersError, MemoryPressure,
-    Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle, QuietClaim, QuietClaimed,
+    PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle, QuietClaim, QuietClaimed,
     Reads, Registered, Registration, Replay, ReplayTo, RequestId, Seek, StuckPartitions, Switches,
     TimerOp, TimerResult, Trace, Transaction, TransactionAnswer, ephemeral, retries,
 };
@@ -55,6 +56,26 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     /// Takes messages.
     fn pop(&self, request: PopRequest)
     -> impl Future<Output = Result<PopAnswer, CallError>> + Send;
+
+    /// Like [`Api::pop`], but a pop by labels skips the queues that `filter` does not allow as a whole.
+    fn pop_within(
+        &self,
+        _request: PopRequest,
+        _filter: Arc<dyn PartitionFilter>,
+    ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
+        async { Err(retries::unsupported("grants")) }
+    }
+
+    /// Like [`Api::extend`], but only on the partitions that `filter` allows.
+    fn extend_within(
+        &self,
+        _tenant: Tenant,
+        _lease_and_seconds: (String, i64),
+        _filter: Arc<dyn PartitionFilter>,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Extended, CallError>> + Send {
+        async { Err(retries::unsupported("grants")) }
+    }
 
     /// Settles messages; one answer per item in input order.
     fn ack(

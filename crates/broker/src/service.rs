@@ -10,13 +10,15 @@ mod retries;
 mod streams;
 mod traces;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use queen_api::panic::fatal_future;
 use queen_api::admission::{AdmissionSeries, Admissions};
 use queen_api::offload::offload;
-use queen_api::{
+use queen_api::{PartitionFilter, 
     AckAnswer, AckItem, Admission, Api, Backup, CallError, ClusterStats, Compared, Configured,
     CycleAnswer, Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome, LetterRef,
     LetterSelect, Members, MembersChange, MembersError, Place, PopAnswer, PopRequest, PushAnswer,
@@ -135,11 +137,11 @@ impl Broker {
         // A leader that was lost is taken for one until the others have elected.
         tokio::time::sleep(CATCH_UP_PAUSE).await;
         let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() || cluster::place_within(&self.shared, left).await == Place::Nowhere {
+        if left.is_zero() || fatal_future(pin!(cluster::place_within(&self.shared, left))).await == Place::Nowhere {
             return Err(CallError::NoLeader);
         }
         // Whoever leads says whether that was enough.
-        drop(cluster::ready_to_read(&self.shared, left).await);
+        drop(fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await);
         Ok(())
     }
 
@@ -206,17 +208,56 @@ impl Drop for PopGuard<'_> {
     }
 }
 
+impl Broker {
+    async fn pop_filtered(&self, request: PopRequest, filter: Option<Arc<dyn PartitionFilter>>) -> Result<PopAnswer, CallError> {
+        let token = self.tokens.fetch_add(1, Ordering::Relaxed);
+        let _poll = self.shared.views.poll(&request);
+        let (frames, waits) = (request.frames, request.wait);
+        let deadline = request.timeout + Duration::from_millis(500);
+        let until = Instant::now() + request.timeout;
+        let mut guard = PopGuard { shared: &self.shared, token, answered: false };
+        let granted = self
+            .shared
+            .call(deadline, |reply| {
+ let command = PopCommand { token, request, reply };
+ match filter { None => Input::Pop(command).into(), Some(filter) => Command::Pop(Box::new(command), filter) }
+})
+            .await;
+        guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
+        match granted {
+            Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),
+            Ok(granted) => {
+                offload(granted.stored_bytes(), || answer_of(&self.shared, granted)).inspect_err(
+                    |error| {
+                        // What cannot be shown was not delivered: its lease goes back.
+                        guard.answered = false;
+                        self.shared.damage.report(error.to_string());
+                    },
+                )
+            }
+            // A pop changes nothing that its caller knows of: no answer in time means nothing was there.
+            Err(CallError::Timeout(_)) => Ok(PopAnswer::default()),
+            Err(error) => {
+                if waits && matches!(error, CallError::Internal(_)) {
+                    tokio::time::sleep_until(until.min(Instant::now() + DAMAGE_PAUSE)).await;
+                }
+                Err(error)
+            }
+        }
+    }
+}
+
 impl Api for Broker {
     async fn place(&self, limit: Duration) -> Place {
-        cluster::place_within(&self.shared, limit).await
+        fatal_future(pin!(cluster::place_within(&self.shared, limit))).await
     }
 
     async fn admit(&self, bytes: usize) -> Result<Admission, CallError> {
-        self.admissions.take(bytes).await
+        fatal_future(pin!(self.admissions.take(bytes))).await
     }
 
     async fn backup(&self) -> Result<Backup, CallError> {
-        backup::take(&self.shared.backups).await
+        fatal_future(pin!(backup::take(&self.shared.backups))).await
     }
 
     async fn push(
@@ -233,7 +274,7 @@ impl Api for Broker {
             let left = until.saturating_duration_since(Instant::now());
             if let Some(ago) = request.asked_before {
                 // What the queues were told before the lead passed on may not be known here yet.
-                let is_here = cluster::ready_to_read(&self.shared, left).await.is_ok();
+                let is_here = fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await.is_ok();
                 if is_here && !self.is_known_again(tenant, batch, ago + came.elapsed()) {
                     return Err(CallError::Forgotten);
                 }
@@ -246,7 +287,7 @@ impl Api for Broker {
             let answers = if cluster::place(&self.shared) == Place::Here {
                 self.shared.call(left, |reply| Input::Push(PushCommand { parts, reply })).await?
             } else {
-                match relay::push(&self.shared, &parts, left).await {
+                match fatal_future(pin!(relay::push(&self.shared, &parts, left))).await {
                     Relayed::Planned(answers) => answers?,
                     Relayed::Unsealed if is_unsealed => {
                         let text = "nothing was stored: the queue is encrypted, but this node has no key: set the same \
@@ -323,38 +364,29 @@ impl Api for Broker {
         })
     }
 
-    async fn pop(&self, request: PopRequest) -> Result<PopAnswer, CallError> {
-        let token = self.tokens.fetch_add(1, Ordering::Relaxed);
-        let _poll = self.shared.views.poll(&request);
-        let (frames, waits) = (request.frames, request.wait);
-        let deadline = request.timeout + Duration::from_millis(500);
-        let until = Instant::now() + request.timeout;
-        let mut guard = PopGuard { shared: &self.shared, token, answered: false };
-        let granted = self
-            .shared
-            .call(deadline, |reply| Input::Pop(PopCommand { token, request, reply }))
-            .await;
-        guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
-        match granted {
-            Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),
-            Ok(granted) => {
-                offload(granted.stored_bytes(), || answer_of(&self.shared, granted)).inspect_err(
-                    |error| {
-                        // What cannot be shown was not delivered: its lease goes back.
-                        guard.answered = false;
-                        self.shared.damage.report(error.to_string());
-                    },
-                )
-            }
-            // A pop changes nothing that its caller knows of: no answer in time means nothing was there.
-            Err(CallError::Timeout(_)) => Ok(PopAnswer::default()),
-            Err(error) => {
-                if waits && matches!(error, CallError::Internal(_)) {
-                    tokio::time::sleep_until(until.min(Instant::now() + DAMAGE_PAUSE)).await;
-                }
-                Err(error)
-            }
-        }
+    fn pop(&self, request: PopRequest) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
+        self.pop_filtered(request, None)
+    }
+
+    fn pop_within(
+        &self,
+        request: PopRequest,
+        filter: Arc<dyn PartitionFilter>,
+    ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
+        self.pop_filtered(request, Some(filter))
+    }
+
+    async fn extend_within(
+        &self,
+        tenant: Tenant,
+        (lease, seconds): (String, i64),
+        filter: Arc<dyn PartitionFilter>,
+        deadline: Duration,
+    ) -> Result<Extended, CallError> {
+        let lease = Uuid::parse(&lease);
+        let command =
+            |reply| Command::Extend(ExtendCommand { tenant, lease, seconds, reply }, filter);
+        self.shared.call(deadline, command).await
     }
 
     async fn ack(
@@ -399,7 +431,7 @@ impl Api for Broker {
         }
         let mut request = self.shared_request(request);
         if !ops.iter().any(KvOp::is_write) {
-            cluster::ready_to_read(&self.shared, deadline).await?;
+            fatal_future(pin!(cluster::ready_to_read(&self.shared, deadline))).await?;
             request = None;
         }
         self.shared
@@ -609,6 +641,7 @@ impl Api for Broker {
     }
 
     fn health(&self) -> Health {
+let _fatal = queen_api::panic::fatal();
         let failed = self.shared.lifecycle.failed.lock().clone();
         let damage = self.shared.damage.met.shown(self.shared.reader.qlog());
         let unknown = damage.as_ref().filter(|damage| !damage.is_accepted);
@@ -635,23 +668,25 @@ impl Api for Broker {
     }
 
     fn members(&self) -> Option<Members> {
+let _fatal = queen_api::panic::fatal();
         cluster::members(&self.shared)
     }
 
     fn cluster_stats(&self) -> Option<ClusterStats> {
+let _fatal = queen_api::panic::fatal();
         cluster::stats(&self.shared)
     }
 
     async fn may_read(&self, limit: Duration) -> bool {
-        cluster::ready_to_read(&self.shared, limit).await.is_ok()
+        fatal_future(pin!(cluster::ready_to_read(&self.shared, limit))).await.is_ok()
     }
 
     async fn compare_members(&self, limit: Duration) -> Result<Compared, MembersError> {
-        cluster::compare_members(&self.shared, limit).await
+        fatal_future(pin!(cluster::compare_members(&self.shared, limit))).await
     }
 
     async fn transfer_leadership(&self, to: u64, limit: Duration) -> Result<(), MembersError> {
-        cluster::transfer_leadership(&self.shared, to, limit).await
+        fatal_future(pin!(cluster::transfer_leadership(&self.shared, to, limit))).await
     }
 
     async fn change_members(
@@ -659,6 +694,6 @@ impl Api for Broker {
         change: MembersChange,
         limit: Duration,
     ) -> Result<(), MembersError> {
-        cluster::change_members(&self.shared, change, limit).await
+        fatal_future(pin!(cluster::change_members(&self.shared, change, limit))).await
     }
 }

@@ -2,10 +2,12 @@
 //!
 //! [`Input`] and its commands are exhaustive public types, so they cannot grow. New commands are variants of [`Command`].
 
-use queen_api::{QuietClaim, QuietClaimed};
+use std::sync::Arc;
+
+use queen_api::{PartitionFilter, QuietClaim, QuietClaimed};
 use queen_model::RetryPatch;
 
-use super::{AckCommand, ConfigureCommand, Input, ReplayedLetter, Reply, TransactionCommand};
+use super::{AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, ReplayedLetter, Reply, TransactionCommand};
 
 /// A request or event for the cycle.
 #[derive(Debug)]
@@ -21,6 +23,10 @@ pub enum Command {
     Replay(Box<TransactionCommand>, Vec<ReplayedLetter>),
     /// Leases partitions that a stream query has read to the end.
     Claim(QuietClaim, Reply<Option<QuietClaimed>>),
+    /// A pop that, if it selects queues by label, takes only from those that the filter allows.
+    Pop(Box<PopCommand>, Arc<dyn PartitionFilter>),
+    /// Extends a lease on the partitions that the filter allows.
+    Extend(ExtendCommand, Arc<dyn PartitionFilter>),
     /// One of the basic inputs.
     Input(Input),
 }
@@ -37,6 +43,8 @@ impl Command {
         match self {
             Self::Configure(..) => "configure",
             Self::Ack(..) => "ack",
+            Self::Pop(..) => "pop",
+            Self::Extend(..) => "extend",
             Self::Claim(..) => "claim",
             Self::Transaction(..) | Self::Replay(..) => "transaction",
             Self::Input(input) => input.kind(),

@@ -352,6 +352,10 @@ impl Cycle {
                 self.transaction_with(state, draft, *command, &[], letters);
             }
             Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
+            Command::Pop(command, filter) => {
+                self.pop(state, reader, draft, *command, Some(&*filter));
+            }
+            Command::Extend(command, filter) => self.extend(state, draft, command, Some(&*filter)),
             Command::Input(input) => self.take(state, reader, draft, input),
         }
     }
@@ -359,7 +363,7 @@ impl Cycle {
     fn take(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>, input: Input) {
         match input {
             Input::Push(command) => self.push(state, draft, command),
-            Input::Pop(command) => self.pop(state, reader, draft, command),
+            Input::Pop(command) => self.pop(state, reader, draft, command, None),
             Input::Abandon(token) => self.abandon(state, token),
             Input::Ack(command) => self.ack(state, draft, command, &[]),
             Input::Transaction(command) => self.transaction(state, draft, *command),
@@ -368,7 +372,7 @@ impl Cycle {
             Input::Register(command) => self.register_query(state, draft, command),
             Input::Declare(command) => self.declare(state, draft, command),
             Input::Flags(command) => self.set_flags(draft, command),
-            Input::Extend(command) => self.extend(state, draft, command),
+            Input::Extend(command) => self.extend(state, draft, command, None),
             Input::Configure(command) => {
                 self.configure(state, draft, command, &RetryPatch::default());
             }

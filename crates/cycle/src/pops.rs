@@ -6,7 +6,7 @@ mod rotation;
 
 use std::sync::Arc;
 
-use queen_api::{CallError, Chosen, PopRequest, PopTarget, QUEUE_MODE, Subscribe};
+use queen_api::{PartitionFilter, CallError, Chosen, PopRequest, PopTarget, QUEUE_MODE, Subscribe};
 use queen_lookup::Reader;
 use queen_model::Refusal;
 use queen_planner::catalog::{Catalog, GroupTerms};
@@ -145,6 +145,7 @@ impl Cycle {
         reader: &Reader,
         draft: &mut Draft<'_>,
         command: PopCommand,
+        filter: Option<&dyn PartitionFilter>,
     ) {
         let PopCommand { token, request, reply } = command;
         if reply.is_closed() {
@@ -152,7 +153,7 @@ impl Cycle {
         }
         let before = draft.is_empty();
         let since = draft.now();
-        let groups = match self.enter(state, draft, &request) {
+        let groups = match self.enter(state, draft, &request, filter) {
             Ok(groups) => groups,
             Err(refusal) => {
                 return self.after_planned(draft, Ready::Done(refuse(reply, refusal.into())));
@@ -188,6 +189,7 @@ impl Cycle {
         state: &State,
         draft: &mut Draft<'_>,
         request: &PopRequest,
+        filter: Option<&dyn PartitionFilter>,
     ) -> Result<SmallVec<[EngineGroup; 1]>, Refusal> {
         let tenant = request.tenant;
         let queues: SmallVec<[String; 1]> = match &request.target {
@@ -197,7 +199,12 @@ impl Cycle {
                 [queue.clone()].into()
             }
             PopTarget::Labels { namespace, task } => {
-                self.labelled(state, tenant, (namespace.as_deref(), task.as_deref()))
+                let labels = (namespace.as_deref(), task.as_deref());
+                let mut queues = self.labelled(state, tenant, labels);
+                if let Some(filter) = filter {
+                    queues.retain(|queue| filter.may_consume(queue, None, &request.group));
+                }
+                queues
             }
         };
         // A pinned pop does not register a named group, unless the policy must be kept.

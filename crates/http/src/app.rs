@@ -13,9 +13,9 @@ use hyper::StatusCode;
 use hyper::body::Body;
 use hyper::http::request::Parts;
 use queen_api::{Admission, Api, CallError, Health, Place};
-use queen_record::ids::Tenant;
 
 use crate::attempt::{self, Attempt};
+use crate::authorize::{AccessOptions, Caller};
 use crate::body::{self, BodyBudget, BodyLimit};
 use crate::budget::{AnswerBudget, Taker};
 use crate::call::Call;
@@ -66,21 +66,15 @@ const HELD: Duration = Duration::from_millis(250);
 /// The routes over one broker.
 #[derive(Debug)]
 pub struct App<A> {
-    gate: Arc<Gate<A>>,
+    pub(crate) gate: Arc<Gate<A>>,
+    pub(crate) access: AccessOptions,
     pub(crate) options: AppOptions,
     bodies: BodyBudget,
     answers: AnswerBudget,
-    forwarder: Forwarder,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) tls: crate::HttpTls,
     pub(crate) warnings: warning::Publisher,
     pub(crate) guard: Guard,
-}
-
-/// Who sent a request.
-#[derive(Clone)]
-pub(crate) struct Caller {
-    pub(crate) tenant: Tenant,
-    /// The subject of its token.
-    pub(crate) sub: Option<String>,
 }
 
 /// A call whose body is there.
@@ -88,8 +82,7 @@ struct Carried<'a> {
     parts: &'a Parts,
     route: &'a Route,
     body: Bytes,
-    tenant: Tenant,
-    sub: Option<String>,
+    caller: &'a Caller,
     taker: &'a Arc<Taker>,
 }
 
@@ -109,10 +102,12 @@ impl<A: Api> App<A> {
         let (answers, forwarder) = (AnswerBudget::default(), Forwarder::default());
         Self {
             gate,
+            access: AccessOptions::default(),
             options,
             bodies,
             answers,
             forwarder,
+            tls: crate::HttpTls::default(),
             warnings: warning::Publisher::default(),
             guard: Guard::default(),
         }
@@ -138,7 +133,11 @@ impl<A: Api> App<A> {
     ) -> Result<Answer, ApiError> {
         let _parked = pop::is_about(route.spec.op).then(|| self.guard.park(parts));
         let taker = &link.activity.taker;
-        let mut answer = self.answer(parts, (route, caller), body, taker, link.stopping()).await?;
+        let answer = self.answer(parts, (route, &caller), body, taker, link.stopping()).await;
+        if let Some(audit) = &caller.audit {
+            audit.set_status(answer.as_ref().map_or_else(ApiError::status, |ok| ok.status().into()));
+        }
+        let mut answer = answer?;
         answer.body_mut().hold(&self.answers, taker);
         Ok(answer)
     }
@@ -146,7 +145,7 @@ impl<A: Api> App<A> {
     async fn answer<B>(
         &self,
         parts: &Parts,
-        (route, Caller { tenant, sub }): (Route, Caller),
+        (route, caller): (Route, &Caller),
         body: B,
         taker: &Arc<Taker>,
         stopping: impl Future<Output = ()> + Send,
@@ -161,7 +160,7 @@ impl<A: Api> App<A> {
         if route.is_change() && !origin::is_own(&parts.headers, &parts.uri) {
             return Err(ApiError::cross_site());
         }
-        members::check_tenant(route.spec.op, tenant)?;
+        members::check_tenant(route.spec.op, caller.tenant)?;
         let pressure = self.gate.api().map(A::memory_pressure).unwrap_or_default();
         if let Err(refused) = guard::check_memory(route.spec, pressure) {
             let bytes = self.expected(&body)?;
@@ -199,7 +198,10 @@ impl<A: Api> App<A> {
         // Its room is held to the end.
         let received = self.receive(body, limit, &mut admission, stopping.as_mut());
         let body::Received { bytes: body, room: _room } = received.await?;
-        let carried = Carried { parts, route: &route, body, tenant, sub, taker };
+        if let Some(audit) = &caller.audit {
+            audit.set_body(&body);
+        }
+        let carried = Carried { parts, route: &route, body, caller, taker };
         let admitted = Admitted { is_write, has_room: is_admitted, room: admission };
         if !pop::is_about(route.spec.op) {
             return self.carry_out(carried, (leader, wait), admitted, stopping).await;
@@ -248,7 +250,7 @@ impl<A: Api> App<A> {
         admitted: Admitted,
         mut stopping: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<Answer, ApiError> {
-        let Carried { parts, route, body, tenant, sub, taker } = carried;
+        let Carried { parts, route, body, caller, taker } = carried;
         let Admitted { is_write, has_room: mut is_admitted, room: mut admission } = admitted;
         let mut attempt = Attempt::new(&parts.headers);
         loop {
@@ -281,8 +283,9 @@ impl<A: Api> App<A> {
                 gate: &self.gate,
                 options: &self.options,
                 query: Query::new(parts.uri.query()),
-                tenant,
-                sub: sub.as_deref(),
+                tenant: caller.tenant,
+                sub: caller.sub.as_deref(),
+                grants: caller.grants.as_ref(),
                 bodies: &self.bodies,
                 forwarder: &self.forwarder,
                 headers: &parts.headers,

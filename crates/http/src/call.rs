@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use hyper::HeaderMap;
+use queen_access::{Grants, Scoped};
 use queen_api::RequestId;
 use queen_record::ids::Tenant;
 use serde::Serialize;
@@ -45,12 +46,18 @@ pub(crate) struct Call<'a, A> {
     pub(crate) taker: &'a Arc<Taker>,
     /// The subject of the caller's token, stamped on what is pushed; never taken from a body.
     pub(crate) sub: Option<&'a str>,
+    pub(crate) grants: Option<&'a Arc<Grants>>,
 }
 
 impl<A> Call<'_, A> {
-    /// The broker, once it is open.
-    pub(crate) fn api(&self) -> Result<&A, ApiError> {
-        Ok(self.gate.api()?)
+    /// The broker, once it is open, limited to the caller's grants.
+    pub(crate) fn api(&self) -> Result<Scoped<'_, A>, ApiError> {
+        Ok(Scoped::new(self.gate.api()?, self.grants))
+    }
+
+    /// The broker, for an operation on the whole node. A caller with grants is refused.
+    pub(crate) fn node(&self) -> Result<&A, ApiError> {
+        Ok(self.api()?.unlimited()?)
     }
 
     /// Reads the groups of a binary body within the limits of this request.

@@ -1,5 +1,6 @@
 //! The one table of failures: status, code, headers and body shape.
 
+mod access;
 mod ephemeral;
 
 use bytes::Bytes;
@@ -7,8 +8,8 @@ use hyper::header::{
     ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use hyper::{Response, StatusCode};
+use queen_access::Error;
 use queen_api::CallError;
-use queen_auth::Denied;
 use queen_model::{Flag, Refusal};
 
 use crate::answer::AnswerBody;
@@ -298,17 +299,17 @@ impl ApiError {
     }
 
     /// A refusal for a parameter, in the shape that a pop has for it; anything else as it is.
-    pub(crate) fn of_pop(error: CallError) -> Self {
-        match error {
-            CallError::Refused(Refusal::BadRequest(text)) => Self::bad_pop(text),
+    pub(crate) fn of_pop(error: impl Into<Error>) -> Self {
+        match error.into() {
+            Error::Broker(CallError::Refused(Refusal::BadRequest(text))) => Self::bad_pop(text),
             error => Self::from(error),
         }
     }
 
     /// A failure of a transaction: a part of it that is switched off makes it forbidden.
-    pub(crate) fn of_transaction(error: CallError) -> Self {
-        match error {
-            CallError::Disabled(_) => {
+    pub(crate) fn of_transaction(error: impl Into<Error>) -> Self {
+        match error.into() {
+            error @ Error::Broker(CallError::Disabled(_)) => {
                 let (status, retry_after_s) = (StatusCode::FORBIDDEN, None);
                 Self { status, retry_after_s, ..Self::from(error) }
             }
@@ -471,12 +472,6 @@ impl From<serde_json::Error> for ApiError {
 impl From<BadQuery> for ApiError {
     fn from(error: BadQuery) -> Self {
         Self::bad_request(error.0)
-    }
-}
-
-impl From<Denied> for ApiError {
-    fn from(denied: Denied) -> Self {
-        Self::new(denied.status(), Shape::Bare, denied.text())
     }
 }
 

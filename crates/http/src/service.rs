@@ -12,8 +12,8 @@ use axum::{Extension, Router};
 use queen_api::Api;
 use tower::{ServiceBuilder, ServiceExt};
 
-use crate::app::{App, Caller};
-use crate::authorize::authorize;
+use crate::app::App;
+use crate::authorize::{Caller, authorize};
 use crate::link::Link;
 use crate::middleware::{refusal, report};
 use crate::router::{self, Routed};
@@ -41,7 +41,7 @@ impl<A: Api> Service<A> {
         let (app, spec) = (&*self.app, Some(route.spec));
         let response = pin!(async {
             let (mut parts, body) = request.into_parts();
-            let result = match authorize(&app.options, &parts, spec).await {
+            let result = match authorize(app, &parts, spec).await {
                 Ok(caller) => app.serve(&mut parts, body, (route, caller), link).await,
                 Err(error) => Err(error),
             };
@@ -68,7 +68,7 @@ async fn authorized<A: Api>(
     next: Next,
 ) -> Response {
     let ((mut parts, body), spec) = (request.into_parts(), routed.ok().map(|route| route.spec));
-    match authorize(&app.options, &parts, spec).await {
+    match authorize(&app, &parts, spec).await {
         Ok(caller) => {
             parts.extensions.insert(caller);
             next.run(Request::from_parts(parts, body)).await

@@ -403,13 +403,28 @@ impl Engine {
         state: &State,
         tenant: Tenant,
         lease: Uuid,
+        times: (Micros, i64),
+    ) -> (u32, Option<Micros>) {
+        self.extend_where(state, (tenant, lease), times, |_, _, _| true)
+    }
+
+    /// Like [`Self::extend`], for the parts whose queue, partition and group names `is_allowed` accepts.
+    pub fn extend_where(
+        &mut self,
+        state: &State,
+        (tenant, lease): (Tenant, Uuid),
         (now, seconds): (Micros, i64),
+        is_allowed: impl Fn(&str, &str, &str) -> bool,
     ) -> (u32, Option<Micros>) {
         let keys = self.leases.get(&lease).cloned().unwrap_or_default();
         let expires = now.plus_seconds(seconds.max(1));
         let mut renewed = 0;
         for key in keys {
-            if self.state_of(key.1).tenant != tenant || state.partition(key.0).is_none() {
+            let (group, Some(row)) = (self.state_of(key.1), state.partition(key.0)) else {
+                continue;
+            };
+            let partition = state.partition_name(row);
+            if group.tenant != tenant || !is_allowed(&group.queue, partition, &group.name) {
                 continue;
             }
             let Some(part) = self.parts.get_mut(&key) else { continue };

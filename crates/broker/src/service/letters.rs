@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use queen_api::{
-    AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterRef, LetterSelect,
+    AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterOrigin, LetterRef, LetterSelect,
     PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd, ReplayTo,
     Rollback, RollbackReason,
 };
@@ -192,6 +192,22 @@ impl Broker {
                 Some(ReplayEnd::Moved(push_answer(place, &minted, &parts)))
             }
         })
+    }
+
+    pub(super) async fn letter_origin(
+        &self,
+        tenant: Tenant,
+        of: LetterRef,
+    ) -> Result<Option<LetterOrigin>, CallError> {
+        let found = self.read(move |shared| {
+            views::load_letters(&shared.views, find_letter(shared, tenant, of).as_slice())
+        });
+        Ok(found.await?.pop().map(|LoadedLetter { letter, partition, .. }| LetterOrigin {
+            id: letter.id,
+            queue: letter.queue,
+            partition,
+            group: letter.group,
+        }))
     }
 
     pub(super) async fn remove_letters(

@@ -1,7 +1,9 @@
 //! Seeks: they look at the state first and then send one command or several.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use queen_api::panic::fatal_future;
 use queen_api::{CallError, Seek, SeekTo};
 use queen_cycle::{Input, SeekCommand};
 use queen_planner::consume::Place;
@@ -23,7 +25,7 @@ impl Broker {
     ) -> Result<Option<u64>, CallError> {
         let Seek { tenant, group, queue, partition, to } = seek;
         queen_planner::limits::check_names(&queue, &group)?;
-        crate::cluster::ready_to_read(&self.shared, deadline).await?;
+        fatal_future(pin!(crate::cluster::ready_to_read(&self.shared, deadline))).await?;
         let mut moved = 0;
         let mut from = Some(PartitionId(0));
         while let Some(first) = from {

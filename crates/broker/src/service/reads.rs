@@ -195,6 +195,23 @@ impl Reads for Broker {
         self.read(move |shared| views::query_state(&shared.views, &query)).await
     }
 
+    fn partition_names(&self, tenant: Tenant, id: PartitionId) -> Option<(String, String)> {
+        let found = views::traced(&self.shared.views, tenant, PartitionRef::Number(id));
+        found.map(|(_, queue, name)| (queue, name))
+    }
+
+    fn query_source(&self, tenant: Tenant, name: &str) -> Option<String> {
+        self.shared.state.read().query_named(tenant, name).map(|query| query.source.to_owned())
+    }
+
+    async fn locate_letter(
+        &self,
+        tenant: Tenant,
+        letter: queen_api::LetterRef,
+    ) -> Result<Option<queen_api::LetterOrigin>, CallError> {
+        self.letter_origin(tenant, letter).await
+    }
+
     async fn traced(
         &self,
         tenant: Tenant,

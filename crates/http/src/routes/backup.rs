@@ -20,7 +20,7 @@ use crate::routes::schemas::ErrorResponse;
     ),
 )]
 pub(crate) async fn take<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
-    let Backup { index, bytes, pieces } = call.api()?.backup().await?;
+    let Backup { index, bytes, pieces } = call.node()?.backup().await?;
     let mut answer = error::streamed("application/x-tar", AnswerBody::pieces(bytes, pieces));
     let name = format!("attachment; filename=\"queen-{index}.tar\"");
     if let Ok(name) = HeaderValue::from_str(&name) {

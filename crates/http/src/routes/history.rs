@@ -316,7 +316,7 @@ async fn ask_others<A: Api, T: Send + 'static>(
     read: fn(&[u8]) -> Result<T, String>,
 ) -> Result<(Vec<T>, Gaps), ApiError> {
     let mut gaps = Gaps::default();
-    let Some(members) = call.api()?.members() else { return Ok((Vec::new(), gaps)) };
+    let Some(members) = call.node()?.members() else { return Ok((Vec::new(), gaps)) };
     let mut path = format!("{path}?from=").into_bytes();
     time::iso6(&mut path, range.from);
     path.extend_from_slice(b"&to=");

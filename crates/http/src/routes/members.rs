@@ -64,7 +64,7 @@ pub(crate) struct MembershipResponse<'a> {
 /// # Errors
 /// 501 on a node alone, 503 while the node loads.
 pub(super) fn known<A: Api>(call: &Call<'_, A>) -> Result<Members, ApiError> {
-    call.api()?.members().ok_or_else(|| {
+    call.node()?.members().ok_or_else(|| {
         let text = "this node is not part of a cluster: cluster mode requires QUEEN_RAFT_REPLICATOR=openraft";
         ApiError::not_ok(StatusCode::NOT_IMPLEMENTED, "unsupported", text)
     })
@@ -212,14 +212,14 @@ pub(super) async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Result<Answe
 )]
 pub(super) async fn transfer<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let to = read(body)?.id.ok_or_else(|| bad("\"id\" is required: the ID of the next leader"))?;
-    call.api()?.transfer_leadership(number(to)?, limit(&call.query)?).await.map_err(refused)?;
+    call.node()?.transfer_leadership(number(to)?, limit(&call.query)?).await.map_err(refused)?;
     let members = known(call)?;
     wire::ok(&MembershipChanged { ok: true, membership: membership(&members) })
 }
 
 async fn change<A: Api>(call: &Call<'_, A>, change: MembersChange) -> Result<Answer, ApiError> {
     let limit = limit(&call.query)?;
-    call.api()?.change_members(change, limit).await.map_err(refused)?;
+    call.node()?.change_members(change, limit).await.map_err(refused)?;
     let members = known(call)?;
     wire::ok(&MembershipChanged { ok: true, membership: membership(&members) })
 }
@@ -249,7 +249,7 @@ pub(crate) struct MembershipChanged<'a> {
 )]
 pub(super) async fn compare<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let limit = limit(&call.query)?;
-    let compared = call.api()?.compare_members(limit).await.map_err(refused)?;
+    let compared = call.node()?.compare_members(limit).await.map_err(refused)?;
     wire::ok(&DigestResponse {
         ok: compared.is_complete() && compared.agree(),
         index: compared.index.0,

@@ -114,7 +114,7 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
     let health = call.gate.health();
     cluster::add(&mut series, call, &health);
     // The leader speaks for all: else everything would be counted once for each node.
-    if let Ok(api) = call.api()
+    if let Ok(api) = call.node()
         && health.role == "leader"
     {
         stuck::add(&mut series, api);

@@ -104,7 +104,7 @@ pub(crate) enum RetrySource {
     responses((status = 200, body = StuckResponse<'static>, description = "Up to 1,000 partitions. Every affected queue and group gets one row before any gets a second")),
 )]
 pub(super) fn stuck<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
-    let stuck = call.api()?.stuck_partitions(Some(call.tenant), STUCK_MAX);
+    let stuck = call.api()?.stuck_partitions(call.tenant, STUCK_MAX);
     wire::ok(&StuckResponse {
         partitions: stuck
             .rows

@@ -56,7 +56,7 @@ pub(super) async fn set_kv_timers<A: Api>(
         let text = "specify at least one switch: \"kv\", \"timersSchedule\" or \"timersFire\"";
         return Err(ApiError::bad_request(text));
     }
-    shown(call.api()?.set_flags(set, call.deadline()).await?)
+    shown(call.node()?.set_flags(set, call.deadline()).await?)
 }
 
 /// Get the ephemeral queue switch.
@@ -96,7 +96,7 @@ pub(super) async fn set_ephemeral<A: Api>(
     let Some(is_on) = read::body::<Object<SwitchesRequest>>(body)?.0.enabled else {
         return Err(ApiError::bad_request("\"enabled\" is required: set it to true or false"));
     };
-    let flags = call.api()?.set_flags(vec![(Flag::Ephemeral, is_on)], call.deadline()).await?;
+    let flags = call.node()?.set_flags(vec![(Flag::Ephemeral, is_on)], call.deadline()).await?;
     wire::ok(&EphemeralSwitch { ephemeral_enabled: flags.is_on(Flag::Ephemeral), mirrored: true })
 }
 

@@ -258,8 +258,9 @@ pub(crate) static TABLE: &[RouteSpec] = &[
     row("GET", "/", Op::Page, Reads, Public),
     row("GET", "/assets/{*file}", Op::PageFile, Reads, Public),
     row("GET", "/health", Op::Health, Reads, Public),
-    row("GET", "/metrics", Op::Metrics, Reads, Public),
-    row("GET", "/metrics/prometheus", Op::Prometheus, Reads, Public),
+    // The default JWT_SKIP_PATHS makes these two public.
+    row("GET", "/metrics", Op::Metrics, Reads, ReadOnly),
+    row("GET", "/metrics/prometheus", Op::Prometheus, Reads, ReadOnly),
     row("GET", "/status", Op::Status, Reads, ReadOnly),
 ];
 

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use queen_access::Error;
 use queen_api::{Api, CallError, TimerAction, TimerOp, TimerQuery, TimerResult, TimerRow};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -83,9 +84,11 @@ pub(crate) struct TimersResponse<'a> {
 }
 
 /// Cancels share the fate of what is set beside them: whoever is refused for that is told where they do not.
-fn refused(error: CallError, cancels: bool) -> ApiError {
-    let is_for_sets =
-        matches!(error, CallError::Disabled(_) | CallError::StorageFull | CallError::Refused(_));
+fn refused(error: Error, cancels: bool) -> ApiError {
+    let is_for_sets = matches!(
+        error,
+        Error::Broker(CallError::Disabled(_) | CallError::StorageFull | CallError::Refused(_))
+    );
     let error = ApiError::from(error);
     if cancels && is_for_sets { error.hinting_at_cancels() } else { error }
 }

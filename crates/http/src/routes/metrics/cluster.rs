@@ -27,7 +27,7 @@ pub(super) fn add<A: Api>(series: &mut Series, call: &Call<'_, A>, health: &Heal
     if health.is_clustered {
         quorum(series, health, call.options.stats.uptime());
     }
-    if let Ok(api) = call.api()
+    if let Ok(api) = call.node()
         && let (Some(stats), Some(members)) = (api.cluster_stats(), api.members())
     {
         replication(series, &stats);
