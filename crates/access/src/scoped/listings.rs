@@ -1,0 +1,119 @@
+//! Listings, filtered to the rows that the caller may read.
+
+use queen_api::{
+    Api, ConsumerActivity, GroupOnQueue, GroupSummary, LaggingCursor, Limited, Position,
+    QueueLiveness, QueueSummary, Stored, StuckPartitions,
+};
+use queen_record::ids::Tenant;
+
+use super::Scoped;
+use crate::Action::{Consume, Read};
+use crate::Error;
+use crate::grants::Resource;
+
+/// Rows that are examined for a listing with a limit, because other callers' rows may come first.
+const EXAMINED_MAX: usize = 10_000;
+
+impl<A: Api> Scoped<'_, A> {
+    /// The queues that the caller may read as a whole.
+    pub async fn queues(self, tenant: Tenant, counts: bool) -> Result<Vec<QueueSummary>, Error> {
+        let mut rows = self.api.queues(tenant, counts).await?;
+        rows.retain(|row| self.allows(Read, Resource::queue(&row.name)));
+        Ok(rows)
+    }
+
+    /// The queues that the caller may read as a whole.
+    pub async fn liveness(self, tenant: Tenant) -> Result<Vec<QueueLiveness>, Error> {
+        let mut rows = self.api.liveness(tenant).await?;
+        rows.retain(|row| self.allows(Read, Resource::queue(&row.queue)));
+        Ok(rows)
+    }
+
+    /// Zero for a caller with grants, because the totals cover the whole tenant.
+    pub fn stored(self, tenant: Tenant) -> Stored {
+        if self.grants.is_some() { Stored::default() } else { self.api.stored(tenant) }
+    }
+
+    /// The groups that the caller may read on a whole queue.
+    pub async fn groups(self, tenant: Tenant) -> Result<Vec<GroupSummary>, Error> {
+        let mut rows = self.api.groups(tenant).await?;
+        rows.retain(|row| self.allows(Read, Resource::queue(&row.queue).group(&row.group)));
+        Ok(rows)
+    }
+
+    /// The groups that the caller may read on a whole queue.
+    pub async fn consumer_activity(self, tenant: Tenant) -> Result<ConsumerActivity, Error> {
+        let mut activity = self.api.consumer_activity(tenant).await?;
+        let rows = &mut activity.groups;
+        rows.retain(|row| self.allows(Read, Resource::queue(&row.queue).group(&row.group)));
+        Ok(activity)
+    }
+
+    /// The cursors that the caller may read.
+    pub async fn group_limited(
+        self,
+        tenant: Tenant,
+        group: String,
+        cursors_max: usize,
+    ) -> Result<Vec<Limited<GroupOnQueue>>, Error> {
+        let mut queues = self.api.group_limited(tenant, group.clone(), cursors_max).await?;
+        queues.retain_mut(|Limited { value: GroupOnQueue { queue, partitions, .. }, .. }| {
+            let allows = |name: Option<&str>| {
+                self.allows(Read, Resource::filtered(Some(queue), name).group(&group))
+            };
+            partitions.retain(|row| allows(Some(&row.partition)));
+            allows(None) || !partitions.is_empty()
+        });
+        Ok(queues)
+    }
+
+    /// The cursors that the caller may read.
+    pub async fn lagging_limited(
+        self,
+        tenant: Tenant,
+        seconds_min: i64,
+        limit: usize,
+    ) -> Result<Limited<Vec<LaggingCursor>>, Error> {
+        let mut found = self.api.lagging_limited(tenant, seconds_min, self.examined(limit)).await?;
+        found.value.retain(|row| {
+            self.allows(Read, Resource::partition(&row.queue, &row.partition).group(&row.group))
+        });
+        found.truncated |= found.value.len() > limit;
+        found.value.truncate(limit);
+        Ok(found)
+    }
+
+    /// The cursors that the caller may read.
+    pub fn stuck_partitions(self, tenant: Tenant, limit: usize) -> StuckPartitions {
+        let mut stuck = self.api.stuck_partitions(Some(tenant), self.examined(limit));
+        if self.grants.is_some() {
+            stuck.rows.retain(|row| {
+                self.allows(Read, Resource::partition(&row.queue, &row.partition).group(&row.group))
+            });
+            stuck.total = stuck.rows.len();
+            stuck.rows.truncate(limit);
+        }
+        stuck
+    }
+
+    fn examined(self, limit: usize) -> usize {
+        if self.grants.is_some() { limit.max(EXAMINED_MAX) } else { limit }
+    }
+
+    /// Needs `read` or `consume` for the group on each named partition. Without names, the result is filtered.
+    pub async fn positions(
+        self,
+        tenant: Tenant,
+        group: String,
+        partitions: Option<Vec<(String, String)>>,
+    ) -> Result<Vec<Position>, Error> {
+        let check = |queue: &str, name: &str| {
+            let resource = Resource::partition(queue, name).group(&group);
+            if self.allows(Consume, resource) { Ok(()) } else { self.require(Read, resource) }
+        };
+        partitions.iter().flatten().try_for_each(|(queue, name)| check(queue, name))?;
+        let mut rows = self.api.positions(tenant, group.clone(), partitions).await?;
+        rows.retain(|row| check(&row.queue, &row.partition).is_ok());
+        Ok(rows)
+    }
+}

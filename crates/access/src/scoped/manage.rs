@@ -1,0 +1,162 @@
+//! Configuring and deleting queues and groups, and changing dead letters.
+
+use std::time::Duration;
+
+use queen_api::{
+    Api, BulkReplay, BulkReplayed, Configured, DeadLetterQuery, GroupDeleted, LetterRef,
+    LetterSelect, Replay, ReplayTo,
+};
+use queen_model::{OptionsPatch, RetryPatch, RetryPolicy};
+use queen_record::ids::Tenant;
+
+use super::Scoped;
+use crate::Action::{Manage, Produce, Read};
+use crate::grants::{Names, Resource};
+use crate::{Error, Forbidden};
+
+/// What a dead letter filter selects.
+pub(super) fn letters_of(filter: &DeadLetterQuery) -> Resource<'_> {
+    Resource::filtered(filter.queue.as_deref(), filter.partition.as_deref())
+        .groups(filter.group.as_deref())
+}
+
+impl<A: Api> Scoped<'_, A> {
+    /// Needs `manage` on the whole queue.
+    pub async fn configure_with_retry(
+        self,
+        tenant: Tenant,
+        queue: String,
+        patches: (OptionsPatch, RetryPatch),
+        replace: bool,
+        deadline: Duration,
+    ) -> Result<Configured, Error> {
+        self.require(Manage, Resource::queue(&queue).groups(None))?;
+        Ok(self.api.configure_with_retry(tenant, queue, patches, replace, deadline).await?)
+    }
+
+    /// `None` without `read` or `manage` on the queue.
+    pub fn retry_policy(self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
+        let resource = Resource { partition: Names::Irrelevant, ..Resource::queue(queue) };
+        let is_visible = self.allows(Read, resource) || self.allows(Manage, resource);
+        self.api.retry_policy(tenant, queue).filter(|_| is_visible)
+    }
+
+    /// Needs `manage` on the whole queue.
+    pub async fn delete_queue(
+        self,
+        tenant: Tenant,
+        queue: String,
+        deadline: Duration,
+    ) -> Result<bool, Error> {
+        self.require(Manage, Resource::queue(&queue).groups(None))?;
+        Ok(self.api.delete_queue(tenant, queue, deadline).await?)
+    }
+
+    /// Needs `manage` for the group on the queue, or on all queues.
+    pub async fn delete_group(
+        self,
+        tenant: Tenant,
+        group: String,
+        queue: Option<String>,
+        metadata: bool,
+        deadline: Duration,
+    ) -> Result<GroupDeleted, Error> {
+        self.require(Manage, Resource::filtered(queue.as_deref(), None).group(&group))?;
+        Ok(self.api.delete_group(tenant, group, queue, metadata, deadline).await?)
+    }
+
+    /// Needs `manage` for all groups on the dead letter's partition, and `produce` on any other destination.
+    pub async fn replay(
+        self,
+        tenant: Tenant,
+        letter: LetterRef,
+        to: ReplayTo,
+        deadline: Duration,
+    ) -> Result<Option<Replay>, Error> {
+        let Some(letter) = self.check_replay(tenant, letter, &to, false).await? else {
+            return Ok(None);
+        };
+        Ok(self.api.replay(tenant, letter, to, deadline).await?)
+    }
+
+    /// Needs `manage` on the dead letter's partition and group.
+    pub async fn replay_to_group(
+        self,
+        tenant: Tenant,
+        letter: LetterRef,
+        to: ReplayTo,
+        deadline: Duration,
+    ) -> Result<Option<Replay>, Error> {
+        let Some(letter) = self.check_replay(tenant, letter, &to, true).await? else {
+            return Ok(None);
+        };
+        Ok(self.api.replay_to_group(tenant, letter, to, deadline).await?)
+    }
+
+    /// Returns the ID of the dead letter that was checked: a reference to a message could select another one later.
+    async fn check_replay(
+        self,
+        tenant: Tenant,
+        letter: LetterRef,
+        to: &ReplayTo,
+        is_group_only: bool,
+    ) -> Result<Option<LetterRef>, Error> {
+        let Some(grants) = self.grants else { return Ok(Some(letter)) };
+        let Some(found) = self.api.locate_letter(tenant, letter).await? else { return Ok(None) };
+        let source = Resource::partition(&found.queue, &found.partition);
+        if !grants.allows(Manage, source.groups(is_group_only.then_some(&*found.group))) {
+            let text = "the token has no manage grant for this dead letter";
+            return Err(Forbidden(text.to_owned()).into());
+        }
+        let queue = to.queue.as_ref().unwrap_or(&found.queue);
+        let partition = to.partition.as_ref().unwrap_or(&found.partition);
+        if (queue, partition) != (&found.queue, &found.partition) {
+            grants.require(Produce, Resource::partition(queue, partition))?;
+        }
+        Ok(Some(LetterRef::Id(found.id)))
+    }
+
+    /// Needs `manage` on what the filter selects, and for all groups if all of them receive the copies.
+    pub async fn replay_matching(
+        self,
+        request: BulkReplay,
+        deadline: Duration,
+    ) -> Result<BulkReplayed, Error> {
+        let selected = letters_of(&request.filter);
+        self.require(Manage, if request.is_group_only { selected } else { selected.groups(None) })?;
+        Ok(self.api.replay_matching(request, deadline).await?)
+    }
+
+    /// Needs `manage` on what the filter selects.
+    pub async fn delete_listed_letters(
+        self,
+        filter: DeadLetterQuery,
+        deadline: Duration,
+    ) -> Result<u64, Error> {
+        self.require(Manage, letters_of(&filter))?;
+        Ok(self.api.delete_listed_letters(filter, deadline).await?)
+    }
+
+    /// Needs `manage` on what is selected.
+    pub async fn delete_letters(
+        self,
+        tenant: Tenant,
+        select: LetterSelect,
+        deadline: Duration,
+    ) -> Result<u64, Error> {
+        match &select {
+            LetterSelect::Queue { queue, group } => {
+                self.require(Manage, Resource::queue(queue).groups(group.as_deref()))?;
+            }
+            LetterSelect::Message { partition, .. } => {
+                let check = self.require_by_id((tenant, *partition), Manage, |queue, name| {
+                    Resource::partition(queue, name).groups(None)
+                });
+                if !check.await? {
+                    return Ok(0);
+                }
+            }
+        }
+        Ok(self.api.delete_letters(tenant, select, deadline).await?)
+    }
+}

@@ -1,0 +1,146 @@
+//! Producing and consuming.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use queen_api::{
+    AckAnswer, AckItem, Api, Extended, PopAnswer, PopRequest, PopTarget, PushAnswer, PushBatch,
+    RequestId, Seek, Transaction, TransactionAnswer,
+};
+use queen_record::ids::{Micros, Tenant};
+
+use super::Scoped;
+use crate::Action::{Consume, Produce};
+use crate::grants::{Names, Quoted, Resource};
+use crate::{Error, Forbidden};
+
+impl<A: Api> Scoped<'_, A> {
+    /// Needs `produce` on each partition.
+    pub async fn push(
+        self,
+        tenant: Tenant,
+        batch: PushBatch<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Vec<PushAnswer>, Error> {
+        self.check_pushes(batch)?;
+        Ok(self.api.push(tenant, batch, request, deadline).await?)
+    }
+
+    pub(super) fn check_pushes(self, batch: PushBatch<'_>) -> Result<(), Forbidden> {
+        let Some(grants) = self.grants else { return Ok(()) };
+        let check = |queue, name| grants.require(Produce, Resource::partition(queue, name));
+        match batch {
+            PushBatch::Items(items) => {
+                items.iter().try_for_each(|item| check(item.queue, item.partition))
+            }
+            PushBatch::Framed(groups, _) => {
+                groups.iter().try_for_each(|group| check(&group.queue, &group.partition))
+            }
+        }
+    }
+
+    /// Needs `consume` for the group on the partition, or on the whole queue. A pop by namespace or task takes only from
+    /// queues that the caller may consume as a whole.
+    pub async fn pop(self, request: PopRequest) -> Result<PopAnswer, Error> {
+        let Some(grants) = self.grants else { return Ok(self.api.pop(request).await?) };
+        let resource = match &request.target {
+            PopTarget::Queue(queue) => Resource::queue(queue),
+            PopTarget::Partition { queue, partition } => Resource::partition(queue, partition),
+            PopTarget::Labels { .. } => {
+                Resource { queue: Names::Irrelevant, ..Resource::filtered(None, None) }
+            }
+        };
+        grants.require(Consume, resource.group(&request.group))?;
+        Ok(Box::pin(self.api.pop_within(request, grants.clone())).await?)
+    }
+
+    /// Needs `consume` for the group on the partition of each item.
+    pub async fn ack_with_delays(
+        self,
+        tenant: Tenant,
+        group: String,
+        (mut items, delays): (Vec<AckItem>, Vec<Option<u32>>),
+        deadline: Duration,
+    ) -> Result<Vec<AckAnswer>, Error> {
+        self.check_acks(tenant, items.iter_mut().map(|item| (&*group, item)))?;
+        Ok(self.api.ack_with_delays(tenant, group, (items, delays), deadline).await?)
+    }
+
+    /// Clears the ID of a partition that does not exist, so that the item fails even if the partition is created meanwhile.
+    fn check_acks<'i>(
+        self,
+        tenant: Tenant,
+        acks: impl Iterator<Item = (&'i str, &'i mut AckItem)>,
+    ) -> Result<(), Forbidden> {
+        let Some(grants) = self.grants else { return Ok(()) };
+        let mut known = BTreeMap::new();
+        for (group, item) in acks {
+            let Some(id) = item.partition_id else { continue };
+            match known.entry(id).or_insert_with(|| self.api.partition_names(tenant, id)) {
+                None => item.partition_id = None,
+                Some((queue, name))
+                    if grants.allows(Consume, Resource::partition(queue, name).group(group)) => {}
+                Some(_) => {
+                    let group = Quoted(group);
+                    let text = "the token has no consume grant for partition ID";
+                    return Err(Forbidden(format!("{text} {id}, group {group}")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Needs the grants of each of its operations.
+    pub async fn transaction_with_delays(
+        self,
+        mut transaction: Transaction<'_>,
+        delays: Vec<Option<u32>>,
+        deadline: Duration,
+    ) -> Result<TransactionAnswer, Error> {
+        // No `..`: a new part of a transaction must get a rule.
+        let Transaction { tenant, acks, pushes, positions, kv, timers, request: _ } =
+            &mut transaction;
+        self.check_acks(*tenant, acks.iter_mut().map(|ack| (&*ack.group, &mut ack.item)))?;
+        self.check_pushes(*pushes)?;
+        for set in &*positions {
+            self.require(Consume, Resource::partition(&set.queue, &set.partition).group(&set.group))?;
+        }
+        self.check_keys(kv)?;
+        self.check_timers(timers)?;
+        Ok(self.api.transaction_with_delays(transaction, delays, deadline).await?)
+    }
+
+    /// Extends the lease only on partitions that the caller may consume.
+    pub async fn extend(
+        self,
+        tenant: Tenant,
+        lease: String,
+        seconds: i64,
+        deadline: Duration,
+    ) -> Result<Extended, Error> {
+        let Some(grants) = self.grants else {
+            return Ok(self.api.extend(tenant, lease, seconds, deadline).await?);
+        };
+        Ok(self.api.extend_within(tenant, (lease, seconds), grants.clone(), deadline).await?)
+    }
+
+    /// Needs `consume` for the group on the partition, or on the whole queue.
+    pub async fn seek(self, seek: Seek, deadline: Duration) -> Result<Option<u64>, Error> {
+        let resource = Resource::filtered(Some(&seek.queue), seek.partition.as_deref());
+        self.require(Consume, resource.group(&seek.group))?;
+        Ok(self.api.seek(seek, deadline).await?)
+    }
+
+    /// Needs `consume` for the group on all queues.
+    pub async fn resubscribe(
+        self,
+        tenant: Tenant,
+        group: String,
+        time: Micros,
+        deadline: Duration,
+    ) -> Result<u64, Error> {
+        self.require(Consume, Resource::filtered(None, None).group(&group))?;
+        Ok(self.api.resubscribe(tenant, group, time, deadline).await?)
+    }
+}

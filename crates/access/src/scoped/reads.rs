@@ -1,0 +1,159 @@
+//! Reads of what the request names. A missing queue, partition or group filter stands for all of them.
+
+use queen_api::{
+    Api, BusyPartitions, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery, FetchRequest,
+    Fetched, Label, LabelSummary, Limited, MessageDetail, MessagePage, MessageQuery, OffsetFound,
+    OffsetQuery, Overview, PartitionLag, PartitionLagQuery, PartitionRef, QueueDepth, QueueDetail,
+    QueueTotals, SearchPage, SearchQuery,
+};
+use queen_record::ids::Tenant;
+
+use super::Scoped;
+use super::manage::letters_of;
+use crate::Action::Read;
+use crate::Error;
+use crate::grants::Resource;
+
+impl<A: Api> Scoped<'_, A> {
+    /// Needs `read` on the whole queue.
+    pub async fn queue(
+        self,
+        tenant: Tenant,
+        queue: String,
+        partitions_max: usize,
+    ) -> Result<Option<QueueDetail>, Error> {
+        self.require(Read, Resource::queue(&queue))?;
+        Ok(self.api.queue(tenant, queue, partitions_max).await?)
+    }
+
+    /// Needs `read` on the whole queue.
+    pub async fn queue_with_totals(
+        self,
+        tenant: Tenant,
+        queue: String,
+        partitions_max: usize,
+    ) -> Result<Option<(QueueDetail, QueueTotals)>, Error> {
+        self.require(Read, Resource::queue(&queue))?;
+        Ok(self.api.queue_with_totals(tenant, queue, partitions_max).await?)
+    }
+
+    /// Needs `read` on the whole queue, and for the group if there is one.
+    pub async fn depth(
+        self,
+        tenant: Tenant,
+        queue: String,
+        group: Option<String>,
+        partitions_max: usize,
+    ) -> Result<Option<QueueDepth>, Error> {
+        let whole = Resource::queue(&queue);
+        self.require(Read, group.as_deref().map_or(whole, |group| whole.group(group)))?;
+        Ok(self.api.depth(tenant, queue, group, partitions_max).await?)
+    }
+
+    /// Needs `read` on the whole queue.
+    pub async fn busy_partitions(
+        self,
+        tenant: Tenant,
+        queue: Option<String>,
+        limit: usize,
+    ) -> Result<BusyPartitions, Error> {
+        self.require(Read, Resource::filtered(queue.as_deref(), None))?;
+        Ok(self.api.busy_partitions(tenant, queue, limit).await?)
+    }
+
+    /// Needs `read` on what the query selects.
+    pub async fn partition_lag(
+        self,
+        query: PartitionLagQuery,
+    ) -> Result<Limited<Vec<PartitionLag>>, Error> {
+        let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
+        self.require(Read, selected.groups(query.group.as_deref()))?;
+        Ok(self.api.partition_lag(query).await?)
+    }
+
+    /// Needs `read` on what the query selects.
+    pub async fn dead_letters(self, query: DeadLetterQuery) -> Result<DeadLetterPage, Error> {
+        self.require(Read, letters_of(&query))?;
+        Ok(self.api.dead_letters(query).await?)
+    }
+
+    /// Needs `read` on what the query selects.
+    pub async fn messages_limited(
+        self,
+        query: MessageQuery,
+    ) -> Result<Limited<MessagePage>, Error> {
+        self.require(Read, Resource::filtered(query.queue.as_deref(), query.partition.as_deref()))?;
+        Ok(self.api.messages_limited(query).await?)
+    }
+
+    /// Needs `read` on what the query selects.
+    pub async fn search(self, query: SearchQuery) -> Result<Option<SearchPage>, Error> {
+        self.require(Read, Resource::filtered(query.queue.as_deref(), query.partition.as_deref()))?;
+        Ok(self.api.search(query).await?)
+    }
+
+    /// Needs `read` on the partition, and shows only the groups that the caller may read.
+    pub async fn message(
+        self,
+        tenant: Tenant,
+        partition: PartitionRef,
+        transaction_id: String,
+    ) -> Result<Option<MessageDetail>, Error> {
+        let check = self.require_by_id((tenant, partition), Read, |queue, name| {
+            Resource::partition(queue, name)
+        });
+        if !check.await? {
+            return Ok(None);
+        }
+        let mut found = self.api.message(tenant, partition, transaction_id).await?;
+        if let Some(MessageDetail { queue, partition, groups, .. }) = &mut found {
+            let resource = Resource::partition(queue, partition);
+            groups.retain(|group| self.allows(Read, resource.group(&group.name)));
+        }
+        Ok(found)
+    }
+
+    /// Needs `read` on each partition.
+    pub async fn fetch(self, request: FetchRequest) -> Result<Vec<Fetched>, Error> {
+        for entry in &request.entries {
+            self.require(Read, Resource::partition(&entry.queue, &entry.partition))?;
+        }
+        Ok(self.api.fetch(request).await?)
+    }
+
+    /// Needs `read` on each partition.
+    pub async fn offsets(
+        self,
+        tenant: Tenant,
+        queries: Vec<OffsetQuery>,
+    ) -> Result<Vec<OffsetFound>, Error> {
+        for query in &queries {
+            self.require(Read, Resource::partition(&query.queue, &query.partition))?;
+        }
+        Ok(self.api.offsets(tenant, queries).await?)
+    }
+
+    /// Needs `read` on each whole queue.
+    pub async fn changed(
+        self,
+        tenant: Tenant,
+        queries: Vec<ChangedQuery>,
+    ) -> Result<Changed, Error> {
+        for query in &queries {
+            self.require(Read, Resource::queue(&query.queue))?;
+        }
+        Ok(self.api.changed(tenant, queries).await?)
+    }
+
+    /// Needs `read` on all queues.
+    pub async fn labels(self, tenant: Tenant, label: Label) -> Result<Vec<LabelSummary>, Error> {
+        self.require(Read, Resource::filtered(None, None))?;
+        Ok(self.api.labels(tenant, label).await?)
+    }
+
+    /// Needs `read` on all queues.
+    pub async fn overview(self, tenant: Tenant) -> Result<Overview, Error> {
+        self.require(Read, Resource::filtered(None, None))?;
+        Ok(self.api.overview(tenant).await?)
+    }
+}
