@@ -7,6 +7,7 @@ mod cli;
 mod node;
 mod runtime;
 mod start;
+mod tls;
 mod warnings;
 
 use std::process::ExitCode;
@@ -20,6 +21,7 @@ use tracing::error;
 static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
+    queen_telemetry::panics::abort_after_message();
     let code = match cli::run() {
         Ok(code) => code,
         Err(reason) => {

@@ -1,5 +1,7 @@
 //! Opens the data directory and makes the node of it.
 
+mod tokens;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,7 +22,7 @@ use queen_config::{Replicator, Settings};
 use queen_http::Gate;
 use queen_io::{RealDisk, SystemClock};
 use queen_planner::limits::Limits;
-use queen_raft::{ClusterOptions, Member};
+use queen_raft::{ClusterOptions, Member, SecurityOptions};
 use queen_record::layout::Shards;
 use queen_store::{LmdbOptions, LmdbStore};
 
@@ -34,6 +36,7 @@ pub(crate) struct OpenNode {
     /// Held until the process ends, so that no second one uses the directory.
     _lock: File,
     _memory_guard: Option<std::sync::mpsc::Sender<()>>,
+    _token_reload: std::sync::mpsc::Sender<()>,
 }
 
 /// Opens the node of the settings' data directory; blocks until it has loaded.
@@ -57,8 +60,13 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
         ids: None,
     };
     let recorder: &dyn Recorder = if settings.metrics { &*boot.recorder } else { &NoopRecorder };
-    let node =
-        Node::open_with(&options(settings, dir.clone())?, &storage(settings), parts, recorder);
+    let (tokens, token_reload) = tokens::start(settings)?;
+    let mut security = SecurityOptions::default();
+    security.tokens = Some(tokens);
+    security.tls.clone_from(&boot.peer_tls);
+    security.is_listen_default = settings.raft_listen.is_empty();
+    let options = options(settings, dir.clone())?;
+    let node = Node::open_secured(&options, &storage(settings), &security, parts, recorder);
     let node = node.inspect_err(|error| {
         if matches!(error, StartError::Store(_) | StartError::Logs(_) | StartError::Replay(_)) {
             advise(&dir);
@@ -71,7 +79,7 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     let guard =
         queen_host::memory::start_guard(settings, &*boot.recorder, node.memory_pressure_hook())
             .context("cannot start the memory guard")?;
-    Ok(OpenNode { node, _lock: lock, _memory_guard: guard })
+    Ok(OpenNode { node, _lock: lock, _memory_guard: guard, _token_reload: token_reload })
 }
 
 /// Starts the node without its edges and stops it: everything in its logs is in the checkpoint then.
@@ -85,6 +93,7 @@ pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Resul
         settings: &settings,
         recorder: Arc::new(PrometheusBuilder::new().build_recorder()),
         hooks: Hooks::default(),
+        peer_tls: None,
         address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
     };
     open(&boot)?.stop()

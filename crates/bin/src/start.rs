@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use metrics_exporter_prometheus::PrometheusRecorder;
+use metrics::Recorder;
 use queen_broker::{Broker as RealBroker, End};
 use queen_config::{Environment, Replicator, Settings, show};
 use queen_front::serve;
@@ -32,6 +32,7 @@ use queen_http::{
 use queen_telemetry::metrics::NodeMetrics;
 use queen_telemetry::sampler::Sampler;
 use queen_telemetry::sampler::queues::QueueSampler;
+use queen_tls::PeerTls;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -75,9 +76,11 @@ pub(crate) trait Broker {
 pub(crate) struct Boot<'a> {
     pub(crate) settings: &'a Settings,
     /// Where the node registers its series.
-    pub(crate) recorder: Arc<PrometheusRecorder>,
+    pub(crate) recorder: Arc<dyn Recorder + Send + Sync>,
     /// To be set by a node that wants to know when no request is at hand.
     pub(crate) hooks: Hooks,
+    /// Mutual TLS with other nodes, unless it is off.
+    pub(crate) peer_tls: Option<Arc<PeerTls>>,
     /// Where this node listens.
     #[cfg_attr(not(test), expect(dead_code, reason = "the node of this build does not ask"))]
     pub(crate) address: SocketAddr,
@@ -135,17 +138,20 @@ impl Node<'_> {
         open: impl FnOnce(&Boot<'_>) -> anyhow::Result<B>,
         stopped: impl Future<Output = ()>,
     ) -> anyhow::Result<ExitCode> {
+        let stats = Arc::new(HttpStats::new());
+        let metrics = Arc::new(NodeMetrics::new(Arc::clone(&stats), &self.settings.server_id.0));
+        let tls = crate::tls::start(self.settings, &*metrics.recorder(), &self.runtime)?;
+        let peer_tls = tls.peers.clone();
         let listener = self.runtime.block_on(bind(self.settings))?;
         let address = listener.local_addr().context("cannot get the listen address")?;
         info!(%address, "listening");
 
-        let stats = Arc::new(HttpStats::new());
-        let metrics = Arc::new(NodeMetrics::new(Arc::clone(&stats), &self.settings.server_id.0));
         let gate = Arc::new(Gate::new());
         let auth = self.auth.start(&self.runtime);
         let app = AppOptions { auth, ..app_options(self.settings, Arc::clone(&stats), &metrics) };
         let history = Arc::clone(&app.history);
         let app = App::new(Arc::clone(&gate), app)
+            .with_tls(tls)
             .with_limits(load_limits(self.settings), &*metrics.recorder());
         let (stop, mut stopping) = watch::channel(false);
         let until = Box::pin(async move {
@@ -161,6 +167,7 @@ impl Node<'_> {
             settings: self.settings,
             recorder: metrics.recorder(),
             hooks: self.hooks.clone(),
+            peer_tls,
             address,
         };
         let broker = match open(&boot) {
@@ -289,6 +296,9 @@ fn serve_options(settings: &Settings) -> ServeOptions {
         options.head_timeout = Duration::from_millis(settings.header_timeout_ms);
         options.idle_timeout = options.head_timeout;
     }
+    if settings.idle_timeout_ms > 0 {
+        options.idle_timeout = Duration::from_millis(settings.idle_timeout_ms);
+    }
     options
 }
 
@@ -341,7 +351,8 @@ fn app_options(
             ops_max: usize::try_from(settings.kv_ops_max).unwrap_or(usize::MAX),
             keys_max: usize::try_from(settings.kv_keys_max).unwrap_or(usize::MAX),
         },
-        kv_rates: settings.tenancy_header.then(|| Arc::new(kv_rates(settings))),
+        kv_rates: (settings.tenancy_header || !settings.jwt_tenant_claim.is_empty())
+            .then(|| Arc::new(kv_rates(settings))),
         stats,
         prometheus: Arc::new(move || metrics.render()),
         resident_bytes: Arc::new(resident_bytes),

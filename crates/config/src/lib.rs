@@ -9,6 +9,7 @@ mod choices;
 mod file;
 mod names;
 mod normalize;
+mod secret_file;
 pub mod show;
 mod source;
 mod table;
@@ -23,10 +24,11 @@ pub use values::{
     Percent, Replicator, Secret, ServerId, Shards, SkipList, Threads, is_address,
 };
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, anyhow, bail};
 use queen_cipher::EncryptionKey;
+use queen_cluster_types::loopback_ip;
 
 pub use table::Settings;
 use table::{ANY, Setting, TABLE};
@@ -42,7 +44,9 @@ impl Settings {
     /// # Errors
     /// The first value that does not parse, by name; or a combination that must not run.
     pub fn read(environment: &Environment) -> anyhow::Result<Self> {
-        let settings = Self::parse(environment)?;
+        let mut settings = Self::parse(environment)?;
+        settings.raft_token.1 = environment.file_of("QUEEN_RAFT_TOKEN");
+        settings.raft_token_accept.1 = environment.file_of("QUEEN_RAFT_TOKEN_ACCEPT");
         settings.check(environment)?;
         Ok(settings)
     }
@@ -61,7 +65,7 @@ impl Settings {
     /// Refuses to run without a protection or a cluster that was asked for.
     fn check(&self, environment: &Environment) -> anyhow::Result<()> {
         if self.jwt_enabled {
-            auth::options(self).check().context("JWT_ENABLED is true")?;
+            auth::check(self).context("JWT_ENABLED is true")?;
         }
         if self.tenancy_header && !self.trusted_proxy {
             bail!(
@@ -74,6 +78,7 @@ impl Settings {
             bail!("QUEEN_TEST_FAULTS is set, but this build does not support fault injection");
         }
         self.check_cluster(environment)?;
+        tls::check(self)?;
         if self.dir.is_empty() {
             bail!("QUEEN_RAFT_DIR is empty: set it to the data directory");
         }
@@ -104,6 +109,13 @@ impl Settings {
                  cluster, set QUEEN_RAFT_JOIN=true"
             );
         }
+        let has_second =
+            self.raft_token_accept.text().is_some() || self.raft_token_accept.is_reloadable();
+        if has_second && self.raft_token.text().is_none() {
+            bail!(
+                "QUEEN_RAFT_TOKEN_ACCEPT is set without QUEEN_RAFT_TOKEN: the Raft port would stay open to anyone"
+            );
+        }
         self.raft_address()?;
         Ok(())
     }
@@ -118,7 +130,11 @@ impl Settings {
             ("", None) => return Ok(None),
             ("", Some(own)) => {
                 let port = own.raft.rsplit_once(':').map_or("0", |(_, port)| port);
-                format!("0.0.0.0:{port}")
+                match loopback_ip(&own.raft) {
+                    Some(IpAddr::V6(ip)) => format!("[{ip}]:{port}"),
+                    Some(IpAddr::V4(ip)) => format!("{ip}:{port}"),
+                    None => format!("0.0.0.0:{port}"),
+                }
             }
             (text, _) => text.to_owned(),
         };
@@ -235,6 +251,16 @@ mod tests {
         let settings = member("2", peers, "").unwrap();
         assert_eq!(settings.peers.to_string(), "1=a:7400/a:6632,2=b:7400/b:6632");
         assert_eq!(settings.raft_address().unwrap().unwrap().to_string(), "0.0.0.0:7400");
+        for (own, listen, expected) in [
+            ("127.0.0.2:7401", "", "127.0.0.2:7401"),
+            ("localhost:7401", "", "127.0.0.1:7401"),
+            ("[::1]:7401", "", "[::1]:7401"),
+            ("10.0.0.1:7401", "", "0.0.0.0:7401"),
+            ("127.0.0.1:7401", "0.0.0.0:7401", "0.0.0.0:7401"),
+        ] {
+            let settings = member("1", &format!("1={own}/a:6632"), listen).unwrap();
+            assert_eq!(settings.raft_address().unwrap().unwrap().to_string(), expected);
+        }
         assert!(member("1", "", "").unwrap().raft_address().unwrap().is_none());
         for (id, peers, listen, word) in [
             ("3", peers, "", "QUEEN_RAFT_PEERS does not include this node, 3"),
@@ -250,6 +276,28 @@ mod tests {
             let error = member(id, peers, listen).unwrap_err();
             assert!(error.contains(word), "{id} {peers} {listen}: {error}");
         }
+    }
+
+    #[test]
+    fn the_raft_token_files_can_be_read_again_and_only_the_second_may_be_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let (token, accept) = (dir.path().join("token"), dir.path().join("accept"));
+        std::fs::write(&token, "old\n").unwrap();
+        std::fs::write(&accept, "\n").unwrap();
+        let pairs = [
+            ("QUEEN_RAFT_REPLICATOR", "openraft"),
+            ("QUEEN_RAFT_TOKEN_ACCEPT_FILE", accept.to_str().unwrap()),
+            ("QUEEN_RAFT_TOKEN_FILE", token.to_str().unwrap()),
+        ];
+        let settings = read(&pairs).unwrap();
+        assert_eq!(settings.raft_token_accept.text(), None);
+        assert!(read(&pairs[..2]).unwrap_err().contains("without QUEEN_RAFT_TOKEN"));
+
+        std::fs::write(&token, "").unwrap();
+        std::fs::write(&accept, " new\n").unwrap();
+        assert_eq!(settings.raft_token_accept.reload().unwrap(), " new");
+        let error = format!("{:#}", settings.raft_token.reload().unwrap_err());
+        assert!(error.contains("QUEEN_RAFT_TOKEN_FILE") && error.contains("empty"), "{error}");
     }
 
     #[test]

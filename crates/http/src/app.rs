@@ -16,7 +16,7 @@ use queen_api::{Admission, Api, CallError, Health, Place};
 
 use crate::attempt::{self, Attempt};
 use crate::authorize::{AccessOptions, Caller};
-use crate::body::{self, BodyBudget, BodyLimit};
+use crate::body::{self, BodyBudget, BodyLimit, gzip};
 use crate::budget::{AnswerBudget, Taker};
 use crate::call::Call;
 use crate::error::{Answer, ApiError};
@@ -133,9 +133,11 @@ impl<A: Api> App<A> {
     ) -> Result<Answer, ApiError> {
         let _parked = pop::is_about(route.spec.op).then(|| self.guard.park(parts));
         let taker = &link.activity.taker;
+        let body = (body, gzip::take_header(&mut parts.headers));
         let answer = self.answer(parts, (route, &caller), body, taker, link.stopping()).await;
         if let Some(audit) = &caller.audit {
-            audit.set_status(answer.as_ref().map_or_else(ApiError::status, |ok| ok.status().into()));
+            audit
+                .set_status(answer.as_ref().map_or_else(ApiError::status, |ok| ok.status().into()));
         }
         let mut answer = answer?;
         answer.body_mut().hold(&self.answers, taker);
@@ -146,7 +148,7 @@ impl<A: Api> App<A> {
         &self,
         parts: &Parts,
         (route, caller): (Route, &Caller),
-        body: B,
+        (body, is_gzip): (B, bool),
         taker: &Arc<Taker>,
         stopping: impl Future<Output = ()> + Send,
     ) -> Result<Answer, ApiError>
@@ -157,7 +159,7 @@ impl<A: Api> App<A> {
         if attempt::is_forwarded(&parts.headers) {
             stats::add(&self.options.stats.taken_over, 1);
         }
-        if route.is_change() && !origin::is_own(&parts.headers, &parts.uri) {
+        if route.is_change() && !origin::may_change(parts) {
             return Err(ApiError::cross_site());
         }
         members::check_tenant(route.spec.op, caller.tenant)?;
@@ -197,7 +199,13 @@ impl<A: Api> App<A> {
         }
         // Its room is held to the end.
         let received = self.receive(body, limit, &mut admission, stopping.as_mut());
-        let body::Received { bytes: body, room: _room } = received.await?;
+        let mut received = received.await?;
+        if is_gzip && gzip::is_compressed(&received.bytes) {
+            // The write is admitted again, with its inflated size.
+            admission = None;
+            received = Box::pin(gzip::inflate(received, limit.bytes_max, &self.bodies)).await?;
+        }
+        let body::Received { bytes: body, room: _room } = received;
         if let Some(audit) = &caller.audit {
             audit.set_body(&body);
         }

@@ -36,6 +36,12 @@ pub(crate) fn mark(headers: &mut HeaderMap) {
     headers.insert(FORWARDED, HeaderValue::from_static("1"));
 }
 
+/// Removes the headers that only another node may send.
+pub(crate) fn unmark(headers: &mut HeaderMap) {
+    // The others count only together with this one.
+    headers.remove(FORWARDED);
+}
+
 /// A call and what has become of it so far.
 #[derive(Debug)]
 pub(crate) struct Attempt {

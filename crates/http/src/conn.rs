@@ -133,6 +133,12 @@ impl TimedStream {
         Self { stream, activity, deadlines, at, ended_seen: 0, timer, linger: None }
     }
 
+    /// Restarts the head deadline after a TLS handshake, whose bytes were not part of a request.
+    pub(crate) fn await_first_request(&mut self) {
+        self.activity.in_head.store(false, Ordering::Relaxed);
+        self.at = Instant::now() + self.deadlines.head;
+    }
+
     /// Takes note of ended handlers; whether there is no deadline now.
     fn look(&mut self) -> bool {
         let ended = self.activity.ended.load(Ordering::Relaxed);

@@ -7,8 +7,10 @@
 //! F3. A member that cannot serve what was handed to it says so in a header, having done nothing: that is handed on again.
 
 mod ask;
+mod connect;
 mod progress;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,19 +22,19 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use queen_tls::PeerTls;
 
 use crate::answer::AnswerBody;
 use crate::attempt::Attempt;
 use crate::error::{Answer, ApiError};
+use connect::{Connector, cause};
 use progress::{Progress, Upload};
 
 /// What marks the answer to such a call by a member that does not lead, or not yet.
 pub(crate) const UNPLACED: HeaderName = HeaderName::from_static("x-queen-unplaced");
 /// What marks the answer of a member that lost the lead meanwhile: the call may have been carried out.
 pub(crate) const UNKNOWN: HeaderName = HeaderName::from_static("x-queen-unknown");
-const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// A connection that was idle for longer is not used again: the other side may be closing it.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Bytes of an answer that is handed back at most; the largest that a node makes are well below.
@@ -40,19 +42,21 @@ const ANSWER_BYTES_MAX: usize = 512 << 20;
 
 /// Hands calls on to other members.
 #[derive(Clone, Debug)]
-pub(crate) struct Forwarder(Client<HttpConnector, Upload>);
+pub(crate) struct Forwarder(Client<Connector, Upload>);
 
 impl Default for Forwarder {
     fn default() -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(CONNECT_MAX));
-        connector.set_nodelay(true);
-        let mut client = Client::builder(TokioExecutor::new());
-        Self(client.pool_idle_timeout(IDLE_MAX).build(connector))
+        Self::new(None)
     }
 }
 
 impl Forwarder {
+    /// The connector decides on TLS, so request URIs have the scheme `http` in every mode.
+    pub(crate) fn new(tls: Option<Arc<PeerTls>>) -> Self {
+        let mut client = Client::builder(TokioExecutor::new());
+        Self(client.pool_idle_timeout(IDLE_MAX).build(Connector::new(tls)))
+    }
+
     /// Asks the member at `host:port` the same, and gives up after `answer_max` without a byte sent or received.
     pub(crate) async fn forward(
         &self,
@@ -85,7 +89,7 @@ impl Forwarder {
         let asked = async {
             let answer = self.0.request(request).await.map_err(|error| {
                 if error.is_connect() {
-                    return unsent(error.to_string());
+                    return unsent(cause(&error));
                 }
                 unknown(format!("the leader at {address} did not respond: {error}"))
             })?;

@@ -1,7 +1,7 @@
 //! The JSON API: routes, parsing, rendering, and the mapping of refusals to status codes.
 //!
 //! ```text
-//!   server (accept, limits, stop) -> conn (head and idle deadlines) -> hyper
+//!   server (accept, limits, stop) -> conn (head and idle deadlines) -> TLS, if any -> hyper
 //!        -> service -> router (axum) -> middleware (report, authorize) -> app -> routes/* -> Api
 //! ```
 //!
@@ -17,6 +17,7 @@
 
 #![forbid(unsafe_code)]
 
+mod audit;
 mod authorize;
 mod call;
 pub mod fuzzing;
@@ -58,6 +59,7 @@ mod warning;
 
 pub use activity::{Activity, Served};
 pub use app::App;
+pub use authorize::AccessOptions;
 pub use backlog_history::BacklogHistory;
 pub use gate::Gate;
 pub use guard::LoadLimits;
@@ -75,4 +77,5 @@ pub use rates::{KvRates, Rate};
 pub use routes::history::NodeHistory;
 pub use server::overflow::OVERFLOW_CONNECTIONS_MAX;
 pub use server::serve;
+pub use server::tls::HttpTls;
 pub use stats::HttpStats;

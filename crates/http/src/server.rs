@@ -6,6 +6,7 @@
 
 pub(crate) mod overflow;
 mod signal;
+pub(crate) mod tls;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -26,10 +27,13 @@ use hyper_util::server::conn::auto;
 use queen_api::Api;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio_util::either::Either;
 use tracing::{debug, warn};
 
 use self::signal::Signal;
+use self::tls::{HttpTls, Opened};
 use crate::app::App;
+use crate::attempt;
 use crate::conn::{Activity, Deadlines, TimedStream};
 use crate::link::{Link, Phase};
 use crate::options::ServeOptions;
@@ -150,6 +154,22 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     )
 }
 
+/// Opens a connection on a port with TLS. Gives up after the head timeout, counted from now, or when the server stops.
+async fn handshake(
+    tls: &HttpTls,
+    stream: TcpStream,
+    activity: &Arc<Activity>,
+    deadlines: Deadlines,
+    mut phase: watch::Receiver<Phase>,
+) -> Option<Opened> {
+    let opened = tokio::select! {
+        opened = tokio::time::timeout(deadlines.head, tls.open(stream, activity, deadlines)) => opened,
+        _ = phase.wait_for(|phase| *phase != Phase::Serving) => return None,
+    };
+    let opened = opened.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    opened.inspect_err(|error| debug!(%error, "connection closed before its first request")).ok()
+}
+
 struct Connection<A> {
     service: Arc<Service<A>>,
     builder: Arc<auto::Builder<TokioExecutor>>,
@@ -177,9 +197,22 @@ impl<A: Api> Connection<A> {
             head: options.head_timeout,
             idle: options.idle_timeout,
         };
-        let stream = TimedStream::new(stream, Arc::clone(&activity), deadlines);
+        let opened = if app.tls.is_enabled() {
+            // Boxed, so that the state of a handshake is not part of every connection's task.
+            Box::pin(handshake(&app.tls, stream, &activity, deadlines, phase.clone())).await
+        } else {
+            let stream = TimedStream::new(stream, Arc::clone(&activity), deadlines);
+            Some(Opened { transport: Either::Left(stream), may_forward: true })
+        };
+        let Some(Opened { transport, may_forward }) = opened else {
+            open.decrement(1);
+            return;
+        };
         let (told, of_service) = (phase.clone(), Arc::clone(&activity));
         let service = service_fn(move |mut request: Request<Incoming>| {
+            if !may_forward {
+                attempt::unmark(request.headers_mut());
+            }
             let mut turns = None;
             if let Slot::Overflow(shared) = kind {
                 request.extensions_mut().insert(Overflowed);
@@ -206,7 +239,7 @@ impl<A: Api> Connection<A> {
                 Ok::<_, Infallible>(answer)
             }
         });
-        let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        let mut connection = pin!(builder.serve_connection(TokioIo::new(transport), service));
         // Unlike `select!`, the set polls its future only after that was woken, not for every request.
         let mut signals = FuturesUnordered::new();
         signals.push(signal::next(&first_request, &activity, phase));

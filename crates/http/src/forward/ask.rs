@@ -12,10 +12,10 @@ use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Request, StatusCode, Uri};
 use tokio::time::timeout;
 
-use super::{Forwarder, Progress};
+use super::{Forwarder, Progress, cause};
 use crate::{attempt, tenancy};
 
-/// The longest wait for the response head (two round trips on a new connection), and then for each part of the body.
+/// The longest wait for the response head (two round trips on a new connection, four with TLS), and then for each part of the body.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
 /// Ends a response that trickles in, because a client is waiting.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ impl Forwarder {
         let response = timeout(SILENCE_MAX, self.0.request(request))
             .await
             .map_err(|_| format!("{address} did not respond within {SILENCE_MAX:?}"))?
-            .map_err(|error| format!("{address} cannot be reached: {error}"))?;
+            .map_err(|error| format!("{address} cannot be reached: {}", cause(&error)))?;
         if response.status() != StatusCode::OK {
             return Err(format!("{address} responded with status {}", response.status()));
         }
