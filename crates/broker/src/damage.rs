@@ -37,6 +37,7 @@ pub(crate) struct DamageReporter {
 impl DamageReporter {
     /// Notes damage that a read met, and turns it into the caller's error: never a silently empty answer.
     pub(crate) fn report(&self, damage: impl Into<Damage>) -> CallError {
+        let _fatal = queen_api::panic::fatal();
         let damage = damage.into();
         self.failures.increment(1);
         let text = damage.text.clone();
@@ -55,6 +56,7 @@ impl DamageMet {
 
     /// Notes it; whether it is new.
     pub(crate) fn add(&self, damage: Damage) -> bool {
+        let _fatal = queen_api::panic::fatal();
         let before = self.met.lock().insert(damage.file, damage.text.clone());
         before != Some(damage.text)
     }

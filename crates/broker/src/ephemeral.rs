@@ -121,6 +121,7 @@ impl Ephemeral {
 
     /// Does something with the queues at this moment.
     pub(crate) fn act<T>(&self, act: impl FnOnce(&mut Engine, Micros) -> T) -> Result<T, NotHere> {
+        let _fatal = queen_api::panic::fatal();
         let mut table = self.table.lock();
         let now = self.now();
         let result = act(table.engine.as_mut().ok_or(NotHere)?, now);
@@ -216,6 +217,7 @@ enum Asked {
 
 impl Waiter<'_> {
     fn ask(&mut self, may_wait: bool) -> Result<Result<Asked, Refused>, NotHere> {
+        let _fatal = queen_api::panic::fatal();
         let mut table = self.queues.table.lock();
         let may_wait = may_wait && !table.is_stopping;
         let engine = table.engine.as_mut().ok_or(NotHere)?;
@@ -241,6 +243,7 @@ impl Waiter<'_> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
+        let _fatal = queen_api::panic::fatal();
         let Some(ticket) = self.wait.ticket() else { return };
         let mut table = self.queues.table.lock();
         let now = self.queues.now();

@@ -86,6 +86,7 @@ impl Inbox {
     }
 
     fn put(&self, input: Command, request: bool) -> Result<(usize, Duration), NotTaken> {
+        let _fatal = queen_api::panic::fatal();
         let mut queue = self.queue.lock();
         if let Some(reason) = &queue.refusing
             && (request || queue.closed)

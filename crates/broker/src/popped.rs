@@ -10,6 +10,7 @@ use queen_record::ids::Offset;
 use crate::shared::Shared;
 
 pub(crate) fn answer_of(shared: &Shared, granted: PopGranted) -> Result<PopAnswer, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let PopGranted { lease, claims, conflates, chosen, .. } = granted;
     let claims: Vec<Claim> =
         claims.into_iter().map(|claim| claim_of(shared, claim)).collect::<Result<_, _>>()?;

@@ -15,15 +15,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use queen_api::panic::fatal_future;
 use queen_api::admission::{AdmissionSeries, Admissions};
 use queen_api::offload::offload;
-use queen_api::{PartitionFilter, 
+use queen_api::panic::fatal_future;
+use queen_api::{
     AckAnswer, AckItem, Admission, Api, Backup, CallError, ClusterStats, Compared, Configured,
     CycleAnswer, Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome, LetterRef,
-    LetterSelect, Members, MembersChange, MembersError, Place, PopAnswer, PopRequest, PushAnswer,
-    PushBatch, QueryCycle, Registered, Registration, Replay, ReplayTo, RequestId, Seek,
-    TimerAction, TimerOp, TimerResult, Trace, Transaction, TransactionAnswer,
+    LetterSelect, Members, MembersChange, MembersError, PartitionFilter, Place, PopAnswer,
+    PopRequest, PushAnswer, PushBatch, QueryCycle, Registered, Registration, Replay, ReplayTo,
+    RequestId, Seek, TimerAction, TimerOp, TimerResult, Trace, Transaction, TransactionAnswer,
 };
 use queen_cycle::{
     AckCommand, Command, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand,
@@ -137,7 +137,9 @@ impl Broker {
         // A leader that was lost is taken for one until the others have elected.
         tokio::time::sleep(CATCH_UP_PAUSE).await;
         let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() || fatal_future(pin!(cluster::place_within(&self.shared, left))).await == Place::Nowhere {
+        if left.is_zero()
+            || fatal_future(pin!(cluster::place_within(&self.shared, left))).await == Place::Nowhere
+        {
             return Err(CallError::NoLeader);
         }
         // Whoever leads says whether that was enough.
@@ -209,7 +211,11 @@ impl Drop for PopGuard<'_> {
 }
 
 impl Broker {
-    async fn pop_filtered(&self, request: PopRequest, filter: Option<Arc<dyn PartitionFilter>>) -> Result<PopAnswer, CallError> {
+    async fn pop_filtered(
+        &self,
+        request: PopRequest,
+        filter: Option<Arc<dyn PartitionFilter>>,
+    ) -> Result<PopAnswer, CallError> {
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
         let _poll = self.shared.views.poll(&request);
         let (frames, waits) = (request.frames, request.wait);
@@ -219,9 +225,12 @@ impl Broker {
         let granted = self
             .shared
             .call(deadline, |reply| {
- let command = PopCommand { token, request, reply };
- match filter { None => Input::Pop(command).into(), Some(filter) => Command::Pop(Box::new(command), filter) }
-})
+                let command = PopCommand { token, request, reply };
+                match filter {
+                    None => Input::Pop(command).into(),
+                    Some(filter) => Command::Pop(Box::new(command), filter),
+                }
+            })
             .await;
         guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
         match granted {
@@ -274,7 +283,8 @@ impl Api for Broker {
             let left = until.saturating_duration_since(Instant::now());
             if let Some(ago) = request.asked_before {
                 // What the queues were told before the lead passed on may not be known here yet.
-                let is_here = fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await.is_ok();
+                let is_here =
+                    fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await.is_ok();
                 if is_here && !self.is_known_again(tenant, batch, ago + came.elapsed()) {
                     return Err(CallError::Forgotten);
                 }
@@ -364,7 +374,10 @@ impl Api for Broker {
         })
     }
 
-    fn pop(&self, request: PopRequest) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
+    fn pop(
+        &self,
+        request: PopRequest,
+    ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
         self.pop_filtered(request, None)
     }
 
@@ -641,7 +654,7 @@ impl Api for Broker {
     }
 
     fn health(&self) -> Health {
-let _fatal = queen_api::panic::fatal();
+        let _fatal = queen_api::panic::fatal();
         let failed = self.shared.lifecycle.failed.lock().clone();
         let damage = self.shared.damage.met.shown(self.shared.reader.qlog());
         let unknown = damage.as_ref().filter(|damage| !damage.is_accepted);
@@ -668,12 +681,12 @@ let _fatal = queen_api::panic::fatal();
     }
 
     fn members(&self) -> Option<Members> {
-let _fatal = queen_api::panic::fatal();
+        let _fatal = queen_api::panic::fatal();
         cluster::members(&self.shared)
     }
 
     fn cluster_stats(&self) -> Option<ClusterStats> {
-let _fatal = queen_api::panic::fatal();
+        let _fatal = queen_api::panic::fatal();
         cluster::stats(&self.shared)
     }
 

@@ -31,6 +31,7 @@ impl SlowCommands {
 
     /// A command was answered.
     pub(crate) fn answered(&self, kind: &'static str, took: Duration) {
+        let _fatal = queen_api::panic::fatal();
         if self.after.is_zero() || took < self.after {
             return;
         }

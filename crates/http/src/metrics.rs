@@ -1,4 +1,4 @@
-//! The series of keys, locks and timers, as handles: no recorder is global, so a process can hold several nodes.
+//! The series of keys, locks, timers and panics, as handles: no recorder is global, so a process can hold several nodes.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ const LOCK_OUTCOMES: [&str; 2] = ["ok", "refused"];
 /// Why a call was refused, by the class of its answer.
 const REASONS: [&str; 5] = ["bad_request", "forbidden", "too_large", "rate_limited", "unavailable"];
 
-const DESCRIPTIONS: [(&str, &str); 7] = [
+const DESCRIPTIONS: [(&str, &str); 8] = [
+    ("queen_http_panics_total", "Requests that failed because their handler panicked"),
     ("queen_kv_ops_total", "KV operations, by op and result (ok, lost)"),
     ("queen_kv_op_duration_milliseconds", "Duration of KV requests, by op"),
     ("queen_kv_bytes_total", "Bytes in KV requests and responses, by dir (in, out)"),
@@ -35,6 +36,7 @@ const HERE: Metadata<'static> = Metadata::new("queen", Level::INFO, None);
 
 /// Handles of these series; described in `docs/metrics.md`.
 pub struct HttpMetrics {
+    pub(crate) panics: Counter,
     kv: [[Counter; KV_RESULTS.len()]; KV_OPS.len()],
     kv_millis: [Histogram; KV_OPS.len()],
     kv_bytes: [Counter; 2],
@@ -63,6 +65,7 @@ impl HttpMetrics {
         let refused =
             |name: &'static str| REASONS.map(|reason| counter(name, &[("reason", reason)]));
         Self {
+            panics: counter("queen_http_panics_total", &[]),
             kv: KV_OPS.map(|op| {
                 KV_RESULTS
                     .map(|result| counter("queen_kv_ops_total", &[("op", op), ("result", result)]))

@@ -1,29 +1,38 @@
 //! The steps around every handler.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 
+use axum::http::HeaderValue;
+use axum::http::header::CACHE_CONTROL;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
+use queen_api::panic::recoverable_future;
 
 use crate::app::App;
 use crate::error::ApiError;
 use crate::routes::{RouteSpec, ephemeral, kv, members, timers};
 use crate::{parameters, warning};
 
-/// Adds the request's warnings to its response, and turns a panic into a 500.
+/// Adds the request's warnings and `Cache-Control` to its response, and turns a panic into a 500.
 pub(crate) async fn report<A>(
     app: &App<A>,
     spec: Option<&RouteSpec>,
     response: impl Future<Output = Response>,
 ) -> Response {
-    // A future that panicked is never polled again, so no half-done state of it is used. The broker behind it guards its own:
-    // it aborts the process when one of its threads panics.
-    let caught = AssertUnwindSafe(response).catch_unwind();
+    // A future that panicked is never polled again, so no half-done state of it is used. The broker guards its own state
+    // with fatal scopes, in which the panic hook aborts the process.
+    let response = pin!(response);
+    let caught = AssertUnwindSafe(recoverable_future(response)).catch_unwind();
     let (response, warnings) =
         warning::collect(spec.is_some_and(parameters::is_destructive), caught).await;
-    let mut response =
-        response.unwrap_or_else(|_| ApiError::panicked().into_answer().into_response());
+    let mut response = response.unwrap_or_else(|_| {
+        app.options.metrics.panics.increment(1);
+        ApiError::panicked().into_answer().into_response()
+    });
+    // A pop is a GET, and a cache must neither replay nor keep it.
+    response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     app.warnings.publish(&warnings, spec.map_or("", |spec| spec.path), &mut response);
     response
 }

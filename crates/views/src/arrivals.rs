@@ -65,6 +65,7 @@ pub struct Waiter {
 impl Arrivals {
     /// Registers for all of `watched`. `None`: do not wait, the node stops or too many wait.
     pub fn wait_for(self: &Arc<Self>, watched: Vec<Watched>) -> Option<Waiter> {
+        let _fatal = queen_api::panic::fatal();
         let mut table = self.table.lock();
         let room = WATCHED_MAX.saturating_sub(table.waiters.len());
         if self.stopped.load(Ordering::SeqCst) || watched.len() > room {
@@ -167,6 +168,7 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
+        let _fatal = queen_api::panic::fatal();
         let mut table = self.arrivals.table.lock();
         for key in self.watched.drain(..) {
             table.waiters.remove(&(key, self.number));

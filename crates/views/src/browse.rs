@@ -277,6 +277,7 @@ fn read_record(
     offsets: &[u64],
     read: &mut BTreeMap<(PartitionId, u64), Shown>,
 ) -> Result<usize, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let log = views.reader.qlog().log_of(target.route(), Some(place.id));
     let record = stored::record_at(views, log, place.id, Offset(place.offset))?;
     let Some(record) = record.filter(|record| record.base.0 <= place.offset) else {

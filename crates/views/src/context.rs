@@ -75,6 +75,7 @@ impl Views {
     }
 
     pub(crate) fn damaged_read(&self, damage: impl Into<Damage>) -> CallError {
+        let _fatal = queen_api::panic::fatal();
         self.storage.report_damage(damage.into())
     }
 }

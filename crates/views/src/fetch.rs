@@ -146,6 +146,7 @@ impl Fetch {
 
     /// Reads one entry on as far as it may go.
     fn read(&mut self, views: &Views, at: usize) -> Result<(), CallError> {
+        let _fatal = queen_api::panic::fatal();
         let Some(reading) = self.readings.get_mut(at) else { return Ok(()) };
         let Some(id) = reading.id.filter(|_| reading.answer.error.is_none()) else { return Ok(()) };
         let qlog = views.reader.qlog();
@@ -273,6 +274,7 @@ pub fn offsets(
 }
 
 fn offset(views: &Views, tenant: Tenant, query: &OffsetQuery) -> Result<OffsetFound, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let (id, bounds, newest) = {
         let state = views.state.read();
         let Some(queue) = state.queue(tenant, &query.queue) else {

@@ -20,6 +20,7 @@ pub fn message(
     partition: PartitionRef,
     transaction_id: &str,
 ) -> Result<Option<MessageDetail>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let PartitionRef::Number(id) = numbered(views, partition) else { return Ok(None) };
     let target = {
         let state = views.state.read();

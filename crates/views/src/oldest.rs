@@ -93,6 +93,7 @@ pub(crate) fn ask(
     id: PartitionId,
     offset: Offset,
 ) -> Result<Option<Micros>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let qlog = views.reader.qlog();
     let place = qlog.place_of(qlog.log_of(route, Some(id)), id, offset);
     Ok(place.map_err(|error| damaged(views, error))?.map(|place| place.created))

@@ -16,6 +16,7 @@ pub(crate) fn opened(
     (data, encrypted): (&Bytes, bool),
     place: impl FnOnce() -> String,
 ) -> Result<Bytes, CallError> {
+    let _fatal = queen_api::panic::fatal();
     match views.reader.vault().opened(data, encrypted) {
         Ok(Cow::Borrowed(_)) => Ok(data.clone()),
         Ok(Cow::Owned(payload)) => Ok(payload.into()),

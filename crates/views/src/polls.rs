@@ -78,6 +78,7 @@ impl Polls {
     }
 
     pub(crate) fn begin(&self, request: &PopRequest) -> Poll<'_> {
+        let _fatal = queen_api::panic::fatal();
         let enter = |scope| {
             let (slots, key) = self.locate(request.tenant, &request.group, scope);
             let new = || Slot { running: 0.into(), ended_us: i64::MIN.into() };

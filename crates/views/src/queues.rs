@@ -59,6 +59,7 @@ fn summary(queue: &Queue) -> QueueSummary {
 
 /// Files of the logs that hold this queue alone; a queue that never had a message may have none.
 fn log_files(views: &Views, tenant: Tenant, name: &str) -> u64 {
+    let _fatal = queen_api::panic::fatal();
     let qlog = views.reader.qlog();
     qlog.file_count(qlog.layout().logs_of(queue_id(tenant, name)))
 }

@@ -110,6 +110,7 @@ impl Recent {
 
     /// Notes what an applied entry has written; under the lock of the state that has it.
     pub(crate) fn applied(&self, state: &State, entry: &Entry) {
+        let _fatal = queen_api::panic::fatal();
         if self.asked.load(Ordering::SeqCst) == 0 {
             return;
         }
@@ -133,6 +134,7 @@ impl Recent {
 
     /// What is known; until somebody has walked, the number under which what is written from this call on is noted.
     fn known(&self, scope: Scope, now: Micros) -> Result<Newest, u64> {
+        let _fatal = queen_api::panic::fatal();
         let mut scopes = self.scopes.lock();
         let new = || {
             let number = self.numbers.fetch_add(1, Ordering::Relaxed);
@@ -146,6 +148,7 @@ impl Recent {
     }
 
     fn complete(&self, (scope, number): (Scope, u64), before: Selection<Write>) -> Option<Newest> {
+        let _fatal = queen_api::panic::fatal();
         let mut scopes = self.scopes.lock();
         // Forgotten, when the walk took that long.
         let writes = scopes.get_mut(&scope).filter(|writes| writes.number == number)?;

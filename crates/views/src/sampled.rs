@@ -162,6 +162,7 @@ fn of_large(
     estimated: &mut u64,
     lookups: &mut usize,
 ) -> Result<Arc<QueueFigures>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     if let Some(known) = remembered(views, id, target) {
         return Ok(known);
     }
@@ -189,6 +190,7 @@ fn of_large(
 
 /// What the last walk over a large queue found, or an estimate before; sees to it that there will be a walk.
 fn remembered(views: &Arc<Views>, id: Uuid, target: &Target) -> Option<Arc<QueueFigures>> {
+    let _fatal = queen_api::panic::fatal();
     let subscriptions = target.queue(&views.state.read()).map(figures::subscriptions_hash);
     let (known, was_walking) = {
         let mut inner = views.sampled.inner.lock();
@@ -209,6 +211,7 @@ struct Walking(Weak<Views>);
 
 impl Drop for Walking {
     fn drop(&mut self) {
+        let _fatal = queen_api::panic::fatal();
         if let Some(views) = self.0.upgrade() {
             views.sampled.inner.lock().is_walking = false;
         }
@@ -228,6 +231,7 @@ async fn walk(walking: Walking) {
 
 /// The queues to walk, without those that are gone. `None`: nobody asks any more.
 fn wanted(views: &Views) -> Option<Vec<(Uuid, Target)>> {
+    let _fatal = queen_api::panic::fatal();
     let state = views.state.read();
     let mut inner = views.sampled.inner.lock();
     inner.queues.retain(|_, large| large.target.queue(&state).is_some());

@@ -30,6 +30,7 @@ pub(super) struct StartCache(Mutex<BTreeMap<QueueNumber, Starts>>);
 impl StartCache {
     /// Replaces what is cached for a range of partitions.
     pub(super) fn replace(&self, queue: QueueNumber, ids: Range<PartitionId>, used: &Starts) {
+        let _fatal = queen_api::panic::fatal();
         let mut queues = self.0.lock();
         let cached = queues.entry(queue).or_default();
         let range = (ids.start, Micros(i64::MIN))..(ids.end, Micros(i64::MIN));
@@ -43,6 +44,7 @@ impl StartCache {
     }
 
     pub(super) fn forget_deleted(&self, state: &State) {
+        let _fatal = queen_api::panic::fatal();
         self.0.lock().retain(|queue, _| state.queue_by_number(*queue).is_some());
     }
 }
@@ -54,6 +56,7 @@ pub(super) fn with_starts<T>(
     select: impl Fn(&Queue) -> Vec<PartitionId>,
     read: impl FnOnce(&State, &Queue, &[PartitionId], &Starts) -> T,
 ) -> Result<Option<T>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let mut looked_up = Starts::new();
     // A further pass is needed only for partitions that got their first message after a start time during the lookups.
     loop {

@@ -68,6 +68,7 @@ pub(crate) fn record_at(
     id: PartitionId,
     offset: Offset,
 ) -> Result<Option<StoredRecord>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let limit = ReadLimit { messages: 1, bytes: 1 };
     let read = views.reader.qlog().read(log, id, offset, limit);
     Ok(read.map_err(|error| damaged(views, error))?.into_iter().next())

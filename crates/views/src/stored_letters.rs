@@ -23,6 +23,7 @@ pub fn load_letters(
     views: &Views,
     entries: &[LetterEntry],
 ) -> Result<Vec<LoadedLetter>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let keys: Vec<Vec<u8>> = entries.iter().filter_map(LetterEntry::stored_key).collect();
     let damaged = |error: &dyn std::fmt::Display| {
         views.damaged_read(format!("cannot read a dead letter from the store: {error}"))

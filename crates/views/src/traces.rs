@@ -33,6 +33,7 @@ fn kept(
     keeper: Tenant,
     partition: &str,
 ) -> Option<(LogId, PartitionId, Range<Offset>)> {
+    let _fatal = queen_api::panic::fatal();
     let state = views.state.read();
     let queue = state.queue(keeper, QUEUE)?;
     let id = state.partition_named(queue, partition)?;
@@ -42,6 +43,7 @@ fn kept(
 }
 
 fn find(views: &Views, tenant: Tenant, of: &TracesOf) -> Result<Option<Found>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let (name, id) = place(of);
     let Some((log, partition, kept)) = kept(views, keeper(tenant), &name) else { return Ok(None) };
     let offsets = views.reader.find(log, partition, tx_hash(&id), kept);
@@ -55,6 +57,7 @@ fn find_names(
     tenant: Tenant,
     names: &[(String, Micros)],
 ) -> Result<BTreeMap<TxHash, Found>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let mut partitions: BTreeMap<String, BTreeSet<TxHash>> = BTreeMap::new();
     for (name, _) in names {
         let (partition, id) = place(&TracesOf::Name(name.clone()));

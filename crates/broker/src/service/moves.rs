@@ -57,6 +57,7 @@ fn places(
     to: SeekTo,
     first: PartitionId,
 ) -> Result<Option<Places>, CallError> {
+    let _fatal = queen_api::panic::fatal();
     let (rows, next) = {
         let state = shared.state.read();
         let Some(queue) = state.queue(tenant, name) else { return Ok(None) };

@@ -40,8 +40,12 @@ impl Broker {
             let _permit = permit;
             read(&shared)
         };
-        let result = tokio::task::spawn_blocking(run).await;
-        result.unwrap_or_else(|error| Err(CallError::Internal(error.to_string())))
+        let result = tokio::task::spawn_blocking(queen_api::panic::inherit(run)).await;
+        result.unwrap_or_else(|error| match error.try_into_panic() {
+            // The request fails as if its handler had panicked.
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(error) => Err(CallError::Internal(error.to_string())),
+        })
     }
 
     /// Reads on as far as there are messages.
@@ -105,7 +109,11 @@ impl Reads for Broker {
     }
 
     async fn queue_tallies(&self) -> Result<Vec<QueueTally>, CallError> {
-        self.read(|shared| Ok(shared.tallies.all(&shared.state.read()))).await
+        self.read(|shared| {
+            let _fatal = queen_api::panic::fatal();
+            Ok(shared.tallies.all(&shared.state.read()))
+        })
+        .await
     }
 
     async fn liveness(&self, tenant: Tenant) -> Result<Vec<QueueLiveness>, CallError> {

@@ -128,6 +128,7 @@ impl Stream {
         filter: &Filter,
         budget: &mut Budget,
     ) -> Result<(), CallError> {
+        let _fatal = queen_api::panic::fatal();
         let qlog = views.reader.qlog();
         let log = qlog.log_of(target.route(), Some(self.id));
         if !self.is_cut {
@@ -215,6 +216,7 @@ impl Stream {
         filter: &Filter,
         budget: &mut Budget,
     ) -> Result<(), CallError> {
+        let _fatal = queen_api::panic::fatal();
         let Some(last) = self.end.checked_sub(1).filter(|last| *last >= self.from) else {
             self.end = self.from;
             return Ok(());

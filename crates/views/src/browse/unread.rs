@@ -54,6 +54,7 @@ impl Unread {
         offset: u64,
         error: CallError,
     ) -> Result<usize, CallError> {
+        let _fatal = queen_api::panic::fatal();
         let qlog = views.reader.qlog();
         let log = qlog.log_of(target.route(), Some(id));
         // The index may be damaged as well, or know of no such record.

@@ -1,0 +1,30 @@
+//! Runs `crates/bin/examples/panics.rs`, which checks that a panic fails one request or aborts the node.
+
+use std::time::Duration;
+
+use crate::args::Args;
+use crate::shell;
+use crate::test::Tally;
+
+/// Includes a build with link-time optimization.
+const LIMIT: Duration = Duration::from_hours(1);
+
+/// The command: the shipped profile, unless `--dev` is given.
+pub(crate) fn panics(mut args: Args) -> anyhow::Result<()> {
+    let profile = if args.flag("--dev") { "dev" } else { "dist" };
+    args.end()?;
+    run(profile).map(drop)
+}
+
+/// Builds the example in a Cargo profile and runs it.
+pub(crate) fn run(profile: &str) -> anyhow::Result<Tally> {
+    let mut build = shell::cargo();
+    // With the features of the whole workspace, the dev profile reuses what the tests have built.
+    let packages: &[&str] = if profile == "dev" { &["--workspace"] } else { &["-p", "queen"] };
+    build.args(["build", "--example", "panics", "--profile", profile]).args(packages);
+    shell::must(&mut build, LIMIT)?;
+    let directory = if profile == "dev" { "debug" } else { profile };
+    let program = shell::target()?.join(directory).join("examples/panics");
+    print!("{}", shell::must(&mut std::process::Command::new(program), LIMIT)?);
+    Ok(Tally::one(true))
+}
