@@ -34,12 +34,16 @@ function program() {
   throw new Error("there is no chromium on the path");
 }
 
+/** Starts Chromium with additional arguments. */
+export const launch = (args = []) =>
+  chromium.launch({ executablePath: program(), args: [...QUIET, ...args], timeout: PATIENCE_MS });
+
 /**
  * Opens the dashboard. `trouble` is what went wrong so far: errors in the console, requests that leave the node, dialogs of a script.
  * `expected` says which failures the node is meant to answer; a browser writes all of them into its console.
  */
 export async function open(options = {}) {
-  const browser = await chromium.launch({ executablePath: program(), args: QUIET, timeout: PATIENCE_MS });
+  const browser = await launch();
   try {
     return await look(browser, options);
   } catch (error) {

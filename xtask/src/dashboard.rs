@@ -14,7 +14,8 @@ use crate::test::{Job, Parts, Tally};
 use crate::{demo, npm};
 
 /// Files that want a node alone, the longest first.
-const ALONE: [&str; 6] = ["look", "figures", "names", "troubleshooting", "actions", "keyboard"];
+const ALONE: [&str; 7] =
+    ["look", "figures", "names", "troubleshooting", "actions", "keyboard", "cross-site"];
 const TOKENS: &str = "tokens";
 const CLUSTER: &str = "cluster";
 /// How long one file may take.

@@ -3,6 +3,8 @@
 //! What bodies take together is reserved before it is read: the declared length at once, a body without one
 //! in steps. The reservation is kept until the request is answered, because the handler works on the bytes.
 
+pub(crate) mod gzip;
+
 use std::fmt::Display;
 use std::future::Future;
 use std::pin::pin;

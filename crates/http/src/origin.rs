@@ -3,12 +3,73 @@
 //! Without authentication a page of any site could post to a broker on the visitor's network. A browser says
 //! where such a request comes from, and programs say nothing, so a foreign `Origin` is refused and a missing
 //! one passes. No CORS header is ever sent.
+//!
+//! A pop is a GET, which a page can send as an image, a frame or a link. Over plain HTTP such a request may have no
+//! `Origin`, `Referer` or `Sec-Fetch-*` at all. But a page cannot change its `User-Agent` without a preflight, so a
+//! browser has to show that its pop comes from this origin.
 
-use hyper::Uri;
-use hyper::header::{HOST, HeaderMap, ORIGIN};
+use hyper::header::{
+    AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, ORIGIN, REFERER, USER_AGENT,
+};
+use hyper::http::request::Parts;
+use hyper::{Method, Uri};
+
+use crate::attempt;
+
+/// Every browser names one of these in `User-Agent`. Tools that only start it with `Mozilla/5.0` do not.
+const ENGINES: [&str; 3] = ["AppleWebKit/", "Gecko/", "Trident/"];
+
+/// Authentication schemes whose credentials a browser remembers and adds by itself.
+const AMBIENT_SCHEMES: [&str; 4] = ["basic", "digest", "negotiate", "ntlm"];
 
 /// Whether a request that changes something may be carried out.
-pub(crate) fn is_own(headers: &HeaderMap, uri: &Uri) -> bool {
+pub(crate) fn may_change(Parts { method, headers, uri, .. }: &Parts) -> bool {
+    is_own(headers, uri) && (method != Method::GET || !may_be_forged(headers, uri))
+}
+
+/// Whether a page of another origin may have caused this GET.
+fn may_be_forged(headers: &HeaderMap, uri: &Uri) -> bool {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let names_engine = |agent: &[u8]| {
+        let agent = String::from_utf8_lossy(agent);
+        ENGINES.iter().any(|engine| agent.contains(engine))
+    };
+    let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
+    let site = text("sec-fetch-site");
+    if site.is_none() && !(agent.starts_with(b"Mozilla/") && names_engine(agent)) {
+        return false;
+    }
+    // `is_own` has checked `Origin`.
+    if headers.contains_key(ORIGIN) || needs_preflight(headers) {
+        return false;
+    }
+    if headers.contains_key("sec-purpose") || headers.contains_key("purpose") {
+        // A prefetch discards the messages.
+        return true;
+    }
+    match (site, text(REFERER.as_str())) {
+        (Some(site), _) => !matches!(site, "same-origin" | "none"),
+        (None, Some(page)) => {
+            let end = page.match_indices('/').nth(2).map_or(page.len(), |(at, _)| at);
+            !page.get(..end).is_some_and(|origin| is_this_origin(origin, headers, uri))
+        }
+        (None, None) => true,
+    }
+}
+
+/// Whether the request has a header that a page of another origin cannot send, since no preflight succeeds. That
+/// includes the mark of a forwarded request, which the node that received it has checked.
+fn needs_preflight(headers: &HeaderMap) -> bool {
+    let first_word = |name| headers.get(name)?.to_str().ok()?.split([' ', ';']).next();
+    let is_ambient =
+        |scheme: &str| AMBIENT_SCHEMES.iter().any(|own| own.eq_ignore_ascii_case(scheme));
+    attempt::is_forwarded(headers)
+        || first_word(AUTHORIZATION).is_some_and(|scheme| !is_ambient(scheme))
+        || first_word(CONTENT_TYPE) == Some("application/json")
+}
+
+/// Whether neither `Sec-Fetch-Site` nor `Origin` names another origin.
+fn is_own(headers: &HeaderMap, uri: &Uri) -> bool {
     if headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
         return false;
     }
@@ -17,7 +78,11 @@ pub(crate) fn is_own(headers: &HeaderMap, uri: &Uri) -> bool {
     if origins.next().is_some() {
         return false;
     }
-    let (Some(host), Ok(origin)) = (host_of(headers, uri), origin.to_str()) else { return false };
+    origin.to_str().is_ok_and(|origin| is_this_origin(origin, headers, uri))
+}
+
+fn is_this_origin(origin: &str, headers: &HeaderMap, uri: &Uri) -> bool {
+    let Some(host) = host_of(headers, uri) else { return false };
     let Some((scheme, authority)) = origin.split_once("://") else { return false };
     let default_port = match scheme {
         "http" => ":80",
