@@ -224,3 +224,88 @@ tests:
     alert_rule_test:
       - { eval_time: 32m, alertname: QueenDeadLetters, exp_alerts: [] }
       - { eval_time: 49m, alertname: QueenDeadLetters, exp_alerts: [] }
+
+  - name: a certificate with a day and 20 minutes left is replaced after 30 minutes
+    interval: 1m
+    input_series:
+      - series: queen_tls_certificate_expiry_timestamp_seconds{instance="a", certificate="http"}
+        values: "87600x30 7776000x10"
+      - series: queen_tls_certificate_expiry_timestamp_seconds{instance="a", certificate="raft_ca"}
+        values: "7776000x40"
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: QueenCertificateExpiring
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, certificate: http }
+            exp_annotations:
+              summary: The http certificate of a has less than 14 days left
+              description: "Replace the file. The node reloads it without a restart."
+      - { eval_time: 16m, alertname: QueenCertificateExpiryImminent, exp_alerts: [] }
+      - eval_time: 21m
+        alertname: QueenCertificateExpiryImminent
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, certificate: http }
+            exp_annotations:
+              summary: The http certificate of a has expired or expires within a day
+              description: "Replace the file. The node reloads it without a restart."
+      - { eval_time: 32m, alertname: QueenCertificateExpiring, exp_alerts: [] }
+      - { eval_time: 32m, alertname: QueenCertificateExpiryImminent, exp_alerts: [] }
+
+  - name: lasting TLS failures on one node, and occasional ones on another
+    interval: 1m
+    input_series:
+      - series: queen_tls_reload_failures_total{instance="a"}
+        values: "0+12x20"
+      - series: queen_tls_reload_failures_total{instance="b"}
+        values: "0x12 1x8"
+      - series: queen_tls_handshake_failures_total{instance="a"}
+        values: "0+300x20"
+      - series: queen_tls_handshake_failures_total{instance="b"}
+        values: "0+6x20"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: QueenTlsReloadFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a cannot reload its TLS files and keeps using the previous ones
+              description: "Its log names the file. Fix it before the node restarts."
+      - eval_time: 15m
+        alertname: QueenTlsHandshakesFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: More than one TLS handshake per second is failing on a
+
+  - name: a slow disk and a panic
+    interval: 1m
+    input_series:
+      - series: queen_raft_log_fsync_duration_seconds_bucket{instance="a", le="1"}
+        values: "0+90x30"
+      - series: queen_raft_log_fsync_duration_seconds_bucket{instance="a", le="2.5"}
+        values: "0+100x30"
+      - series: queen_raft_log_fsync_duration_seconds_bucket{instance="a", le="+Inf"}
+        values: "0+100x30"
+      - series: queen_raft_log_fsync_duration_seconds_bucket{instance="b", le="1"}
+        values: "0+100x30"
+      - series: queen_raft_log_fsync_duration_seconds_bucket{instance="b", le="2.5"}
+        values: "0+100x30"
+      - series: queen_raft_log_fsync_duration_seconds_bucket{instance="b", le="+Inf"}
+        values: "0+100x30"
+      - series: queen_http_panics_total{instance="a"}
+        values: "0x5 1x25"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QueenSlowDisk
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a needs more than a second for over 1% of its log syncs
+      - eval_time: 10m
+        alertname: QueenHandlerPanics
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a failed a request because of a bug
+              description: "Search its log for 'a request handler panicked', and report that line."
+      - { eval_time: 25m, alertname: QueenHandlerPanics, exp_alerts: [] }

@@ -131,3 +131,48 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind"
+
+      - alert: QueenSlowDisk
+        expr: histogram_quantile(0.99, rate(queen_raft_log_fsync_duration_seconds_bucket[5m])) > 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} needs more than a second for over 1% of its log syncs"
+
+      - alert: QueenHandlerPanics
+        expr: increase(queen_http_panics_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} failed a request because of a bug"
+          description: "Search its log for 'a request handler panicked', and report that line."
+
+      - alert: QueenCertificateExpiring
+        expr: queen_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left"
+          description: "Replace the file. The node reloads it without a restart."
+
+      - alert: QueenCertificateExpiryImminent
+        expr: queen_tls_certificate_expiry_timestamp_seconds - time() < 86400
+        labels: { severity: critical }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has expired or expires within a day"
+          description: "Replace the file. The node reloads it without a restart."
+
+      # A single failure is normal while a certificate and its key are replaced one after the other.
+      - alert: QueenTlsReloadFailing
+        expr: increase(queen_tls_reload_failures_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload its TLS files and keeps using the previous ones"
+          description: "Its log names the file. Fix it before the node restarts."
+
+      - alert: QueenTlsHandshakesFailing
+        expr: rate(queen_tls_handshake_failures_total[5m]) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "More than one TLS handshake per second is failing on {{ $labels.instance }}"

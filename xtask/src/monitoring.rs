@@ -92,8 +92,8 @@ fn scrape(scratch: &Scratch, options: &NodeOptions) -> anyhow::Result<BTreeSet<S
     Ok(names.iter().filter_map(Value::as_str).map(str::to_owned).collect())
 }
 
-/// Series that a node has as a member of a cluster, and a minute after its first delivery.
-const ELSEWHERE: [&str; 8] = [
+/// Series that a node has as a member of a cluster, with TLS, and a minute after its first delivery.
+const ELSEWHERE: [&str; 11] = [
     "queen_raft_commit_stall_seconds",
     "queen_raft_has_leader",
     "queen_raft_leader_changes_total",
@@ -102,6 +102,9 @@ const ELSEWHERE: [&str; 8] = [
     "queen_raft_traffic_bytes_total",
     "queen_raft_quorum_ack_seconds",
     "queen_queue_pop_lag_milliseconds",
+    "queen_tls_certificate_expiry_timestamp_seconds",
+    "queen_tls_handshake_failures_total",
+    "queen_tls_reload_failures_total",
 ];
 
 /// The names of all series that the rules and the dashboard ask for.

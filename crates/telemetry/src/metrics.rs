@@ -3,19 +3,22 @@
 //! The recorder is not installed for the process: whoever has something to count gets it and registers handles,
 //! so several nodes in one process keep apart.
 
+mod histograms;
 mod io;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use metrics::{Counter, Gauge, Key, Label, Level, Metadata, Recorder, Unit};
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
+use metrics_exporter_prometheus::PrometheusHandle;
 use queen_host::usage::{anonymous_bytes, approximate, resident_bytes};
 use queen_http::HttpStats;
 
+pub use histograms::NodeRecorder;
+
 /// The recorder and what it says about the process.
 pub struct NodeMetrics {
-    recorder: Arc<PrometheusRecorder>,
+    recorder: Arc<NodeRecorder>,
     handle: PrometheusHandle,
     stats: Arc<HttpStats>,
     uptime: Gauge,
@@ -43,7 +46,7 @@ const SERVED: [(&str, &str); 7] = [
 impl NodeMetrics {
     /// A recorder that shows `stats` and the process.
     pub fn new(stats: Arc<HttpStats>, server_id: &str) -> Self {
-        let recorder = Arc::new(PrometheusBuilder::new().build_recorder());
+        let recorder = Arc::new(NodeRecorder::new());
         let gauge = |name: &'static str, unit, text: &'static str| {
             recorder.describe_gauge(name.into(), Some(unit), text.into());
             recorder.register_gauge(&Key::from_static_name(name), &METADATA)
@@ -104,7 +107,7 @@ impl NodeMetrics {
     }
 
     /// Where the node registers its own series.
-    pub fn recorder(&self) -> Arc<PrometheusRecorder> {
+    pub fn recorder(&self) -> Arc<NodeRecorder> {
         Arc::clone(&self.recorder)
     }
 
