@@ -1,5 +1,6 @@
 //! Warnings about the settings. A start logs them and `queen config` prints them.
 
+use queen_auth::{Accepted, SigningAlgorithm};
 use queen_config::{Environment, Settings};
 use queen_http::SubscribeDefault;
 
@@ -21,5 +22,66 @@ pub(crate) fn ineffective(settings: &Settings, environment: &Environment) -> Vec
             "QUEEN_RAFT_DISK_LOW_PCT is above QUEEN_RAFT_DISK_HIGH_PCT: using {high} %"
         ));
     }
+    warnings.extend(authentication(settings));
     warnings
+}
+
+/// Settings that suggest a protection that the node does not have.
+fn authentication(settings: &Settings) -> Option<String> {
+    if settings.jwt_enabled {
+        let options = queen_config::auth::options(settings);
+        let is_secret_only = match options.algorithm {
+            Accepted::One(only) => SigningAlgorithm::from(only).uses_secret(),
+            Accepted::Auto => false,
+        };
+        let accepts_any = options.jwks.is_some() && !is_secret_only && options.audience.is_none();
+        let text = "JWT_AUDIENCE is not set, so tokens that the identity provider issued for other \
+                    applications are accepted: set JWT_AUDIENCE";
+        return accepts_any.then(|| text.to_owned());
+    }
+    let protections = [
+        ("JWT_SECRET", settings.jwt_secret.text().is_some()),
+        ("JWT_PUBLIC_KEY", settings.jwt_public_key.text().is_some()),
+        ("JWT_JWKS_URL", !settings.jwt_jwks_url.is_empty()),
+        ("JWT_ISSUER", !settings.jwt_issuer.is_empty()),
+        ("JWT_AUDIENCE", !settings.jwt_audience.is_empty()),
+        ("JWT_REQUIRE_EXP", settings.jwt_require_exp),
+        ("JWT_ROLE_GRANTS_FILE", !settings.jwt_role_grants_file.is_empty()),
+        ("JWT_TENANT_CLAIM", !settings.jwt_tenant_claim.is_empty()),
+    ];
+    let set: Vec<_> =
+        protections.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name).collect();
+    (!set.is_empty()).then(|| {
+        format!(
+            "authentication is off, and any client has full access: set JWT_ENABLED=true to use {}",
+            set.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warning(pairs: &[(&str, &str)]) -> Option<String> {
+        let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        authentication(&Settings::read(&Environment::new(pairs).unwrap()).unwrap())
+    }
+
+    #[test]
+    fn a_protection_without_jwt_enabled() {
+        assert_eq!(warning(&[]), None);
+        let text = warning(&[("JWT_SECRET", "s3cr3t"), ("JWT_ISSUER", "a")]).unwrap();
+        assert!(text.ends_with("JWT_ENABLED=true to use JWT_SECRET, JWT_ISSUER"), "{text}");
+        assert_eq!(warning(&[("JWT_SECRET", "s3cr3t"), ("JWT_ENABLED", "true")]), None);
+    }
+
+    #[test]
+    fn published_keys_without_an_audience() {
+        let (on, auto) = (("JWT_ENABLED", "true"), ("JWT_ALGORITHM", "auto"));
+        for source in [("JWT_JWKS_URL", "https://a.test/keys"), ("JWT_ISSUER", "https://a.test")] {
+            assert!(warning(&[on, auto, source]).unwrap().contains("set JWT_AUDIENCE"));
+            assert_eq!(warning(&[on, auto, source, ("JWT_AUDIENCE", "queen")]), None);
+        }
+    }
 }

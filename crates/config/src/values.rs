@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::Ipv6Addr;
 use std::num::IntErrorKind;
 
-use queen_auth::Accepted;
+use queen_auth::{Accepted, SigningAlgorithm, UnknownAlgorithm};
 use queen_cluster_types::Skip;
 use queen_qlog::walk::{log_of_name, number_of_name};
 use tracing_subscriber::EnvFilter;
@@ -72,7 +72,7 @@ macro_rules! shown {
     )* };
 }
 
-shown!(Host, ServerId, Threads, Shards, Filter, Algorithm);
+shown!(Host, ServerId, Threads, Shards, Filter);
 
 /// A host name or address without a port; an IPv6 address without its brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -238,15 +238,26 @@ impl Parse for Filter {
     }
 }
 
-/// How tokens are signed.
+/// How tokens are signed. An algorithm that [`Accepted`] cannot name is `Auto`, narrowed by the second field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Algorithm(pub Accepted);
+pub struct Algorithm(pub Accepted, pub Option<SigningAlgorithm>);
+
+impl fmt::Display for Algorithm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.1 {
+            Some(only) => only.fmt(f),
+            None => self.0.fmt(f),
+        }
+    }
+}
 
 impl Parse for Algorithm {
-    const ACCEPTS: &'static str = "`HS256` `HS384` `HS512` `RS256` `RS384` `RS512` `EdDSA` `auto`";
+    const ACCEPTS: &'static str = "`HS256` `HS384` `HS512` `RS256` `RS384` `RS512` `PS256` `PS384` `PS512` `ES256` `ES384` `EdDSA` `auto`";
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
-        text.parse().map(Self).map_err(|error: queen_auth::UnknownAlgorithm| error.to_string())
+        let narrowed = |_| text.parse().map(|only| Self(Accepted::Auto, Some(only)));
+        let parsed = text.parse().map(|accepted| Self(accepted, None)).or_else(narrowed);
+        parsed.map_err(|error: UnknownAlgorithm| error.to_string())
     }
 }
 
@@ -455,12 +466,25 @@ pub fn is_address(text: &str) -> bool {
 
 /// A text that is never shown.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+pub struct Secret(String, pub(crate) Option<crate::secret_file::SecretFile>);
 
 impl Secret {
     /// The text, for the one who needs it; `None` when it is unset or empty.
     pub fn text(&self) -> Option<&str> {
         (!self.0.is_empty()).then_some(&*self.0)
+    }
+
+    /// Whether [`Secret::reload`] reads a file. Only the Raft tokens remember theirs.
+    pub fn is_reloadable(&self) -> bool {
+        self.1.is_some()
+    }
+
+    /// The present content of the secret's file, or else the configured text. Empty means unset.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is empty although the secret is required.
+    pub fn reload(&self) -> anyhow::Result<String> {
+        self.1.as_ref().map_or_else(|| Ok(self.0.clone()), |file| file.read(&mut Vec::new()))
     }
 }
 
@@ -471,7 +495,7 @@ impl Parse for Secret {
     const TAKES_EMPTY: bool = true;
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
-        Ok(Self(text.to_owned()))
+        Ok(Self(text.to_owned(), None))
     }
 }
 
