@@ -2,6 +2,7 @@
 
 mod address;
 mod error;
+mod tls;
 
 use std::cell::{Cell, RefCell};
 use std::fmt::{self, Display};
@@ -13,11 +14,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use ureq::http::header::{AUTHORIZATION, CONTENT_TYPE, EXPECT, HeaderValue, RETRY_AFTER};
 use ureq::http::{Method, Request, Response};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Body};
 
 use super::failure::Failure;
 pub(super) use error::CallError;
+use tls::TlsFiles;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node answers within a minute, by its own deadlines; the rest is for the way.
@@ -32,13 +33,15 @@ const EXPECT_BYTES: usize = 1024 * 1024;
 /// Connection options, accepted before or after a subcommand.
 #[derive(Debug, clap::Args)]
 pub(super) struct Connection {
-    /// URL of the node; https uses the system's root certificates.
+    /// URL of the node; https uses the system's root certificates, or --ca-file.
     #[arg(long, global = true, env = "QUEEN_URL", value_name = "URL",
         default_value = address::DEFAULT)]
     url: String,
     /// Bearer token, if the node requires one; prefer the environment variable to the flag.
     #[arg(long, global = true, env = "QUEEN_TOKEN", value_name = "TOKEN", hide_env_values = true)]
     token: Option<Token>,
+    #[command(flatten)]
+    tls: TlsFiles,
 }
 
 /// A token; it is never shown.
@@ -74,7 +77,7 @@ impl Node {
     /// Nothing is sent yet.
     ///
     /// # Errors
-    /// The address is none, the token no header may hold, or this machine has no certificates for https.
+    /// The address is none, the token no header may hold, or a certificate for https is missing or invalid.
     pub(super) fn new(connection: &Connection) -> Result<Self, Failure> {
         let base = address::base(&connection.url)?;
         let token = connection.token.as_ref().filter(|token| !token.0.is_empty());
@@ -85,7 +88,7 @@ impl Node {
             .user_agent(concat!("queen/", env!("CARGO_PKG_VERSION")))
             .timeout_connect(Some(CONNECT_TIMEOUT));
         if base.starts_with("https:") {
-            config = config.tls_config(TlsConfig::builder().root_certs(roots()?).build());
+            config = config.tls_config(connection.tls.configuration()?);
         }
         Ok(Self {
             agent: config.build().new_agent(),
@@ -96,12 +99,25 @@ impl Node {
         })
     }
 
-    /// Another node, for its public routes. The token is sent only to `--url`.
+    /// The node at `host:port` with the same scheme and certificates, for its public routes. The token is sent only to
+    /// `--url`.
     ///
     /// # Errors
-    /// The URL is invalid.
-    pub(super) fn without_token(url: &str) -> Result<Self, Failure> {
-        Self::new(&Connection { url: url.to_owned(), token: None })
+    /// The address is invalid.
+    pub(super) fn member(&self, address: &str) -> Result<Self, Failure> {
+        Ok(Self {
+            agent: self.agent.clone(),
+            base: address::base(&self.url_of(address))?,
+            authorization: None,
+            has_answered: Cell::new(false),
+            warned: RefCell::default(),
+        })
+    }
+
+    /// The URL of the node at `host:port`, with this node's scheme.
+    pub(super) fn url_of(&self, address: &str) -> String {
+        let scheme = if self.base.starts_with("https:") { "https" } else { "http" };
+        format!("{scheme}://{address}")
     }
 
     /// Makes a call.
@@ -165,9 +181,13 @@ impl Node {
     /// As [`Node::health`], with a timeout.
     pub(super) fn health_within(&self, timeout: Duration) -> Result<Health, CallError> {
         let answer = self.send(&Call::get(&["health"]).within(timeout)).and_then(|mut answer| {
-            answer.body_mut().with_config().limit(REPLY_BYTES_MAX).read_to_vec()
+            let body = answer.body_mut().with_config().limit(REPLY_BYTES_MAX).read_to_vec()?;
+            Ok((answer.status().as_u16(), body))
         });
-        let body = answer.map_err(|error| self.no_answer(&error))?;
+        let (status, body) = answer.map_err(|error| self.no_answer(&error))?;
+        if status == 400 {
+            return Err(CallError::of_status(&self.base, status, &body, false));
+        }
         serde_json::from_slice(&body).map_err(|error| {
             let reason = format!("invalid /health response: {error}");
             let text = format!("{} returned an {reason}", self.base);
@@ -241,18 +261,6 @@ fn header(token: &Token) -> Result<HeaderValue, Failure> {
     })?;
     header.set_sensitive(true);
     Ok(header)
-}
-
-/// The certificates of this machine.
-fn roots() -> Result<RootCerts, Failure> {
-    let found = rustls_native_certs::load_native_certs();
-    if found.certs.is_empty() {
-        return Err(Failure::said(
-            "no root certificates found for https: install them, or set SSL_CERT_FILE to a certificate file",
-        ));
-    }
-    let certs = found.certs.iter().map(|der| Certificate::from_der(der).to_owned());
-    Ok(RootCerts::from(certs))
 }
 
 /// A request.

@@ -144,7 +144,7 @@ pub(super) fn remove(args: &Remove, node: &Node) -> Result<(), Failure> {
     let Some(member) = view.member(id) else {
         return print_line(&format!("node {id} is not a member; voters: {}", view.voter_list()));
     };
-    check_removal(&view, member, &args.leave, "removed")?;
+    check_removal(node, &view, member, &args.leave, "removed")?;
     let procedure = Procedure::new(node, args.timeout, "run the command again to continue".into());
     let view = leave(&procedure, &view, id)?;
     print_line(&format!("removed node {id}; voters: {}", view.voter_list()))?;
@@ -178,7 +178,13 @@ pub(super) fn replace(args: &Replace, node: &Node) -> Result<(), Failure> {
     let is_joining = is_in_place && (is_healthy || !is_voter);
     let outgoing = member.filter(|_| !is_joining);
     if let Some(member) = outgoing {
-        check_removal(&view, member, &args.leave, "removed until its replacement has caught up")?;
+        check_removal(
+            node,
+            &view,
+            member,
+            &args.leave,
+            "removed until its replacement has caught up",
+        )?;
     }
     let Addresses { raft, http } = &addresses;
     let resume = format!("continue with `queen cluster replace {id} --raft {raft} --http {http}`");
@@ -197,7 +203,13 @@ pub(super) fn replace(args: &Replace, node: &Node) -> Result<(), Failure> {
 }
 
 /// Checks that the cluster can do without a member, and asks for confirmation.
-fn check_removal(view: &View, member: &Member, args: &Leave, action: &str) -> Result<(), Failure> {
+fn check_removal(
+    node: &Node,
+    view: &View,
+    member: &Member,
+    args: &Leave,
+    action: &str,
+) -> Result<(), Failure> {
     let id = member.id;
     let remaining = view.voters.iter().filter(|voter| **voter != id).count();
     if remaining == 0 {
@@ -212,8 +224,9 @@ fn check_removal(view: &View, member: &Member, args: &Leave, action: &str) -> Re
         )));
     }
     if view.contacted == Some(id) {
-        let example =
-            view.best_voter(Some(id)).map(|other| format!(", such as http://{}", other.http));
+        let example = view
+            .best_voter(Some(id))
+            .map(|other| format!(", such as {}", node.url_of(&other.http)));
         return Err(Failure::said(format!(
             "--url points to node {id}, which stops serving once it is removed: use another node{}",
             example.unwrap_or_default()

@@ -102,7 +102,7 @@ impl<'a> Procedure<'a> {
 
     /// Waits until a node runs on an empty directory. A node that has data must not be added.
     pub(super) fn wait_for_empty_node(&self, id: u64, http: &str) -> Result<(), Failure> {
-        let newcomer = Node::without_token(&format!("http://{http}"))?;
+        let newcomer = self.node.member(http)?;
         self.wait_for(&format!("node {id} to start on an empty directory"), || {
             Ok(match newcomer.health_within(RESPONSE_MARGIN) {
                 Ok(health) if health.is_waiting_to_join() => Attempt::Done(()),

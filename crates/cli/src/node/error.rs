@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::transport;
+use super::{tls, transport};
 use crate::failure::Failure;
 
 /// Letters of a foreign body that are worth showing.
@@ -41,6 +41,10 @@ struct Refusal {
 impl CallError {
     /// Nothing came back. That passes if this node has answered before.
     pub(super) fn no_answer(base: &str, error: &ureq::Error, has_answered: bool) -> Self {
+        if let Some((reason, advice)) = tls::diagnose(error) {
+            let text = format!("the TLS handshake with {base} failed ({reason}): {advice}");
+            return Self { text, reason, ..Self::default() };
+        }
         let reason = transport(error);
         let text = if has_answered {
             format!("{base} stopped responding ({reason})")
@@ -68,6 +72,9 @@ impl CallError {
         let text = match (status, code.as_deref()) {
             (300..=399, _) => {
                 format!("{base} returned a redirect ({status}): set --url to the redirect target")
+            }
+            (400, Some("tls_required")) => {
+                format!("{base} requires TLS: use https:// in --url or QUEEN_URL")
             }
             (401, _) if !with_token => {
                 format!("{base} requires a token ({error}): set QUEEN_TOKEN or --token")
