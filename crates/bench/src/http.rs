@@ -1,11 +1,15 @@
 //! The cheapest HTTP/1.1 client that serves: one connection, one request in flight, no parsing beyond status and length.
 
-use std::io::{ErrorKind, Write};
-use std::net::Ipv4Addr;
+mod stream;
+
+use std::io::Write;
+use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+
+pub(crate) use stream::Credentials;
+use stream::Stream;
 
 /// Room for one read from the socket, before the length of the answer is known. Ten thousand connections are held at
 /// once, so it is small.
@@ -18,7 +22,8 @@ const JSON: &str = "application/json";
 /// One keep-alive connection, opened again after an answer that ends it.
 pub(crate) struct Client {
     port: u16,
-    stream: TcpStream,
+    credentials: Option<Arc<Credentials>>,
+    stream: Stream,
     is_ended: bool,
     out: Vec<u8>,
     input: Vec<u8>,
@@ -52,8 +57,16 @@ struct Head {
 impl Client {
     /// Connects over loopback.
     pub(crate) async fn connect(port: u16) -> anyhow::Result<Self> {
-        let stream = open(port).await?;
-        Ok(Self { port, stream, is_ended: false, out: Vec::new(), input: Vec::new() })
+        Self::connect_with(port, None).await
+    }
+
+    /// Connects over loopback, with TLS and a token if there are credentials.
+    pub(crate) async fn connect_with(
+        port: u16,
+        credentials: Option<Arc<Credentials>>,
+    ) -> anyhow::Result<Self> {
+        let stream = Stream::open(port, credentials.as_deref()).await?;
+        Ok(Self { port, credentials, stream, is_ended: false, out: Vec::new(), input: Vec::new() })
     }
 
     /// Opens many connections; each has had an answer of this status to a `GET path`.
@@ -99,7 +112,8 @@ impl Client {
 
     async fn bare(&mut self, method: &str, path: &str) -> anyhow::Result<()> {
         self.out.clear();
-        write!(self.out, "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n")?;
+        let token = self.credentials.as_ref().map_or("", |credentials| &credentials.header);
+        write!(self.out, "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{token}\r\n")?;
         self.send().await
     }
 
@@ -117,9 +131,10 @@ impl Client {
     ) -> anyhow::Result<Answer<'_>> {
         self.out.clear();
         let length = body.len();
+        let token = self.credentials.as_ref().map_or("", |credentials| &credentials.header);
         write!(
             self.out,
-            "POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: {content_type}\r\n\
+            "POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{token}content-type: {content_type}\r\n\
              content-length: {length}\r\n\r\n"
         )?;
         self.out.extend_from_slice(body);
@@ -148,33 +163,16 @@ impl Client {
 
     async fn send(&mut self) -> anyhow::Result<()> {
         if std::mem::take(&mut self.is_ended) {
-            self.stream = open(self.port).await?;
+            self.stream = Stream::open(self.port, self.credentials.as_deref()).await?;
         }
-        let mut rest = self.out.as_slice();
-        while !rest.is_empty() {
-            match self.stream.try_write(rest) {
-                Ok(count) => rest = rest.get(count..).unwrap_or_default(),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.stream.writable().await?;
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(())
+        self.stream.write_all(&self.out).await
     }
 
     /// Reads something; there is room for at least `bytes`.
     async fn fill(&mut self, bytes: usize) -> anyhow::Result<()> {
         self.input.reserve(bytes);
-        loop {
-            self.stream.readable().await?;
-            match self.stream.try_read_buf(&mut self.input) {
-                Ok(0) => bail!("the server closed the connection"),
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        ensure!(self.stream.read(&mut self.input).await? > 0, "the server closed the connection");
+        Ok(())
     }
 }
 
@@ -206,12 +204,6 @@ impl Head {
         let (status, body_end) = (status.parse()?, body_start + length);
         Ok(Some(Self { status, retry_after_s, is_last, body_start, body_end }))
     }
-}
-
-async fn open(port: u16) -> anyhow::Result<TcpStream> {
-    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ impl Producer {
         };
         let (first_lane, end_lane) = (place(number), place(number + 1));
         let next = vec![load.first_seq; (end_lane - first_lane) as usize];
-        let client = Client::connect(node.port).await?;
+        let client = node.connect().await?;
         let strict = node.is_broker;
         let (at, messages, latency) = (0, 0, Vec::new());
         Ok(Self { load, number, client, strict, first_lane, next, at, messages, latency })
@@ -206,7 +206,7 @@ pub(crate) async fn fill(
     counts: &[u64],
 ) -> anyhow::Result<()> {
     const BATCH: u64 = 100;
-    let mut client = Client::connect(node.port).await?;
+    let mut client = node.connect().await?;
     let prefix = format!("{:x}-fill", wire::now_us());
     let mut pusher = Pusher::new((queue, Lane::Partition), pad, prefix, Form::Json)?;
     let (mut body, mut items) = (Vec::new(), Vec::new());

@@ -4,13 +4,14 @@ use std::fs::{self, OpenOptions};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::http::Client;
+use crate::http::{Client, Credentials};
 
 const START_LIMIT: Duration = Duration::from_mins(2);
 
@@ -64,12 +65,23 @@ pub(crate) struct Node {
     /// Whether it has the broker's metrics page.
     pub(crate) is_broker: bool,
     scratch: PathBuf,
+    credentials: Option<Arc<Credentials>>,
 }
 
 impl Node {
     /// Starts a server over `scratch` and waits until it serves.
     pub(crate) async fn start(program: &Program<'_>, scratch: &Path) -> anyhow::Result<Self> {
+        Self::start_with(program, scratch, None).await
+    }
+
+    /// The same for a server whose settings require these credentials.
+    pub(crate) async fn start_with(
+        program: &Program<'_>,
+        scratch: &Path,
+        credentials: Option<Arc<Credentials>>,
+    ) -> anyhow::Result<Self> {
         let mut node = Self::launch(program, scratch)?;
+        node.credentials = credentials;
         let until = Instant::now() + START_LIMIT;
         while !node.serves().await {
             node.check_running()?;
@@ -121,11 +133,16 @@ impl Node {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().with_context(|| command.get_program().display().to_string())?;
         let is_broker = !matches!(program, Program::Floor);
-        Ok(Self { child, port, is_broker, scratch: scratch.to_owned() })
+        Ok(Self { child, port, is_broker, scratch: scratch.to_owned(), credentials: None })
+    }
+
+    /// Opens a connection to it.
+    pub(crate) async fn connect(&self) -> anyhow::Result<Client> {
+        Client::connect_with(self.port, self.credentials.clone()).await
     }
 
     async fn serves(&self) -> bool {
-        let Ok(mut client) = Client::connect(self.port).await else { return false };
+        let Ok(mut client) = self.connect().await else { return false };
         client.get("/health").await.is_ok_and(|answer| answer.status == 200)
     }
 
@@ -189,7 +206,7 @@ impl Node {
         if !self.is_broker {
             return Ok(Metrics(Vec::new()));
         }
-        let mut client = Client::connect(self.port).await?;
+        let mut client = self.connect().await?;
         let answer = client.get("/metrics/prometheus").await?;
         Ok(Metrics::parse(std::str::from_utf8(answer.body)?))
     }
@@ -199,7 +216,7 @@ impl Node {
         if !self.is_broker {
             return Ok(());
         }
-        let mut client = Client::connect(self.port).await?;
+        let mut client = self.connect().await?;
         let body = format!("{{\"queue\":\"{queue}\",\"options\":{{}}}}");
         let answer = client.post("/api/v1/configure", body.as_bytes()).await?;
         if answer.status != 200 {

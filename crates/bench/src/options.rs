@@ -14,6 +14,7 @@ use crate::scenarios::network::ROWS;
 pub(crate) const SCENARIOS: &[&str] = &[
     "push-1",
     "push-100",
+    "push-100-tls",
     "push-pop-ack",
     "paced",
     "lanes",
@@ -59,6 +60,7 @@ scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 dedup 
            push-binary pop-framed txn-3q txn-full fanout-5g parked-10k overload autopilot
            checkpoint-1m restart-1m reads-1m cold-read reclaim-load memory-limit
            kv-put kv-incr-hot locks timers-1m ephemeral backoff-100k
+           push-100-tls: push-100 with TLS and a token against plain HTTP, in alternating pairs
            ladder memory starts: curves, a line for each point
   --nodes 3       push-1 push-100 push-pop-ack txn-3q kv-put failover: on one node, then through the leader and through a
                   follower of three; and network: slow links, lost leaders and full volumes, each with its requirement
@@ -69,7 +71,7 @@ scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 dedup 
   --rows A,B      rows of the network scenario (all): latency kill kill-proxied silent rtt-45 rtt-200 connect-120
                   large-push volumes work-2 work-20
   --baseline PATH compare the throughput with that of another broker binary: push-1 push-100 push-pop-ack txn-3q kv-put
-  --pairs N       runs of each binary in a comparison (5)
+  --pairs N       runs of each side in a comparison (5)
   --full          the large sizes too: lanes at 1,000,000, dedup of 1,000,000, backlogs five times as large,
                   an overload of 60 s in place of 6 s, 1,000,000 keys and timers in place of 100,000
   --prealloc      preallocation as the broker has it by default; otherwise off

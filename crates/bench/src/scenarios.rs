@@ -20,6 +20,7 @@ mod reads;
 mod reclaim;
 mod restart;
 mod state;
+mod tls;
 pub(crate) mod transactions;
 
 use std::sync::Arc;
@@ -75,6 +76,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
     let line = match scenario {
         "push-1" => push::push(bed, 64, Shape::OneLane(1)).await?,
         "push-100" => push::push(bed, 8, Shape::OneLane(100)).await?,
+        "push-100-tls" => tls::against_plain(bed).await?,
         "push-pop-ack" => {
             let by_1 = consume::push_pop_ack(bed, 64, 1).await?;
             let by_100 = consume::push_pop_ack(bed, 8, 100).await?;

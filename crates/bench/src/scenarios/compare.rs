@@ -44,7 +44,7 @@ pub(super) async fn compare(
         for load in 0..runs[0][0].len() {
             let [old, new] =
                 runs.each_ref().map(|runs| runs.iter().map(|run| &run[load]).collect::<Vec<_>>());
-            let mut line = summary(&format!("{scenario}, {nodes}"), rate, &old, &new);
+            let mut line = summary(&format!("{scenario}, {nodes}"), (rate, RATIO_MIN), &old, &new);
             if let Some(link) = through.and(options.link) {
                 link.report(&mut line);
             }
@@ -55,7 +55,12 @@ pub(super) async fn compare(
     Ok(lines)
 }
 
-fn summary(name: &str, rate: &str, baseline: &[&Line], candidate: &[&Line]) -> Line {
+pub(super) fn summary(
+    name: &str,
+    (rate, ratio_min): (&str, f64),
+    baseline: &[&Line],
+    candidate: &[&Line],
+) -> Line {
     let (old, new) = (sorted(baseline, rate), sorted(candidate, rate));
     let ratio = median(&new) / median(&old);
     let load = |field| Some(format!(", {field} {}", baseline[0].get(field)?));
@@ -64,7 +69,7 @@ fn summary(name: &str, rate: &str, baseline: &[&Line], candidate: &[&Line]) -> L
     let measured =
         format!("{:.0} against {:.0} per second, {ratio:.2} x", median(&new), median(&old));
     line.case(&format!("{name}{load}"), &measured);
-    line.require(&format!("at least {RATIO_MIN} x the baseline"), ratio >= RATIO_MIN);
+    line.require(&format!("at least {ratio_min} x the baseline"), ratio >= ratio_min);
     line.number("over_baseline", ratio);
     line.add("baseline_rates", old);
     line.add("rates", new);
@@ -85,7 +90,7 @@ mod tests {
         };
         let (old, new) = ([100.0, 1.0, 110.0].map(run), [900.0, 90.0, 80.0].map(run));
         assert_eq!(
-            requirement_row(&summary("a", "msg_s", &old.each_ref(), &new.each_ref())),
+            requirement_row(&summary("a", ("msg_s", RATIO_MIN), &old.each_ref(), &new.each_ref())),
             "| a | 90 against 100 per second, 0.90 x | at least 0.95 x the baseline | NO |"
         );
     }
