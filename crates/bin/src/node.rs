@@ -148,7 +148,7 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
         );
     }
     if settings.force_recover.0.is_some() {
-        check_others_gone(node, &peers)?;
+        check_others_gone(settings, node, &peers)?;
     }
     Ok(Some(ClusterOptions {
         dir: dir.to_owned(),
@@ -169,8 +169,11 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
 }
 
 /// A node that goes on alone while its cluster goes on without it makes two histories of one.
-fn check_others_gone(node: u64, peers: &BTreeMap<u64, Member>) -> anyhow::Result<()> {
-    const ANSWER_MAX: Duration = Duration::from_secs(2);
+fn check_others_gone(
+    settings: &Settings,
+    node: u64,
+    peers: &BTreeMap<u64, Member>,
+) -> anyhow::Result<()> {
     #[derive(serde::Deserialize)]
     struct Health {
         raft: Raft,
@@ -179,13 +182,11 @@ fn check_others_gone(node: u64, peers: &BTreeMap<u64, Member>) -> anyhow::Result
     struct Raft {
         leader: bool,
     }
-    let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
-    let agent = ureq::Agent::new_with_config(config.timeout_global(Some(ANSWER_MAX)).build());
     for (other, member) in peers.iter().filter(|(other, _)| **other != node) {
-        let answer = agent.get(format!("http://{}/health", member.http)).call();
+        let body = crate::tls::peer_health(settings, &member.http)
+            .context("QUEEN_RAFT_FORCE_RECOVER is set")?;
         // Who does not answer, or is no such node, leads nobody.
-        let body = answer.and_then(|mut answer| answer.body_mut().read_to_vec());
-        let health = body.ok().and_then(|body| serde_json::from_slice::<Health>(&body).ok());
+        let health = body.and_then(|body| serde_json::from_str::<Health>(&body).ok());
         anyhow::ensure!(
             !health.is_some_and(|health| health.raft.leader),
             "QUEEN_RAFT_FORCE_RECOVER is set, but node {other} at {} is running and has a leader, so the cluster \

@@ -142,6 +142,7 @@ impl Node<'_> {
         let metrics = Arc::new(NodeMetrics::new(Arc::clone(&stats), &self.settings.server_id.0));
         let tls = crate::tls::start(self.settings, &*metrics.recorder(), &self.runtime)?;
         let peer_tls = tls.peers.clone();
+        let access = crate::auth::access(self.settings)?;
         let listener = self.runtime.block_on(bind(self.settings))?;
         let address = listener.local_addr().context("cannot get the listen address")?;
         info!(%address, "listening");
@@ -152,6 +153,7 @@ impl Node<'_> {
         let history = Arc::clone(&app.history);
         let app = App::new(Arc::clone(&gate), app)
             .with_tls(tls)
+            .with_access(access)
             .with_limits(load_limits(self.settings), &*metrics.recorder());
         let (stop, mut stopping) = watch::channel(false);
         let until = Box::pin(async move {

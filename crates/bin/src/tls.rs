@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use metrics::Recorder;
+use metrics::{NoopRecorder, Recorder};
 use queen_config::{Replicator, Settings};
 use queen_http::HttpTls;
 use queen_tls::{PeerTls, Reload, ServerTls, reload_every};
@@ -58,7 +58,11 @@ pub(crate) fn start(
 ///
 /// # Errors
 /// A node is running there, but it requires TLS and this node cannot connect with TLS.
-pub(crate) fn peer_health(tls: Option<&PeerTls>, address: &str) -> anyhow::Result<Option<String>> {
+pub(crate) fn peer_health(settings: &Settings, address: &str) -> anyhow::Result<Option<String>> {
+    // Without metrics, because a node that has no TLS is expected to fail the first attempt.
+    let tls =
+        queen_config::tls::peers(settings)?.map(|options| PeerTls::open(options, &NoopRecorder));
+    let tls = tls.transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start a thread for the health check")?;
     let fetch = |tls: Option<&PeerTls>| {
@@ -71,7 +75,7 @@ pub(crate) fn peer_health(tls: Option<&PeerTls>, address: &str) -> anyhow::Resul
         };
         runtime.block_on(async { tokio::time::timeout(HEALTH_TIMEOUT, request).await? })
     };
-    let cause = match tls.map(|tls| fetch(Some(tls))) {
+    let cause = match tls.map(|tls| fetch(Some(&tls))) {
         Some(Ok(body)) => return Ok(Some(body)),
         Some(Err(error)) => error.to_string(),
         None => "QUEEN_RAFT_TLS is off on this node".to_owned(),
