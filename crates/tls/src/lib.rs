@@ -19,6 +19,8 @@ mod reload;
 mod server;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+#[cfg(test)]
+mod tests;
 
 pub use handshake::{Handshake, accept, starts_with_handshake};
 pub use peer::{PeerMode, PeerOptions, PeerTls};

@@ -15,8 +15,8 @@ use tokio_rustls::rustls::{self, RootCertStore};
 /// Several times the size of an operating system's CA bundle.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// An ASN.1 sequence with a long-form length of one or two bytes.
-const DER_STARTS: [&[u8]; 2] = [b"\x30\x81", b"\x30\x82"];
+/// The tag of an ASN.1 sequence, with which every DER file starts.
+const DER_SEQUENCE: u8 = 0x30;
 
 /// A file that cannot be used, and why.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -100,7 +100,9 @@ impl PemFile {
     /// The parser's own message can quote the file, which may hold a key.
     fn malformed(&self, error: &pem::Error) -> TlsError {
         self.error(match error {
-            pem::Error::MissingSectionEnd { .. } => "is truncated: an END line is missing",
+            pem::Error::MissingSectionEnd { .. } => {
+                "is truncated or lost its line breaks: an END line is missing"
+            }
             _ => "is not valid PEM",
         })
     }
@@ -128,7 +130,7 @@ impl PemFile {
         if bytes.trim_ascii().is_empty() {
             return Err(self.error("is empty"));
         }
-        if DER_STARTS.iter().any(|start| bytes.starts_with(start)) {
+        if bytes.first() == Some(&DER_SEQUENCE) && str::from_utf8(&bytes).is_err() {
             return Err(self.error(
                 "is binary (DER or PKCS #12), not PEM: convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12`",
             ));
