@@ -9,8 +9,8 @@ use queen_record::ids::Tenant;
 
 use super::CallError;
 pub use queen_ephemeral::{
-    Delivered, Depth, Drops, GivenOptions, GroupDepth, MessageId, Outcome, PartitionDepth, Pop, QueueFigures,
-    Rates, Refused, Verdict,
+    Delivered, Depth, Drops, GivenOptions, GroupDepth, MessageId, Outcome, PartitionDepth, Pop,
+    QueueFigures, Rates, Refused, Verdict,
 };
 
 /// Why a call has no result.

@@ -11,9 +11,10 @@ use crate::{
     AckAnswer, AckItem, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
     Compared, Configured, CycleAnswer, DeadLetterQuery, Extended, GroupDeleted, Health, KvOp,
     KvOutcome, LetterRef, LetterSelect, Members, MembersChange, MembersError, MemoryPressure,
-    PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle, QuietClaim, QuietClaimed,
-    Reads, Registered, Registration, Replay, ReplayTo, RequestId, Seek, StuckPartitions, Switches,
-    TimerOp, TimerResult, Trace, Transaction, TransactionAnswer, ephemeral, retries,
+    PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle, QuietClaim,
+    QuietClaimed, Reads, Registered, Registration, Replay, ReplayTo, RequestId, Seek,
+    StuckPartitions, Switches, TimerOp, TimerResult, Trace, Transaction, TransactionAnswer,
+    ephemeral, retries,
 };
 
 /// The broker, as the HTTP edge sees it: what changes something, beside the reads.

@@ -1,12 +1,18 @@
 //! Authentication as the settings have it.
 
+use std::fs::File;
+use std::io::Read;
 use std::sync::Arc;
 
-use anyhow::Context;
-use queen_auth::{Authenticator, Keeper};
+use anyhow::{Context, ensure};
+use queen_access::RoleGrants;
+use queen_auth::{Authenticator, Keeper, RoleNames};
 use queen_config::Settings;
-use queen_config::auth::options;
+use queen_config::auth::{authenticator, options};
+use queen_http::AccessOptions;
 use tokio::runtime::Runtime;
+
+const ROLE_GRANTS_BYTES_MAX: u64 = 16 << 20;
 
 /// What lets callers in, when the settings ask for it.
 pub(crate) struct Auth(Option<(Authenticator, Option<Keeper>)>);
@@ -18,8 +24,7 @@ impl Auth {
         if !settings.jwt_enabled {
             return Ok(Self(None));
         }
-        let made = Authenticator::new(options(settings)).context("JWT_ENABLED is true")?;
-        Ok(Self(Some(made)))
+        Ok(Self(Some(authenticator(settings).context("JWT_ENABLED is true")?)))
     }
 
     /// Begins to read published keys, if there are any.
@@ -30,6 +35,43 @@ impl Auth {
         }
         Some(Arc::new(authenticator))
     }
+}
+
+/// How tokens map to grants and tenants.
+///
+/// # Errors
+/// The file of role grants cannot be read, or is invalid.
+pub(crate) fn access(settings: &Settings) -> anyhow::Result<AccessOptions> {
+    let mut access = AccessOptions::default();
+    if !settings.jwt_enabled {
+        return Ok(access);
+    }
+    access.tenant_claim = Some(settings.jwt_tenant_claim.clone()).filter(|name| !name.is_empty());
+    access.role_grants = role_grants(settings)?;
+    Ok(access)
+}
+
+/// The roles of `JWT_ROLE_GRANTS_FILE`, if it is set.
+pub(crate) fn role_grants(settings: &Settings) -> anyhow::Result<RoleGrants> {
+    match &*settings.jwt_role_grants_file {
+        "" => Ok(RoleGrants::default()),
+        path => read_role_grants(settings).with_context(|| format!("JWT_ROLE_GRANTS_FILE={path}")),
+    }
+}
+
+fn read_role_grants(settings: &Settings) -> anyhow::Result<RoleGrants> {
+    let (file, mut text) = (File::open(&settings.jwt_role_grants_file)?, String::new());
+    let bytes = file.take(ROLE_GRANTS_BYTES_MAX + 1).read_to_string(&mut text)?;
+    ensure!(bytes as u64 <= ROLE_GRANTS_BYTES_MAX, "the file is larger than 16 MiB");
+    let roles = RoleGrants::parse(&text)?;
+    let RoleNames { admin, read_write, read_only, write_only } = options(settings).role_names;
+    for name in [admin, read_write, read_only, write_only] {
+        ensure!(
+            !roles.has(&name),
+            "{name:?} is a built-in role, which always covers every queue: choose another name"
+        );
+    }
+    Ok(roles)
 }
 
 #[cfg(test)]

@@ -8,11 +8,11 @@ use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use queen_cli as client;
-use queen_config::{Environment, Flags, show};
+use queen_config::{Environment, Flags, Settings, show};
 use queen_offline::{examine, promote, relayout, restore};
 use queen_telemetry::logging;
 
-use crate::{node, start};
+use crate::{node, start, token};
 
 const TEACH: &str = r#"Start a broker:
 
@@ -48,6 +48,7 @@ Flags override environment variables, which override --config FILE. The main var
   QUEEN_RAFT_DIR             data directory (/var/lib/queen/raft)
   QUEEN_QLOG_SHARDS          number of shared logs; fixed when the data directory is created
   JWT_ENABLED, JWT_SECRET    require a token; without them, every client has full access
+  QUEEN_TLS_CERT_FILE        serve HTTPS, with QUEEN_TLS_KEY_FILE
   LOG_LEVEL, QUEEN_LOG_JSON  log level and format; logs go to standard error
 
 `queen config` lists all settings with their effective values.
@@ -85,6 +86,7 @@ fn unused_flags(command: Option<&Command>, flags: &Flags) -> Option<&'static str
     let names_node = flags.port.is_some() || flags.data_dir.is_some();
     match command? {
         Command::Config { markdown: false } => None,
+        Command::Token(_) => names_node.then_some("this command does not use --data-dir or --port"),
         Command::Restore(_)
         | Command::Relayout(_)
         | Command::PromoteDir(_)
@@ -135,6 +137,9 @@ enum Command {
     },
     #[command(flatten)]
     Client(client::Command),
+    /// Create tokens, for installations without an identity provider.
+    #[command(subcommand)]
+    Token(token::Command),
     /// Restore a backup into a data directory, and verify it.
     Restore(restore::Args),
     /// Copy the data directory of a stopped node into a layout with a different number of logs.
@@ -168,6 +173,16 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Relayout(args)) => {
             return Ok(relayout::run(&args, &command_settings(&flags)?));
         }
+        Some(Command::Token(command)) => {
+            let settings = command_settings(&flags).and_then(|given| Settings::parse(&given));
+            match settings.and_then(|settings| token::create(&command, &settings)) {
+                Ok(token) => print(&format!("{token}\n"))?,
+                Err(error) => {
+                    client::note(&format!("{error:#}"));
+                    return Ok(ExitCode::FAILURE);
+                }
+            }
+        }
         None => {
             let environment = Environment::of_process(&flags)?;
             let settings = queen_host::memory::fitted_settings(&environment)?;
@@ -193,6 +208,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Config { markdown: false }) => {
             let environment = command_settings(&flags)?;
             let settings = queen_host::memory::fitted_settings(&environment)?;
+            crate::auth::access(&settings)?;
             for warning in crate::warnings::ineffective(&settings, &environment) {
                 client::note(&warning);
             }

@@ -69,7 +69,11 @@ macro_rules! settings {
         }, )*)* ];
 
         impl Settings {
-            pub(crate) fn parse(environment: &Environment) -> anyhow::Result<Self> {
+            /// Reads each value without checking that a node could start with all of them.
+            ///
+            /// # Errors
+            /// The first value that does not parse, by name.
+            pub fn parse(environment: &Environment) -> anyhow::Result<Self> {
                 let mut rows = TABLE.iter();
                 Ok(Self { $($( $field: environment.value(rows.next())?, )*)* })
             }

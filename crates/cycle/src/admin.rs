@@ -1,6 +1,6 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
-use queen_api::{PartitionFilter, Configured, Extended, GroupDeleted};
+use queen_api::{Configured, Extended, GroupDeleted, PartitionFilter};
 use queen_model::{OptionsPatch, RetryPatch};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
@@ -157,7 +157,13 @@ impl Cycle {
         self.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(moved))))));
     }
 
-    pub(super) fn extend(&mut self, state: &State, draft: &mut Draft<'_>, command: ExtendCommand, filter: Option<&dyn PartitionFilter>) {
+    pub(super) fn extend(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        command: ExtendCommand,
+        filter: Option<&dyn PartitionFilter>,
+    ) {
         let ExtendCommand { tenant, lease, seconds, reply } = command;
         let times = (draft.now(), seconds);
         let is_allowed = |queue: &str, partition: &str, group: &str| {

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use queen_api::{PartitionFilter, QuietClaim, QuietClaimed};
 use queen_model::RetryPatch;
 
-use super::{AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, ReplayedLetter, Reply, TransactionCommand};
+use super::{
+    AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, ReplayedLetter, Reply,
+    TransactionCommand,
+};
 
 /// A request or event for the cycle.
 #[derive(Debug)]

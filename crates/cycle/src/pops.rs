@@ -6,7 +6,7 @@ mod rotation;
 
 use std::sync::Arc;
 
-use queen_api::{PartitionFilter, CallError, Chosen, PopRequest, PopTarget, QUEUE_MODE, Subscribe};
+use queen_api::{CallError, Chosen, PartitionFilter, PopRequest, PopTarget, QUEUE_MODE, Subscribe};
 use queen_lookup::Reader;
 use queen_model::Refusal;
 use queen_planner::catalog::{Catalog, GroupTerms};

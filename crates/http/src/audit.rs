@@ -41,7 +41,11 @@ fn shown(bytes: &[u8]) -> String {
 
 impl Audit {
     /// `None` if the route is not audited.
-    pub(crate) fn begin(spec: &RouteSpec, parts: &Parts, subject: Option<&str>) -> Option<Arc<Self>> {
+    pub(crate) fn begin(
+        spec: &RouteSpec,
+        parts: &Parts,
+        subject: Option<&str>,
+    ) -> Option<Arc<Self>> {
         is_audited(spec).then(|| {
             let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
             Arc::new(Self {

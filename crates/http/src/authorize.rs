@@ -134,7 +134,10 @@ fn grants_of(
     grants.map(Some).ok_or_else(|| Denied::Level.into())
 }
 
-fn claimed_tenant(principal: &Principal, access: &AccessOptions) -> Result<Option<Tenant>, ApiError> {
+fn claimed_tenant(
+    principal: &Principal,
+    access: &AccessOptions,
+) -> Result<Option<Tenant>, ApiError> {
     let Some(name) = &access.tenant_claim else { return Ok(None) };
     let problem = match principal.tenant.as_ref().map(queen_access::tenant_of) {
         Some(Some(tenant)) => return Ok(Some(tenant)),
@@ -149,7 +152,8 @@ fn claimed_tenant(principal: &Principal, access: &AccessOptions) -> Result<Optio
 fn check_cluster_version<A: Api>(app: &App<A>) -> Result<(), ApiError> {
     let health = app.gate.health();
     if health.is_clustered && health.catalogue < GRANTS_VERSION {
-        let text = "grants and tenant claims need every node of the cluster to be upgraded and running";
+        let text =
+            "grants and tenant claims need every node of the cluster to be upgraded and running";
         return Err(ApiError::unavailable("retry", text.to_owned()));
     }
     Ok(())

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use queen_api::Api;
 use queen_api::ephemeral::{
-    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, GivenOptions, MessageId, Outcome, Pop,
-    Removed, Settle,
+    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, GivenOptions, MessageId,
+    Outcome, Pop, Removed, Settle,
 };
 use queen_model::EphemeralOptions;
 use queen_record::ids::Tenant;

@@ -104,7 +104,10 @@ impl<A: Api> Scoped<'_, A> {
         self.check_acks(*tenant, acks.iter_mut().map(|ack| (&*ack.group, &mut ack.item)))?;
         self.check_pushes(*pushes)?;
         for set in &*positions {
-            self.require(Consume, Resource::partition(&set.queue, &set.partition).group(&set.group))?;
+            self.require(
+                Consume,
+                Resource::partition(&set.queue, &set.partition).group(&set.group),
+            )?;
         }
         self.check_keys(kv)?;
         self.check_timers(timers)?;

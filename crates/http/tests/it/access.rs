@@ -65,12 +65,11 @@ async fn status(app: &Server, method: &str, path: &str, token: Option<&str>) -> 
 fn documented(method: &str, path: &str) -> Level {
     let below = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
     let is = |paths: &[&str]| paths.contains(&path);
-    let is_public =
-        is(&["/", "/health", "/metrics", "/metrics/prometheus", "/api/v1/openapi.json"])
-            || is(&["/auth/me", "/auth/login", "/auth/logout"])
-            || below(&["/assets/", "/favicon"]);
+    let is_public = is(&["/", "/health", "/api/v1/openapi.json"])
+        || is(&["/auth/me", "/auth/login", "/auth/logout"])
+        || below(&["/assets/", "/favicon"]);
     let is_deleted = below(&["/api/v1/resources/queues/", "/api/v1/consumer-groups/"]);
-    let is_read = is(&["/status", "/streams/v1/queries"])
+    let is_read = is(&["/status", "/streams/v1/queries", "/metrics", "/metrics/prometheus"])
         || below(&["/api/v1/status", "/api/v1/analytics", "/api/v1/resources/"])
         || below(&["/api/v1/messages", "/api/v1/consumer-groups", "/api/v1/dlq"])
         || below(&["/api/v1/raft/"])
@@ -163,7 +162,7 @@ async fn head_asks_for_as_much_as_get() {
     assert_eq!(status(&app, "HEAD", path, None).await, 401);
     assert_eq!(status(&app, "HEAD", path, Some(&token(Some("write-only")))).await, 403);
     assert_eq!(status(&app, "HEAD", path, Some(&token(Some("read-only")))).await, 503);
-    assert_eq!(status(&app, "HEAD", "/metrics", None).await, 200);
+    assert_eq!(status(&app, "HEAD", "/health", None).await, 503);
 }
 
 #[tokio::test]
@@ -177,6 +176,18 @@ async fn without_authentication_everything_is_open() {
         }
     }
     assert_eq!(status(&app, "GET", "/api/v1/nothing", None).await, 404);
+}
+
+#[tokio::test]
+async fn the_metrics_are_public_only_while_they_are_skipped() {
+    let skip_paths = AuthOptions::default().skip_paths;
+    let (open, closed) = (app(Some(AuthOptions { skip_paths, ..options() })), app(Some(options())));
+    let (open, closed) = (open.await, closed.await);
+    for path in ["/metrics", "/metrics/prometheus"] {
+        assert_eq!(status(&open, "GET", path, None).await, 200);
+        assert_eq!(status(&closed, "GET", path, None).await, 401);
+        assert_eq!(status(&closed, "GET", path, Some(&token(Some("read-only")))).await, 200);
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,247 @@
+//! Grants, tenant claims, audit lines and `queen token create`, against a real node.
+
+mod routes;
+mod setup;
+mod tokens;
+
+use jsonwebtoken::{EncodingKey, Header, encode};
+use serde_json::{Value, json};
+
+use crate::cluster::trio::{Trio, wait};
+use crate::program::{Program, call_at};
+
+const SECRET: &str = "a secret of the tests, 32 bytes long or more";
+const AUTH: [(&str, &str); 2] = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
+
+/// A client with a token.
+struct Caller {
+    address: String,
+    header: String,
+}
+
+impl Caller {
+    fn new(address: &str, claims: &Value) -> Self {
+        let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
+        Self::with_token(address, &encode(&Header::default(), claims, &key).unwrap())
+    }
+
+    fn with_token(address: &str, token: &str) -> Self {
+        Self { address: address.to_owned(), header: format!("Authorization: Bearer {token}\r\n") }
+    }
+
+    fn admin(address: &str) -> Self {
+        Self::new(address, &json!({"sub": "root", "role": "admin"}))
+    }
+
+    fn granted(address: &str, grants: &str) -> Self {
+        Self::new(address, &json!({"sub": "d1", "queen_grants": grants}))
+    }
+
+    /// `request` is the method, the path and optionally a body, separated by spaces.
+    fn send(&self, request: &str) -> (u16, String) {
+        let mut parts = request.splitn(3, ' ');
+        let mut next = || parts.next().unwrap_or_default();
+        call_at(&self.address, &self.header, (next(), next(), next()))
+    }
+
+    fn ok(&self, request: &str) -> Value {
+        let (status, body) = self.send(request);
+        assert!((200..300).contains(&status), "{request}: {status} {body}");
+        serde_json::from_str(&body).unwrap_or_default()
+    }
+
+    fn refused(&self, request: &str) -> String {
+        let (status, body) = self.send(request);
+        assert_eq!(status, 403, "{request}: {body}");
+        body
+    }
+
+    /// Pops the next message of a partition for the group `g`.
+    fn pop(&self, queue: &str, partition: &str) -> Value {
+        let query = "consumerGroup=g&subscriptionMode=all&batch=1&leaseSeconds=600";
+        self.ok(&format!("GET /api/v1/pop/queue/{queue}/partition/{partition}?{query}"))["messages"]
+            [0]
+        .clone()
+    }
+}
+
+fn push(places: &[(&str, &str)]) -> String {
+    let item =
+        |(queue, name): &(&str, &str)| json!({"queue": queue, "partition": name, "payload": 1});
+    format!("POST /api/v1/push {}", json!({"items": places.iter().map(item).collect::<Vec<_>>()}))
+}
+
+fn ack_of(message: &Value) -> Value {
+    json!({"type": "ack", "transactionId": message["transactionId"], "partitionId": message["partitionId"],
+        "consumerGroup": "g", "status": "completed"})
+}
+
+fn start(settings: &[(&str, &str)]) -> (tempfile::TempDir, Program) {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Program::start(dir.path(), &[&AUTH[..], settings].concat()).unwrap();
+    (dir, node)
+}
+
+const DEVICE: &str = "produce,consume,read queue=q partition={sub}; write kv=n key={sub}/*";
+
+#[test]
+fn a_device_reaches_only_its_own_partition() {
+    let (_dir, node) = start(&[]);
+    let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));
+    admin.ok(&push(&[("q", "other")]));
+    device.refused(&push(&[("q", "d1"), ("q", "d10")]));
+    assert_eq!(admin.pop("q", "d1"), Value::Null);
+    device.ok(&push(&[("q", "d1")]));
+    assert!(device.refused("GET /api/v1/pop/queue/q").contains("all partitions"));
+    device.refused("GET /api/v1/pop?namespace=ns");
+    let (own, other) = (device.pop("q", "d1"), admin.pop("q", "other"));
+
+    let extend = |message: &Value| {
+        let lease = message["leaseId"].as_str().unwrap();
+        device.ok(&format!("POST /api/v1/lease/{lease}/extend {{\"seconds\":60}}"))["success"]
+            .clone()
+    };
+    assert_eq!((extend(&own), extend(&other)), (json!(true), json!(false)));
+    let refusal = device.refused(&format!("POST /api/v1/ack {}", ack_of(&other)));
+    assert!(!refusal.contains("other"), "{refusal}");
+    let missing = json!({"transactionId": "t", "partitionId": "999", "consumerGroup": "g"});
+    assert_eq!(device.ok(&format!("POST /api/v1/ack {missing}"))[0]["success"], false);
+
+    let put = |key| json!([{"op": "put", "ns": "n", "key": key, "value": 1, "forever": true}]);
+    let timer = |key, partition| {
+        json!([{"op": "schedule", "queue": "q", "timerKey": key, "partition": partition, "delayMs": 600_000,
+            "txn": "t", "payload": "MQ=="}])
+    };
+    let position =
+        |name| json!([{"queue": "q", "partition": name, "consumerGroup": "h", "offset": 0}]);
+    let pushing =
+        |name| json!({"type": "push", "items": [{"queue": "q", "partition": name, "payload": 2}]});
+    let allowed = json!({"operations": [ack_of(&own), pushing("d1")], "kv": put("d1/k"),
+        "timers": timer("d1/t", "d1"), "positions": position("d1")});
+    for (field, value) in [
+        ("operations", json!([ack_of(&own), ack_of(&other)])),
+        ("operations", json!([ack_of(&own), pushing("other")])),
+        ("kv", put("other/k")),
+        ("timers", timer("d1/t", "other")),
+        ("timers", timer("other/t", "d1")),
+        ("timers", timer("d1/nested/t", "d1")),
+        ("timers", timer("t", "d1")),
+        ("positions", position("other")),
+    ] {
+        let mut transaction = allowed.clone();
+        transaction[field] = value;
+        device.refused(&format!("POST /api/v1/transaction {transaction}"));
+    }
+    assert_eq!(device.ok("GET /api/v1/kv/n/d1/k")["found"], false);
+    assert_eq!(device.ok(&format!("POST /api/v1/transaction {allowed}"))["success"], true);
+    assert_eq!(device.ok("GET /api/v1/timers/q/d1/t")["found"], true);
+    device.refused("DELETE /api/v1/timers/q/other/t");
+    device.refused("GET /api/v1/timers/q");
+    let list = |prefix| {
+        format!("POST /api/v1/resources/kv/list {}", json!({"namespace": "n", "prefix": prefix}))
+    };
+    device.ok(&list("d1/"));
+    device.refused(&list("d1"));
+    device.ok("GET /api/v1/messages?queue=q&partition=d1");
+    device.refused("GET /api/v1/messages?queue=q");
+    assert!(!device.ok("GET /api/v1/consumer-groups/g").to_string().contains("other"));
+}
+
+#[test]
+fn a_namespace_pop_takes_only_from_granted_queues_through_a_follower() {
+    let trio = Trio::start(&AUTH);
+    let address = trio.http((trio.leader() + 1) % 3);
+    let (admin, worker) =
+        (Caller::admin(&address), Caller::granted(&address, "consume queue=ns.a group=g"));
+    for queue in ["ns.a", "ns.b"] {
+        admin.ok(&format!("POST /api/v1/configure {}", json!({"queue": queue, "namespace": "ns"})));
+        admin.ok(&push(&[(queue, queue)]));
+    }
+    let pop = "GET /api/v1/pop?namespace=ns&subscriptionMode=all&partitions=8&consumerGroup=";
+    wait(
+        || worker.send(&format!("{pop}h")).0 == 403,
+        || "the other group is not refused".to_owned(),
+    );
+    let popped = worker.ok(&format!("{pop}g"));
+    assert_eq!(popped["messages"].as_array().unwrap().len(), 1, "{popped}");
+    assert_eq!(popped["messages"][0]["partition"], "ns.a");
+    assert_eq!(worker.send(&format!("{pop}g")).0, 204);
+    assert!(!admin.ok("GET /api/v1/consumer-groups").to_string().contains("ns.b"));
+    worker.refused(&push(&[("ns.a", "p")]));
+}
+
+#[test]
+fn roles_and_grants_combine_as_documented() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r#"{"billing": ["produce queue=invoices"]}"#).unwrap();
+    let (_dir, node) = start(&[("JWT_ROLE_GRANTS_FILE", file.path().to_str().unwrap())]);
+    let granted = "produce queue=invoices";
+    for (claims, expected) in [
+        (json!({"queen_grants": granted}), [201, 403]),
+        (json!({"queen_grants": granted, "role": "admin"}), [201, 403]),
+        (json!({"queen_grants": granted, "role": "read-only"}), [403, 403]),
+        (json!({"queen_grants": [], "role": "admin"}), [403, 403]),
+        (json!({"queen_grants": "", "role": "admin"}), [403, 403]),
+        (json!({"queen_grants": "produce queues=*", "role": "admin"}), [403, 403]),
+        (json!({"queen_grants": "produce queue={sub}*"}), [403, 403]),
+        (json!({"roles": ["billing", "read-only"]}), [201, 403]),
+        (json!({"roles": ["billing", "write-only"]}), [201, 201]),
+        (json!({"roles": ["shipping"]}), [403, 403]),
+    ] {
+        let caller = Caller::new(node.address(), &claims);
+        let statuses = ["invoices", "orders"].map(|queue| caller.send(&push(&[(queue, "p")])).0);
+        assert_eq!(statuses, expected, "{claims}");
+    }
+    std::fs::write(&file, r#"{"read-only": ["read queue=invoices"]}"#).unwrap();
+    let settings = [&AUTH[..], &[("JWT_ROLE_GRANTS_FILE", file.path().to_str().unwrap())]].concat();
+    let error = Program::start(tempfile::tempdir().unwrap().path(), &settings).err().unwrap();
+    assert!(error.contains("JWT_ROLE_GRANTS_FILE") && error.contains("built-in"), "{error}");
+}
+
+#[test]
+fn the_tenant_comes_from_the_token() {
+    let proxy = [("QUEEN_TENANCY_HEADER", "true"), ("QUEEN_KV_TRUSTED_PROXY", "true")];
+    let (_dir, node) = start(&[&proxy[..], &[("JWT_TENANT_CLAIM", "org.id")]].concat());
+    let of =
+        |org: Value| Caller::new(node.address(), &json!({"role": "admin", "org": {"id": org}}));
+    let (mut acme, other) = (of(json!("acme")), of(json!(7)));
+    acme.ok(&push(&[("q", "p")]));
+    assert_eq!(other.pop("q", "p"), Value::Null);
+    assert_eq!(Caller::admin(node.address()).pop("q", "p"), Value::Null);
+    assert_eq!(acme.pop("q", "p")["data"], 1);
+    let default = of(json!("00000000-0000-0000-0000-000000000001"));
+    for caller in [&acme, &default] {
+        caller.refused("POST /api/v1/backup");
+        caller.refused("GET /api/v1/system/kv-timers");
+    }
+    of(json!(["acme"])).refused(&push(&[("q", "p")]));
+    let without = Caller::new(node.address(), &json!({"role": "read-write"}));
+    assert!(without.refused(&push(&[("q", "p")])).contains("org.id"));
+    acme.header.push_str("x-queen-tenant: 00000000-0000-0000-0000-000000000001\r\n");
+    acme.refused("GET /api/v1/resources/queues");
+}
+
+#[test]
+fn administrative_requests_are_audited_with_their_subject() {
+    let (_dir, node) = start(&[]);
+    let admin = Caller::new(node.address(), &json!({"sub": "ann\nINFO forged", "role": "admin"}));
+    admin.ok(&push(&[("q", "p")]));
+    admin.ok(&format!("POST /api/v1/configure {}{{\"queue\":\"q\"}}", " ".repeat(2000)));
+    Caller::granted(node.address(), DEVICE).refused("DELETE /api/v1/resources/queues/q");
+    Caller::new(node.address(), &json!({"sub": "bob", "role": "read-only"}))
+        .refused("POST /api/v1/backup");
+    admin.ok("DELETE /api/v1/resources/queues/q");
+    admin.ok("GET /api/v1/resources/queues");
+    let (_, log) = node.stop();
+    let lines: Vec<_> = log.iter().filter(|line| line.contains(" audit ")).collect();
+    let expected = [
+        [r#"subject="ann\nINFO forged""#, r#"body="{\"queue\":\"q\"}""#, "status=200"],
+        [r#"subject="d1""#, r#"method="DELETE""#, "status=403"],
+        [r#"subject="bob""#, "/api/v1/backup", "status=403"],
+        [r#"subject="ann\n"#, r#"path="/api/v1/resources/queues/q""#, "status=200"],
+    ];
+    assert_eq!(lines.len(), expected.len(), "{log:#?}");
+    for (line, parts) in lines.iter().zip(expected) {
+        assert!(parts.iter().all(|part| line.contains(part)), "{line}");
+    }
+}
