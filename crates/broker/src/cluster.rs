@@ -36,6 +36,10 @@ impl Owners for StateOwners {
     fn applied(&self) -> EntryIndex {
         self.0.read().applied()
     }
+
+    fn cluster_version(&self) -> u32 {
+        self.0.read().catalogue()
+    }
 }
 
 /// Where calls are served now.

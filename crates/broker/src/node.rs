@@ -13,7 +13,9 @@ use queen_cycle::{Cycle, Input, hash_window_s};
 use queen_io::Disk;
 use queen_lookup::Reader;
 use queen_model::KINDS_VERSION;
-use queen_raft::{ClusterError, ClusterOptions, ClusterParts, LocalReplicator, Replicator, Skips};
+use queen_raft::{
+    ClusterError, ClusterOptions, ClusterParts, LocalReplicator, Replicator, SecurityOptions, Skips,
+};
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 use queen_record::layout::Shards;
 use queen_state::Queue;
@@ -82,10 +84,24 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::open`].
-    #[expect(clippy::too_many_lines, reason = "one step after the other")]
     pub fn open_with(
         options: &NodeOptions,
         storage: &StorageOptions,
+        parts: NodeParts,
+        recorder: &dyn Recorder,
+    ) -> Result<Self, StartError> {
+        Self::open_secured(options, storage, &SecurityOptions::default(), parts, recorder)
+    }
+
+    /// Like [`Node::open_with`], with TLS and token settings for the Raft port.
+    ///
+    /// # Errors
+    /// As [`Node::open`].
+    #[expect(clippy::too_many_lines, reason = "one step after the other")]
+    pub fn open_secured(
+        options: &NodeOptions,
+        storage: &StorageOptions,
+        security: &SecurityOptions,
         parts: NodeParts,
         recorder: &dyn Recorder,
     ) -> Result<Self, StartError> {
@@ -204,7 +220,7 @@ impl Node {
                     made: opened.made,
                 };
                 let now_ms = clock.wall_us() / 1000;
-                Box::new(join(&shared, cluster, (disk.clone(), now_ms), ends)?)
+                Box::new(join(&shared, cluster, security, (disk.clone(), now_ms), ends)?)
             }
         };
         if let Some(cluster) = shared.lifecycle.cluster.get() {
@@ -351,6 +367,7 @@ struct Ends {
 fn join(
     shared: &Arc<Shared>,
     options: &ClusterOptions,
+    security: &SecurityOptions,
     (disk, now_ms): (Arc<dyn Disk>, i64),
     ends: Ends,
 ) -> Result<impl Replicator + use<>, ClusterError> {
@@ -388,7 +405,7 @@ fn join(
         snapshots: Arc::new(Snapshots(Arc::downgrade(&shared.backups))),
         errands: Arc::new(relay::Planner(Arc::downgrade(shared))),
     };
-    let (cluster, replicator) = queen_raft::start(options, parts)?;
+    let (cluster, replicator) = queen_raft::start_with(options, security, parts)?;
     let _is_first = shared.lifecycle.cluster.set(cluster);
     Ok(replicator)
 }

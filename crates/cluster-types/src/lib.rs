@@ -1,10 +1,12 @@
 //! Plain types that describe replication to operators. Front ends and settings use them without depending on `raft`.
 #![forbid(unsafe_code)]
 
+mod address;
 mod digest;
 mod skip;
 mod traffic;
 
+pub use address::loopback_ip;
 pub use digest::{Compared, Digested};
 pub use skip::{Refused, Skip, Skipped, entry_digest};
 pub use traffic::{PeerStats, Traffic};

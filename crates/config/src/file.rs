@@ -15,9 +15,12 @@ use crate::names::{LIKENESS_MIN, is_setting, nearest, spellings};
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The content of a file without its final line ending.
-pub(crate) fn secret(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn secret(path: &Path, may_be_empty: bool) -> anyhow::Result<String> {
     let text = read(path)?;
-    ensure!(!text.trim().is_empty(), "the file is empty");
+    if text.trim().is_empty() {
+        ensure!(may_be_empty, "the file is empty");
+        return Ok(String::new());
+    }
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 

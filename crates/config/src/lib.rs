@@ -223,7 +223,7 @@ mod tests {
             ("JWT_ENABLED", "yes"),
             ("JWT_ENABLED", "maybe"),
             ("JWT_ALGORITHM", "none"),
-            ("JWT_ALGORITHM", "ES256"),
+            ("JWT_ALGORITHM", "ES999"),
             ("JWT_REQUIRE_EXP", "sometimes"),
             ("JWT_CLOCK_SKEW", "30MiB"),
             ("QUEEN_TENANCY_HEADER", "true"),

@@ -31,7 +31,8 @@ pub(crate) fn value<'a>(name: &str, raw: &'a str, warnings: &mut Vec<String>) ->
 /// Whether other nodes or a token issuer must have the same bytes. They may have read them from the same file.
 fn is_compared(name: &str) -> bool {
     name.starts_with("JWT_ROLE")
-        || ["JWT_SECRET", "JWT_ISSUER", "JWT_AUDIENCE", "QUEEN_RAFT_TOKEN"].contains(&name)
+        || name.starts_with("QUEEN_RAFT_TOKEN")
+        || ["JWT_SECRET", "JWT_ISSUER", "JWT_AUDIENCE"].contains(&name)
 }
 
 fn directory<'a>(raw: &'a str, bare: &'a str, warnings: &mut Vec<String>) -> &'a str {

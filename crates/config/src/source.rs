@@ -3,13 +3,14 @@
 //! Every value stays text until its setting parses it. figment's own environment provider would turn `0123` into a number.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, bail};
 use figment::value::{Dict, Map};
 use figment::{Figment, Metadata, Profile, Provider};
 
 use crate::names::{LIKENESS_MIN, is_misspelt, is_setting, nearest, respelled};
+use crate::secret_file::SecretFile;
 use crate::values::Parse;
 use crate::{Setting, TABLE, file, normalize, units};
 
@@ -33,6 +34,8 @@ pub struct Environment {
     /// Environment variables that look like settings but are none.
     unknown: Vec<String>,
     warnings: Vec<String>,
+    /// The file that a setting's value came from.
+    files: BTreeMap<&'static str, SecretFile>,
 }
 
 impl Environment {
@@ -68,7 +71,7 @@ impl Environment {
         let defaults =
             TABLE.iter().map(|row| (row.name().to_owned(), row.default.into())).collect();
         let figment = Figment::from(Source { name: DEFAULT.to_owned(), values: defaults });
-        let mut merged = Self { figment, unknown, warnings: Vec::new() };
+        let mut merged = Self { figment, unknown, ..Self::default() };
         // Containers always set it, so it must not override a name in the file.
         merged.merge(&variables.remove_entry("HOSTNAME").into_iter().collect(), None)?;
         if let Some(path) = &flags.config {
@@ -96,7 +99,7 @@ impl Environment {
         origin: Option<&str>,
     ) -> anyhow::Result<()> {
         for row in TABLE {
-            if let Some((name, text)) = self.find(row, values)? {
+            if let Some(Found { name, text, file }) = self.find(row, values)? {
                 // A template passes an unset variable as an empty one, which must not switch off a key or a check.
                 if normalize::bare(&text).is_empty()
                     && self.is_filled(row.name())
@@ -106,6 +109,8 @@ impl Environment {
                     self.warnings.push(format!("{name} is empty: using the value from {source}"));
                     continue;
                 }
+                self.files.remove(row.name());
+                self.files.extend(file.map(|file| (row.name(), file)));
                 let name = origin.map_or(name, str::to_owned);
                 let values = Dict::from([(row.name().to_owned(), text.into())]);
                 self.figment = std::mem::take(&mut self.figment).merge(Source { name, values });
@@ -114,15 +119,19 @@ impl Environment {
         Ok(())
     }
 
-    /// The name under which one source has a setting, and its value.
+    /// A setting as one source gives it.
     fn find(
         &mut self,
         row: &Setting,
         values: &BTreeMap<String, String>,
-    ) -> anyhow::Result<Option<(String, String)>> {
+    ) -> anyhow::Result<Option<Found>> {
         let direct = row.names.iter().find_map(|name| {
             let text = normalize::value(name, values.get(*name)?, &mut self.warnings);
-            (row.takes_empty || !text.is_empty()).then(|| ((*name).to_owned(), text.to_owned()))
+            (row.takes_empty || !text.is_empty()).then(|| Found {
+                name: (*name).to_owned(),
+                text: text.to_owned(),
+                file: None,
+            })
         });
         let file_name = format!("{}_FILE", row.name());
         let path = values.get(&file_name).map(|path| normalize::bare(path));
@@ -130,14 +139,17 @@ impl Environment {
             return Ok(direct);
         };
         // Container entry points often export a secret from its file and leave both set.
-        if direct.as_ref().is_some_and(|(_, text)| !text.is_empty()) {
+        if direct.as_ref().is_some_and(|direct| !direct.text.is_empty()) {
             self.warnings.push(format!("{file_name} is ignored, because {} is set", row.name()));
             return Ok(direct);
         }
-        let secret =
-            file::secret(Path::new(path)).with_context(|| format!("{file_name}={path:?}"))?;
-        let secret = normalize::value(row.name(), &secret, &mut self.warnings).to_owned();
-        Ok(Some((file_name, secret)))
+        let file = SecretFile { setting: row.name(), path: path.into() };
+        let text = file.read(&mut self.warnings)?;
+        Ok(Some(Found { name: file_name, text, file: Some(file) }))
+    }
+
+    pub(crate) fn file_of(&self, name: &str) -> Option<SecretFile> {
+        self.files.get(name).cloned()
     }
 
     /// Everything that is ignored, clamped or suspicious, one message each.
@@ -211,6 +223,13 @@ impl Environment {
             .and_then(|text| T::parse(&text, row.range));
         parsed.map_err(|reason| anyhow!("{}: {reason}", self.describe(row)))
     }
+}
+
+struct Found {
+    /// The variable or key.
+    name: String,
+    text: String,
+    file: Option<SecretFile>,
 }
 
 struct Source {

@@ -23,12 +23,13 @@ use crate::start::{self, RecoveryOptions, StoreKind, Target};
 const TOP: [&str; 6] =
     ["queen.lock", "ballast", "ENCRYPTION", "local.db", "dash.db", "queen-backup.sums"];
 /// What a member of a cluster keeps beside its log, and what says which entries were left out.
-const MEMBER: [&str; 8] = [
+const MEMBER: [&str; 9] = [
     "state.json",
     "committed.json",
     "membership.json",
     "member_holds.json",
     "seen.json",
+    "version.json",
     "force_recovered.json",
     "apply_skip.journal",
     "apply_skipped.json",

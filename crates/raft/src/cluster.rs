@@ -10,8 +10,10 @@
 //! is behind seams, so that a simulation runs whole clusters on one thread: the disk, the network (`link.rs`), time and
 //! chance (`runtime.rs`), and who runs the writer.
 
+mod address;
 mod agree;
 mod alone;
+mod auth;
 mod cache;
 mod changes;
 mod errands;
@@ -32,7 +34,9 @@ mod server;
 mod snapshot;
 mod start;
 mod store;
+mod throttle;
 mod timing;
+mod transport;
 mod types;
 mod unsent;
 mod wire;
@@ -40,6 +44,7 @@ mod writer;
 
 pub use agree::{Compared, Digested};
 pub use alone::promote;
+pub use auth::{EmptyToken, SecurityOptions, Tokens};
 pub use changes::{Change, NotChanged};
 pub use errands::{Errands, NotRun};
 pub use files::{DIR, FilesError, STATE, check_files};
@@ -54,5 +59,5 @@ pub use routes::Owners;
 pub use runtime::Tasks;
 pub use snapshot::swap::{STAGED, load_staged};
 pub use snapshot::{Snapshot, SnapshotSource};
-pub use start::{ClusterError, ClusterOptions, ClusterParts, start, start_here};
+pub use start::{ClusterError, ClusterOptions, ClusterParts, start, start_here, start_with};
 pub use types::Member;

@@ -21,9 +21,10 @@ use queen_record::ids::{EntryIndex, LogId};
 
 pub use cluster::{
     Change, Cluster, ClusterError, ClusterOptions, ClusterParts, ClusterReplicator, Compared, DIR,
-    Digested, DiskId, Errands, FilesError, Link, Listen, LogRetention, Member, MemberView, Network,
-    NotChanged, NotRun, Owners, PeerStats, STAGED, STATE, Snapshot, SnapshotSource, Tasks, Traffic,
-    View, WINDOW_ENTRIES_MAX, check_files, load_staged, promote, start, start_here,
+    Digested, DiskId, EmptyToken, Errands, FilesError, Link, Listen, LogRetention, Member,
+    MemberView, Network, NotChanged, NotRun, Owners, PeerStats, STAGED, STATE, SecurityOptions,
+    Snapshot, SnapshotSource, Tasks, Tokens, Traffic, View, WINDOW_ENTRIES_MAX, check_files,
+    load_staged, promote, start, start_here, start_with,
 };
 pub use local::LocalReplicator;
 pub use queen_cluster_types::{Refused, Skip, Skipped};

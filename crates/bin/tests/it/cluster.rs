@@ -10,6 +10,7 @@ mod identity;
 mod leaving;
 mod members;
 mod retention;
+mod security;
 mod skip;
 mod status;
 mod switches;

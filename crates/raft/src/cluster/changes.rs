@@ -13,6 +13,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::Precondition;
+use tokio::time::Instant;
 
 use super::member::{Cluster, MemberView, View};
 use super::network::{Peer, kind};
@@ -24,6 +25,10 @@ use plan::plan;
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 /// How long a learner has to answer before it may vote.
 const ASK_MAX: Duration = Duration::from_secs(1);
+/// How long a change waits for members that have not responded to this leader yet.
+const FIRST_RESPONSE_MAX: Duration = Duration::from_secs(1);
+/// How often a condition is checked while it is waited for.
+const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// What is to be changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,6 +112,7 @@ impl Cluster {
                 "another membership change is in progress: retry when it has finished",
             );
         };
+        self.await_first_responses(&change).await;
         // The leader may be naming directories: what is checked next has them.
         let _named = self.naming.lock().await;
         // Before the view: what the view shows is this membership, or a later one, which the library then refuses.
@@ -138,6 +144,21 @@ impl Cluster {
 }
 
 impl Cluster {
+    /// A new leader is still connecting to its followers. Waits a moment for them instead of refusing with `no_quorum`.
+    async fn await_first_responses(&self, change: &Change) {
+        let until = Instant::now() + FIRST_RESPONSE_MAX;
+        while Instant::now() < until {
+            let view = self.view();
+            let is_unheard = |member: &MemberView| member.answered.is_none();
+            let lacks_quorum =
+                plan(&view, change, self.rules).is_err_and(|refused| refused.code == "no_quorum");
+            if !(view.is_leader && lacks_quorum && view.members.iter().any(is_unheard)) {
+                return;
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
     /// Asks those who are to vote: one that has taken a snapshot has caught up, and restarts just then.
     async fn ask_new(&self, view: &View, ids: &BTreeSet<u64>) -> Result<(), NotChanged> {
         let is_new = |member: &&MemberView| !member.is_voter && ids.contains(&member.node);

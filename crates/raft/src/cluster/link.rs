@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 /// A stream of bytes in both directions, in order, without loss until it breaks.
 pub trait Link: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -27,29 +27,13 @@ pub trait Listen: Send {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Link>>>;
 }
 
-/// The real network.
-pub(crate) struct Tcp;
-
-impl Network for Tcp {
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Link>>> {
-        Box::pin(async move { boxed(TcpStream::connect(address).await?) })
-    }
-
-    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listen>>> {
-        Box::pin(async move {
-            let listener: Box<dyn Listen> = Box::new(TcpListener::bind(address).await?);
-            Ok(listener)
-        })
-    }
-}
-
 impl Listen for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Link>>> {
-        Box::pin(async move { boxed(TcpListener::accept(self).await?.0) })
+        Box::pin(async move {
+            let (stream, _) = TcpListener::accept(self).await?;
+            stream.set_nodelay(true)?;
+            let link: Box<dyn Link> = Box::new(stream);
+            Ok(link)
+        })
     }
-}
-
-fn boxed(link: TcpStream) -> io::Result<Box<dyn Link>> {
-    link.set_nodelay(true)?;
-    Ok(Box::new(link))
 }

@@ -12,6 +12,7 @@ mod client;
 mod connection;
 mod dial;
 mod frame;
+mod handshake;
 mod peer;
 mod stats;
 
@@ -23,15 +24,19 @@ use std::sync::atomic::AtomicU64;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use parking_lot::Mutex;
 
+use super::auth::{Fallback, Tokens};
 use super::identity::Identity;
-use super::link::Network;
 use super::snapshot::send::Sending;
 use super::store::Shared;
+use super::throttle::Throttle;
 use super::timing::Timing;
+use super::transport::Transport;
 use super::types::Types;
 pub(crate) use client::Peers;
 use dial::Pool;
-pub(crate) use frame::{FrameDecoder, FrameEncoder, frame, kind, read_frame};
+pub(crate) use frame::{FrameDecoder, FrameEncoder, frame, kind, read_frame, write_frame};
+#[cfg(test)]
+pub(crate) use handshake::OLD_BUILD_REFUSAL;
 pub(crate) use peer::Peer;
 pub(crate) use stats::{Channel, Meter, NetworkStats};
 pub use stats::{PeerStats, Traffic};
@@ -47,13 +52,15 @@ pub(crate) const PIPELINE_VERSION: u32 = 7;
 pub(crate) struct Caller {
     pub(crate) identity: Arc<Identity>,
     node: u64,
-    pub(crate) token: Arc<str>,
-    pub(crate) network: Arc<dyn Network>,
+    pub(crate) tokens: Tokens,
+    pub(crate) fallback: Fallback,
+    pub(crate) transport: Transport,
     pub(crate) timing: Timing,
     pub(crate) store: Arc<Shared>,
     pool: Arc<Pool>,
     /// Members that could not be reached when they were called last: said once, not with each heartbeat.
     silent: Arc<Mutex<BTreeSet<u64>>>,
+    warnings: Arc<Throttle>,
     /// What followers may purge, plus one: goes with every append; 0 says nothing.
     pub(crate) floor: Arc<AtomicU64>,
     /// Members that took a snapshot so far.
@@ -67,17 +74,20 @@ impl Caller {
         options: &super::ClusterOptions,
         store: Arc<Shared>,
         identity: Arc<Identity>,
-        network: Arc<dyn Network>,
+        transport: Transport,
+        (tokens, fallback): (Tokens, Fallback),
     ) -> Self {
         Self {
             identity,
             node: options.node,
-            token: options.token.as_str().into(),
-            network,
+            tokens,
+            fallback,
+            transport,
             timing: Timing::new(options),
             store,
             pool: Arc::default(),
             silent: Arc::default(),
+            warnings: Arc::default(),
             floor: Arc::default(),
             sent: Arc::default(),
             snapshots: None,
@@ -98,7 +108,12 @@ impl Caller {
         if matches!(failed, CallFailed::Unnamed { .. }) {
             // It will be, as soon as a leader has met it.
             tracing::debug!("{failed}");
-        } else if self.silent.lock().insert(target) {
+            return;
+        }
+        let is_first = self.silent.lock().insert(target);
+        // A member that was down and comes back with wrong settings has a new reason.
+        let is_refusal = !matches!(failed, CallFailed::Unreachable { .. });
+        if is_refusal && self.warnings.allows(&failed.to_string()) || is_first {
             tracing::warn!("{failed}");
         }
     }
@@ -111,6 +126,10 @@ pub(crate) enum CallFailed {
     Unreachable { target: u64, address: String, error: io::Error },
     #[error("node {target} at {address} refused this node's QUEEN_RAFT_TOKEN or node ID: {reason}")]
     Refused { target: u64, address: String, reason: String },
+    #[error(
+        "TLS with node {target} at {address} failed: {error}. Check QUEEN_RAFT_TLS, the CA and the certificate on both nodes"
+    )]
+    Tls { target: u64, address: String, error: io::Error },
     #[error("not connecting to node {target} at {address}: {reason}")]
     NotWelcome { target: u64, address: String, reason: String },
     /// Before a leader has named its directory, nothing is asked of a member.
@@ -127,6 +146,7 @@ impl From<CallFailed> for RPCError<Types> {
         match failed {
             CallFailed::Unreachable { .. }
             | CallFailed::Refused { .. }
+            | CallFailed::Tls { .. }
             | CallFailed::NotWelcome { .. }
             | CallFailed::Unnamed { .. } => Self::Unreachable(Unreachable::new(&failed)),
             CallFailed::Broken { .. } | CallFailed::Remote { .. } => {

@@ -1,8 +1,9 @@
 //! Answers the calls of other members.
 
+mod handshake;
 mod session;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,31 +14,30 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
-use parking_lot::Mutex;
 use queen_record::ids::EntryIndex;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use super::auth::{Fallback, Tokens};
 use super::errands::{Errands, Together, run_all};
-use super::identity::{Greeting, Identity, Seen, Welcome};
-use super::link::{Link, Listen};
-use super::network::{MAGIC, frame, kind, read_frame};
+use super::identity::{Identity, Seen};
+use super::link::Link;
+use super::network::{frame, kind, write_frame};
 use super::reads::confirmed;
 use super::runtime::{blocking, spawn};
 use super::snapshot::receive::{Intake, Taken};
 use super::store::Shared;
+use super::throttle::Throttle;
+use super::transport::{Listener, Opening};
 use super::types::{Raft, Types, Vote};
-use super::wire::{Wire, WireError, blob_of, u64_of};
+use super::wire::{Wire, u64_of};
 
 /// A greeting is small.
 const HELLO_BYTES_MAX: usize = 4096;
+/// For the TLS handshake and the proof of the token together.
 const HELLO_TIME_MAX: Duration = Duration::from_secs(5);
 /// Connections that have not greeted yet.
 const STRANGERS_MAX: usize = 256;
-/// How often the same reason for a refusal is said, and how many of them.
-const TELL_EVERY: Duration = Duration::from_mins(1);
-const REASONS_MAX: usize = 16;
 /// Pause after the system could not hand out a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -45,7 +45,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) node: u64,
-    pub(crate) token: Arc<str>,
+    pub(crate) tokens: Tokens,
+    pub(crate) fallback: Fallback,
     pub(crate) raft: Raft,
     pub(crate) store: Arc<Shared>,
     pub(crate) identity: Arc<Identity>,
@@ -56,16 +57,12 @@ pub(crate) struct Server {
     /// Carries out what others hand to their leader.
     pub(crate) errands: Arc<dyn Errands>,
     /// Why connections were refused lately.
-    pub(crate) told: Arc<Mutex<BTreeMap<String, Instant>>>,
+    pub(crate) refusals: Arc<Throttle>,
 }
 
 impl Server {
     /// Takes connections until `stopped` says so.
-    pub(crate) async fn serve(
-        self,
-        mut listener: Box<dyn Listen>,
-        mut stopped: watch::Receiver<bool>,
-    ) {
+    pub(crate) async fn serve(self, mut listener: Listener, mut stopped: watch::Receiver<bool>) {
         // Each is told to go by the loss of its sender.
         let mut strangers = VecDeque::new();
         loop {
@@ -75,7 +72,7 @@ impl Server {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok(link) => {
+                Ok(opening) => {
                     strangers.retain(|stranger: &oneshot::Sender<()>| !stranger.is_closed());
                     // The oldest goes: a member that calls is greeted within its first moments.
                     if strangers.len() >= STRANGERS_MAX {
@@ -88,7 +85,7 @@ impl Server {
                         tokio::select! {
                             biased;
                             _ = stopped.wait_for(|stopped| *stopped) => {}
-                            ended = server.connection(link, sent_away) => {
+                            ended = server.connection(opening, sent_away) => {
                                 if let Err(error) = ended {
                                     tracing::debug!("a member's connection ended: {error}");
                                 }
@@ -106,25 +103,17 @@ impl Server {
 
     async fn connection(
         &self,
-        mut link: Box<dyn Link>,
+        opening: Opening,
         mut sent_away: oneshot::Receiver<()>,
     ) -> io::Result<()> {
-        let hello = tokio::select! {
+        let (mut link, verified) = tokio::select! {
             biased;
-            hello = read_frame(&mut link, HELLO_BYTES_MAX) => hello,
+            authenticated = self.authenticate(opening) => authenticated,
             _ = &mut sent_away => Err(io::ErrorKind::ConnectionAborted.into()),
             () = tokio::time::sleep(HELLO_TIME_MAX) => Err(io::ErrorKind::TimedOut.into()),
-        };
-        let (from, welcome) = match self.greet(hello?).await {
-            Ok(greeted) => greeted,
-            Err(reason) => {
-                self.tell_refused(&reason);
-                let refused = frame(kind::REFUSED, |out| out.extend_from_slice(reason.as_bytes()));
-                return link.write_all(&refused).await;
-            }
-        };
-        link.write_all(&frame(kind::ANSWER, |out| welcome.put(out))).await?;
-        if !matches!(welcome, Welcome::Known { .. }) {
+        }?;
+        let from = verified.from;
+        if !self.welcome(&mut link, verified).await? {
             return Ok(());
         }
         drop(sent_away);
@@ -192,43 +181,22 @@ impl Server {
             Err(reason) => {
                 tracing::warn!("snapshot: rejected: {reason}");
                 let refused = frame(kind::ERROR, |out| out.extend_from_slice(reason.as_bytes()));
-                return link.write_all(&refused).await;
+                return write_frame(link, &refused).await;
             }
         };
         match taken {
             Taken::Refused(vote) => {
-                link.write_all(&frame(kind::ANSWER, |out| Some(vote).put(out))).await
+                write_frame(link, &frame(kind::ANSWER, |out| Some(vote).put(out))).await
             }
-            Taken::Known(vote) => link.write_all(&frame(kind::ANSWER, |out| vote.put(out))).await,
+            Taken::Known(vote) => {
+                write_frame(link, &frame(kind::ANSWER, |out| vote.put(out))).await
+            }
             Taken::Staged(vote) => {
-                let told = link.write_all(&frame(kind::ANSWER, |out| vote.put(out))).await;
+                let told = write_frame(link, &frame(kind::ANSWER, |out| vote.put(out))).await;
                 // Whether the leader heard of it or not.
                 self.intake.end();
                 told
             }
-        }
-    }
-
-    /// Answers a greeting of a member that knows the token and means this node.
-    async fn greet(&self, hello: (u8, Bytes)) -> Result<(u64, Welcome), String> {
-        let (from, greeting) = self.check(hello)?;
-        let identity = self.identity.clone();
-        match blocking(move || identity.welcome(from, &greeting)).await {
-            Ok(welcome) => {
-                welcome.map(|welcome| (from, welcome)).map_err(|error| error.to_string())
-            }
-            Err(error) => Err(error.to_string()),
-        }
-    }
-
-    /// Says why a connection was refused: a member that is refused comes again and again, so not each time.
-    fn tell_refused(&self, reason: &str) {
-        let mut told = self.told.lock();
-        let now = Instant::now();
-        told.retain(|_, at| now.saturating_duration_since(*at) < TELL_EVERY);
-        if told.len() < REASONS_MAX && !told.contains_key(reason) {
-            told.insert(reason.to_owned(), now);
-            tracing::warn!("refused a member's connection: {reason}");
         }
     }
 
@@ -239,25 +207,6 @@ impl Server {
         let membership = &metrics.membership_config;
         let is_applied = *membership.log_id() <= metrics.last_applied;
         metrics.state.is_leader() && is_applied && membership.get_node(&node).is_none()
-    }
-
-    /// Who greets, and how.
-    fn check(&self, (kind, mut body): (u8, Bytes)) -> Result<(u64, Greeting), String> {
-        let malformed = |_: WireError| "the handshake is malformed".to_owned();
-        if kind != kind::HELLO || !body.starts_with(&MAGIC) {
-            return Err("unsupported handshake or protocol version".to_owned());
-        }
-        drop(body.split_to(MAGIC.len()));
-        let from = u64_of(&mut body).map_err(malformed)?;
-        let to = u64_of(&mut body).map_err(malformed)?;
-        let token = blob_of(&mut body).map_err(malformed)?;
-        if !is_same(&token, self.token.as_bytes()) {
-            return Err(format!("node {from} has a different QUEEN_RAFT_TOKEN"));
-        }
-        if to != self.node {
-            return Err(format!("node {from} expected node {to}, but this is node {}", self.node));
-        }
-        Ok((from, Greeting::decode(body).map_err(malformed)?))
     }
 
     /// Takes what the leader has seen of the members. A start that is new is written down, which nothing waits for.
@@ -342,15 +291,6 @@ impl Server {
             other => Err(format!("request type {other} is unknown to this version")),
         }
     }
-}
-
-/// Compares in a time that does not tell where they differ.
-fn is_same(given: &[u8], expected: &[u8]) -> bool {
-    let mut differ = u8::from(given.len() != expected.len());
-    for (place, byte) in given.iter().enumerate() {
-        differ |= byte ^ expected.get(place % expected.len().max(1)).copied().unwrap_or(1);
-    }
-    differ == 0
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! From recovered logs to a running member.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,13 +15,15 @@ use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::address::listen_address;
 use super::agree::Comparer;
 use super::alone::{Alone, Ends, adopt};
+use super::auth::{Fallback, SecurityOptions, Tokens};
 use super::errands::{Errands, LANES, Runner};
 use super::failover::Failover;
 use super::files::{Files, FilesError};
 use super::identity::{Binder, Identity};
-use super::link::{Network, Tcp};
+use super::link::Network;
 use super::machine::{Core, Event, Machine};
 use super::member::{Cluster, Handles};
 use super::monitor::Monitor;
@@ -36,12 +38,11 @@ use super::snapshot::SnapshotSource;
 use super::snapshot::receive::Intake;
 use super::snapshot::send::Sending;
 use super::store::{Shared, Store, StoreParts};
+use super::transport::Transport;
 use super::types::{LogId, Member, Raft, Vote, log_id, raft_index};
 use super::unsent::Giver;
 use super::writer::{Pace, Writer};
 
-/// Where a node listens that waits to be added and is told nothing else.
-const DEFAULT_PORT: u16 = 7400;
 /// How long an empty node waits for the answer of a listed member to one question.
 const ASK_MAX: Duration = Duration::from_millis(750);
 /// Between two rounds of questions.
@@ -64,7 +65,7 @@ pub struct ClusterOptions {
     /// Where other members reach this one; `None` is the port that the membership names, 7400 for a node that waits to be
     /// added, and else no network.
     pub listen: Option<SocketAddr>,
-    /// What every call between members carries.
+    /// The secret that members prove to each other; empty turns authentication off.
     pub token: String,
     /// Never found a cluster: wait to be added.
     pub join: bool,
@@ -173,7 +174,20 @@ pub fn start(
     options: &ClusterOptions,
     parts: ClusterParts,
 ) -> Result<(Cluster, ClusterReplicator), ClusterError> {
-    let (opened, writer) = Opened::open(options, parts, Arc::new(Tcp))?;
+    start_with(options, &SecurityOptions::default(), parts)
+}
+
+/// Like [`start`], with TLS or with tokens that can be rotated.
+///
+/// # Errors
+/// As [`start`].
+pub fn start_with(
+    options: &ClusterOptions,
+    security: &SecurityOptions,
+    parts: ClusterParts,
+) -> Result<(Cluster, ClusterReplicator), ClusterError> {
+    let transport = Transport::Tcp(security.tls.clone());
+    let (opened, writer) = Opened::open(options, security, parts, transport)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("queen-raft")
@@ -200,7 +214,8 @@ pub async fn start_here(
     network: Arc<dyn Network>,
     pace: Arc<dyn Fn() -> Duration + Send + Sync>,
 ) -> Result<(Cluster, ClusterReplicator), ClusterError> {
-    let (opened, writer) = Opened::open(options, parts, network)?;
+    let (opened, writer) =
+        Opened::open(options, &SecurityOptions::default(), parts, Transport::Custom(network))?;
     let pace: Pace = pace;
     spawn(writer.run_here(pace));
     opened.join().await
@@ -222,14 +237,16 @@ struct Opened<'a> {
     /// What an operator has asked for.
     alone: Option<Alone>,
     now_ms: i64,
+    is_listen_default: bool,
 }
 
 impl<'a> Opened<'a> {
     /// Also the writer, which has to run before the library does.
     fn open(
         options: &'a ClusterOptions,
+        security: &SecurityOptions,
         parts: ClusterParts,
-        network: Arc<dyn Network>,
+        transport: Transport,
     ) -> Result<(Self, Writer), ClusterError> {
         let ClusterParts {
             disk,
@@ -262,6 +279,9 @@ impl<'a> Opened<'a> {
                 .flatten()
         };
         let Ends { last, durable } = ends;
+        let is_empty = last.max(durable).is_none();
+        let fallback = Fallback::open(files.clone(), owners.cluster_version(), is_empty)?;
+        let tokens = security.tokens.clone().unwrap_or_else(|| Tokens::new(&options.token, ""));
         let (store, writer) = Store::open(StoreParts {
             files: files.clone(),
             qlog: qlog.clone(),
@@ -283,9 +303,10 @@ impl<'a> Opened<'a> {
         qlog.set_floor(purged.map_or(EntryIndex(0), |id| super::types::entry_index(id.index)));
         let (events, received) = unbounded();
         let core = Core { events, wake };
-        let machine = Machine::new(core.clone(), shared.clone(), files.clone(), durable);
+        let machine =
+            Machine::new(core.clone(), shared.clone(), files.clone(), fallback.clone(), durable);
         let identity = Arc::new(Identity::open(options.node, files.clone(), shared.clone())?);
-        let caller = Caller::new(options, shared.clone(), identity, network)
+        let caller = Caller::new(options, shared.clone(), identity, transport, (tokens, fallback))
             .sending(Sending::new(snapshots, shared.clone()));
         let intake = Arc::new(Intake {
             disk,
@@ -309,6 +330,7 @@ impl<'a> Opened<'a> {
             files,
             alone,
             now_ms,
+            is_listen_default: security.is_listen_default,
         };
         Ok((opened, writer))
     }
@@ -329,6 +351,7 @@ impl<'a> Opened<'a> {
             files,
             alone,
             now_ms,
+            is_listen_default,
         } = self;
         if let Some(alone) = alone {
             alone.carry_out(&mut store, &files).await.map_err(ClusterError::Log)?;
@@ -358,6 +381,7 @@ impl<'a> Opened<'a> {
             intake,
             errands,
             binder,
+            is_listen_default,
         };
         let stopped = shared.stopped.subscribe();
         running.begin(&core, stopped).await?;
@@ -405,19 +429,17 @@ struct Running<'a> {
     intake: Arc<Intake>,
     errands: Arc<dyn Errands>,
     binder: Binder,
+    is_listen_default: bool,
 }
 
 impl Running<'_> {
     /// Where other members reach this one: as its settings say, or else where they know it.
     fn address(&self) -> Option<SocketAddr> {
-        let port = || {
-            let memberships = self.store.memberships.lock();
-            let own = memberships.last()?.membership().get_node(&self.options.node)?;
-            own.raft.rsplit_once(':')?.1.parse().ok()
-        };
-        let port = || port().or_else(|| self.options.join.then_some(DEFAULT_PORT));
-        let known = || Some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port()?)));
-        self.options.listen.or_else(known)
+        let memberships = self.store.memberships.lock();
+        let own =
+            memberships.last().and_then(|last| last.membership().get_node(&self.options.node));
+        let stored = own.map(|own| own.raft.as_str()).filter(|address| !address.is_empty());
+        listen_address(self.options.listen, self.is_listen_default, stored, self.options.join)
     }
 
     /// Starts heartbeats, failure detection and status reporting.
@@ -431,23 +453,26 @@ impl Running<'_> {
     /// Listens, founds the cluster when there is none, and reports roles to the core.
     async fn begin(self, core: &Core, stopped: watch::Receiver<bool>) -> Result<(), ClusterError> {
         if let Some(address) = self.address() {
-            if self.options.token.is_empty() && !address.ip().is_loopback() {
+            let is_open =
+                self.caller.tokens.current().is_empty() && !self.caller.transport.requires_tls();
+            if is_open && !address.ip().is_loopback() {
                 tracing::warn!(
                     "QUEEN_RAFT_TOKEN is not set: anyone who can reach the raft port can vote and write to the log"
                 );
             }
-            let listening = self.caller.network.listen(address).await;
+            let listening = self.caller.transport.listen(address).await;
             let listener = listening.map_err(|error| ClusterError::Listen { address, error })?;
             let server = Server {
                 node: self.options.node,
-                token: self.caller.token.clone(),
+                tokens: self.caller.tokens.clone(),
+                fallback: self.caller.fallback.clone(),
                 raft: self.raft.clone(),
                 store: self.store.clone(),
                 identity: self.caller.identity.clone(),
                 intake: self.intake.clone(),
                 errands: self.errands.clone(),
                 lease: self.caller.timing.lease(),
-                told: Arc::default(),
+                refusals: Arc::default(),
             };
             spawn(server.serve(listener, stopped.clone()));
         }

@@ -149,6 +149,11 @@ impl Trio {
         }
     }
 
+    /// Everything that a running node has logged so far.
+    pub(crate) fn logged(&mut self, node: usize) -> String {
+        self.nodes[node].as_mut().unwrap().logged()
+    }
+
     /// Waits for a line with the first of `parts`, and asserts its level and the other parts.
     pub(crate) fn expect_log(&mut self, node: usize, level: &str, parts: &[&str]) {
         let program = self.nodes[node].as_mut().unwrap();

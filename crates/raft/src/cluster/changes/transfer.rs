@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use super::super::member::{Cluster, View};
-use super::{NotChanged, Rules, not};
-
-/// How often the outcome is checked.
-const CHECK_EVERY: Duration = Duration::from_millis(10);
+use super::{CHECK_EVERY, NotChanged, Rules, not};
 
 impl Cluster {
     /// Makes `to` the leader, and waits until this node sees it lead. Call it on the leader.

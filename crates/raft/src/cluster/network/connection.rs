@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::FramedRead;
 
 use super::{Channel, FrameDecoder, Meter, PIPELINE_VERSION, frame, kind};
+use crate::cluster::auth::Token;
 use crate::cluster::identity::DiskId;
 use crate::cluster::link::Link;
 
@@ -40,8 +41,11 @@ pub(super) struct Connection {
     pub(super) remote: Remote,
     link: FramedRead<Box<dyn Link>, FrameDecoder>,
     meter: Arc<Meter>,
+    token: Arc<Token>,
     channel: Option<Channel>,
     unwritten: VecDeque<Bytes>,
+    /// Whether written bytes may still be in the buffer of a TLS stream.
+    needs_flush: bool,
     /// The size of each request that has no response yet, oldest first.
     in_flight: VecDeque<usize>,
     in_flight_bytes: usize,
@@ -52,13 +56,19 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new((link, meter): (Box<dyn Link>, Arc<Meter>), remote: Remote) -> Self {
+    pub(super) fn new(
+        (link, meter): (Box<dyn Link>, Arc<Meter>),
+        remote: Remote,
+        token: Arc<Token>,
+    ) -> Self {
         Self {
             remote,
             link: FramedRead::new(link, FrameDecoder),
             meter,
+            token,
             channel: None,
             unwritten: VecDeque::new(),
+            needs_flush: false,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             progress_at: Instant::now(),
@@ -109,7 +119,12 @@ impl Connection {
 
     /// Whether the connection is open and has no request in flight, once late responses are discarded.
     pub(super) fn is_reusable(&mut self) -> bool {
-        self.discard_late_responses() && self.in_flight.is_empty()
+        self.has_current_token() && self.discard_late_responses() && self.in_flight.is_empty()
+    }
+
+    /// False after a rotation. The connection then finishes its requests and takes no new ones.
+    pub(super) fn has_current_token(&self) -> bool {
+        self.token.is_current()
     }
 
     /// Drops the responses to cancelled requests that have arrived. Returns whether the connection is still open.
@@ -131,8 +146,9 @@ impl Connection {
 
     /// Whether the connection is idle, or only waits for the response to a cancelled control request.
     pub(super) fn is_worth_keeping(&self) -> bool {
-        let is_idle_soon = self.channel == Some(Channel::Control) && self.unwritten.is_empty();
-        !self.is_closed && (self.in_flight.is_empty() || is_idle_soon)
+        let is_sent = self.unwritten.is_empty() && !self.needs_flush;
+        let is_idle_soon = self.channel == Some(Channel::Control) && is_sent;
+        !self.is_closed && self.has_current_token() && (self.in_flight.is_empty() || is_idle_soon)
     }
 
     /// Whether the peer processes requests concurrently and reports progress.
@@ -169,9 +185,13 @@ impl Connection {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => next.advance(written),
             }
+            self.needs_flush = true;
             if next.is_empty() {
                 self.unwritten.pop_front();
             }
+        }
+        if self.needs_flush {
+            self.needs_flush = Pin::new(self.link.get_mut()).poll_flush(cx)?.is_pending();
         }
         let closed = || Err(io::ErrorKind::UnexpectedEof.into());
         self.link.poll_next_unpin(cx).map(|read| read.unwrap_or_else(closed))
@@ -180,7 +200,7 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, DuplexStream, duplex};
     use tokio::time::sleep;
 
     use super::super::NetworkStats;
@@ -191,8 +211,10 @@ mod tests {
     fn with_request(version: u32) -> (Connection, DuplexStream) {
         let (near, far) = duplex(4 << 20);
         let remote = Remote { disk: DiskId(1), expected: None, version };
-        let mut connection =
-            Connection::new(NetworkStats::default().meter(1, Box::new(near)), remote);
+        // It buffers like a TLS stream.
+        let link = Box::new(BufWriter::with_capacity(2 << 20, near));
+        let token = crate::Tokens::new("", "").current();
+        let mut connection = Connection::new(NetworkStats::default().meter(1, link), remote, token);
         connection.send(Channel::Replication, vec![0; 1_000_000].into());
         (connection, far)
     }
@@ -201,6 +223,7 @@ mod tests {
     async fn progress_frames_and_a_slow_response_extend_the_timeout() {
         let (mut connection, mut far) = with_request(PIPELINE_VERSION);
         tokio::spawn(async move {
+            far.read_exact(&mut vec![0; 1_000_000]).await.unwrap();
             let progress = std::iter::repeat_n(frame(kind::PROGRESS, |out| out.push(1)), 30);
             let response = frame(kind::ANSWER, |out| out.push(9));
             for piece in progress.chain(response.into_iter().map(|byte| vec![byte])) {

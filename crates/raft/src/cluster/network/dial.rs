@@ -5,16 +5,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BufMut;
 use parking_lot::Mutex;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::connection::{Connection, Remote};
-use super::{CallFailed, Caller, MAGIC, frame, kind, read_frame};
+use super::handshake::{Greeted, Handshake};
+use super::{CallFailed, Caller};
 use crate::cluster::identity::{NotWelcome, Welcome};
 use crate::cluster::runtime::{blocking, spawn};
-use crate::cluster::wire::{Wire, put_blob};
 
 /// Idle connections kept per member.
 const IDLE_COUNT_MAX: usize = 2;
@@ -22,7 +20,6 @@ const IDLE_COUNT_MAX: usize = 2;
 const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Connection attempts in progress per member. They outlive their requests, so retries would otherwise pile them up.
 const DIALS_MAX: usize = 16;
-const WELCOME_BYTES_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct Pool {
@@ -37,7 +34,7 @@ pub(super) type Dialing = oneshot::Receiver<Result<Connection, CallFailed>>;
 
 impl Caller {
     /// Whether the member's process appears to be gone: its host refuses a connection, or a proxy in front of it closes
-    /// the connection without a response. A timeout is no such evidence.
+    /// the connection without a response. A timeout, a refusal or a TLS error is no such evidence.
     pub(crate) async fn is_down(&self, target: u64, address: &str) -> bool {
         use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
         let Err(CallFailed::Unreachable { error, .. }) = self.dial(target, address).await else {
@@ -51,8 +48,8 @@ impl Caller {
         let expected = self.identity.disk_of(target);
         let mut pool = self.pool.idle.lock();
         pool.retain_mut(|(node, at, idle)| {
-            let is_outdated =
-                *node == target && (at != address || idle.remote.expected != expected);
+            let is_outdated = !idle.has_current_token()
+                || *node == target && (at != address || idle.remote.expected != expected);
             !is_outdated && idle.idle_for() < IDLE_TIME_MAX && idle.discard_late_responses()
         });
         let oldest =
@@ -98,29 +95,9 @@ impl Caller {
     }
 
     async fn greet(&self, target: u64, address: String) -> Result<Connection, CallFailed> {
-        let unreachable =
-            |error: io::Error| CallFailed::Unreachable { target, address: address.clone(), error };
-        let link = self.step(self.network.connect(&address)).await.map_err(unreachable)?;
-        let (mut link, meter) = self.store.network.meter(target, link);
-        let greeting = self.identity.greeting(target);
-        let hello = frame(kind::HELLO, |out| {
-            out.put_slice(&MAGIC);
-            out.put_u64_le(self.node);
-            out.put_u64_le(target);
-            put_blob(out, self.token.as_bytes());
-            greeting.put(out);
-        });
-        let exchange = async {
-            link.write_all(&hello).await?;
-            read_frame(&mut link, WELCOME_BYTES_MAX).await
-        };
-        let (kind, body) = self.step(exchange).await.map_err(unreachable)?;
-        if kind != kind::ANSWER {
-            let reason = String::from_utf8_lossy(&body).into_owned();
-            return Err(CallFailed::Refused { target, address, reason });
-        }
-        let welcome = Welcome::decode(body)
-            .map_err(|error| CallFailed::Remote { target, reason: error.to_string() })?;
+        let token = self.tokens.current();
+        let handshake = Handshake { caller: self, target, address: &address, token: &token };
+        let Greeted { link, meter, greeting, welcome } = handshake.run().await?;
         let version = match welcome {
             Welcome::Known { catalogue, .. } => catalogue.min(self.store.catalogue),
             _ => 0,
@@ -130,18 +107,14 @@ impl Caller {
         let taken = blocking(move || identity.welcomed(target, welcome)).await;
         match taken.unwrap_or_else(|error| Err(NotWelcome::Refused(error.to_string()))) {
             Ok(disk) => Ok(Connection::new(
-                (link, meter),
+                (token.guard(link), meter),
                 Remote { disk, expected: greeting.means, version },
+                token,
             )),
             Err(NotWelcome::Unnamed) => Err(CallFailed::Unnamed { target }),
             Err(NotWelcome::Refused(reason)) => {
                 Err(CallFailed::NotWelcome { target, address, reason })
             }
         }
-    }
-
-    /// Each step of a connection attempt has its own timeout.
-    async fn step<T>(&self, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-        tokio::time::timeout(self.timing.idle_max(), step).await?
     }
 }

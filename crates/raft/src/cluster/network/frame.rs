@@ -6,7 +6,7 @@ use std::io;
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use queen_record::compress::{COMPRESS_MIN, PayloadCompressor, content_size, decompress};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::codec::Decoder;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -17,6 +17,7 @@ const RESERVE_BYTES_MAX: usize = 1 << 20;
 
 /// What a frame holds.
 pub(crate) mod kind {
+    /// Starts a connection with the token in clear, or without one.
     pub(crate) const HELLO: u8 = 1;
     pub(crate) const APPEND: u8 = 2;
     pub(crate) const VOTE: u8 = 3;
@@ -40,6 +41,10 @@ pub(crate) mod kind {
     pub(crate) const CHANNEL: u8 = 15;
     /// An append without entries whose response does not wait for the disk. Version 7.
     pub(crate) const HEARTBEAT: u8 = 16;
+    /// Starts a connection on which the token is proved. Version 7.
+    pub(crate) const OPEN: u8 = 17;
+    /// The dialer's proof and greeting. Version 7.
+    pub(crate) const PROOF: u8 = 18;
     pub(crate) const ANSWER: u8 = 64;
     /// The call failed: a text.
     pub(crate) const ERROR: u8 = 65;
@@ -49,6 +54,8 @@ pub(crate) mod kind {
     pub(crate) const REMOVED: u8 = 67;
     /// The server is still receiving a request (u8 1) or processing one (0). Version 7.
     pub(crate) const PROGRESS: u8 = 68;
+    /// The listener's nonce. Version 7.
+    pub(crate) const CHALLENGE: u8 = 69;
 }
 
 /// A frame of this kind with this message.
@@ -107,6 +114,15 @@ fn unpack(packed: &[u8]) -> Option<Bytes> {
     // What it would come to is known before there is room for it.
     content_size(packed).ok().filter(|size| *size <= PACK_MAX as u64)?;
     decompress(packed).ok().filter(|body| !body.is_empty()).map(Bytes::from)
+}
+
+/// Writes encoded frames and flushes them, because a TLS stream buffers.
+pub(crate) async fn write_frame<W: AsyncWriteExt + Unpin>(
+    to: &mut W,
+    bytes: &[u8],
+) -> io::Result<()> {
+    to.write_all(bytes).await?;
+    to.flush().await
 }
 
 /// Reads a frame: its kind and its message.

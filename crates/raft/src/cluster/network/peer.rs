@@ -107,7 +107,8 @@ impl Peer {
     pub(crate) fn has_room(&self, count_max: usize, bytes_max: usize) -> bool {
         self.connection.as_ref().is_some_and(|connection| {
             let (count, bytes) = connection.in_flight();
-            count == 0 || connection.is_pipelined() && count < count_max && bytes < bytes_max
+            let may_pipeline = connection.is_pipelined() && connection.has_current_token();
+            count == 0 || may_pipeline && count < count_max && bytes < bytes_max
         })
     }
 }

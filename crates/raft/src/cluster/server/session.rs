@@ -10,14 +10,13 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::io::AsyncWriteExt;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 use tokio_util::codec::FramedRead;
 
 use super::Server;
 use crate::cluster::link::Link;
-use crate::cluster::network::{Channel, FrameDecoder, frame, kind, read_frame};
+use crate::cluster::network::{Channel, FrameDecoder, frame, kind, read_frame, write_frame};
 use crate::cluster::wire::BODY_BYTES_MAX;
 
 /// Count and bytes of requests being processed, beyond which no more are read. Twice a leader's window.
@@ -75,7 +74,7 @@ impl Server {
                         pending_bytes -= bytes;
                         responses.extend(response);
                     }
-                    link.get_mut().write_all(&responses).await?;
+                    write_frame(link.get_mut(), &responses).await?;
                     processing_since = Instant::now();
                 }
                 () = &mut report, if reports_progress => {
@@ -83,7 +82,7 @@ impl Server {
                     let is_receiving = partial_bytes > 0 && partial_bytes != before;
                     if is_receiving || !pending.is_empty() && processing_since.elapsed() < PROCESSING_MAX {
                         let progress = frame(kind::PROGRESS, |out| out.push(is_receiving.into()));
-                        link.get_mut().write_all(&progress).await?;
+                        write_frame(link.get_mut(), &progress).await?;
                     }
                     report.as_mut().reset(Instant::now() + PROGRESS_EVERY);
                 }

@@ -11,17 +11,20 @@ use parking_lot::Mutex;
 use queen_io::{Disk, SimDisk};
 use queen_qlog::{DurablePoint, Options, Qlog};
 use queen_record::ids::{PartitionId, QueueId};
-use tokio::io::{AsyncReadExt, DuplexStream, duplex};
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::super::identity::{Boot, DiskId, Sighting};
-use super::super::link::Network;
+use super::super::auth::{Role, Stage, Transcript, nonce};
+use super::super::identity::{Boot, DiskId, Greeting, Sighting, Welcome};
+use super::super::link::{Listen, Network};
 use super::super::member::Cluster;
+use super::super::network::{MAGIC, OLD_BUILD_REFUSAL, read_frame};
 use super::super::replicator::ClusterReplicator;
 use super::super::routes::Owners;
 use super::super::runtime::Tasks;
 use super::super::snapshot::{Snapshot, SnapshotSource};
 use super::super::start::{ClusterOptions, ClusterParts, start_here};
+use super::super::types::Member;
 use super::super::wire::put_blob;
 use super::*;
 
@@ -49,12 +52,14 @@ impl SnapshotSource for Nobody {
 
 type Links = UnboundedReceiver<Box<dyn Link>>;
 
-/// A network of one port, whose links the test makes.
-struct OnePort(Mutex<Option<Links>>);
+/// A network of one port, whose links the test makes. The test receives the links that the member makes.
+struct OnePort(Mutex<Option<Links>>, UnboundedSender<DuplexStream>);
 
 impl Network for OnePort {
     fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Link>>> {
-        Box::pin(ready(Err(io::ErrorKind::ConnectionRefused.into())))
+        let (near, far) = duplex(4096);
+        let sent = self.1.send(far).map_err(|_| io::ErrorKind::ConnectionRefused.into());
+        Box::pin(ready(sent.map(|()| Box::new(near) as Box<dyn Link>)))
     }
 
     fn listen(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listen>>> {
@@ -72,8 +77,8 @@ impl Listen for Port {
     }
 }
 
-/// Starts the only voter of a cluster.
-async fn member(links: Links) -> (Cluster, ClusterReplicator) {
+/// Starts node 1 on an empty directory. Without peers it is the only voter.
+async fn member(network: OnePort, peers: BTreeMap<u64, Member>) -> (Cluster, ClusterReplicator) {
     let (disk, dir) = (Arc::new(SimDisk::new()), Path::new("/data"));
     disk.create_dir(dir).unwrap();
     let options = Options { fsync_threads: 0, ..Options::new(dir.join("qlog")) };
@@ -97,7 +102,7 @@ async fn member(links: Links) -> (Cluster, ClusterReplicator) {
     let options = ClusterOptions {
         dir: dir.to_owned(),
         node: 1,
-        peers: BTreeMap::new(),
+        peers,
         listen: Some(([127, 0, 0, 1], 7400).into()),
         token: TOKEN.to_owned(),
         join: false,
@@ -110,21 +115,151 @@ async fn member(links: Links) -> (Cluster, ClusterReplicator) {
         purge_hold: Duration::from_secs(1),
         catalogue: queen_model::KINDS_VERSION,
     };
-    let network = Arc::new(OnePort(Mutex::new(Some(links))));
-    start_here(&options, parts, network, Arc::new(|| Duration::ZERO)).await.unwrap()
+    start_here(&options, parts, Arc::new(network), Arc::new(|| Duration::ZERO)).await.unwrap()
 }
 
-/// What another member says first.
-fn hello() -> Vec<u8> {
+/// Node 1 while it waits for node 2, whose part the test plays.
+struct Rig {
+    links: UnboundedSender<Box<dyn Link>>,
+    dialed: UnboundedReceiver<DuplexStream>,
+    tasks: Tasks,
+    _running: (Cluster, ClusterReplicator),
+}
+
+impl Rig {
+    async fn start() -> Self {
+        let ((links, port), (dials, dialed)) = (unbounded_channel(), unbounded_channel());
+        let peers = [1, 2].map(|node| (node, Member::at("raft:1", "http:1"))).into();
+        let tasks = Tasks::new(1);
+        let running = tasks.spawn(member(OnePort(Mutex::new(Some(port)), dials), peers));
+        Self { links, dialed, tasks, _running: running.await.unwrap() }
+    }
+
+    /// Connects and sends the first frame. Returns the link and the response.
+    async fn connect(&self, first: &[u8]) -> (DuplexStream, (u8, Bytes)) {
+        let (mut near, far) = duplex(4096);
+        assert!(self.links.send(Box::new(far)).is_ok());
+        let response = exchange(&mut near, first).await;
+        (near, response)
+    }
+
+    /// Runs a handshake up to the challenge.
+    async fn open(&self) -> (DuplexStream, Transcript) {
+        let (link, (found, challenge)) = self.connect(&first(kind::OPEN, &[7; 32])).await;
+        assert_eq!(found, kind::CHALLENGE);
+        let challenge = (*challenge).try_into().unwrap();
+        (link, Transcript { dialer: 2, listener: 1, nonce: [7; 32], is_tls: false, challenge })
+    }
+
+    /// Refuses node 1's next connections as an old build does. Returns whether any of them carried the token.
+    async fn leaks_token(&mut self) -> bool {
+        let mut leaks = false;
+        for _ in 0..5 {
+            let mut link = self.dialed.recv().await.unwrap();
+            let (_, body) = read_frame(&mut link, HELLO_BYTES_MAX).await.unwrap();
+            leaks |= body.windows(TOKEN.len()).any(|bytes| bytes == TOKEN.as_bytes());
+            let refusal = frame(kind::REFUSED, |out| out.put_slice(OLD_BUILD_REFUSAL.as_bytes()));
+            link.write_all(&refusal).await.unwrap();
+        }
+        leaks
+    }
+}
+
+impl Drop for Rig {
+    fn drop(&mut self) {
+        self.tasks.end();
+    }
+}
+
+async fn exchange(link: &mut DuplexStream, request: &[u8]) -> (u8, Bytes) {
+    link.write_all(request).await.unwrap();
+    read_frame(link, HELLO_BYTES_MAX).await.unwrap()
+}
+
+fn greeting() -> Greeting {
     let now = Sighting { boot: Boot { count: 1, nonce: 1 }, term: 0, end: 0 };
-    let greeting = Greeting { disk: DiskId(8), now, means: Some(DISK), seen: None };
-    frame(kind::HELLO, |out| {
+    Greeting { disk: DiskId(8), now, means: Some(DISK), seen: None }
+}
+
+/// A first frame from node 2 to node 1.
+fn first(kind: u8, rest: &[u8]) -> Vec<u8> {
+    frame(kind, |out| {
         out.put_slice(&MAGIC);
         out.put_u64_le(2);
         out.put_u64_le(1);
-        put_blob(out, TOKEN.as_bytes());
-        greeting.put(out);
+        out.put_slice(rest);
     })
+}
+
+/// The first frame of an old build.
+fn hello() -> Vec<u8> {
+    let mut rest = Vec::new();
+    put_blob(&mut rest, TOKEN.as_bytes());
+    greeting().put(&mut rest);
+    first(kind::HELLO, &rest)
+}
+
+fn proof(transcript: &Transcript, token: &str, role: Role, stage: Stage) -> Vec<u8> {
+    let mut message = Vec::new();
+    stage.put(&mut message);
+    greeting().put(&mut message);
+    frame(kind::PROOF, |out| {
+        transcript.sign(&Tokens::new(token, "").current(), role, &message, out)
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_fresh_proof_of_the_token_is_accepted_and_returned() {
+    let rig = Rig::start().await;
+    let (mut link, transcript) = rig.open().await;
+    let valid = proof(&transcript, TOKEN, Role::Dialer, Stage::Unknown);
+    let (found, signed) = exchange(&mut link, &valid).await;
+    assert_eq!(found, kind::ANSWER);
+    let token = Tokens::new(TOKEN, "").current();
+    assert!(transcript.verify(&token, Role::Listener, &signed).is_some());
+
+    let refused = (kind::REFUSED, Bytes::from("node 2 has a different QUEEN_RAFT_TOKEN"));
+    assert_eq!(exchange(&mut rig.open().await.0, &valid).await, refused, "a replay");
+    for (token, role) in [("another", Role::Dialer), ("", Role::Dialer), (TOKEN, Role::Listener)] {
+        let (mut link, transcript) = rig.open().await;
+        let invalid = proof(&transcript, token, role, Stage::Closed);
+        assert_eq!(exchange(&mut link, &invalid).await, refused, "{token:?} {role:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listener_that_returns_the_dialers_proof_gets_no_request() {
+    let mut rig = Rig::start().await;
+    let mut link = rig.dialed.recv().await.unwrap();
+    assert_eq!(read_frame(&mut link, HELLO_BYTES_MAX).await.unwrap().0, kind::OPEN);
+    let (found, signed) =
+        exchange(&mut link, &frame(kind::CHALLENGE, |out| out.extend(nonce()))).await;
+    assert_eq!(found, kind::PROOF);
+    let reflected = frame(kind::ANSWER, |out| {
+        out.put_slice(&signed[..=32]);
+        Welcome::Known { disk: DiskId(8), now: greeting().now, catalogue: 7 }.put(out);
+    });
+    link.write_all(&reflected).await.unwrap();
+    assert_eq!(link.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_token_travels_in_clear_only_between_meeting_an_old_build_and_version_7() {
+    let mut rig = Rig::start().await;
+    assert!(!rig.leaks_token().await, "a new node has no evidence of an old build");
+
+    assert_eq!(rig.connect(&hello()).await.1.0, kind::ANSWER);
+    assert!(rig.leaks_token().await, "an old member needs the token");
+
+    let (mut link, transcript) = rig.open().await;
+    let upgraded = proof(&transcript, TOKEN, Role::Dialer, Stage::Closed);
+    assert_eq!(exchange(&mut link, &upgraded).await.0, kind::ANSWER);
+    let (_, (found, reason)) = rig.connect(&hello()).await;
+    assert_eq!(found, kind::REFUSED);
+    assert!(reason.ends_with(b"upgrade node 2"), "{reason:?}");
+    // A connection that was opened before may be closed without a frame.
+    while rig.dialed.try_recv().is_ok() {}
+    assert!(!rig.leaks_token().await, "the cluster version is 7");
 }
 
 /// Whether the other side keeps a link that it said nothing over.
@@ -138,7 +273,8 @@ async fn is_open(link: &mut DuplexStream) -> bool {
 async fn the_oldest_stranger_makes_way_for_whoever_comes() {
     let (links, port) = unbounded_channel::<Box<dyn Link>>();
     let tasks = Tasks::new(1);
-    let running = tasks.spawn(member(port)).await.unwrap();
+    let network = OnePort(Mutex::new(Some(port)), unbounded_channel().0);
+    let running = tasks.spawn(member(network, BTreeMap::new())).await.unwrap();
     let dial = || {
         let (near, far) = duplex(4096);
         assert!(links.send(Box::new(far)).is_ok());

@@ -35,6 +35,8 @@ pub(super) struct Session<'a> {
     /// The next frame. Reading pauses until it is taken.
     received: Option<(u8, Bytes)>,
     output: Bytes,
+    /// Whether written bytes may still be in the buffer of a TLS stream.
+    needs_flush: bool,
     /// A socket accepts keepalives long after its peer died, so writing one is not progress.
     output_is_keepalive: bool,
     keepalive: Option<Pin<Box<Sleep>>>,
@@ -53,6 +55,7 @@ impl<'a> Session<'a> {
             input: BytesMut::new(),
             received: None,
             output: Bytes::new(),
+            needs_flush: false,
             output_is_keepalive: false,
             keepalive: has_keepalives.then(|| Box::pin(sleep(KEEPALIVE_EVERY))),
             expects_keepalives: has_keepalives,
@@ -70,7 +73,8 @@ impl<'a> Session<'a> {
 
     /// Completes a partly written frame.
     pub(super) async fn flush(&mut self) -> Result<(), TransferError> {
-        self.until(|session| session.output.is_empty().then_some(())).await
+        self.until(|session| (session.output.is_empty() && !session.needs_flush).then_some(()))
+            .await
     }
 
     pub(super) async fn receive(&mut self) -> Result<(u8, Bytes), TransferError> {
@@ -171,10 +175,14 @@ impl<'a> Session<'a> {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
             }
             self.output.advance(count);
+            self.needs_flush = true;
             self.transferred += count as u64;
             if !self.output_is_keepalive {
                 self.progress();
             }
+        }
+        if self.needs_flush {
+            self.needs_flush = Pin::new(&mut *self.link).poll_flush(cx)?.is_pending();
         }
         Ok(())
     }

@@ -1,0 +1,40 @@
+//! Authentication between members.
+//!
+//! - A1: both ends prove that they know the token, and neither sends it (`proof.rs`). The dialer proves first, so a stranger
+//!   who connects gets nothing to test guesses against.
+//! - A2: a proof is valid for one connection, one direction and one pair of node IDs.
+//! - A3: the token travels in clear only to or from a build of cluster version 6, and never once the cluster version is 7
+//!   (`fallback.rs`).
+//! - A4: a connection does not outlive the token that it proved by more than a grace period (`tokens.rs`).
+
+mod fallback;
+mod proof;
+mod tokens;
+
+use std::sync::Arc;
+
+use queen_tls::PeerTls;
+
+pub(crate) use fallback::{Fallback, Stage};
+pub(crate) use proof::{Nonce, Role, Transcript, nonce};
+pub(crate) use tokens::Token;
+pub use tokens::{EmptyToken, Tokens};
+
+/// How a member protects its Raft port. Start from the default and set fields.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct SecurityOptions {
+    /// Tokens that can change at run time; `None` uses [`crate::ClusterOptions::token`].
+    pub tokens: Option<Tokens>,
+    /// Mutual TLS between members.
+    pub tls: Option<Arc<PeerTls>>,
+    /// Whether [`crate::ClusterOptions::listen`] is a default, not the operator's choice. A default of loopback is then widened
+    /// if the stored membership gives this node another address.
+    pub is_listen_default: bool,
+}
+
+impl std::fmt::Debug for SecurityOptions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SecurityOptions").field("tls", &self.tls.is_some()).finish_non_exhaustive()
+    }
+}
