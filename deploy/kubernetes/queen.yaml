@@ -1,5 +1,6 @@
-# A three-node cluster on Kubernetes. Create the secret first:
+# A three-node cluster on Kubernetes. Build the image, make it available to the cluster, and create the secret first:
 #
+#   docker build -f deploy/Dockerfile -t queen:0.1.0 .
 #   kubectl create secret generic queen --from-literal=token=$(openssl rand -hex 32)
 #   kubectl apply -f deploy/kubernetes/queen.yaml
 #
@@ -37,6 +38,25 @@ spec:
   selector:
     matchLabels: { app: queen }
 ---
+# Only members can reach the Raft port. This takes effect only if the cluster's network plugin enforces policies.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: queen
+spec:
+  podSelector:
+    matchLabels: { app: queen }
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector: { matchLabels: { app: queen } }
+      ports:
+        - { port: 6632 }
+        - { port: 7400 }
+    # Add `from` to limit the HTTP port to your clients and Prometheus.
+    - ports:
+        - { port: 6632 }
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -49,15 +69,21 @@ spec:
     matchLabels: { app: queen }
   template:
     metadata:
-      labels: { app: queen }
+      # The alert rules select job="queen". Copy this label to the targets with a `labelmap` of the pod labels, or with
+      # `jobLabel: job` in a PodMonitor. Scrape each pod, not the Service, so that each node has its own `instance`.
+      labels: { app: queen, job: queen }
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "6632"
         prometheus.io/path: /metrics/prometheus
     spec:
-      # Shutdown transfers leadership and writes a final checkpoint.
-      terminationGracePeriodSeconds: 90
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
+      # 5 s for preStop, and 90 s to transfer leadership and write a final checkpoint.
+      terminationGracePeriodSeconds: 95
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -72,7 +98,16 @@ spec:
       enableServiceLinks: false
       containers:
         - name: queen
-          image: queen
+          image: queen:0.1.0
+          # The node sizes its caches from the memory limit; see docs/production.md for sizing. There is no CPU limit,
+          # because throttling delays heartbeats.
+          resources:
+            requests: { cpu: "1", memory: 2Gi }
+            limits: { memory: 2Gi }
+          # Keeps serving until the pod has been removed from the Service's endpoints.
+          lifecycle:
+            preStop:
+              exec: { command: [sleep, "5"] }
           ports:
             - { name: http, containerPort: 6632 }
             - { name: raft, containerPort: 7400 }
@@ -85,6 +120,9 @@ spec:
                 1=queen-0.queen-nodes:7400/queen-0.queen-nodes:6632,2=queen-1.queen-nodes:7400/queen-1.queen-nodes:6632,3=queen-2.queen-nodes:7400/queen-2.queen-nodes:6632
             - name: QUEEN_RAFT_TOKEN
               valueFrom: { secretKeyRef: { name: queen, key: token } }
+            # Present only while the token is rotated; see docs/cluster.md.
+            - name: QUEEN_RAFT_TOKEN_ACCEPT
+              valueFrom: { secretKeyRef: { name: queen, key: accept, optional: true } }
           # /health responds 503 during an election, so it controls only readiness. Liveness checks only the TCP port.
           readinessProbe:
             httpGet: { path: /health, port: http }

@@ -71,3 +71,34 @@ fn the_settings_of_the_unit_are_taken() {
         assert!(unit.lines().any(|found| found == line), "{line}");
     }
 }
+
+/// The rest of each line that starts with `key`, ignoring indentation.
+fn values<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
+    text.lines().filter_map(|line| line.trim().strip_prefix(key)).collect()
+}
+
+#[test]
+fn the_manifest_runs_the_image_of_this_version() {
+    let (manifest, image) =
+        (file("kubernetes/queen.yaml"), concat!("queen:", env!("CARGO_PKG_VERSION")));
+    assert_eq!(values(&manifest, "image: "), [image]);
+    assert!(manifest.contains(&format!("-t {image} .")));
+}
+
+#[test]
+fn the_pods_have_the_job_label_that_the_alert_rules_select() {
+    let (manifest, rules) = (file("kubernetes/queen.yaml"), file("prometheus/queen.rules.yml"));
+    let (_, pod) = manifest.split_once("\n  template:\n").unwrap();
+    let labels: Vec<&str> =
+        values(pod, "labels: ")[0].trim_matches(['{', '}', ' ']).split(", ").collect();
+    let jobs: Vec<&str> =
+        rules.split("job=\"").skip(1).map(|rest| rest.split('"').next().unwrap()).collect();
+    assert!(!jobs.is_empty());
+    for job in jobs {
+        assert!(labels.contains(&&*format!("job: {job}")), "{job} is not in {labels:?}");
+    }
+    // A pod label of that name would give all nodes the same instance.
+    assert!(!labels.iter().any(|label| label.starts_with("instance:")));
+    let scrape = file("prometheus/prometheus.yml");
+    assert_eq!(values(pod, "prometheus.io/path: "), values(&scrape, "metrics_path: "));
+}
