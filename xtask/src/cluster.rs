@@ -12,6 +12,7 @@ use crate::http::{Answer, Client};
 use crate::network::{self, Network};
 use crate::node::{Node, NodeOptions};
 use crate::shell;
+use crate::tls::{self, KeyPair};
 
 /// How many there are.
 pub(crate) const MEMBERS: usize = 3;
@@ -94,6 +95,27 @@ impl Cluster {
     /// Gives every member a setting; those that run have it after their next start.
     pub(crate) fn set(&mut self, name: &str, value: &str) {
         self.options.iter_mut().for_each(|options| *options = options.clone().set(name, value));
+    }
+
+    /// Makes every port TLS-only, with one CA for the HTTP ports and another for mutual TLS. The files go in `dir`.
+    pub(crate) fn require_tls(&mut self, dir: &Path) -> anyhow::Result<()> {
+        let public = KeyPair::authority(dir, "public-ca")?;
+        let private = KeyPair::authority(dir, "cluster-ca")?;
+        for (id, options) in (1..).zip(&mut self.options) {
+            let http = public.issue(dir, &format!("http{id}"), options.address.ip())?;
+            let raft = private.issue(dir, &format!("raft{id}"), options.address.ip())?;
+            for (name, path) in [
+                ("QUEEN_TLS_CERT_FILE", &http.certificate),
+                ("QUEEN_TLS_KEY_FILE", &http.key),
+                ("QUEEN_RAFT_TLS_CERT_FILE", &raft.certificate),
+                ("QUEEN_RAFT_TLS_KEY_FILE", &raft.key),
+                ("QUEEN_RAFT_TLS_CA_FILE", &private.certificate),
+            ] {
+                options.settings.push((name.to_owned(), path.display().to_string()));
+            }
+            options.ca = Some(public.certificate.clone());
+        }
+        Ok(())
     }
 
     /// Replaces where a member keeps its data.
@@ -202,9 +224,12 @@ impl Cluster {
         body: &Value,
         limit: Duration,
     ) -> anyhow::Result<Answer> {
-        let mut client = Client::new(self.options(at)?.address, limit);
+        let options = self.options(at)?;
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        Ok(client.call(method, path, body.as_bytes())?)
+        if let Some(ca) = &options.ca {
+            return tls::call(ca, (method, &format!("{}{path}", options.url()), &body), limit);
+        }
+        Ok(Client::new(options.address, limit).call(method, path, body.as_bytes())?)
     }
 
     /// How a member says it is.

@@ -34,6 +34,7 @@ mod sim;
 mod suite;
 mod test;
 mod tidy;
+mod tls;
 
 use std::process::ExitCode;
 
@@ -48,10 +49,10 @@ cargo xtask COMMAND
   scripts          lint and type-check the Python and JavaScript files; part of ci
   fix              format the code and apply clippy's fixes
   tidy [--docs]    check layers, dependencies and file rules; --docs also checks the generated docs
-  test [--slow] [--only WORD]
+  test [--slow] [--only WORD] [--binary PATH]
                    run the workspace tests, the published client's tests, the dashboard browser tests, the
                    independent decoder and a short demo; --slow adds fuzzing, the full demo, chaos and schema tests;
-                   --only runs the parts whose name contains WORD
+                   --only runs the parts whose name contains WORD; --binary tests that build of the broker
   demo [--lines N] send a month of flight departures through the published client, killing the node midway
   chaos [--kill] [--power] [--seconds N] [--seed N] [--binary PATH]
                    kill a node under load and cut its power at random; --binary tests another build, for example

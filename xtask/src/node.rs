@@ -31,6 +31,8 @@ pub(crate) struct NodeOptions {
     /// Standard error is appended here.
     pub(crate) log: PathBuf,
     pub(crate) settings: Vec<(String, String)>,
+    /// The CA of its certificate, if it serves https.
+    pub(crate) ca: Option<PathBuf>,
 }
 
 impl NodeOptions {
@@ -43,7 +45,7 @@ impl NodeOptions {
     pub(crate) fn at(address: SocketAddr, base: &Path, binary: &Path) -> Self {
         let (directory, log) = (base.join("data"), base.join("node.log"));
         let (binary, settings, namespace) = (binary.into(), Vec::new(), None);
-        Self { binary, directory, address, namespace, log, settings }
+        Self { binary, directory, address, namespace, log, settings, ca: None }
     }
 
     /// Adds a setting.
@@ -54,7 +56,7 @@ impl NodeOptions {
 
     /// Where it answers.
     pub(crate) fn url(&self) -> String {
-        format!("http://{}", self.address)
+        format!("{}://{}", if self.ca.is_some() { "https" } else { "http" }, self.address)
     }
 
     /// The end of its log.

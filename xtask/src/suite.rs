@@ -106,6 +106,10 @@ pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: 
         let forms: Vec<Run> = forms.collect();
         parts.run("client, follower, binary", || suite.following(&forms));
         parts.run("client, follower, tokens", || suite.following(&[with_tokens]));
+        let all = FILES.map(|file| Run { tls: true, ..Run::of(file) });
+        parts.run("client, follower, TLS", || suite.following(&all));
+        let with_tokens = Run { tls: true, ..with_tokens };
+        parts.run("client, follower, TLS, tokens", || suite.following(&[with_tokens]));
     }
 }
 
@@ -118,13 +122,15 @@ struct Run {
     secret: Option<&'static str>,
     /// Whether the client sends and takes the binary forms.
     forms: bool,
+    /// Whether the cluster requires TLS from clients and between nodes.
+    tls: bool,
 }
 
 impl Run {
     fn of(file: &'static str) -> Self {
         // The other tests of this file need a node with a secret.
         let only = (file == "test_auth").then_some("without_auth");
-        Self { file, only, secret: None, forms: false }
+        Self { file, only, secret: None, forms: false, tls: false }
     }
 }
 
@@ -171,13 +177,16 @@ impl Suite<'_> {
         Ok(sum)
     }
 
-    /// Files one after the other, all through one member that does not lead. The runs have the same secret.
+    /// Files one after the other, all through one member that does not lead. The runs have the same secret and TLS.
     fn following(&self, runs: &[Run]) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("following")?;
         let mut cluster = Cluster::new(scratch.path(), self.binary, None)?;
         if let Some(secret) = runs.first().and_then(|run| run.secret) {
             cluster.set("JWT_ENABLED", "true");
             cluster.set("JWT_SECRET", secret);
+        }
+        if runs.first().is_some_and(|run| run.tls) {
+            cluster.require_tls(scratch.path())?;
         }
         // On a machine that is busy with the rest of the tests a leader is not to be given up for a late call.
         cluster.set("QUEEN_RAFT_ELECTION_MS", "3000");
@@ -212,6 +221,9 @@ impl Suite<'_> {
             .args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--junitxml"])
             .arg(&report)
             .arg(format!("{}.py", run.file));
+        if let Some(ca) = &options.ca {
+            command.env("SSL_CERT_FILE", ca);
+        }
         if let Some(only) = run.only {
             command.args(["-k", only]);
         }

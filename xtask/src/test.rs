@@ -49,6 +49,8 @@ impl Tally {
 pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
     let is_slow = args.flag("--slow");
     let mut parts = Parts { sum: Tally::default(), only: args.value("--only")? };
+    let given = args.value("--binary")?.map(std::fs::canonicalize::<String>).transpose();
+    let given = given.map_err(|error| anyhow::anyhow!("cannot find --binary: {error}"))?;
     args.end()?;
     parts.run("workspace tests", || workspace_tests(is_slow));
     parts.run("documentation examples", doc_tests);
@@ -58,7 +60,8 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
     }
     parts.run("clusters", sim::clusters);
     // The short run compiles nothing for itself; the long one asks the program that is released.
-    let binary = if is_slow { node::build() } else { node::tested("queen") };
+    let build = || if is_slow { node::build() } else { node::tested("queen") };
+    let binary = given.map_or_else(build, Ok);
     match binary.and_then(|binary| Ok((binary, Python::set_up()?))) {
         Ok((binary, python)) => {
             parts.run("generated documents", || {

@@ -28,6 +28,7 @@ mod streams;
 mod switches;
 mod tenants;
 mod timers;
+mod tls;
 mod traces;
 
 use std::process::{Command, Output};
