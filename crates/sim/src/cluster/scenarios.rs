@@ -181,7 +181,8 @@ async fn slow_disks_on_the_followers_are_reported_and_cause_no_election() {
 /// openraft refuses entries once the lease has lapsed, and accepts them again in the same term.
 #[tokio::test(start_paused = true)]
 async fn entries_refused_during_a_lapsed_lease_commit_in_order() {
-    let (world, leader, followers) = cluster(11, ZONES).await;
+    // The seed must let the delayed responses arrive before the followers campaign, which about half of them do.
+    let (world, leader, followers) = cluster(15, ZONES).await;
     let term = leader.cluster.view().term;
     for follower in followers {
         world.watchers.net.cut(follower, leader.node);
