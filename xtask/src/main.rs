@@ -23,6 +23,7 @@ mod monitoring;
 mod network;
 mod node;
 mod npm;
+mod panics;
 mod procedures;
 mod python;
 mod readme;
@@ -86,6 +87,7 @@ cargo xtask COMMAND
   soak [--seconds N] [--seed N] [--series FILE]
                    run one node under mixed load for 30 minutes, and check that memory, open files, threads and disk
                    usage stay flat, that background work does not stall pushes, and that no message is lost
+  panics [--dev]   check in the shipped profile that a panic fails one request in a handler, and aborts the node elsewhere
   dist             build the release archive with manual pages, completions, docs, checksum and SBOM
   release VERSION [--dry-run]
                    update the changelog and version, commit and tag; --dry-run builds the packages and changes nothing
@@ -132,6 +134,7 @@ fn run() -> anyhow::Result<()> {
         Some("fix") => ci::fix(args),
         Some("tidy") => tidy::tidy(args),
         Some("test") => test::test(args),
+        Some("panics") => panics::panics(args),
         Some("demo") => demo::demo(args),
         Some("chaos") => chaos::chaos(args),
         Some("upgrade") => chaos::upgrade::upgrade(args),

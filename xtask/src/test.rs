@@ -14,8 +14,8 @@ use crate::python::Python;
 use crate::rng::Rng;
 use crate::shell::{self, capture, tail};
 use crate::{
-    baseline, dashboard, decode, demo, examples, fixtures, fuzz, monitoring, node, procedures,
-    readme, schema, sim, suite, tidy,
+    baseline, dashboard, decode, demo, examples, fixtures, fuzz, monitoring, node, panics,
+    procedures, readme, schema, sim, suite, tidy,
 };
 
 /// How long the workspace's tests may take, building included.
@@ -59,6 +59,7 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
         parts.run("fuzz", fuzz::run);
     }
     parts.run("clusters", sim::clusters);
+    parts.run("panics", || panics::run(if is_slow { "dist" } else { "dev" }));
     // The short run compiles nothing for itself; the long one asks the program that is released.
     let build = || if is_slow { node::build() } else { node::tested("queen") };
     let binary = given.map_or_else(build, Ok);

@@ -8,6 +8,7 @@ mod node;
 mod runtime;
 mod start;
 mod tls;
+mod token;
 mod warnings;
 
 use std::process::ExitCode;

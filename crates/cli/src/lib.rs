@@ -48,6 +48,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+pub use time::positive_seconds;
 
 use failure::Failure;
 

@@ -33,7 +33,10 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a duration of at least one whole second.
-pub(crate) fn positive_seconds(text: &str) -> Result<u64, String> {
+///
+/// # Errors
+/// A message that says what is accepted.
+pub fn positive_seconds(text: &str) -> Result<u64, String> {
     Some(seconds(text)?).filter(|seconds| *seconds > 0).ok_or_else(|| "use at least 1s".to_owned())
 }
 

@@ -163,7 +163,7 @@ settings! {
         jwt_enabled: bool = ["JWT_ENABLED"], "false", ANY, "",
             "Require a token on every request; with false, any client that can reach the port has full access";
         jwt_algorithm: Algorithm = ["JWT_ALGORITHM"], "HS256", ANY, "",
-            "Token signature algorithm. RS256, RS384 and RS512 each accept all three; auto accepts any algorithm with a configured key";
+            "Token signature algorithm. Each RS name accepts all three, and so does each PS name; auto accepts any algorithm with a configured key";
         jwt_secret: Secret = ["JWT_SECRET"], "", ANY, "", "Secret for HS256, HS384 and HS512";
         jwt_public_key: Secret = ["JWT_PUBLIC_KEY"], "", ANY, "",
             "An RSA, P-256, P-384 or Ed25519 public key as PEM; line breaks may be written as `\\n`";
@@ -183,7 +183,7 @@ settings! {
         jwt_skip_paths: String = ["JWT_SKIP_PATHS"], "/health,/metrics/prometheus,/metrics,/", ANY, "",
             "Paths that need no token, comma-separated. An entry that ends in `/`, other than `/` itself, matches every path below it";
         jwt_roles_claim: String = ["JWT_ROLES_CLAIM"], "role", ANY, "",
-            "Claim that holds roles, as a space-separated string or an array. A path such as `realm_access.roles` names a nested claim; empty disables it";
+            "Claim that holds roles, as a string or an array; only `scope` and `scp` are split at spaces. A path such as `realm_access.roles` names a nested claim; empty disables it";
         jwt_roles_array_claim: String = ["JWT_ROLES_ARRAY_CLAIM"], "roles", ANY, "",
             "A second claim that holds roles; empty disables it";
         jwt_grants_claim: String = ["JWT_GRANTS_CLAIM"], "queen_grants", ANY, "",

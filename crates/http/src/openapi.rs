@@ -27,7 +27,10 @@ use subjects::SUBJECTS;
 const FAILURES: &[(u16, &str)] = &[
     (400, "The request is malformed, or a parameter is invalid"),
     (401, "The token is missing or invalid"),
-    (403, "The token lacks the required role or grant, or a browser sent the request from another site"),
+    (
+        403,
+        "The token lacks the required role or grant, or a browser sent the request from another site",
+    ),
     (405, "The path does not support this method"),
     (413, "The body, a name or the number of items exceeds its limit"),
     (

@@ -4,9 +4,9 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use queen_api::{
-    AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterOrigin, LetterRef, LetterSelect,
-    PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd, ReplayTo,
-    Rollback, RollbackReason,
+    AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterOrigin, LetterRef,
+    LetterSelect, PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd,
+    ReplayTo, Rollback, RollbackReason,
 };
 use queen_cycle::{
     Command, DeleteLettersCommand, Input, PartAnswer, ReplayedLetter, TransactionCommand,
