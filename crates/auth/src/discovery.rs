@@ -1,4 +1,4 @@
-//! OpenID Connect discovery: finds the URL of an issuer's JWKS.
+//! OIDC discovery: finds the URL of an issuer's JWKS.
 
 use hyper::Uri;
 use serde::Deserialize;

@@ -1,4 +1,5 @@
 //! `queen token create`: signs a token that a node with the same settings accepts.
+#![expect(clippy::doc_markdown, reason = "the comments are the help text")]
 
 use std::fs::File;
 use std::io::Read;

@@ -5,6 +5,7 @@ mod flags;
 mod handed;
 mod letters;
 mod moves;
+mod pops;
 mod reads;
 mod retries;
 mod streams;
@@ -27,7 +28,7 @@ use queen_api::{
 };
 use queen_cycle::{
     AckCommand, Command, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand,
-    Input, KvCommand, PartAnswer, PopCommand, PushCommand, ResubscribeCommand, TimersCommand,
+    Input, KvCommand, PartAnswer, PushCommand, ResubscribeCommand, TimersCommand,
     TransactionCommand, TransactionOutcome,
 };
 use queen_model::{OptionsPatch, Refusal, RetryPatch, RetryPolicy};
@@ -38,7 +39,6 @@ use tokio::time::Instant;
 
 use crate::backup;
 use crate::cluster;
-use crate::popped::{answer_of, framed_answer_of};
 use crate::prepare::{MintIds, Prepared, prepare};
 use crate::relay::{self, Relayed};
 use crate::shared::Shared;
@@ -68,9 +68,6 @@ pub struct Broker {
     reads: Arc<Semaphore>,
     tokens: AtomicU64,
 }
-
-/// How long a pop that waits is held when it meets damage: whoever is told at once asks again at once.
-const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Reads that run at once; each may hold some tens of megabytes.
 const READS_MAX: usize = 8;
@@ -192,68 +189,6 @@ fn growth(op: &KvOp) -> Option<usize> {
 /// The sum of those that there are; `None` when there is none.
 fn sum_of(bytes: impl Iterator<Item = Option<usize>>) -> Option<usize> {
     bytes.flatten().reduce(usize::saturating_add)
-}
-
-/// Tells the core that a pop's caller is gone, unless it was answered.
-struct PopGuard<'a> {
-    shared: &'a Shared,
-    token: u64,
-    answered: bool,
-}
-
-impl Drop for PopGuard<'_> {
-    fn drop(&mut self) {
-        if !self.answered {
-            // A closed inbox has no pops any more.
-            drop(self.shared.inbox.send(Input::Abandon(self.token)));
-        }
-    }
-}
-
-impl Broker {
-    async fn pop_filtered(
-        &self,
-        request: PopRequest,
-        filter: Option<Arc<dyn PartitionFilter>>,
-    ) -> Result<PopAnswer, CallError> {
-        let token = self.tokens.fetch_add(1, Ordering::Relaxed);
-        let _poll = self.shared.views.poll(&request);
-        let (frames, waits) = (request.frames, request.wait);
-        let deadline = request.timeout + Duration::from_millis(500);
-        let until = Instant::now() + request.timeout;
-        let mut guard = PopGuard { shared: &self.shared, token, answered: false };
-        let granted = self
-            .shared
-            .call(deadline, |reply| {
-                let command = PopCommand { token, request, reply };
-                match filter {
-                    None => Input::Pop(command).into(),
-                    Some(filter) => Command::Pop(Box::new(command), filter),
-                }
-            })
-            .await;
-        guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
-        match granted {
-            Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),
-            Ok(granted) => {
-                offload(granted.stored_bytes(), || answer_of(&self.shared, granted)).inspect_err(
-                    |error| {
-                        // What cannot be shown was not delivered: its lease goes back.
-                        guard.answered = false;
-                        self.shared.damage.report(error.to_string());
-                    },
-                )
-            }
-            // A pop changes nothing that its caller knows of: no answer in time means nothing was there.
-            Err(CallError::Timeout(_)) => Ok(PopAnswer::default()),
-            Err(error) => {
-                if waits && matches!(error, CallError::Internal(_)) {
-                    tokio::time::sleep_until(until.min(Instant::now() + DAMAGE_PAUSE)).await;
-                }
-                Err(error)
-            }
-        }
-    }
 }
 
 impl Api for Broker {

@@ -75,9 +75,10 @@ fn series(files: &[SourceFile], findings: &mut Vec<Finding>) {
     let page = files.iter().find(|file| file.name == "docs/metrics.md");
     let page = page.map_or("", |file| &*file.text);
     let emits = |file: &&SourceFile| {
-        // The workloads read series, they have none.
-        let has_series =
-            file.name.starts_with("crates/") && !file.name.starts_with("crates/bench/");
+        // The benchmarks only read metrics, and the default of a setting is not one.
+        let has_none =
+            ["crates/bench/", "crates/config/"].iter().any(|dir| file.name.starts_with(dir));
+        let has_series = file.name.starts_with("crates/") && !has_none;
         has_series && file.name.contains("/src/") && file.is("rs")
     };
     let mut seen = BTreeSet::new();

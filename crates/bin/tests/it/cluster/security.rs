@@ -96,7 +96,7 @@ impl Writer {
     /// The number of messages written.
     fn finish(self) -> u64 {
         self.stop.store(true, Ordering::SeqCst);
-        self.thread.join().expect("a write failed");
+        self.thread.join().unwrap();
         self.written.load(Ordering::SeqCst)
     }
 }

@@ -204,7 +204,7 @@ fn proof(transcript: &Transcript, token: &str, role: Role, stage: Stage) -> Vec<
     stage.put(&mut message);
     greeting().put(&mut message);
     frame(kind::PROOF, |out| {
-        transcript.sign(&Tokens::new(token, "").current(), role, &message, out)
+        transcript.sign(&Tokens::new(token, "").current(), role, &message, out);
     })
 }
 

@@ -1,0 +1,79 @@
+//! Sends a pop to the core, and gives its lease back if the response is not delivered.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use queen_api::offload::offload;
+use queen_api::{CallError, PartitionFilter, PopAnswer, PopRequest};
+use queen_cycle::{Command, Input, PopCommand};
+use tokio::time::Instant;
+
+use super::Broker;
+use crate::popped::{answer_of, framed_answer_of};
+use crate::shared::Shared;
+
+/// How long a pop that waits is held when it meets damage: whoever is told at once asks again at once.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Tells the core that a pop's caller is gone, unless it was answered.
+struct PopGuard<'a> {
+    shared: &'a Shared,
+    token: u64,
+    answered: bool,
+}
+
+impl Drop for PopGuard<'_> {
+    fn drop(&mut self) {
+        if !self.answered {
+            // A closed inbox has no pops any more.
+            drop(self.shared.inbox.send(Input::Abandon(self.token)));
+        }
+    }
+}
+
+impl Broker {
+    pub(super) async fn pop_filtered(
+        &self,
+        request: PopRequest,
+        filter: Option<Arc<dyn PartitionFilter>>,
+    ) -> Result<PopAnswer, CallError> {
+        let token = self.tokens.fetch_add(1, Ordering::Relaxed);
+        let _poll = self.shared.views.poll(&request);
+        let (frames, waits) = (request.frames, request.wait);
+        let deadline = request.timeout + Duration::from_millis(500);
+        let until = Instant::now() + request.timeout;
+        let mut guard = PopGuard { shared: &self.shared, token, answered: false };
+        let granted = self
+            .shared
+            .call(deadline, |reply| {
+                let command = PopCommand { token, request, reply };
+                match filter {
+                    None => Input::Pop(command).into(),
+                    Some(filter) => Command::Pop(Box::new(command), filter),
+                }
+            })
+            .await;
+        guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
+        match granted {
+            Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),
+            Ok(granted) => {
+                offload(granted.stored_bytes(), || answer_of(&self.shared, granted)).inspect_err(
+                    |error| {
+                        // What cannot be shown was not delivered: its lease goes back.
+                        guard.answered = false;
+                        self.shared.damage.report(error.to_string());
+                    },
+                )
+            }
+            // A pop changes nothing that its caller knows of: no answer in time means nothing was there.
+            Err(CallError::Timeout(_)) => Ok(PopAnswer::default()),
+            Err(error) => {
+                if waits && matches!(error, CallError::Internal(_)) {
+                    tokio::time::sleep_until(until.min(Instant::now() + DAMAGE_PAUSE)).await;
+                }
+                Err(error)
+            }
+        }
+    }
+}
