@@ -11,3 +11,7 @@ scrape_configs:
     metrics_path: /metrics/prometheus
     static_configs:
       - targets: ["localhost:6632"]
+    # With TLS, and with a read-only token if JWT_SKIP_PATHS does not list the metrics:
+    # scheme: https
+    # tls_config: {ca_file: ca.crt}
+    # authorization: {credentials_file: token}

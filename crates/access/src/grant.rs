@@ -13,13 +13,13 @@ use crate::InvalidGrant;
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Action {
-    /// Push messages and set timers. On keys it is the same as `Write`.
+    /// Push messages and set timers.
     Produce,
-    /// Pop, acknowledge, extend leases and move cursors.
+    /// Pop, acknowledge, extend leases, and see or move the group's cursors.
     Consume,
     /// Read without changing anything.
     Read,
-    /// Configure and delete queues and groups, and replay or delete dead letters.
+    /// Configure and delete queues and groups, and replay or delete dead letters. It includes `Read`.
     Manage,
     /// Change keys. It includes reading them, because a conditional write returns the current value.
     Write,
@@ -96,7 +96,7 @@ impl GrantSpec {
             (None, Some(_)) if self.partition.is_some() || self.group.is_some() => {
                 "partition and group apply only to a queue grant"
             }
-            (None, Some(_)) if has(&[Action::Consume, Action::Manage]) => {
+            (None, Some(_)) if has(&[Action::Produce, Action::Consume, Action::Manage]) => {
                 "a kv grant allows only read and write"
             }
             _ => return Ok(self),
@@ -118,6 +118,9 @@ impl FromStr for GrantSpec {
         }
         let (mut spec, mut words) = (Self::default(), text.split_whitespace());
         for action in words.next().unwrap_or_default().split(',') {
+            if action.is_empty() {
+                return Err(invalid("separate the actions with commas, and no spaces".to_owned()));
+            }
             let known = Action::deserialize(Value::from(action)).map_err(|_| {
                 invalid(format!("{action:?} is not produce, consume, read, manage or write"))
             });
@@ -135,6 +138,9 @@ impl FromStr for GrantSpec {
                     return Err(invalid(format!("{word:?} does not start with {fields}")));
                 }
             };
+            if pattern.starts_with(['"', '\'']) {
+                return Err(invalid(format!("{word:?}: write the pattern without quotes")));
+            }
             if pattern.contains([',', ';']) || field.replace(pattern.to_owned()).is_some() {
                 return Err(invalid(format!("{word:?}: use one grant for each pattern")));
             }
@@ -178,6 +184,8 @@ mod tests {
             json!("queue=a"),
             json!("write queue=a"),
             json!("consume kv=a"),
+            json!("produce kv=a"),
+            json!("read queue=\"a\""),
             json!("read kv=a partition=p"),
             json!("read queue=a key=k"),
             json!("read queue=a kv=b"),

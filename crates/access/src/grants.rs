@@ -137,13 +137,15 @@ impl Grants {
         for spec in specs {
             if spec.kv.is_some() {
                 grants.keys.push(KeyGrant {
-                    may_write: spec.allow.iter().any(|action| *action != Action::Read),
+                    may_write: spec.allow.contains(&Action::Write),
                     namespace: pattern(&spec.kv)?,
                     key: pattern(&spec.key)?,
                 });
             } else {
+                let mut allow = spec.allow.clone();
+                allow.extend(allow.contains(&Action::Manage).then_some(Action::Read));
                 grants.queues.push(QueueGrant {
-                    allow: spec.allow.clone(),
+                    allow,
                     queue: pattern(&spec.queue)?,
                     partition: pattern(&spec.partition)?,
                     group: pattern(&spec.group)?,

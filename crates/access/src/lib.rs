@@ -20,5 +20,5 @@ mod scoped;
 pub use error::{Error, Forbidden, InvalidGrant};
 pub use grant::{Action, GrantSpec};
 pub use grants::Grants;
-pub use policy::{RoleGrants, tenant_of};
+pub use policy::{ALL_TENANTS, RoleGrants, tenant_of};
 pub use scoped::Scoped;

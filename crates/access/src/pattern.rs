@@ -28,6 +28,9 @@ impl Pattern {
             match next {
                 '*' => pattern.rest.push(String::new()),
                 '\\' => part.push(chars.next().ok_or_else(|| invalid("ends with a backslash"))?),
+                '$' if chars.as_str().starts_with('{') => {
+                    return Err(invalid("has a $ before a variable: write {sub}"));
+                }
                 '{' => {
                     let unknown = || invalid("has a variable other than {sub}");
                     chars = chars.as_str().strip_prefix("sub}").ok_or_else(unknown)?.chars();
@@ -95,7 +98,7 @@ mod tests {
 
     #[test]
     fn mistakes_are_errors() {
-        for text in ["", "a\\", "{subject}", "{sub", "${user}"] {
+        for text in ["", "a\\", "{subject}", "{sub", "${sub}"] {
             assert!(Pattern::parse(text, Some("s")).is_err(), "{text}");
         }
         assert!(Pattern::parse("{sub}", None).is_err());

@@ -9,6 +9,9 @@ use serde_json::Value;
 
 use crate::{GrantSpec, Grants, InvalidGrant};
 
+/// The tenant claim of an operator. A missing claim must not mean this, because a provider can drop a claim by mistake.
+pub const ALL_TENANTS: &str = "*";
+
 /// Grants by role name, for providers that put only roles in a token.
 #[derive(Clone, Debug, Default)]
 pub struct RoleGrants(BTreeMap<String, Vec<GrantSpec>>);

@@ -53,6 +53,11 @@ impl<'a, A> Scoped<'a, A> {
         self.grants.is_none_or(|grants| grants.allows(action, resource))
     }
 
+    /// A consumer may see the progress of its own group.
+    fn sees_cursors(self, resource: Resource<'_>) -> bool {
+        self.allows(Action::Read, resource) || self.allows(Action::Consume, resource)
+    }
+
     fn require(self, action: Action, resource: Resource<'_>) -> Result<(), Forbidden> {
         self.grants.map_or(Ok(()), |grants| grants.require(action, resource))
     }

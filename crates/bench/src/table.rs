@@ -40,6 +40,7 @@ const TRANSACTIONS: &[&str] = &["txn_s", "txn_p50_ms", "txn_p99_ms", "syncs_per_
 const SHOWN: &[Shown] = &[
     shown("push-1", PUSH, &[""]),
     shown("push-100", PUSH, &[""]),
+    shown("push-100-tls", &["over_baseline", "server_cpu_us_per_msg"], &[]),
     shown("push-pop-ack", &["msg_s", "syncs_per_request", "server_cpu_us_per_msg"], &[""]),
     shown(
         "paced",

@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
-use queen_access::{GrantSpec, Grants, RoleGrants};
+use queen_access::{ALL_TENANTS, GrantSpec, Grants, RoleGrants};
 use queen_auth::{Accepted, Algorithm, SigningAlgorithm};
 use queen_config::Settings;
 use serde_json::{Map, Value, json};
@@ -33,7 +33,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("access").required(true).multiple(true))]
+#[command(group = clap::ArgGroup::new("access").required(true))]
 pub(crate) struct Create {
     /// Who the token is for. It appears in audit lines and as the producer of messages.
     #[arg(long, visible_alias = "sub", value_parser = NonEmptyStringValueParser::new())]
@@ -41,7 +41,7 @@ pub(crate) struct Create {
     /// admin, read-write, read-only, write-only, or a role from JWT_ROLE_GRANTS_FILE. Can be repeated.
     #[arg(long, group = "access")]
     role: Vec<String>,
-    /// Limit the token, for example 'produce,read queue=orders partition={sub}'. Can be repeated.
+    /// Instead of a role, allow only this, for example 'produce,read queue=orders partition={sub}'. Can be repeated.
     #[arg(long, group = "access")]
     grant: Vec<GrantSpec>,
     /// The tenant's name or UUID. Requires JWT_TENANT_CLAIM.
@@ -135,19 +135,16 @@ fn claims(args: &Create, settings: &Settings) -> anyhow::Result<Value> {
     }
     if !args.grant.is_empty() {
         Grants::new(&args.grant, Some(&args.subject)).context("--grant")?;
-        ensure!(
-            !roles.iter().any(|role| custom.has(role)),
-            "--grant replaces the grants of a role from JWT_ROLE_GRANTS_FILE: use one or the other"
-        );
         set(&mut claims, ("JWT_GRANTS_CLAIM", &settings.jwt_grants_claim), json!(args.grant))?;
     }
     let tenant_claim = ("JWT_TENANT_CLAIM", &*settings.jwt_tenant_claim);
     match &args.tenant {
         Some(tenant) => set(&mut claims, tenant_claim, json!(tenant))?,
-        None => ensure!(
-            tenant_claim.1.is_empty() || roles.contains(&&*settings.jwt_role_admin),
-            "JWT_TENANT_CLAIM is set, so every token except an admin's needs --tenant"
-        ),
+        None if tenant_claim.1.is_empty() => {}
+        None if roles.contains(&&*settings.jwt_role_admin) => {
+            set(&mut claims, tenant_claim, json!(ALL_TENANTS))?;
+        }
+        None => bail!("JWT_TENANT_CLAIM is set, so every token except an admin's needs --tenant"),
     }
     Ok(claims)
 }

@@ -184,7 +184,7 @@ fn ack_one(
 ) -> Result<(), Failure> {
     // An acknowledgment for an unknown group would succeed and create that group.
     let group = args.group.as_deref().unwrap_or(DEFAULT_GROUP);
-    names::require_group(node, group, None)?;
+    names::require(node, None, Some(group))?;
     if args.lease.is_none() {
         let effect = match args.status {
             Status::Completed => "completed",

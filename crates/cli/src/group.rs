@@ -158,13 +158,15 @@ fn backlog(node: &Node, group: &str, queue: &str) -> Result<String, Failure> {
         pending: u64,
     }
     let call = Call::get(&["api", "v1", "resources", "queues", queue, "depth"]);
-    let depth: Depth = node.call(&call.query("group", group).query("limit", 1))?.read()?;
-    Ok(counted(depth.pending, "message"))
+    match names::if_permitted(node.call(&call.query("group", group).query("limit", 1)))? {
+        Some(reply) => Ok(counted(reply.read::<Depth>()?.pending, "message")),
+        None => Ok("not visible to this token".to_owned()),
+    }
 }
 
 fn seek(args: &Seek, node: &Node) -> Result<(), Failure> {
     let (group, queue) = (&*args.group, &*args.queue);
-    names::require_group(node, group, Some(queue))?;
+    names::require(node, Some(queue), Some(group))?;
     let mut route = vec!["api", "v1", "consumer-groups", group, "queues", queue];
     let mut scope = format!("queue {queue}");
     if let Some(partition) = &args.partition {

@@ -137,6 +137,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if let Some(queue) = queue
         && table.is_empty()
         && names::subscriptions(&node)?.iter().all(|row| row.queue_name != queue)
+        && !names::is_limited(&node)
     {
         note(&format!("queue {queue} has no consumer group: nothing has popped from it yet"));
     }

@@ -1,10 +1,12 @@
 //! Checks that a queue or consumer group exists, and suggests a similar name if it does not.
+//!
+//! These checks must not need more permissions than the command itself, so a check that the token may not make passes.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::node::{Call, Node, Reply};
+use crate::node::{Call, CallError, Node, Reply};
 use crate::note;
 
 /// The group of pops that name no group.
@@ -80,7 +82,23 @@ pub(crate) fn queue_exists(node: &Node, queue: &str) -> Result<bool, Failure> {
 }
 
 pub(crate) fn require_queue(node: &Node, queue: &str) -> Result<(), Failure> {
-    if queue_exists(node, queue)? { Ok(()) } else { Err(no_queue(node, queue)) }
+    match if_permitted(node.call(&probe(queue)?))? {
+        Some(reply) if !is_found(&reply)? => Err(no_queue(node, queue)),
+        _ => Ok(()),
+    }
+}
+
+/// `None` if the token may not send the request.
+pub(crate) fn if_permitted(reply: Result<Reply, CallError>) -> Result<Option<Reply>, CallError> {
+    match reply {
+        Err(error) if error.is_forbidden() => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Whether the token has grants, so that listings may omit rows. No grant allows this route.
+pub(crate) fn is_limited(node: &Node) -> bool {
+    node.call(&Call::get(&["api", "v1", "raft", "status"])).is_err_and(|error| error.is_forbidden())
 }
 
 /// The subscriptions of a group, on one queue or on all. Fails if there are none.
@@ -100,6 +118,7 @@ pub(crate) fn require_group(
     }
     let scope = queue.map_or_else(String::new, |queue| format!(" on queue {queue}"));
     let advice = did_you_mean(group, rows.iter().map(|row| &*row.name))
+        .or_else(|| is_limited(node).then(|| "the token's grants may hide it".to_owned()))
         .unwrap_or_else(|| "run `queen groups` to list groups".to_owned());
     Err(Failure::said(format!("group {group} not found{scope}: {advice}")))
 }
@@ -111,7 +130,10 @@ pub(crate) fn require(
     group: Option<&str>,
 ) -> Result<(), Failure> {
     match (queue, group) {
-        (_, Some(group)) => require_group(node, group, queue).map(drop),
+        (_, Some(group)) => match require_group(node, group, queue) {
+            Err(_) if is_limited(node) => require(node, queue, None),
+            found => found.map(drop),
+        },
         (Some(queue), None) => require_queue(node, queue),
         (None, None) => Ok(()),
     }
@@ -131,7 +153,8 @@ pub(crate) fn warn_if_no_partition(node: &Node, queue: Option<&str>, partition: 
         json!({"entries": [{"queue": queue, "partition": partition, "timestamp": "latest"}]});
     let is_missing = || -> Result<bool, Failure> {
         let call = Call::post(&["api", "v1", "fetch", "offsets"], &body)?;
-        let response: serde_json::Value = node.call(&call)?.read()?;
+        let Some(reply) = if_permitted(node.call(&call))? else { return Ok(false) };
+        let response: serde_json::Value = reply.read()?;
         Ok(response.pointer("/entries/0/highWatermark") == Some(&json!(0)))
     };
     match is_missing() {

@@ -111,7 +111,9 @@ fn queues(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
         let Counts { total, pending, processing, completed, dead_letter } = counts;
         table.row(&[name, partitions, total, pending, processing, completed, dead_letter]);
     }
-    output.table(&table, "no queues")
+    let is_filtered = table.is_empty() && names::is_limited(node);
+    output
+        .table(&table, if is_filtered { "no queues that this token can read" } else { "no queues" })
 }
 
 fn partitions(args: &Args, node: &Node, queue: &str, output: &mut Output) -> Result<(), Failure> {

@@ -40,7 +40,8 @@ impl Source<'_> {
     pub(crate) fn check(&self, node: &Node, deadline: Instant) -> Result<(), Failure> {
         let queue = self.queue;
         let probe = names::probe(queue)?;
-        if !names::is_found(&retry::patiently_until(deadline, || node.call(&probe))?)? {
+        let found = retry::patiently_until(deadline, || names::if_permitted(node.call(&probe)))?;
+        if found.as_ref().map(names::is_found).transpose()? == Some(false) {
             let state = match self.partition {
                 Some(_) => "does not exist",
                 None => "did not exist and is now created empty",

@@ -262,8 +262,14 @@ fn list(node: &Node, args: &List) -> Result<(), Failure> {
 
 fn cancel(node: &Node, name: &Name, confirmation: &Confirmation) -> Result<(), Failure> {
     let Name { queue, key } = name;
-    let due = get(node, name)?.deliver_at;
-    confirmation.ask(&format!("timer {key} of queue {queue}, due at {due}, would be cancelled"))?;
+    if !confirmation.yes {
+        let due = if names::is_limited(node) {
+            String::new()
+        } else {
+            format!(", due at {},", get(node, name)?.deliver_at)
+        };
+        confirmation.ask(&format!("timer {key} of queue {queue}{due} would be cancelled"))?;
+    }
     let outcome: Outcome =
         node.call(&Call::delete(&["api", "v1", "timers", queue, key]))?.read()?;
     if outcome.status != "cancelled" {

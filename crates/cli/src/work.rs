@@ -157,6 +157,7 @@ fn warn_about_flags(args: &Args, node: &Node) -> Result<(), Failure> {
         && names::subscriptions(node)?
             .iter()
             .all(|row| (&row.name, &row.queue_name) != (group, queue))
+        && !names::is_limited(node)
     {
         note(&format!(
             "group {group} is new and starts at the node's default position, normally the end of the queue: \

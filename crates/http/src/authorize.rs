@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use axum::http::request::Parts;
-use queen_access::{Forbidden, GrantSpec, Grants, RoleGrants};
+use queen_access::{ALL_TENANTS, Forbidden, GrantSpec, Grants, RoleGrants};
 use queen_api::Api;
 use queen_auth::{Denied, Level, Principal, Roles};
 use queen_record::ids::Tenant;
@@ -24,7 +24,7 @@ const GRANTS_VERSION: u32 = 7;
 pub struct AccessOptions {
     /// Grants for roles other than the built-in ones.
     pub role_grants: RoleGrants,
-    /// The claim that names the tenant. If it is set, only an administrator's token may lack it.
+    /// The claim that names the tenant. If it is set, every token needs it.
     pub tenant_claim: Option<String>,
 }
 
@@ -139,10 +139,12 @@ fn claimed_tenant(
     access: &AccessOptions,
 ) -> Result<Option<Tenant>, ApiError> {
     let Some(name) = &access.tenant_claim else { return Ok(None) };
+    let is_operator = principal.tenant.as_ref().is_some_and(|claim| claim == ALL_TENANTS);
     let problem = match principal.tenant.as_ref().map(queen_access::tenant_of) {
+        _ if is_operator && principal.roles.may(Level::Admin) => return Ok(None),
+        _ if is_operator => "is *, which needs the admin role",
         Some(Some(tenant)) => return Ok(Some(tenant)),
         Some(None) => "must be a non-empty string or an integer",
-        None if principal.roles.may(Level::Admin) => return Ok(None),
         None => "is missing",
     };
     Err(ApiError::forbidden(format!("the token's tenant claim {name:?} {problem}")))

@@ -30,7 +30,12 @@ pub(crate) const RAW_DEPTH_MAX: usize = 124;
 pub(crate) fn body<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, ApiError> {
     // Checked once here, so that values taken over unread are known to be text too.
     let text = std::str::from_utf8(bytes).map_err(|error| {
-        ApiError::bad_body(format!("the request body is not valid UTF-8: {error}"))
+        let hint = if bytes.starts_with(&[0x1f, 0x8b]) {
+            "; for gzip, send Content-Encoding: gzip"
+        } else {
+            ""
+        };
+        ApiError::bad_body(format!("the request body is not valid UTF-8: {error}{hint}"))
     })?;
     serde_json::from_str(text)
         .map_err(|error| ApiError::bad_body(format!("invalid request body: {error}")))

@@ -43,6 +43,8 @@ pub(crate) struct Files {
 /// A configuration `C` and the files that it is built from.
 #[derive(Debug)]
 pub(crate) struct Reloadable<C> {
+    /// Names the endpoint in log lines, because two of them can share a file.
+    endpoint: &'static str,
     pair: (KeyPairFiles, Gauge),
     authorities: Option<(PemFile, Gauge)>,
     current: ArcSwap<(Material, C)>,
@@ -63,6 +65,7 @@ impl<C: Clone> Reloadable<C> {
         let configuration = build(&material)?;
         let expiry = |label| crate::metrics::expiry(recorder, label);
         let opened = Self {
+            endpoint: files.pair.1,
             pair: (files.pair.0, expiry(files.pair.1)),
             authorities: files.authorities.map(|(file, label)| (file, expiry(label))),
             current: ArcSwap::from_pointee((material, configuration)),
@@ -114,7 +117,7 @@ impl<C: Clone> Reloadable<C> {
         }
         let configuration = build(&material)?;
         self.current.store(Arc::new((material, configuration)));
-        info!(certificate = %self.pair.0.certificate, "reloaded the TLS certificates");
+        info!(endpoint = self.endpoint, "reloaded the TLS certificates");
         self.publish_validity();
         Ok(())
     }
@@ -123,7 +126,10 @@ impl<C: Clone> Reloadable<C> {
         self.failures.increment(u64::from(!problems.is_empty()));
         let reported = self.reported.swap(Arc::new(problems.to_vec()));
         for problem in problems.iter().filter(|problem| !reported.contains(problem)) {
-            warn!("cannot reload a TLS file, so the previous one stays in use: {problem}");
+            warn!(
+                endpoint = self.endpoint,
+                "cannot reload a TLS file, so the previous one stays in use: {problem}"
+            );
         }
     }
 

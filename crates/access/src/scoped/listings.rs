@@ -7,7 +7,7 @@ use queen_api::{
 use queen_record::ids::Tenant;
 
 use super::Scoped;
-use crate::Action::{Consume, Read};
+use crate::Action::Read;
 use crate::Error;
 use crate::grants::Resource;
 
@@ -34,22 +34,22 @@ impl<A: Api> Scoped<'_, A> {
         if self.grants.is_some() { Stored::default() } else { self.api.stored(tenant) }
     }
 
-    /// The groups that the caller may read on a whole queue.
+    /// The groups that the caller may read or consume on a whole queue.
     pub async fn groups(self, tenant: Tenant) -> Result<Vec<GroupSummary>, Error> {
         let mut rows = self.api.groups(tenant).await?;
-        rows.retain(|row| self.allows(Read, Resource::queue(&row.queue).group(&row.group)));
+        rows.retain(|row| self.sees_cursors(Resource::queue(&row.queue).group(&row.group)));
         Ok(rows)
     }
 
-    /// The groups that the caller may read on a whole queue.
+    /// The groups that the caller may read or consume on a whole queue.
     pub async fn consumer_activity(self, tenant: Tenant) -> Result<ConsumerActivity, Error> {
         let mut activity = self.api.consumer_activity(tenant).await?;
         let rows = &mut activity.groups;
-        rows.retain(|row| self.allows(Read, Resource::queue(&row.queue).group(&row.group)));
+        rows.retain(|row| self.sees_cursors(Resource::queue(&row.queue).group(&row.group)));
         Ok(activity)
     }
 
-    /// The cursors that the caller may read.
+    /// The cursors that the caller may read or consume.
     pub async fn group_limited(
         self,
         tenant: Tenant,
@@ -59,7 +59,7 @@ impl<A: Api> Scoped<'_, A> {
         let mut queues = self.api.group_limited(tenant, group.clone(), cursors_max).await?;
         queues.retain_mut(|Limited { value: GroupOnQueue { queue, partitions, .. }, .. }| {
             let allows = |name: Option<&str>| {
-                self.allows(Read, Resource::filtered(Some(queue), name).group(&group))
+                self.sees_cursors(Resource::filtered(Some(queue), name).group(&group))
             };
             partitions.retain(|row| allows(Some(&row.partition)));
             allows(None) || !partitions.is_empty()
@@ -67,7 +67,7 @@ impl<A: Api> Scoped<'_, A> {
         Ok(queues)
     }
 
-    /// The cursors that the caller may read.
+    /// The cursors that the caller may read or consume.
     pub async fn lagging_limited(
         self,
         tenant: Tenant,
@@ -76,19 +76,19 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<Limited<Vec<LaggingCursor>>, Error> {
         let mut found = self.api.lagging_limited(tenant, seconds_min, self.examined(limit)).await?;
         found.value.retain(|row| {
-            self.allows(Read, Resource::partition(&row.queue, &row.partition).group(&row.group))
+            self.sees_cursors(Resource::partition(&row.queue, &row.partition).group(&row.group))
         });
         found.truncated |= found.value.len() > limit;
         found.value.truncate(limit);
         Ok(found)
     }
 
-    /// The cursors that the caller may read.
+    /// The cursors that the caller may read or consume.
     pub fn stuck_partitions(self, tenant: Tenant, limit: usize) -> StuckPartitions {
         let mut stuck = self.api.stuck_partitions(Some(tenant), self.examined(limit));
         if self.grants.is_some() {
             stuck.rows.retain(|row| {
-                self.allows(Read, Resource::partition(&row.queue, &row.partition).group(&row.group))
+                self.sees_cursors(Resource::partition(&row.queue, &row.partition).group(&row.group))
             });
             stuck.total = stuck.rows.len();
             stuck.rows.truncate(limit);
@@ -109,7 +109,7 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<Vec<Position>, Error> {
         let check = |queue: &str, name: &str| {
             let resource = Resource::partition(queue, name).group(&group);
-            if self.allows(Consume, resource) { Ok(()) } else { self.require(Read, resource) }
+            if self.sees_cursors(resource) { Ok(()) } else { self.require(Read, resource) }
         };
         partitions.iter().flatten().try_for_each(|(queue, name)| check(queue, name))?;
         let mut rows = self.api.positions(tenant, group.clone(), partitions).await?;

@@ -34,11 +34,10 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.configure_with_retry(tenant, queue, patches, replace, deadline).await?)
     }
 
-    /// `None` without `read` or `manage` on the queue.
+    /// `None` without `read` on the queue.
     pub fn retry_policy(self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
         let resource = Resource { partition: Names::Irrelevant, ..Resource::queue(queue) };
-        let is_visible = self.allows(Read, resource) || self.allows(Manage, resource);
-        self.api.retry_policy(tenant, queue).filter(|_| is_visible)
+        self.api.retry_policy(tenant, queue).filter(|_| self.allows(Read, resource))
     }
 
     /// Needs `manage` on the whole queue.

@@ -37,7 +37,7 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.queue_with_totals(tenant, queue, partitions_max).await?)
     }
 
-    /// Needs `read` on the whole queue, and for the group if there is one.
+    /// Needs `read` on the whole queue. For one group, `consume` is enough.
     pub async fn depth(
         self,
         tenant: Tenant,
@@ -46,7 +46,10 @@ impl<A: Api> Scoped<'_, A> {
         partitions_max: usize,
     ) -> Result<Option<QueueDepth>, Error> {
         let whole = Resource::queue(&queue);
-        self.require(Read, group.as_deref().map_or(whole, |group| whole.group(group)))?;
+        let resource = group.as_deref().map_or(whole, |group| whole.group(group));
+        if !(group.is_some() && self.sees_cursors(resource)) {
+            self.require(Read, resource)?;
+        }
         Ok(self.api.depth(tenant, queue, group, partitions_max).await?)
     }
 
@@ -61,13 +64,16 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.busy_partitions(tenant, queue, limit).await?)
     }
 
-    /// Needs `read` on what the query selects.
+    /// Needs `read` or `consume` on what the query selects.
     pub async fn partition_lag(
         self,
         query: PartitionLagQuery,
     ) -> Result<Limited<Vec<PartitionLag>>, Error> {
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
-        self.require(Read, selected.groups(query.group.as_deref()))?;
+        let selected = selected.groups(query.group.as_deref());
+        if !self.sees_cursors(selected) {
+            self.require(Read, selected)?;
+        }
         Ok(self.api.partition_lag(query).await?)
     }
 
@@ -106,9 +112,13 @@ impl<A: Api> Scoped<'_, A> {
             return Ok(None);
         }
         let mut found = self.api.message(tenant, partition, transaction_id).await?;
-        if let Some(MessageDetail { queue, partition, groups, .. }) = &mut found {
+        if let Some(MessageDetail { queue, partition, groups, error, retries, .. }) = &mut found {
             let resource = Resource::partition(queue, partition);
             groups.retain(|group| self.allows(Read, resource.group(&group.name)));
+            // These are from the dead letter of any group.
+            if !self.allows(Read, resource.groups(None)) {
+                (*error, *retries) = (None, 0);
+            }
         }
         Ok(found)
     }

@@ -18,11 +18,19 @@ const STEP: usize = 1000;
 const EXAMINED_BYTES_MAX: usize = 64 << 20;
 const PAGE_BYTES_MAX: usize = 8 << 20;
 
-/// The fields of a stored trace that name its partition. They outlive the partition itself.
+/// The fields of a stored trace that name its partition and group. They outlive the partition itself.
 #[derive(Deserialize)]
 struct Origin {
     queue_name: String,
     partition_name: String,
+    #[serde(rename = "consumerGroup")]
+    group: Option<String>,
+}
+
+impl Origin {
+    fn within<'a>(&'a self, partition: Resource<'a>) -> Resource<'a> {
+        self.group.as_deref().map_or(partition, |group| partition.group(group))
+    }
 }
 
 impl<A: Api> Scoped<'_, A> {
@@ -42,7 +50,7 @@ impl<A: Api> Scoped<'_, A> {
         Err(Forbidden("the token has no grant for the partition with this ID".to_owned()).into())
     }
 
-    /// Needs `produce` or `consume` on the partition.
+    /// Needs `produce` on the partition, or `consume` for the group that the trace names.
     pub async fn trace(
         self,
         trace: Trace,
@@ -51,27 +59,27 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<(), Error> {
         if let Some(grants) = self.grants {
             let names = self.api.partition_names(trace.tenant, trace.partition);
-            let is_allowed = names.is_some_and(|(queue, name)| {
+            let origin = serde_json::from_slice::<Origin>(&trace.body).ok();
+            let is_allowed = names.zip(origin).is_some_and(|((queue, name), origin)| {
                 let resource = Resource::partition(&queue, &name);
-                grants.allows(Produce, resource) || grants.allows(Consume, resource)
+                grants.allows(Produce, resource) || grants.allows(Consume, origin.within(resource))
             });
             if !is_allowed {
-                return Err(Forbidden::by_id(Consume).into());
+                let text = "the token has no produce or consume grant for the partition and group of this trace";
+                return Err(Forbidden(text.to_owned()).into());
             }
         }
         Ok(self.api.trace(trace, request, deadline).await?)
     }
 
-    /// The traces of partitions that the caller may read.
+    /// The traces of partitions and groups that the caller may read.
     pub async fn traces(self, query: TraceQuery) -> Result<TracePage, Error> {
-        if self.allows(Read, Resource::filtered(None, None)) {
+        if self.allows(Read, Resource::filtered(None, None).groups(None)) {
             return Ok(self.api.traces(query).await?);
         }
         if let TracesOf::Message(id, _) = query.of {
             let id = (query.tenant, PartitionRef::Number(id));
-            if self.require_by_id(id, Read, |queue, name| Resource::partition(queue, name)).await? {
-                return Ok(self.api.traces(query).await?);
-            }
+            self.require_by_id(id, Read, |queue, name| Resource::partition(queue, name)).await?;
         }
         self.filtered_traces(query).await
     }
@@ -86,7 +94,10 @@ impl<A: Api> Scoped<'_, A> {
             for (body, created) in step.rows {
                 examined_bytes += body.len();
                 let is_readable = serde_json::from_slice::<Origin>(&body).is_ok_and(|of| {
-                    self.allows(Read, Resource::partition(&of.queue_name, &of.partition_name))
+                    self.allows(
+                        Read,
+                        of.within(Resource::partition(&of.queue_name, &of.partition_name)),
+                    )
                 });
                 page.total += usize::from(is_readable);
                 let has_room = page.rows.len() < query.limit && page_bytes < PAGE_BYTES_MAX;
@@ -109,7 +120,7 @@ impl<A: Api> Scoped<'_, A> {
         offset: usize,
         limit: usize,
     ) -> Result<TraceNames, Error> {
-        self.require(Read, Resource::filtered(None, None))?;
+        self.require(Read, Resource::filtered(None, None).groups(None))?;
         Ok(self.api.trace_names(tenant, offset, limit).await?)
     }
 }

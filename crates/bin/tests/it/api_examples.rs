@@ -78,9 +78,13 @@ impl Ids {
     }
 }
 
-/// The text with every digit replaced by 0.
+/// The text with every digit replaced by 0. A fraction becomes one digit, because some routes drop its trailing zeros.
 fn masked(text: &str) -> String {
-    text.replace(|letter: char| letter.is_ascii_digit(), "0")
+    let zeros = text.replace(|letter: char| letter.is_ascii_digit(), "0");
+    match zeros.split_once('.') {
+        Some((whole, rest)) => format!("{whole}.0{}", rest.trim_start_matches('0')),
+        None => zeros,
+    }
 }
 
 fn is_time(text: &str) -> bool {

@@ -1,5 +1,6 @@
 //! Grants, tenant claims, audit lines and `queen token create`, against a real node.
 
+mod commands;
 mod routes;
 mod setup;
 mod tokens;
@@ -148,6 +149,31 @@ fn a_device_reaches_only_its_own_partition() {
 }
 
 #[test]
+fn a_group_sees_no_errors_or_traces_of_another_group() {
+    let (_dir, node) = start(&[]);
+    let admin = Caller::admin(node.address());
+    let billing = Caller::granted(node.address(), "consume,read queue=q group=billing");
+    admin.ok(&push(&[("q", "p")]));
+    let mut ack = ack_of(&admin.pop("q", "p"));
+    (ack["status"], ack["error"]) = (json!("dlq"), json!("hidden"));
+    admin.ok(&format!("POST /api/v1/ack {ack}"));
+    let trace = |group, data| {
+        let trace = json!({"transactionId": ack["transactionId"], "partitionId": "1", "consumerGroup": group, "data": data});
+        format!("POST /api/v1/traces {trace}")
+    };
+    admin.ok(&trace("g", "hidden"));
+    billing.refused(&trace("g", "forged"));
+    billing.ok(&trace("billing", "own"));
+    let id = ack["transactionId"].as_str().unwrap();
+    for (kind, shown) in [("messages", id), ("traces", "own")] {
+        let request = format!("GET /api/v1/{kind}/1/{id}");
+        assert!(admin.ok(&request).to_string().contains("hidden"));
+        let seen = billing.ok(&request).to_string();
+        assert!(seen.contains(shown) && !seen.contains("hidden"), "{seen}");
+    }
+}
+
+#[test]
 fn a_namespace_pop_takes_only_from_granted_queues_through_a_follower() {
     let trio = Trio::start(&AUTH);
     let address = trio.http((trio.leader() + 1) % 3);
@@ -207,7 +233,10 @@ fn the_tenant_comes_from_the_token() {
     let (mut acme, other) = (of(json!("acme")), of(json!(7)));
     acme.ok(&push(&[("q", "p")]));
     assert_eq!(other.pop("q", "p"), Value::Null);
-    assert_eq!(Caller::admin(node.address()).pop("q", "p"), Value::Null);
+    assert_eq!(of(json!("*")).pop("q", "p"), Value::Null);
+    of(json!("*")).ok("GET /api/v1/system/kv-timers");
+    of(Value::Null).refused("POST /api/v1/backup");
+    Caller::admin(node.address()).refused("POST /api/v1/backup");
     assert_eq!(acme.pop("q", "p")["data"], 1);
     let default = of(json!("00000000-0000-0000-0000-000000000001"));
     for caller in [&acme, &default] {

@@ -110,6 +110,11 @@ impl CallError {
         self.into()
     }
 
+    /// Whether the token may not send this request.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        self.status == Some(403)
+    }
+
     /// Whether the object that the route names does not exist.
     pub(crate) fn is_missing(&self) -> bool {
         self.status == Some(404) && self.code.is_none()

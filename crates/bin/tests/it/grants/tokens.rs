@@ -50,6 +50,7 @@ fn a_private_key_signs_for_a_node_that_has_only_the_public_key() {
 fn a_token_that_would_not_work_as_meant_is_not_created() {
     for (arguments, setting, part) in [
         (&[][..], AUTH[0], "--role"),
+        (&["--role", "read-only", "--grant", "produce queue=q"], AUTH[0], "cannot be used with"),
         (&["--role", "readonly"], AUTH[0], "unknown role"),
         (&["--role", "admin", "--expires-in", "30"], AUTH[0], "unit"),
         (&["--role", "admin", "--tenant", "acme"], AUTH[0], "JWT_TENANT_CLAIM is empty"),
