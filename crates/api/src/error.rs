@@ -7,6 +7,10 @@ use queen_model::{Flag, Refusal};
 /// The reason of a refusal. It travels between members as the text of [`CallError::NotServing`], which older builds decode.
 const REFUSAL: &str = "memory use is close to the limit: retry later";
 
+/// The reason with which a standby or demoted cluster refuses a write.
+const STANDBY: &str =
+    "this cluster is a standby and accepts no writes: use the primary, or promote this one";
+
 /// Why a call has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
@@ -67,6 +71,16 @@ impl CallError {
     /// The refusal of a request under memory pressure.
     pub fn memory_pressure() -> Self {
         Self::NotServing(REFUSAL.to_owned())
+    }
+
+    /// The refusal of a write by a standby or demoted cluster. Nothing was done.
+    pub fn standby() -> Self {
+        Self::NotServing(STANDBY.to_owned())
+    }
+
+    /// Whether this is [`CallError::standby`].
+    pub fn is_standby(&self) -> bool {
+        matches!(self, Self::NotServing(reason) if reason == STANDBY)
     }
 
     /// Whether this is [`CallError::memory_pressure`].

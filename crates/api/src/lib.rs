@@ -74,7 +74,10 @@ pub use messages::{
 pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals};
 pub use overview::{Label, LabelSummary, Overview, Spread};
 pub use push::{FramedGroup, PushAnswer, PushBatch, PushItem, PushStatus};
-pub use queen_cluster_types::{Compared, Digested, PeerStats, Refused, Skipped, Traffic};
+pub use queen_cluster_types::{
+    ClusterRole, Compared, DemotionToken, Digested, FollowerState, FollowerStatus, LinkDetail,
+    LinkError, LinkStatus, PeerStats, ReaderStatus, Refused, Skipped, Traffic,
+};
 pub use queen_planner::consume::{BatchSettled, BatchStep};
 pub use queen_planner::kv::{
     Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvRefused, KvResult, Number,

@@ -9,12 +9,12 @@ use queen_record::ids::{Micros, Tenant};
 
 use crate::{
     AckAnswer, AckItem, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
-    Compared, Configured, CycleAnswer, DeadLetterQuery, Extended, GroupDeleted, Health, KvOp,
-    KvOutcome, LetterRef, LetterSelect, Members, MembersChange, MembersError, MemoryPressure,
-    PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle, QuietClaim,
-    QuietClaimed, Reads, Registered, Registration, Replay, ReplayTo, RequestId, Seek,
-    StuckPartitions, Switches, TimerOp, TimerResult, Trace, Transaction, TransactionAnswer,
-    ephemeral, retries,
+    Compared, Configured, CycleAnswer, DeadLetterQuery, DemotionToken, Extended, GroupDeleted,
+    Health, KvOp, KvOutcome, LetterRef, LetterSelect, LinkError, LinkStatus, Members,
+    MembersChange, MembersError, MemoryPressure, PartitionFilter, Place, PopAnswer, PopRequest,
+    PushAnswer, PushBatch, QueryCycle, QuietClaim, QuietClaimed, Reads, Registered, Registration,
+    Replay, ReplayTo, RequestId, Seek, StuckPartitions, Switches, TimerOp, TimerResult, Trace,
+    Transaction, TransactionAnswer, ephemeral, retries,
 };
 
 /// The broker, as the HTTP edge sees it: what changes something, beside the reads.
@@ -316,6 +316,47 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Compared, MembersError>> + Send;
+
+    /// This node's view of the link to another cluster, from memory only.
+    fn link_status(&self) -> LinkStatus {
+        LinkStatus::default()
+    }
+
+    /// The leader's view of the link, which has the lag. Any node can be asked.
+    ///
+    /// # Errors
+    /// There is no leader within `limit`.
+    fn leader_link_status(
+        &self,
+        _limit: Duration,
+    ) -> impl Future<Output = Result<LinkStatus, LinkError>> + Send {
+        async { Ok(self.link_status()) }
+    }
+
+    /// Makes a standby or demoted cluster accept writes. With a token it first waits, up to `limit`, for every entry of the
+    /// demoted source. Any node can be asked, and the request can be repeated. It returns once the leader accepts writes and
+    /// this node has applied the promotion.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    fn promote_cluster(
+        &self,
+        _token: Option<DemotionToken>,
+        _limit: Duration,
+    ) -> impl Future<Output = Result<(), LinkError>> + Send {
+        async { Err(LinkError::new("unsupported", "this broker does not support a standby")) }
+    }
+
+    /// Makes the cluster refuse writes, for a switchover. Any node can be asked, and a repeat returns the same token.
+    ///
+    /// # Errors
+    /// [`LinkError`]; `no_standby` if no standby is reading.
+    fn demote_cluster(
+        &self,
+        _limit: Duration,
+    ) -> impl Future<Output = Result<DemotionToken, LinkError>> + Send {
+        async { Err(LinkError::new("unsupported", "this broker does not support a standby")) }
+    }
 
     /// Makes a voter the leader. Call it on the current leader.
     ///

@@ -3,10 +3,15 @@
 
 mod address;
 mod digest;
+mod link;
 mod skip;
 mod traffic;
 
 pub use address::loopback_ip;
 pub use digest::{Compared, Digested};
+pub use link::{
+    ClusterRole, DemotionToken, FollowerState, FollowerStatus, LinkDetail, LinkError, LinkStatus,
+    ReaderStatus,
+};
 pub use skip::{Refused, Skip, Skipped, entry_digest};
 pub use traffic::{PeerStats, Traffic};

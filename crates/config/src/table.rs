@@ -207,6 +207,26 @@ settings! {
         trusted_proxy: bool = ["QUEEN_KV_TRUSTED_PROXY"], "false", ANY, "",
             "Confirms that this port is reachable only through a proxy that checks or sets `x-queen-tenant`";
     }
+    "standby" {
+        link_token: Secret = ["QUEEN_LINK_TOKEN"], "", ANY, "",
+            "Secret that lets a standby cluster read this cluster's log and snapshots; empty serves no standby. See docs/standby.md";
+        link_hold_s: u64 = ["QUEEN_LINK_HOLD_S"], "3600", (0, 31_536_000), "s",
+            "How long the log is kept for a standby that does not report";
+        link_hold_disk_pct: u64 = ["QUEEN_LINK_HOLD_DISK_PCT"], "0", (0, 100), "%",
+            "Disk usage at which the log is no longer kept for a standby; 100 is never, and 0 uses `QUEEN_RAFT_DISK_LOW_PCT`";
+        link_source: String = ["QUEEN_LINK_SOURCE"], "", ANY, "",
+            "Raft addresses of all nodes of the other cluster, comma-separated";
+        link_source_token: Secret = ["QUEEN_LINK_SOURCE_TOKEN"], "", ANY, "",
+            "The other cluster's `QUEEN_LINK_TOKEN`";
+        link_standby: bool = ["QUEEN_LINK_STANDBY"], "false", ANY, "",
+            "Make an empty cluster a standby that copies the source's log from its first entry";
+        link_seed: OwnNumber = ["QUEEN_LINK_SEED"], "", ANY, "",
+            "ID of the node of an empty cluster that loads a snapshot of the source and starts as a standby; the other nodes wait to be added";
+        link_name: String = ["QUEEN_LINK_NAME"], "", ANY, "",
+            "Name under which the source lists this standby; empty is `standby-` and its ID";
+        link_pipeline: u64 = ["QUEEN_LINK_PIPELINE"], "64", (1, 64), "entries",
+            "Source entries that a standby has in flight at once";
+    }
     "security" {
         encryption_key: Secret = ["QUEEN_ENCRYPTION_KEY"], "", ANY, "",
             "Key (64 hex digits) that encrypts the payloads of queues with `encryptionEnabled`. It cannot be changed for an existing data directory";
@@ -277,6 +297,10 @@ settings! {
             "Shared secret that authenticates cluster members. Without it, anyone who can reach the Raft port can write to the log";
         raft_token_accept: Secret = ["QUEEN_RAFT_TOKEN_ACCEPT"], "", ANY, "",
             "A second secret that this node accepts from other members, for rotating `QUEEN_RAFT_TOKEN`";
+        raft_groups: u64 = ["QUEEN_RAFT_GROUPS"], "1", (1, 64), "groups",
+            "Number of independent Raft groups; the same on every node. Group N uses the Raft port plus N. See docs/raft-groups.md";
+        tenant_groups: String = ["QUEEN_TENANT_GROUPS"], "", ANY, "",
+            "Tenants that are pinned to a group, as comma-separated `tenant=group` pairs; other tenants are placed by hash";
         raft_join: bool = ["QUEEN_RAFT_JOIN"], "false", ANY, "",
             "Start an empty node without creating a cluster, and wait to be added to an existing one";
         force_recover: OwnNumber = ["QUEEN_RAFT_FORCE_RECOVER"], "", ANY, "",

@@ -186,6 +186,7 @@ pub fn describe_effect(effect: &Effect) -> Described {
             vec![("query", text(query)), ("partition", number(partition.0)), ("key", text(key))]
         }
         Effect::Delivery(effect) => queen_state::describe_delivery(effect),
+        Effect::Link(effect) => link_fields(effect),
         Effect::LocksExtend { by_us } => vec![("byUs", number(*by_us))],
         Effect::CatalogueSet { version } => vec![("version", number(*version))],
         Effect::EphemeralSet(set) => queen_state::describe_ephemeral(set),
@@ -195,6 +196,19 @@ pub fn describe_effect(effect: &Effect) -> Described {
         Effect::DeleteChunk { limit } => vec![("limit", number(*limit))],
     };
     Described { kind: effect.name(), fields }
+}
+
+fn link_fields(effect: &queen_model::LinkEffect) -> Vec<Field> {
+    use queen_model::LinkEffect::{Demote, Follow, Mirrored, Promote, SkipKeyVersions};
+    match effect {
+        Follow { source, position, .. } => {
+            vec![("source", text(source)), ("index", number(position.index))]
+        }
+        Mirrored { index, term } => vec![("index", number(*index)), ("term", number(*term))],
+        Demote { id } => vec![("id", text(format!("{id:08x}")))],
+        Promote { former_source } => vec![("lossless", FieldValue::Flag(former_source.is_some()))],
+        SkipKeyVersions { count } => vec![("count", number(*count))],
+    }
 }
 
 fn watermark_fields(marks: &queen_model::Watermark) -> Vec<Field> {

@@ -23,11 +23,13 @@ use crate::start::{self, RecoveryOptions, StoreKind, Target};
 const TOP: [&str; 6] =
     ["queen.lock", "ballast", "ENCRYPTION", "local.db", "dash.db", "queen-backup.sums"];
 /// What a member of a cluster keeps beside its log, and what says which entries were left out.
-const MEMBER: [&str; 9] = [
+const MEMBER: [&str; 11] = [
     "state.json",
     "committed.json",
     "membership.json",
     "member_holds.json",
+    "link_holds.json",
+    "link.seed",
     "seen.json",
     "version.json",
     "force_recovered.json",

@@ -8,7 +8,7 @@ mod streams;
 use bytes::Bytes;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 
-use crate::{DeliveryEffect, EphemeralSet, Flag, QueueOptions};
+use crate::{DeliveryEffect, EphemeralSet, Flag, LinkEffect, QueueOptions};
 pub use streams::{QuerySet, QueryStatePut};
 
 /// Where a new group starts.
@@ -320,6 +320,8 @@ pub enum Effect {
         /// The size of the forward clock step that this compensates.
         by_us: i64,
     },
+    /// The link to another cluster changes.
+    Link(LinkEffect),
     /// A cursor row is removed.
     CursorDelete {
         /// The partition.
@@ -419,6 +421,7 @@ impl Effect {
             Self::CursorSet(_) => "cursor set",
             Self::Delivery(effect) => effect.name(),
             Self::CursorDelete { .. } => "cursor delete",
+            Self::Link(effect) => effect.name(),
             Self::LocksExtend { .. } => "locks extend",
             Self::DlqInsert(_) => "dead letter",
             Self::DlqDelete { .. } => "dead letter delete",

@@ -12,7 +12,7 @@ use crate::effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
     PartitionCreate, Released, SubscriptionMode, TimerSet,
 };
-use crate::{DeliveryEffect, QueueOptions, delivery, ephemeral};
+use crate::{DeliveryEffect, LinkEffect, QueueOptions, delivery, ephemeral, link};
 
 /// Bytes before an effect's body.
 pub(crate) const EFFECT_HEAD_LEN: usize = 8;
@@ -58,6 +58,7 @@ fn kind_and_version(effect: &Effect) -> (u16, u16) {
         Effect::CursorSet(_) => (8, 1),
         Effect::Delivery(effect) => (effect.kind(), OWN),
         Effect::CursorDelete { .. } => (9, 1),
+        Effect::Link(effect) => (effect.kind(), OWN),
         Effect::LocksExtend { .. } => (0x8030, OWN),
         Effect::Watermark(_) => (12, OWN),
         Effect::DlqInsert(letter) if letter.encrypted => (10, OWN),
@@ -85,6 +86,7 @@ fn encode_body(effect: &Effect, out: &mut Vec<u8>) {
         Effect::Noop => {}
         Effect::LocksExtend { by_us } => out.put_i64(*by_us),
         Effect::Delivery(effect) => effect.encode(out),
+        Effect::Link(effect) => effect.encode(out),
         Effect::QueueUpsert { tenant, queue, id, options, created } => {
             out.put_tenant(*tenant);
             out.put_text(queue);
@@ -191,6 +193,9 @@ fn decode_body(kind: u16, version: u16, body: &mut Take<'_>) -> Result<Effect, D
         }),
         (6, 1) => Effect::PartitionDelete { id: PartitionId(body.u64("partition id")?) },
         (0x8030, OWN) => Effect::LocksExtend { by_us: body.i64("extension")? },
+        (link::FOLLOW..=link::SKIP_KEY_VERSIONS, OWN) => {
+            Effect::Link(LinkEffect::decode(kind, body)?)
+        }
         (7, 1) => Effect::Append(decode_append(body)?),
         (8, 1..=3) => Effect::CursorSet(decode_cursor(version, body)?),
         (delivery::QUEUE_RETRY..=delivery::ADDRESS, OWN) => {

@@ -12,6 +12,7 @@ mod effect_codec;
 mod entry;
 mod ephemeral;
 mod flag;
+mod link;
 mod options;
 mod refusal;
 mod retry;
@@ -33,6 +34,7 @@ pub use ephemeral::{
     ephemeral_to_bytes,
 };
 pub use flag::{Flag, Flags};
+pub use link::{LINK_VERSION, Link, LinkEffect, LinkRole, LogPosition};
 pub use options::{
     LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OptionsPatch, Patch, QueueOptions,
     SINK_HOLD_MAX_SECONDS_DEFAULT,

@@ -6,7 +6,8 @@
 mod marks;
 
 use queen_model::{
-    Append, CursorSet, DlqInsert, Effect, Entry, GroupUpsert, PartitionCreate, QueueOptions,
+    Append, CursorSet, DlqInsert, Effect, Entry, GroupUpsert, LinkEffect, LogPosition,
+    PartitionCreate, QueueOptions,
 };
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant, Uuid};
 
@@ -42,6 +43,9 @@ impl State {
         for (at, effect) in entry.effects.iter().enumerate() {
             self.apply_effect(effect).map_err(|detail| ApplyError { index, effect: at, detail })?;
         }
+        let at = LogPosition { index: index.0, term, now: entry.now };
+        let effect = entry.effects.len().saturating_sub(1);
+        self.apply_link(entry, at).map_err(|detail| ApplyError { index, effect, detail })?;
         self.scalars.applied = index.0;
         self.scalars.term = term;
         self.scalars.last_now = entry.now;
@@ -69,7 +73,8 @@ impl State {
         if index != self.applied().next() {
             return Err(format!("applied is {}", self.applied()));
         }
-        if entry.now <= self.last_now() {
+        let keeps_time = entry.now == self.last_now() && crate::begins_following(entry);
+        if entry.now <= self.last_now() && !keeps_time {
             return Err(format!("its time {} is not above {}", entry.now, self.last_now()));
         }
         if entry.pid_base != self.next_partition() {
@@ -83,7 +88,13 @@ impl State {
 
     fn apply_effect(&mut self, effect: &Effect) -> Result<(), String> {
         match effect {
-            Effect::Noop => Ok(()),
+            Effect::Link(LinkEffect::SkipKeyVersions { count }) => {
+                let next = self.kv_version_next().checked_add(*count);
+                self.scalars.kv_version_next = next.ok_or("the key versions are exhausted")?;
+                Ok(())
+            }
+            // `apply_link` applies the other link effects, because they need the entry's position.
+            Effect::Noop | Effect::Link(_) => Ok(()),
             Effect::QueueUpsert { tenant, queue, id, options, created } => {
                 self.upsert_queue(*tenant, queue, *id, options, *created);
                 Ok(())

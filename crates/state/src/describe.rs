@@ -125,7 +125,7 @@ fn meta(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
         return Err(RowError(format!("meta row {:?} is not known to this build", name.1)));
     }
     let scalars = rows::scalars_from_row(row)?;
-    Ok(vec![
+    let mut fields = vec![
         name,
         ("applied", number(scalars.applied)),
         ("term", number(scalars.term)),
@@ -135,7 +135,12 @@ fn meta(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
         ("lastNowUs", number(scalars.last_now.0)),
         ("maxCreatedUs", number(scalars.max_created.0)),
         ("catalogue", number(scalars.catalogue)),
-    ])
+    ];
+    if let Some(link) = &scalars.link {
+        fields.push(("linkRole", FieldValue::Text(format!("{:?}", link.role).to_lowercase())));
+        fields.push(("linkPosition", number(link.position.index)));
+    }
+    Ok(fields)
 }
 
 fn queue(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {

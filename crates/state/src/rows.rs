@@ -497,6 +497,7 @@ pub(crate) struct Scalars {
     pub(crate) max_created: Micros,
     /// The catalogue of effects that entries may use.
     pub(crate) catalogue: u32,
+    pub(crate) link: Option<queen_model::Link>,
 }
 
 /// What every build reads.
@@ -512,8 +513,11 @@ pub(crate) fn scalars_row(scalars: &Scalars) -> Vec<u8> {
     row.put_signed(scalars.last_now.0);
     row.put_signed(scalars.max_created.0);
     // Rows that do not say it are of the first one.
-    if scalars.catalogue > CATALOGUE_FIRST {
+    if scalars.catalogue > CATALOGUE_FIRST || scalars.link.is_some() {
         row.put_number(scalars.catalogue.into());
+    }
+    if let Some(link) = &scalars.link {
+        crate::link::put(&mut row, link);
     }
     row
 }
@@ -529,9 +533,13 @@ pub(crate) fn scalars_from_row(row: &[u8]) -> Result<Scalars, RowError> {
         last_now: Micros(take.signed()?),
         max_created: Micros(take.signed()?),
         catalogue: CATALOGUE_FIRST,
+        link: None,
     };
     if !take.0.is_empty() {
         scalars.catalogue = take.narrow("catalogue")?;
+    }
+    if !take.0.is_empty() {
+        scalars.link = Some(crate::link::take(&mut take)?);
     }
     take.end()?;
     Ok(scalars)

@@ -80,6 +80,7 @@ impl State {
                 last_now: Micros(0),
                 max_created: Micros(0),
                 catalogue: rows::CATALOGUE_FIRST,
+                link: None,
             },
             reads: KINDS_VERSION,
             queues: Vec::new(),

@@ -67,6 +67,7 @@ impl Routes {
                     | Effect::EphemeralSet(_)
                     | Effect::EphemeralDelete { .. }
                     | Effect::LocksExtend { .. }
+                    | Effect::Link(_)
                     | Effect::FlagSet { .. }
             );
             logs.push(if is_anywhere { None } else { Some(self.log(index, effect)?) });
@@ -92,6 +93,7 @@ impl Routes {
             | Effect::EphemeralSet(_)
             | Effect::EphemeralDelete { .. }
             | Effect::LocksExtend { .. }
+            | Effect::Link(_)
             | Effect::FlagSet { .. } => return Ok(SYSTEM_LOG),
             Effect::QueueUpsert { tenant, queue, .. }
             | Effect::Delivery(DeliveryEffect::QueueRetry { tenant, queue, .. })

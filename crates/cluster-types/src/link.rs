@@ -1,0 +1,224 @@
+//! The link between a standby cluster and its source, as operators see it.
+
+use std::fmt;
+use std::str::FromStr;
+
+use queen_model::LogPosition;
+use queen_record::hash::checksum;
+use queen_record::ids::Micros;
+use serde::{Deserialize, Serialize};
+
+/// The role of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ClusterRole {
+    /// It accepts writes, and was never a standby.
+    #[default]
+    Primary,
+    /// It copies its source, and refuses writes.
+    Standby,
+    /// It refuses writes, and follows its standby once that is promoted.
+    Demoted,
+    /// It accepts writes, and was a standby or demoted.
+    Promoted,
+}
+
+impl ClusterRole {
+    /// Every role.
+    pub const ALL: [Self; 4] = [Self::Primary, Self::Standby, Self::Demoted, Self::Promoted];
+
+    /// The name in responses and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Primary => "primary",
+            Self::Standby => "standby",
+            Self::Demoted => "demoted",
+            Self::Promoted => "promoted",
+        }
+    }
+}
+
+/// What a node of a standby or demoted cluster is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum FollowerState {
+    /// It receives the source's entries.
+    Following,
+    /// It retries after a problem that can pass.
+    Waiting,
+    /// It needs a new seed.
+    Halted,
+    /// It is not the leader.
+    #[default]
+    Idle,
+}
+
+impl FollowerState {
+    /// Every state.
+    pub const ALL: [Self; 4] = [Self::Following, Self::Waiting, Self::Halted, Self::Idle];
+
+    /// The name in responses and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Following => "following",
+            Self::Waiting => "waiting",
+            Self::Halted => "halted",
+            Self::Idle => "idle",
+        }
+    }
+}
+
+/// One node's view of the link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LinkStatus {
+    /// The cluster's role.
+    pub role: ClusterRole,
+    /// Whether this node leads its cluster.
+    pub is_leader: bool,
+    /// `QUEEN_LINK_SOURCE`.
+    pub configured_source: Vec<String>,
+    /// The standbys that read from this cluster.
+    pub readers: Vec<ReaderStatus>,
+    /// Whether this node keeps its log for them.
+    pub is_holding: bool,
+    /// `None` on a primary, and before a new standby's first entry.
+    pub link: Option<LinkDetail>,
+    /// Set on a standby and on a demoted cluster.
+    pub follower: Option<FollowerStatus>,
+}
+
+impl LinkStatus {
+    /// Whether the cluster is, was or serves a standby.
+    pub fn is_linked(&self) -> bool {
+        self.role != ClusterRole::Primary || !self.readers.is_empty()
+    }
+}
+
+/// The replicated part of a link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LinkDetail {
+    /// Eight hex digits.
+    pub id: String,
+    /// The name under which the source lists this cluster.
+    pub name: String,
+    /// The source's address when this cluster began to follow it.
+    pub source: String,
+    /// When the cluster took its role, in microseconds since the epoch.
+    pub since_us: i64,
+    /// The index of the last source entry that was applied.
+    pub index: u64,
+    /// Its term.
+    pub term: u64,
+    /// Its time, in microseconds since the epoch.
+    pub now_us: i64,
+    /// The [`DemotionToken`] of a demoted cluster.
+    pub token: Option<String>,
+}
+
+/// The progress of copying. The lag is as of the source's last response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FollowerStatus {
+    /// What this node is doing.
+    pub state: FollowerState,
+    /// The source node that it reads from.
+    pub source: Option<String>,
+    /// The last source entry that was received.
+    pub scanned: u64,
+    /// The last entry that the source has applied.
+    pub source_applied: u64,
+    /// Source entries that are not applied here.
+    pub lag_entries: u64,
+    /// The time between the source's last entry and the last one applied here.
+    pub lag_ms: u64,
+    /// Time since the source last responded; `None` if it never has.
+    pub last_answer_ms: Option<u64>,
+    /// Entries that this node has copied since it started.
+    pub entries: u64,
+    /// Why it is waiting or halted.
+    pub error: Option<String>,
+    /// The source entry at which both clusters' states were last compared, and whether they were equal.
+    pub digest: Option<(u64, bool)>,
+}
+
+/// A standby as its source sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ReaderStatus {
+    /// Its name. It is text from the other cluster.
+    pub name: String,
+    /// The last entry that it has committed.
+    pub after: u64,
+    /// Entries that this node has applied since.
+    pub behind: u64,
+    /// Time since it last reported.
+    pub idle_ms: u64,
+}
+
+/// Why a promotion or demotion was not done.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkError {
+    /// `not_standby`, `behind`, `bad_token`, `no_standby`, `already_standby`, `upgrading`, `unsupported`, `no_leader`, or
+    /// `timeout`, after which it may still be done.
+    pub code: String,
+    /// What happened, and what to do.
+    pub text: String,
+}
+
+impl LinkError {
+    /// An error with this code.
+    pub fn new(code: &str, text: impl Into<String>) -> Self {
+        Self { code: code.to_owned(), text: text.into() }
+    }
+}
+
+/// The last entry of a demoted cluster. A standby that has it is promoted without loss. Its text has no comma or space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DemotionToken {
+    /// The link ID of the demoted cluster.
+    pub id: u32,
+    /// The entry that demoted it.
+    pub position: LogPosition,
+}
+
+impl fmt::Display for DemotionToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LogPosition { index, term, now } = self.position;
+        let fields = format!("{:08x}.{index}.{term}.{}", self.id, now.0);
+        write!(f, "{fields}.{:04x}", checksum(fields.as_bytes()) & 0xffff)
+    }
+}
+
+impl FromStr for DemotionToken {
+    type Err = LinkError;
+
+    fn from_str(text: &str) -> Result<Self, LinkError> {
+        let parse = || {
+            let mut fields = text.trim().split('.');
+            let id = u32::from_str_radix(fields.next()?, 16).ok()?;
+            let (index, term) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+            let position = LogPosition { index, term, now: Micros(fields.next()?.parse().ok()?) };
+            Some(Self { id, position }).filter(|token| token.to_string() == text.trim())
+        };
+        let text = "the token is incomplete or mistyped: copy it from the response of the demotion";
+        parse().ok_or_else(|| LinkError::new("bad_token", text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_changed_token_is_rejected() {
+        let position = LogPosition { index: 120, term: 3, now: Micros(1_700_000_000_000_000) };
+        let token = DemotionToken { id: 10, position };
+        let text = token.to_string();
+        assert_eq!(format!(" {text}\n").parse(), Ok(token));
+        for wrong in [&text[..text.len() - 1], &text.replace(".120.", ".12."), ""] {
+            assert!(wrong.parse::<DemotionToken>().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,1 @@
+//! Copies one cluster's log into another, and switches their roles.

@@ -1,0 +1,166 @@
+//! The link to another cluster. It is stored at the end of the scalars row, which is unchanged on a cluster without one.
+
+use queen_model::{Effect, Entry, Link, LinkEffect, LinkRole, LogPosition};
+use queen_record::ids::Micros;
+
+use crate::rows::{PutRow, RowError, TakeRow};
+use crate::tables::State;
+
+const ROLES: [LinkRole; 3] = [LinkRole::Standby, LinkRole::Demoted, LinkRole::Promoted];
+
+impl State {
+    /// `None` on a cluster that was never a standby and never demoted.
+    pub fn link(&self) -> Option<&Link> {
+        self.scalars.link.as_ref()
+    }
+
+    /// Applies the link effects of the entry at `at`.
+    pub(crate) fn apply_link(&mut self, entry: &Entry, at: LogPosition) -> Result<(), String> {
+        // A link effect is the last of its entry, apart from the no-op that marks a pipelined entry.
+        let last = entry.effects.iter().rev().find(|effect| **effect != Effect::Noop);
+        let effect = match last {
+            Some(Effect::Link(effect)) => Some(effect),
+            _ => None,
+        };
+        match (effect, &mut self.scalars.link) {
+            (Some(LinkEffect::Follow { id, source, since, position }), link) => {
+                let (source, since, position) = (source.clone(), *since, *position);
+                *link = Some(Link { source, since, position, ..new(LinkRole::Standby, *id, at) });
+            }
+            (Some(LinkEffect::Mirrored { index, term }), Some(link))
+                if link.role == LinkRole::Standby && *index > link.position.index =>
+            {
+                link.position = LogPosition { index: *index, term: *term, now: at.now };
+                link.copy = at;
+            }
+            (Some(LinkEffect::Demote { id }), link) => {
+                let link = link.get_or_insert_with(|| new(LinkRole::Demoted, *id, at));
+                (link.role, link.since, link.demotion) = (LinkRole::Demoted, at.now, at);
+            }
+            (Some(LinkEffect::Promote { former_source }), Some(link)) => {
+                (link.role, link.since) = (LinkRole::Promoted, at.now);
+                link.former_source = *former_source;
+            }
+            (Some(LinkEffect::Mirrored { .. } | LinkEffect::Promote { .. }), _) => {
+                return Err("the link is not in the state that the entry needs".to_owned());
+            }
+            // A standby's backup was restored as a single node, which has now written its own history.
+            (_, Some(link)) if link.refuses_writes() => {
+                (link.role, link.since, link.former_source) = (LinkRole::Promoted, at.now, None);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn new(role: LinkRole, id: u32, at: LogPosition) -> Link {
+    let (none, source) = (LogPosition::default(), String::new());
+    Link {
+        role,
+        id,
+        source,
+        since: at.now,
+        position: none,
+        copy: at,
+        demotion: none,
+        former_source: None,
+    }
+}
+
+/// Whether the entry makes its cluster a standby. Only such an entry has the time of the previous one.
+pub fn begins_following(entry: &Entry) -> bool {
+    matches!(entry.effects.last(), Some(Effect::Link(LinkEffect::Follow { .. })))
+}
+
+pub(crate) fn put(row: &mut Vec<u8>, link: &Link) {
+    row.put_number(ROLES.iter().position(|role| *role == link.role).unwrap_or_default() as u64);
+    row.put_number(link.id.into());
+    row.put_text(&link.source);
+    row.put_signed(link.since.0);
+    for position in [link.position, link.copy, link.demotion] {
+        row.put_number(position.index);
+        row.put_number(position.term);
+        row.put_signed(position.now.0);
+    }
+    row.put_number(link.former_source.map_or(0, |id| u64::from(id) + 1));
+}
+
+pub(crate) fn take(take: &mut TakeRow<'_>) -> Result<Link, RowError> {
+    let position = |take: &mut TakeRow<'_>| {
+        Ok(LogPosition { index: take.number()?, term: take.number()?, now: Micros(take.signed()?) })
+    };
+    let invalid = |what: &str| RowError(format!("the link has an invalid {what}"));
+    Ok(Link {
+        role: *ROLES.get(take.narrow::<usize>("link role")?).ok_or_else(|| invalid("role"))?,
+        id: take.narrow("link id")?,
+        source: take.text()?.to_owned(),
+        since: Micros(take.signed()?),
+        position: position(take)?,
+        copy: position(take)?,
+        demotion: position(take)?,
+        former_source: (take.number()?.checked_sub(1).map(u32::try_from).transpose())
+            .map_err(|_| invalid("former source"))?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use queen_record::ids::PartitionId;
+
+    use super::*;
+    use crate::rows::{scalars_from_row, scalars_row};
+
+    fn apply(state: &mut State, now: i64, effect: Effect) -> Result<(), String> {
+        let mut bytes = Vec::new();
+        let span = queen_model::CommandSpan {
+            request: queen_model::NIL,
+            first_effect: 0,
+            effect_count: 1,
+            outcome: None,
+        };
+        let (pid_base, kv_version_base) = (PartitionId(1), state.kv_version_next());
+        Entry {
+            now: Micros(now),
+            pid_base,
+            kv_version_base,
+            commands: vec![span],
+            effects: vec![effect],
+        }
+        .encode(&mut bytes);
+        let applied = state.apply(state.applied().next(), 3, &Entry::decode(&bytes).unwrap());
+        assert_eq!(scalars_from_row(&scalars_row(&state.scalars)).unwrap(), state.scalars);
+        applied.map_err(|error| error.detail)
+    }
+
+    fn follow(state: &mut State) {
+        let (source, position) = ("a:1".to_owned(), LogPosition::default());
+        let follow = LinkEffect::Follow { id: 7, source, since: Micros(99), position };
+        apply(state, state.last_now().0, Effect::Link(follow)).unwrap();
+    }
+
+    #[test]
+    fn a_link_goes_through_its_roles_and_survives_a_checkpoint() {
+        let mut state = State::new();
+        follow(&mut state);
+        let mirrored = Effect::Link(LinkEffect::Mirrored { index: 9, term: 2 });
+        apply(&mut state, 1, mirrored.clone()).unwrap();
+        apply(&mut state, 2, Effect::Link(LinkEffect::Promote { former_source: Some(0) })).unwrap();
+        apply(&mut state, 3, Effect::Link(LinkEffect::SkipKeyVersions { count: 10 })).unwrap();
+        apply(&mut state, 4, Effect::Link(LinkEffect::Demote { id: 7 })).unwrap();
+        let link = state.link().unwrap();
+        assert_eq!((link.role, link.former_source), (LinkRole::Demoted, Some(0)));
+        assert_eq!([link.position, link.copy, link.demotion].map(|at| at.index), [9, 2, 5]);
+        assert_eq!(state.kv_version_next(), 11);
+        assert!(apply(&mut state, 5, mirrored).is_err());
+    }
+
+    #[test]
+    fn an_entry_of_its_own_ends_a_standby() {
+        let mut state = State::new();
+        follow(&mut state);
+        assert!(apply(&mut state, 0, Effect::Noop).is_err());
+        apply(&mut state, 1, Effect::Noop).unwrap();
+        assert_eq!(state.link().unwrap().role, LinkRole::Promoted);
+    }
+}
