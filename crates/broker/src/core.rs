@@ -167,20 +167,20 @@ impl Core {
         let reading = self.shared.clock.follow_wall();
         self.machine.observe_clock(reading);
         let ahead_us =
-            if self.machine.is_leading() { 0 } else { self.machine.cycle().ahead_of_log_us() };
+            if self.machine.is_planning() { 0 } else { self.machine.cycle().ahead_of_log_us() };
         self.clock_monitor.observe(&self.shared.clock, reading, ahead_us);
         reading.now
     }
 
     fn role_changed(&self) {
-        let leads = self.machine.is_leading();
-        if leads {
+        let (leads, plans) = (self.machine.is_leading(), self.machine.is_planning());
+        if plans {
             // Before calls come here.
             self.shared.ephemeral.begin(&self.shared.state.read());
             self.shared.views.restart_polls();
         }
         self.shared.lifecycle.leads.store(leads, Ordering::Release);
-        if !leads {
+        if !plans {
             self.shared.ephemeral.end();
         }
         // What waited to be judged went with the plan.

@@ -32,7 +32,7 @@ pub(crate) fn run(handles: &Handles, every: Duration, stopped: &Receiver<()>) {
     let goes_on = |wait| matches!(stopped.recv_timeout(wait), Err(RecvTimeoutError::Timeout));
     while goes_on(LOOK_EVERY) {
         let now = Instant::now();
-        if !handles.lifecycle.is_leading() || every.is_zero() {
+        if !handles.lifecycle.is_planning() || every.is_zero() {
             due = now + every;
         } else if now >= due {
             due = now + every;

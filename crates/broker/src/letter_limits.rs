@@ -56,7 +56,7 @@ impl LetterLimits {
     pub(crate) fn run(&self, handles: &Handles, stopped: &Receiver<()>) {
         let mut logged: Option<Instant> = None;
         while stopped.recv_timeout(PASS_EVERY) == Err(RecvTimeoutError::Timeout) {
-            if !handles.lifecycle.is_leading() {
+            if !handles.lifecycle.is_planning() {
                 continue;
             }
             let now = handles.clock.own();

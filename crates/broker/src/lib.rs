@@ -45,6 +45,7 @@ pub use queen_cipher as cipher;
 pub use queen_clock::{ClockReading, LeaderClock};
 pub use queen_cycle as cycle;
 pub use queen_lookup as lookup;
+pub use queen_standby as standby;
 pub use queen_views::PageLimits;
 pub use readiness::Readiness;
 pub use scrub::ScrubPace;

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use queen_api::CallError;
 use queen_raft::Cluster;
+use queen_standby::Standby;
 use queen_views::arrivals::Arrivals;
 use tokio::sync::watch;
 
@@ -25,7 +26,9 @@ pub enum End {
 pub(crate) struct Lifecycle {
     /// Empty on a single node.
     pub(crate) cluster: OnceLock<Cluster>,
-    /// Whether the core plans.
+    /// Empty on a single node.
+    pub(crate) standby: OnceLock<Arc<Standby>>,
+    /// Whether the core proposes entries.
     pub(crate) leads: AtomicBool,
     /// Why the node stopped, once it has.
     pub(crate) failed: Mutex<Option<String>>,
@@ -46,6 +49,7 @@ impl Lifecycle {
     ) -> Self {
         Self {
             cluster: OnceLock::new(),
+            standby: OnceLock::new(),
             leads: leads.into(),
             failed: Mutex::new(None),
             end: watch::Sender::new(None),
@@ -59,16 +63,26 @@ impl Lifecycle {
         self.arrivals.is_stopped()
     }
 
-    /// Whether this node plans: it is alone, or leads its cluster.
+    /// Whether this node is alone, or leads its cluster.
     pub(crate) fn is_leading(&self) -> bool {
         self.leads.load(Ordering::Acquire)
+    }
+
+    /// Whether this node leads a cluster that accepts no writes.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.standby.get().is_some_and(|standby| standby.refuses_writes())
+    }
+
+    /// Whether this node plans writes.
+    pub(crate) fn is_planning(&self) -> bool {
+        self.is_leading() && !self.is_standby()
     }
 
     /// Why an answer will never come.
     pub(crate) fn gone(&self) -> CallError {
         let reason = self.failed.lock().clone();
         if reason.is_none() && self.cluster.get().is_some() {
-            return CallError::LeadLost;
+            return if self.is_standby() { CallError::standby() } else { CallError::LeadLost };
         }
         CallError::NotServing(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
     }

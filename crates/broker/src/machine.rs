@@ -17,6 +17,7 @@ use queen_qlog::{Damage, Fault};
 use queen_raft::{Committed, Proposal, Refused, Replicator, Step};
 use queen_record::ids::{EntryIndex, LogId, Micros};
 use queen_record::layout::SYSTEM_LOG;
+use queen_standby::{Conditions, Mirror};
 use queen_state::{ApplyError, State};
 
 /// A node's moving parts.
@@ -26,8 +27,14 @@ pub struct Machine {
     cycle: Cycle,
     replicator: Box<dyn Replicator>,
     observer: Option<Arc<dyn Observer>>,
-    /// Whether this node plans.
+    /// Whether this node proposes entries.
     is_leading: bool,
+    /// Whether the cycle plans them. On the leader of a standby, the mirror does.
+    is_planning: bool,
+    mirror: Option<Mirror>,
+    /// Whether the entries in flight are the mirror's. They are never mixed with the cycle's.
+    has_mirrored: bool,
+    is_full: bool,
     steps: Vec<Step>,
     /// When each entry in flight was proposed, oldest first.
     proposed_at: VecDeque<Instant>,
@@ -126,6 +133,10 @@ impl Machine {
             replicator,
             observer: None,
             is_leading,
+            is_planning: is_leading,
+            mirror: None,
+            has_mirrored: false,
+            is_full: false,
             steps,
             proposed_at: VecDeque::new(),
             refused: None,
@@ -136,6 +147,12 @@ impl Machine {
     #[must_use]
     pub fn with_observer(self, observer: Arc<dyn Observer>) -> Self {
         Self { observer: Some(observer), ..self }
+    }
+
+    /// Lets a cluster member be a standby, or be demoted to one.
+    #[must_use]
+    pub fn with_mirror(self, mirror: Mirror) -> Self {
+        Self { mirror: Some(mirror), ..self }
     }
 
     /// The entry that could not be applied, when a round has failed for that.
@@ -164,6 +181,7 @@ impl Machine {
 
     /// Timers that are due wait while the disk is full, as pushes do.
     pub(crate) fn hold_growth(&mut self, is_full: bool) {
+        self.is_full = is_full;
         self.cycle.hold_growth(is_full);
     }
 
@@ -176,19 +194,25 @@ impl Machine {
         self.cycle.set_budgets(budgets);
     }
 
-    /// Whether this node plans: it is alone, or leads its cluster.
+    /// Whether this node is alone, or leads its cluster.
     pub fn is_leading(&self) -> bool {
         self.is_leading
     }
 
+    /// Whether this node plans requests: it leads, and its cluster is not a standby.
+    pub fn is_planning(&self) -> bool {
+        self.is_planning
+    }
+
     /// Whether another round should follow at once although nothing arrived.
     pub fn has_work(&self) -> bool {
-        self.is_leading && self.cycle.has_work(&self.state.read())
+        self.mirror.as_ref().is_some_and(Mirror::has_work)
+            || self.is_planning && self.cycle.has_work(&self.state.read())
     }
 
     /// When a round is due although nothing arrives.
     pub fn next_due(&self) -> Option<Micros> {
-        if self.is_leading { self.cycle.next_due() } else { None }
+        if self.is_planning { self.cycle.next_due() } else { self.mirror.as_ref()?.next_due() }
     }
 
     /// One round over everything in `inputs`, which is emptied unless the round is held. What arrives at a node that does not
@@ -261,7 +285,12 @@ impl Machine {
 
     /// Time until the next entry may be planned; `Duration::MAX` if an entry in flight must commit first.
     pub fn plan_delay(&self) -> Duration {
-        if self.cycle.is_draining() { Duration::MAX } else { self.replicator.proposal_delay() }
+        if self.is_draining() { Duration::MAX } else { self.replicator.proposal_delay() }
+    }
+
+    fn is_draining(&self) -> bool {
+        self.cycle.is_draining()
+            || self.in_flight() > 0 && self.mirror.as_ref().is_some_and(Mirror::must_drain)
     }
 
     /// Entries that are proposed and not yet applied.
@@ -291,11 +320,14 @@ impl Machine {
     ) -> Result<Begun, MachineError> {
         let (mut steps, mut begun) = (std::mem::take(&mut self.steps), Begun::default());
         self.cycle.clock(now);
+        if let Some(mirror) = &mut self.mirror {
+            mirror.confirm();
+        }
         let may_plan = self.replicator.try_begin_round(&mut steps)?;
         self.take_steps(&mut steps, &mut begun.round)?;
         self.steps = steps;
         begun.round.answered += self.cycle.release();
-        begun.round.is_held = !may_plan || self.cycle.is_draining();
+        begun.round.is_held = !may_plan || self.is_draining();
         if !begun.round.is_held {
             self.plan(now, entropy, inputs, &mut begun)?;
         }
@@ -328,8 +360,14 @@ impl Machine {
         inputs: &mut Vec<impl Into<Command>>,
         begun: &mut Begun,
     ) -> Result<(), MachineError> {
-        if !self.is_leading {
+        if !self.is_planning {
             inputs.clear();
+        }
+        if let Some(entry) = self.plan_link(now, entropy) {
+            // A cluster member works out the logs itself.
+            return self.propose(Proposal { entry, logs: Vec::new() }, true, begun);
+        }
+        if !self.is_planning {
             return Ok(());
         }
         let round = &mut begun.round;
@@ -353,15 +391,52 @@ impl Machine {
         }
         if let Some((entry, routes)) = planned.entry {
             let logs = self.logs_of(&routes);
-            let started = Instant::now();
-            let proposal = Proposal { entry, logs };
-            self.replicator.propose(proposal)?;
-            let written = Instant::now();
-            round.took.write = written - started;
-            self.proposed_at.push_back(written);
-            begun.has_proposed = true;
+            self.propose(Proposal { entry, logs }, false, begun)?;
         }
         Ok(())
+    }
+
+    /// The next entry of the source, or one that changes the cluster's role.
+    fn plan_link(&mut self, now: Micros, entropy: &mut dyn FnMut() -> u64) -> Option<Entry> {
+        let is_due = |mirror: &&mut Mirror| !self.is_planning || mirror.has_orders();
+        let mirror = self.mirror.as_mut().filter(|_| self.is_leading).filter(is_due)?;
+        let state = self.state.read();
+        let supported = state.reads().min(self.replicator.others_read());
+        let conditions = Conditions {
+            now,
+            has_in_flight: !self.proposed_at.is_empty(),
+            version: state.catalogue().max(supported),
+            is_full: self.is_full,
+            random: entropy(),
+        };
+        mirror.plan(&state, conditions)
+    }
+
+    fn propose(
+        &mut self,
+        proposal: Proposal,
+        is_mirrored: bool,
+        begun: &mut Begun,
+    ) -> Result<(), MachineError> {
+        let started = Instant::now();
+        self.replicator.propose(proposal)?;
+        let written = Instant::now();
+        begun.round.took.write = written - started;
+        self.proposed_at.push_back(written);
+        (begun.has_proposed, self.has_mirrored) = (true, is_mirrored);
+        Ok(())
+    }
+
+    /// Starts over after a change of leadership or of the cluster's role. Requests that still wait get no response.
+    fn take_role(&mut self, is_leading: bool, round: &mut Round) {
+        let state = self.state.read();
+        self.is_leading = is_leading;
+        self.is_planning =
+            self.mirror.as_mut().map_or(is_leading, |mirror| mirror.begin(&state, is_leading));
+        let mirror = self.mirror.as_ref().filter(|_| !self.is_planning);
+        self.replicator.set_pipeline(mirror.map(Mirror::pipeline));
+        self.cycle.begin(&state);
+        round.role_changed = true;
     }
 
     /// Lets the answers go.
@@ -388,16 +463,12 @@ impl Machine {
                     self.cycle.passed(index);
                     self.handed_on(index, round);
                 }
-                Step::Lead => {
-                    self.cycle.begin(&self.state.read());
-                    (self.is_leading, round.role_changed) = (true, true);
-                }
+                Step::Lead => self.take_role(true, round),
                 Step::Follow => {
                     // Requests of applied entries get their responses. The others get none: they may be committed, or never.
                     round.answered += self.cycle.release();
                     self.proposed_at.clear();
-                    self.cycle.begin(&self.state.read());
-                    (self.is_leading, round.role_changed) = (false, true);
+                    self.take_role(false, round);
                 }
             }
         }
@@ -424,7 +495,9 @@ impl Machine {
             state.begin_digest();
         }
         let state = RwLockWriteGuard::downgrade(state);
-        if is_own {
+        let mirror = self.mirror.as_mut().filter(|_| is_own && self.has_mirrored);
+        let changes_role = mirror.is_some_and(|mirror| mirror.applied(&state, wants_digest(entry)));
+        if is_own && !self.has_mirrored {
             self.cycle.applied(&state, *index, entry);
         } else {
             self.cycle.followed(&state, *index, entry);
@@ -435,6 +508,9 @@ impl Machine {
         drop(state);
         if let Some(observer) = &self.observer {
             observer.state_unlocked(entry);
+        }
+        if changes_role {
+            self.take_role(true, round);
         }
         self.handed_on(*index, round);
         Ok(())

@@ -18,6 +18,7 @@ use queen_raft::{
 };
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 use queen_record::layout::Shards;
+use queen_standby::{LinkOptions, Mirror, Standby};
 use queen_state::Queue;
 use queen_views::Views;
 use rand::Rng;
@@ -97,11 +98,26 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::open`].
-    #[expect(clippy::too_many_lines, reason = "one step after the other")]
     pub fn open_secured(
         options: &NodeOptions,
         storage: &StorageOptions,
         security: &SecurityOptions,
+        parts: NodeParts,
+        recorder: &dyn Recorder,
+    ) -> Result<Self, StartError> {
+        Self::open_linked(options, storage, security, LinkOptions::default(), parts, recorder)
+    }
+
+    /// Like [`Node::open_secured`], with a link to another cluster. A single node ignores it.
+    ///
+    /// # Errors
+    /// As [`Node::open`].
+    #[expect(clippy::too_many_lines, reason = "one step after the other")]
+    pub fn open_linked(
+        options: &NodeOptions,
+        storage: &StorageOptions,
+        security: &SecurityOptions,
+        link: LinkOptions,
         parts: NodeParts,
         recorder: &dyn Recorder,
     ) -> Result<Self, StartError> {
@@ -223,13 +239,21 @@ impl Node {
                 Box::new(join(&shared, cluster, security, (disk.clone(), now_ms), ends)?)
             }
         };
+        let mut machine =
+            Machine::new(shared.state.clone(), shared.reader.clone(), cycle, replicator)
+                .with_observer(shared.clone());
         if let Some(cluster) = shared.lifecycle.cluster.get() {
             cluster.set_log_retention(storage.log_retention(options.space));
+            let inbox = shared.inbox.clone();
+            // An inbox that is closed belongs to a node that has stopped.
+            let wake = move || drop(inbox.send_now(Input::Progress));
+            let standby = Standby::new(link, shared.state.clone(), wake);
+            shared.lifecycle.standby.get_or_init(|| standby.clone()).start(cluster);
+            machine = machine.with_mirror(Mirror::new(standby));
         }
         let core = Core {
             shared: shared.clone(),
-            machine: Machine::new(shared.state.clone(), shared.reader.clone(), cycle, replicator)
-                .with_observer(shared.clone()),
+            machine,
             lookups,
             entropy: Box::new(|| rand::rng().next_u64()),
             checkpoint_due,

@@ -83,6 +83,10 @@ impl Errands for Planner {
     fn run(&self, errand: Bytes) -> BoxFuture<'static, Vec<u8>> {
         let shared = self.0.upgrade();
         Box::pin(async move {
+            let standby = shared.as_ref().and_then(|shared| shared.lifecycle.standby.get());
+            if let Some(standby) = standby.filter(|_| queen_standby::Standby::is_request(&errand)) {
+                return standby.respond(errand).await;
+            }
             let relayed = match shared {
                 Some(shared) => plan(&shared, errand).await,
                 None => Relayed::NotPlanned,

@@ -56,7 +56,7 @@ pub(crate) struct Handles {
 pub(crate) fn run(handles: &Handles, mut scanner: Scanner, stopped: &Receiver<()>) {
     loop {
         // Followers hear of it from the leader.
-        let leads = handles.lifecycle.is_leading();
+        let leads = handles.lifecycle.is_planning();
         let full = handles.proposals_waiting.load(Ordering::Acquire) + SLICE > PROPOSALS_MAX;
         let rests = full || !leads;
         let rest = if rests { FULL_REST } else { until(scanner.next_due(), handles.clock.own()) };

@@ -4,6 +4,7 @@ mod ephemeral;
 mod flags;
 mod handed;
 mod letters;
+mod link;
 mod moves;
 mod pops;
 mod reads;
@@ -21,10 +22,11 @@ use queen_api::offload::offload;
 use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, AckItem, Admission, Api, Backup, CallError, ClusterStats, Compared, Configured,
-    CycleAnswer, Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome, LetterRef,
-    LetterSelect, Members, MembersChange, MembersError, PartitionFilter, Place, PopAnswer,
-    PopRequest, PushAnswer, PushBatch, QueryCycle, Registered, Registration, Replay, ReplayTo,
-    RequestId, Seek, TimerAction, TimerOp, TimerResult, Trace, Transaction, TransactionAnswer,
+    CycleAnswer, DemotionToken, Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome,
+    LetterRef, LetterSelect, LinkError, LinkStatus, Members, MembersChange, MembersError,
+    PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle, Registered,
+    Registration, Replay, ReplayTo, RequestId, Seek, TimerAction, TimerOp, TimerResult, Trace,
+    Transaction, TransactionAnswer,
 };
 use queen_cycle::{
     AckCommand, Command, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand,
@@ -380,6 +382,9 @@ impl Api for Broker {
         let mut request = self.shared_request(request);
         if !ops.iter().any(KvOp::is_write) {
             fatal_future(pin!(cluster::ready_to_read(&self.shared, deadline))).await?;
+            if self.shared.lifecycle.is_standby() {
+                return Box::pin(self.read_keys(tenant, ops)).await;
+            }
             request = None;
         }
         self.shared
@@ -613,6 +618,34 @@ impl Api for Broker {
             refused: self.shared.refused.get().cloned(),
             skipped: self.shared.skipped.clone(),
         }
+    }
+
+    fn link_status(&self) -> LinkStatus {
+        let _fatal = queen_api::panic::fatal();
+        let single = |_| {
+            let mut status = LinkStatus::default();
+            status.is_leader = true;
+            status
+        };
+        self.standby().map_or_else(single, |standby| standby.status())
+    }
+
+    async fn leader_link_status(&self, limit: Duration) -> Result<LinkStatus, LinkError> {
+        let Ok(standby) = self.standby() else { return Ok(self.link_status()) };
+        fatal_future(pin!(standby.leader_status(limit))).await
+    }
+
+    async fn promote_cluster(
+        &self,
+        token: Option<DemotionToken>,
+        limit: Duration,
+    ) -> Result<(), LinkError> {
+        fatal_future(pin!(self.standby()?.promote(token, limit))).await
+    }
+
+    async fn demote_cluster(&self, limit: Duration) -> Result<DemotionToken, LinkError> {
+        let standby = self.standby().map_err(|error| LinkError::new("no_standby", error.text))?;
+        fatal_future(pin!(standby.demote(limit))).await
     }
 
     fn members(&self) -> Option<Members> {

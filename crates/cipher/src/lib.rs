@@ -79,6 +79,11 @@ impl EncryptionKey {
         Ok(Self(key))
     }
 
+    /// The key's fingerprint in hex, to compare keys without revealing them.
+    pub fn fingerprint_text(&self) -> String {
+        self.fingerprint().map(|byte| format!("{byte:02x}")).concat()
+    }
+
     /// A mark by which the key is known again, and from which it cannot be found: a part of its HMAC-SHA256.
     fn fingerprint(&self) -> [u8; FINGERPRINT_LEN] {
         // HMAC fills a short key up with zeros, here by hand: a whole block is a key that cannot be refused.

@@ -27,6 +27,7 @@ mod monitor;
 mod network;
 mod purge;
 mod reads;
+pub mod remote;
 mod replicator;
 mod routes;
 mod runtime;

@@ -24,7 +24,7 @@ pub use cluster::{
     Digested, DiskId, EmptyToken, Errands, FilesError, Link, Listen, LogRetention, Member,
     MemberView, Network, NotChanged, NotRun, Owners, PeerStats, STAGED, STATE, SecurityOptions,
     Snapshot, SnapshotSource, Tasks, Tokens, Traffic, View, WINDOW_ENTRIES_MAX, check_files,
-    load_staged, promote, start, start_here, start_with,
+    load_staged, promote, remote, start, start_here, start_with,
 };
 pub use local::LocalReplicator;
 pub use queen_cluster_types::{Refused, Skip, Skipped};
@@ -106,6 +106,10 @@ pub trait Replicator: Send {
     fn proposal_delay(&self) -> Duration {
         Duration::ZERO
     }
+
+    /// With `Some`, up to that many entries may be in flight whatever the network is like. A standby uses it, because it
+    /// cannot make its entries larger.
+    fn set_pipeline(&mut self, _entries: Option<usize>) {}
 
     /// Waits until something happens or `limit` has passed, and appends what happened. Entries may remain in flight.
     ///

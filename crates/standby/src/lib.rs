@@ -1,1 +1,105 @@
 //! Copies one cluster's log into another, and switches their roles.
+//!
+//! ```text
+//! source node: source.rs --applied entries--> standby leader: follower.rs -> queue.rs -> mirror.rs -> its own Raft log
+//!              holds     <--positions-------- every standby node: probe.rs
+//! ```
+//!
+//! Invariants:
+//! - L1: a standby's state is that of its source after some applied entry. Each source entry becomes one entry of the standby,
+//!   which also records the source position, so a crash or a new leader neither repeats nor skips one.
+//! - L2: an entry is checked before it is proposed. One that does not fit stops the link, not the nodes.
+//! - L3: a cluster that is, or is to become, a standby plans nothing of its own until a promotion is applied.
+//! - L4: a demotion is the source's last entry. A standby that has it loses nothing, and the source can follow from there.
+#![forbid(unsafe_code)]
+
+mod control;
+mod follower;
+mod mirror;
+mod options;
+mod order;
+mod probe;
+mod protocol;
+mod queue;
+mod seed;
+mod source;
+mod status;
+
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, RwLock};
+use queen_raft::Cluster;
+use queen_raft::remote::Remote;
+use queen_state::State;
+
+pub use mirror::{Conditions, Mirror};
+pub use options::LinkOptions;
+pub use queen_cluster_types::{ClusterRole, DemotionToken, FollowerState, LinkError, LinkStatus};
+pub use queen_raft::remote::{Dialer, Seed};
+pub use seed::seed;
+
+/// One node's end of the link. Every cluster member has one, because its state may say that it is a standby whatever its
+/// settings are.
+pub struct Standby {
+    options: LinkOptions,
+    state: Arc<RwLock<State>>,
+    queue: queue::Queue,
+    /// Set by [`Standby::start`].
+    remote: OnceLock<Remote>,
+    progress: Mutex<follower::Progress>,
+    probes: Mutex<probe::Probes>,
+}
+
+impl Standby {
+    /// `wake` makes the core thread run a round.
+    pub fn new(
+        options: LinkOptions,
+        state: Arc<RwLock<State>>,
+        wake: impl Fn() + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            options,
+            state,
+            queue: queue::Queue::new(Box::new(wake)),
+            remote: OnceLock::new(),
+            progress: Mutex::default(),
+            probes: Mutex::default(),
+        })
+    }
+
+    /// Starts serving standbys and following the source, as far as the options ask for it. The tasks end with the member.
+    pub fn start(self: &Arc<Self>, cluster: &Cluster) {
+        let (remote, options) = (self.remote.get_or_init(|| cluster.remote()), &self.options);
+        remote.holds().set_limits(options.hold, options.hold_disk_percent);
+        let has_own_data = {
+            let state = self.state.read();
+            state.link().is_none() && !options.is_pending(&state)
+        };
+        if options.is_standby && has_own_data {
+            tracing::warn!(
+                "QUEEN_LINK_STANDBY has no effect, because this cluster has data of its own"
+            );
+        }
+        cluster.enter(|| {
+            if !options.token.is_empty() {
+                remote.spawn(source::serve(
+                    self.clone(),
+                    remote.clone(),
+                    remote.listen(&options.token),
+                ));
+                remote.spawn(source::hold_for_former_source(self.clone(), remote.clone()));
+            }
+            for address in &options.sources {
+                remote.spawn(probe::run(self.clone(), remote.clone(), address.clone()));
+            }
+            if !options.sources.is_empty() {
+                remote.spawn(follower::run(self.clone(), remote.clone()));
+            }
+        });
+    }
+
+    /// Whether this node leads a cluster that accepts no writes. A follower forwards instead, because its state may be behind.
+    pub fn refuses_writes(&self) -> bool {
+        self.queue.refuses_writes()
+    }
+}

@@ -87,7 +87,7 @@ pub(crate) fn put(row: &mut Vec<u8>, link: &Link) {
 }
 
 pub(crate) fn take(take: &mut TakeRow<'_>) -> Result<Link, RowError> {
-    let position = |take: &mut TakeRow<'_>| {
+    let position = |take: &mut TakeRow<'_>| -> Result<LogPosition, RowError> {
         Ok(LogPosition { index: take.number()?, term: take.number()?, now: Micros(take.signed()?) })
     };
     let invalid = |what: &str| RowError(format!("the link has an invalid {what}"));

@@ -91,6 +91,12 @@ pub(crate) async fn compare_members(
     let mut compared = cluster.compared();
     let before = shared.applied.load(Ordering::Acquire);
     let error = |code, text: &str| MembersError { code, text: text.to_owned() };
+    if shared.lifecycle.is_standby() {
+        return Err(error(
+            "standby",
+            "request the digest on the source: a standby then compares its members too",
+        ));
+    }
     if shared.inbox.send_now(Input::Digest).is_err() {
         return Err(error("no_leader", "this node is no longer accepting requests: retry"));
     }

@@ -51,6 +51,7 @@ pub struct Cluster {
     pub(crate) identity: Arc<Identity>,
     /// Reaches other members.
     pub(crate) caller: Caller,
+    pub(crate) holds: Arc<super::remote::Holds>,
     core: Core,
     shared: Arc<Shared>,
     /// What runs it, when that is its own.
@@ -59,6 +60,7 @@ pub struct Cluster {
 
 /// What a member shares with its tasks.
 pub(crate) struct Handles {
+    pub(crate) holds: Arc<super::remote::Holds>,
     pub(crate) raft: Raft,
     pub(crate) caller: Caller,
     pub(crate) naming: Arc<tokio::sync::Mutex<()>>,
@@ -175,7 +177,7 @@ impl Cluster {
         core: Core,
         shared: Arc<Shared>,
     ) -> Self {
-        let Handles { raft, caller, naming, turn } = handles;
+        let Handles { raft, caller, naming, turn, holds } = handles;
         let changing = tokio::sync::Semaphore::new(1);
         let ends = Mutex::default();
         let rules = Rules {
@@ -188,6 +190,7 @@ impl Cluster {
             changing,
             naming,
             turn,
+            holds,
             passed_on: tokio::sync::Mutex::default(),
             rules,
             identity: caller.identity.clone(),
@@ -206,6 +209,13 @@ impl Cluster {
     /// The runtime and the writer's thread are this member's own, and end with it.
     pub(crate) fn own(&self, runtime: Runtime, writer: JoinHandle<()>) {
         *self.ends.lock() = Some((runtime, writer));
+    }
+
+    /// Runs `work` in the context of this member's runtime, so that it can spawn tasks there.
+    pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
+        let runtime = self.ends.lock().as_ref().map(|(runtime, _)| runtime.handle().clone());
+        let _entered = runtime.as_ref().map(tokio::runtime::Handle::enter);
+        work()
     }
 
     /// Entries that a learner may be behind when it becomes a voter.

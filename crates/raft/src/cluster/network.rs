@@ -98,6 +98,11 @@ impl Caller {
         Self { snapshots: Some(Arc::new(snapshots)), ..self }
     }
 
+    /// A copy of this node, for another cluster.
+    pub(crate) async fn open_snapshot(&self) -> Result<super::Snapshot, String> {
+        self.snapshots.as_ref().ok_or("this node sends no snapshots")?.open().await
+    }
+
     fn reached(&self, target: u64) {
         if self.silent.lock().remove(&target) {
             tracing::info!(node = target, "the member is reachable again");

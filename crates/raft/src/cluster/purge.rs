@@ -6,6 +6,7 @@
 //!   has reached the hold limit, unless the hold is short and small (`grace.rs`).
 //! - U3: below the floor each node keeps a tail, bounded in entries, in bytes and by its own free space.
 //! - U4: every node records since when a member is absent (`absences.rs`), so a restart or a new leader continues the hold.
+//! - U5: each node also keeps what the standbys that report to it still need (`remote/holds.rs`).
 //!
 //! Only U1 matters for safety. A member that needs a purged entry receives a snapshot.
 
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 
 use super::files::Files;
 use super::member::{LIVE_ELECTIONS, MemberView, View};
+use super::remote::Holds;
 use super::runtime::blocking;
 use super::start::ClusterOptions;
 use super::store::Shared;
@@ -46,6 +48,7 @@ pub(crate) struct Purge {
     hold: Duration,
     live_within: Duration,
     absences: Absences,
+    holds: Arc<Holds>,
     grace: Grace,
     /// The other members by term and id, while this node leads.
     followers: BTreeMap<(u64, u64), Follower>,
@@ -58,6 +61,7 @@ impl Purge {
         store: &Arc<Shared>,
         floor: &Arc<AtomicU64>,
         (files, now_ms): (Files, i64),
+        holds: Arc<Holds>,
     ) -> Self {
         Self {
             raft: raft.clone(),
@@ -68,6 +72,7 @@ impl Purge {
             hold: options.purge_hold,
             live_within: LIVE_ELECTIONS * options.election,
             absences: Absences::load(files, now_ms),
+            holds,
             grace: Grace::default(),
             followers: BTreeMap::new(),
         }
@@ -120,7 +125,8 @@ impl Purge {
         let floor = self.update_floor(&view, &conditions);
         let is_short = used_percent >= limits.keep_percent.min(limits.hold_percent);
         let tail = Tail { entries: if is_short { 0 } else { self.keep }, byte_floor: byte_floor.0 };
-        self.purge(tail, floor, conditions.purged).await?;
+        let held = self.holds.floor(used_percent).await;
+        self.purge(tail, (floor, held), conditions.purged).await?;
         self.absences.save().await;
         Ok(())
     }
@@ -128,7 +134,7 @@ impl Purge {
     async fn purge(
         &self,
         tail: Tail,
-        floor: u64,
+        (floor, held): (u64, u64),
         purged: u64,
     ) -> Result<(), Box<openraft::errors::Fatal<Types>>> {
         let Some(target) = tail.target(floor, purged) else { return Ok(()) };
@@ -137,7 +143,7 @@ impl Purge {
         if covered < target {
             self.raft.trigger().snapshot().await.map_err(Box::new)?;
         }
-        let index = target.min(covered);
+        let index = target.min(covered).min(held);
         if index > purged {
             tracing::debug!(index, "purge");
             self.raft.trigger().purge_log(index - 1).await.map_err(Box::new)?;

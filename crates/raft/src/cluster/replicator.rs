@@ -66,6 +66,7 @@ pub struct ClusterReplicator {
     /// The turn, during a round that may propose and while entries are in flight.
     held: Option<OwnedRwLockReadGuard<()>>,
     node: u64,
+    pipeline: Option<usize>,
 }
 
 struct Proposed {
@@ -81,6 +82,10 @@ struct Proposed {
 impl Replicator for ClusterReplicator {
     fn others_read(&self) -> u32 {
         self.store.others_read(self.node)
+    }
+
+    fn set_pipeline(&mut self, entries: Option<usize>) {
+        self.pipeline = entries;
     }
 
     fn leads_at_start(&self) -> bool {
@@ -141,7 +146,7 @@ impl Replicator for ClusterReplicator {
             newest_age: newest.at.elapsed(),
             round_trip: self.store.status.lock().quorum_round_trip,
         };
-        window.delay()
+        self.pipeline.map_or_else(|| window.delay(), |entries| window.delay_of_pipeline(entries))
     }
 
     fn wait(&mut self, steps: &mut Vec<Step>, limit: Duration) -> Result<(), Fault> {
@@ -212,6 +217,7 @@ impl ClusterReplicator {
             stop_by: None,
             turn,
             held: None,
+            pipeline: None,
             node,
         }
     }

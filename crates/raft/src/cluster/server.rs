@@ -106,12 +106,18 @@ impl Server {
         opening: Opening,
         mut sent_away: oneshot::Receiver<()>,
     ) -> io::Result<()> {
-        let (mut link, verified) = tokio::select! {
+        let (mut link, admitted) = tokio::select! {
             biased;
             authenticated = self.authenticate(opening) => authenticated,
             _ = &mut sent_away => Err(io::ErrorKind::ConnectionAborted.into()),
             () = tokio::time::sleep(HELLO_TIME_MAX) => Err(io::ErrorKind::TimedOut.into()),
         }?;
+        let verified = match admitted {
+            handshake::Admitted::Member(verified) => verified,
+            handshake::Admitted::Standby(greeting) => {
+                return self.store.port.welcome(greeting, link);
+            }
+        };
         let from = verified.from;
         if !self.welcome(&mut link, verified).await? {
             return Ok(());
@@ -275,6 +281,11 @@ impl Server {
                 // The entry that founds is the same on every listed node: with it alone, nothing has happened.
                 let founded = (self.store.end() > 1).then_some(vote);
                 Ok(frame(kind::ANSWER, |out| founded.put(out)))
+            }
+            kind::REACHES_SOURCE => {
+                let reaches = self.store.port.reaches_source.load(Ordering::Relaxed);
+                let vote = reaches.then(|| Vote::new(0, self.node));
+                Ok(frame(kind::ANSWER, |out| vote.put(out)))
             }
             kind::DIGEST => {
                 let found = self.store.digests.of(EntryIndex(told(u64_of(&mut body))?));

@@ -23,6 +23,7 @@ mod delta;
 mod download;
 mod pieces;
 pub(crate) mod receive;
+pub(crate) mod seed;
 pub(crate) mod send;
 mod session;
 pub(crate) mod swap;

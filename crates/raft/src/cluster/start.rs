@@ -30,6 +30,7 @@ use super::monitor::Monitor;
 use super::network::{CallFailed, Caller, Peer, Peers, kind};
 use super::purge::Purge;
 use super::reads::Asker;
+use super::remote::Holds;
 use super::replicator::ClusterReplicator;
 use super::routes::Owners;
 use super::runtime::spawn;
@@ -385,7 +386,9 @@ impl<'a> Opened<'a> {
         };
         let stopped = shared.stopped.subscribe();
         running.begin(&core, stopped).await?;
-        let purge = Purge::new(options, &raft, &shared, &caller.floor, (files, now_ms));
+        let holds = Arc::new(Holds::load(files.clone(), now_ms));
+        let purge =
+            Purge::new(options, &raft, &shared, &caller.floor, (files, now_ms), holds.clone());
         spawn(purge.run(shared.stopped.subscribe()));
         shared.has_core.store(true, Ordering::Release);
         let replicator = ClusterReplicator::new(
@@ -396,7 +399,7 @@ impl<'a> Opened<'a> {
             durable.map_or(0, |id| id.leader_id.term),
             turn.clone(),
         );
-        let handles = Handles { raft, caller, naming, turn };
+        let handles = Handles { raft, caller, naming, turn, holds };
         Ok((Cluster::new(options, handles, core, shared), replicator))
     }
 }

@@ -96,6 +96,7 @@ pub(crate) struct Shared {
     pub(crate) reads: Arc<ReadIndex>,
     /// Digests of the state, and how they compare with those of others.
     pub(crate) digests: Arc<Digests>,
+    pub(crate) port: super::remote::Port,
     pub(crate) qlog: Qlog,
     /// The newest catalogue of effects that this build reads, and those that directories have said to read.
     pub(crate) catalogue: u32,
@@ -167,6 +168,11 @@ impl Shared {
         self.until_appended(|| *self.last_planned.lock() == Some((term, now))).await;
     }
 
+    /// Makes [`Shared::appended_planned`] wait for the next entry.
+    pub(crate) fn forget_planned(&self) {
+        *self.last_planned.lock() = None;
+    }
+
     async fn until_appended(&self, condition: impl Fn() -> bool) {
         loop {
             let appended = self.appended.notified();
@@ -195,7 +201,7 @@ impl Shared {
     }
 
     /// The log id of an entry that has been written.
-    fn written_id(&self, index: u64) -> Option<LogId> {
+    pub(crate) fn written_id(&self, index: u64) -> Option<LogId> {
         let state = self.state.lock();
         let first = state.terms.iter().rev().find(|first| first.index <= index)?;
         Some(log_id(first.term, index))
@@ -269,6 +275,7 @@ impl Store {
             outbox: Arc::default(),
             reads: Arc::default(),
             digests: Arc::default(),
+            port: super::remote::Port::default(),
             qlog: qlog.clone(),
             catalogue,
             catalogues: Mutex::default(),
@@ -319,7 +326,7 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn get_log_reader(&mut self) -> Reader {
-        Reader { shared: self.shared.clone(), files: Some(EntryReader::default()) }
+        Reader::new(self.shared.clone())
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
@@ -407,8 +414,17 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, files: Some(EntryReader::default()) }
+    }
+
     /// Entries from `start` to `end`, as many as fit, at least one.
-    async fn some(&mut self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
+    pub(crate) async fn some(
+        &mut self,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<LogEntry>> {
         let older = {
             let cache = self.shared.cache.lock();
             let end = end.min(cache.end());

@@ -45,6 +45,10 @@ pub(crate) mod kind {
     pub(crate) const OPEN: u8 = 17;
     /// The dialer's proof and greeting. Version 7.
     pub(crate) const PROOF: u8 = 18;
+    /// Starts the connection of a standby cluster. Version 7.
+    pub(crate) const LINK_OPEN: u8 = 19;
+    /// Whether a standby's member can connect to the source. Version 7.
+    pub(crate) const REACHES_SOURCE: u8 = 20;
     pub(crate) const ANSWER: u8 = 64;
     /// The call failed: a text.
     pub(crate) const ERROR: u8 = 65;

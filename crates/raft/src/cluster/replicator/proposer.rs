@@ -48,6 +48,8 @@ impl Proposer {
 
     /// Submits until the entry is in the log, or cannot get there in its term.
     async fn append(&self, Submission { term, entry, .. }: &Submission) -> bool {
+        // The entry that makes a cluster a standby has the time of its predecessor.
+        self.store.forget_planned();
         loop {
             let (responder, response) = ProgressResponder::<Types, _>::complete_only();
             let write = self.raft.write(Command(entry.clone()));

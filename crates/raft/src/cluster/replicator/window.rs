@@ -30,6 +30,13 @@ pub(super) struct Window {
 }
 
 impl Window {
+    /// Like [`Window::delay`], when only the count and the bytes are limited.
+    pub(super) fn delay_of_pipeline(self, entries: usize) -> Duration {
+        let is_full =
+            self.entries >= entries.min(WINDOW_ENTRIES_MAX) || self.bytes >= WINDOW_BYTES_MAX;
+        if is_full { Duration::MAX } else { Duration::ZERO }
+    }
+
     /// Zero if the next entry may be proposed now, otherwise when to check again; `Duration::MAX` after the next commit.
     pub(super) fn delay(self) -> Duration {
         let is_full = self.entries >= WINDOW_ENTRIES_MAX || self.bytes >= WINDOW_BYTES_MAX;

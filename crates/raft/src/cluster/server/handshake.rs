@@ -11,6 +11,7 @@ use crate::cluster::auth::{Nonce, Role, Stage, Token, Transcript, nonce};
 use crate::cluster::identity::{Greeting, Welcome};
 use crate::cluster::link::Link;
 use crate::cluster::network::{MAGIC, frame, kind, read_frame, write_frame};
+use crate::cluster::remote;
 use crate::cluster::runtime::blocking;
 use crate::cluster::transport::{Opened, Opening};
 use crate::cluster::wire::{Wire, WireError, blob_of, u64_of};
@@ -26,6 +27,13 @@ pub(super) struct Verified {
     stage: Stage,
     /// `None` after a `HELLO`.
     transcript: Option<Transcript>,
+}
+
+/// Who has proved a token.
+pub(super) enum Admitted {
+    Member(Verified),
+    /// With its greeting.
+    Standby(Bytes),
 }
 
 enum Failure {
@@ -51,7 +59,7 @@ impl Server {
     pub(super) async fn authenticate(
         &self,
         opening: Opening,
-    ) -> io::Result<(Box<dyn Link>, Verified)> {
+    ) -> io::Result<(Box<dyn Link>, Admitted)> {
         let Opened { mut link, binding, refusal } = opening.await.inspect_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData {
                 self.log_refusal(&error.to_string());
@@ -62,7 +70,10 @@ impl Server {
             None => self.verify(&mut link, binding).await,
         };
         match verified {
-            Ok(verified) => Ok((verified.token.guard(link), verified)),
+            Ok(Admitted::Member(verified)) => {
+                Ok((verified.token.guard(link), Admitted::Member(verified)))
+            }
+            Ok(standby) => Ok((link, standby)),
             Err(Failure::Io(error)) => Err(error),
             Err(Failure::Refused(reason)) => {
                 self.refuse(&mut link, &reason).await?;
@@ -106,8 +117,14 @@ impl Server {
         &self,
         link: &mut Box<dyn Link>,
         binding: Option<Nonce>,
-    ) -> Result<Verified, Failure> {
+    ) -> Result<Admitted, Failure> {
         let (first, mut body) = read_frame(link, HELLO_BYTES_MAX).await?;
+        if first == kind::LINK_OPEN {
+            let admitted = remote::admit(&self.store.port, link, binding, &body).await?;
+            return admitted
+                .map(Admitted::Standby)
+                .map_err(|reason| Failure::Refused(reason.into()));
+        }
         if !matches!(first, kind::OPEN | kind::HELLO) || !body.starts_with(&MAGIC) {
             return Err(Failure::Refused("unsupported handshake or protocol version".to_owned()));
         }
@@ -129,7 +146,7 @@ impl Server {
             let reason = format!("node {from} expected node {to}, but this is node {}", self.node);
             return Err(Failure::Refused(reason));
         }
-        Ok(verified)
+        Ok(Admitted::Member(verified))
     }
 
     async fn verify_proof(

@@ -105,7 +105,7 @@ impl Download {
         }
     }
 
-    fn unpack(&self, archive: &mut dyn Read) -> Result<Manifest, TransferError> {
+    pub(super) fn unpack(&self, archive: &mut dyn Read) -> Result<Manifest, TransferError> {
         let (disk, snapshots, dir) = (&*self.disk, self.data.join(SNAPSHOTS), self.dir());
         disk.create_dir(&snapshots).map_err(FilesError::io(&snapshots, "create"))?;
         disk.sync_dir(&self.data).map_err(FilesError::io(&self.data, "sync"))?;

@@ -41,6 +41,10 @@ impl Sending {
         Self { source, store, needs_full: Mutex::default() }
     }
 
+    pub(crate) async fn open(&self) -> Result<Snapshot, String> {
+        self.source.open().await
+    }
+
     /// Sends a copy that covers at least `least`; the member's vote, which is higher when it follows another leader.
     pub(crate) async fn send(
         &self,

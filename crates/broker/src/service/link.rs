@@ -1,0 +1,40 @@
+//! The link to another cluster, and reads of keys on a standby.
+
+use std::sync::Arc;
+
+use queen_api::{CallError, KvOp, KvOutcome, LinkError};
+use queen_model::Flag;
+use queen_planner::draft::{Draft, Stamp};
+use queen_planner::kv::{self, KvOverlay};
+use queen_record::ids::Tenant;
+use queen_standby::Standby;
+
+use super::Broker;
+
+impl Broker {
+    pub(super) fn standby(&self) -> Result<&Arc<Standby>, LinkError> {
+        let text =
+            "this is a single node, not a standby: a link needs QUEEN_RAFT_REPLICATOR=openraft";
+        self.shared.lifecycle.standby.get().ok_or_else(|| LinkError::new("not_standby", text))
+    }
+
+    /// Reads keys from the applied state, because a standby's core plans nothing.
+    pub(super) async fn read_keys(
+        &self,
+        tenant: Tenant,
+        ops: Vec<KvOp>,
+    ) -> Result<KvOutcome, CallError> {
+        self.shared.check_flag(Flag::Kv)?;
+        self.read(move |shared| {
+            let (now, mut overlay) = (shared.clock.now(), KvOverlay::default());
+            let state = shared.state.read();
+            let stamp = Stamp { now, entropy: &mut || 0 };
+            let mut draft = Draft::new(stamp, state.next_partition(), state.kv_version_next());
+            Ok(match kv::judge(&state, &overlay, &draft, tenant, &ops) {
+                Ok(plan) => KvOutcome::Done(plan.carry_out(&mut draft, &mut overlay, 0, tenant)),
+                Err(refused) => KvOutcome::Refused(refused),
+            })
+        })
+        .await
+    }
+}

@@ -1,0 +1,311 @@
+//! Plans the entries of a leader that accepts no writes, and the entries that change its role. It runs on the core thread.
+
+use std::sync::Arc;
+
+use queen_cluster_types::LinkError;
+use queen_model::{
+    CommandSpan, Effect, Entry, LINK_VERSION, LinkEffect, LinkRole, LogPosition, NIL,
+};
+use queen_record::ids::{Micros, PartitionId};
+use queen_state::State;
+
+use crate::Standby;
+use crate::order::{self, accepts_writes};
+use crate::protocol::{Fetched, Problem};
+use crate::queue::{Reply, Wanted};
+
+/// How soon a new standby checks again whether all its members have reported their version.
+const RETRY_US: i64 = 50_000;
+
+/// What a plan depends on, besides the state.
+#[derive(Clone, Copy, Debug)]
+pub struct Conditions {
+    /// This node's clock.
+    pub now: Micros,
+    /// Whether entries are proposed and not yet applied.
+    pub has_in_flight: bool,
+    /// The newest cluster version that every member supports.
+    pub version: u32,
+    /// Whether the disk is too full for more data.
+    pub is_full: bool,
+    /// A random number.
+    pub random: u64,
+}
+
+/// The state's counters as the last proposed entry leaves them.
+#[derive(Clone, Copy, Debug)]
+struct Frontier {
+    position: LogPosition,
+    next_partition: PartitionId,
+    next_key_version: u64,
+}
+
+/// The core thread's side of the link.
+pub struct Mirror {
+    standby: Arc<Standby>,
+    /// Set while this node leads a standby.
+    frontier: Option<Frontier>,
+    /// Set while an entry that changes the role is in flight, with whoever waits for it.
+    changing: Option<Vec<Reply>>,
+    /// Sent in the next round, when the node has taken up its new role.
+    done: Vec<Reply>,
+    /// When to try to make this cluster a standby.
+    follow_at: Option<Micros>,
+}
+
+impl Mirror {
+    /// A mirror on a node that does not lead yet.
+    pub fn new(standby: Arc<Standby>) -> Self {
+        Self { standby, frontier: None, changing: None, done: Vec::new(), follow_at: None }
+    }
+
+    /// Starts over on the applied state. Call it when leadership or the role changes. Returns whether this node plans writes.
+    pub fn begin(&mut self, state: &State, is_leading: bool) -> bool {
+        let Standby { options, queue, .. } = &*self.standby;
+        let accepts = accepts_writes(options.role(state));
+        queue.set_role(is_leading, !accepts);
+        let link = options.link(state).filter(|_| is_leading);
+        self.frontier = link.filter(|link| link.role == LinkRole::Standby).map(|link| Frontier {
+            position: link.position,
+            next_partition: state.next_partition(),
+            next_key_version: state.kv_version_next(),
+        });
+        let wanted = link.map_or(Wanted::Nothing, |link| match link.role {
+            LinkRole::Standby => Wanted::After(link.position),
+            LinkRole::Demoted => Wanted::Resume(link.demotion),
+            LinkRole::Promoted => Wanted::Nothing,
+        });
+        queue.restart(wanted, None);
+        self.follow_at = (is_leading && options.is_pending(state)).then_some(Micros(0));
+        self.changing = None;
+        while !is_leading && queue.take_order().is_some() {}
+        is_leading && accepts
+    }
+
+    /// How many entries a standby has in flight.
+    pub fn pipeline(&self) -> usize {
+        self.standby.options.pipeline
+    }
+
+    /// Whether an order waits. A leader that accepts writes calls [`Mirror::plan`] only then.
+    pub fn has_orders(&self) -> bool {
+        self.standby.queue.has_orders()
+    }
+
+    /// Whether a round should run although no request has arrived.
+    pub fn has_work(&self) -> bool {
+        !self.done.is_empty() || self.has_orders() || self.has_entries()
+    }
+
+    fn has_entries(&self) -> bool {
+        self.frontier.is_some() && self.standby.queue.has_entries()
+    }
+
+    /// When a round is due.
+    pub fn next_due(&self) -> Option<Micros> {
+        self.follow_at
+    }
+
+    /// Whether the entries in flight must be applied before anything else is planned.
+    pub fn must_drain(&self) -> bool {
+        self.changing.is_some() || self.has_orders() && !self.has_entries()
+    }
+
+    /// Confirms the role changes of earlier rounds.
+    pub fn confirm(&mut self) {
+        for reply in self.done.drain(..) {
+            drop(reply.send(Ok(())));
+        }
+    }
+
+    /// The next entry to propose. Fetched entries come before an order, so that a promotion keeps them.
+    pub fn plan(&mut self, state: &State, conditions: Conditions) -> Option<Entry> {
+        if let Some(frontier) = self.frontier
+            && let Some(fetched) = self.standby.queue.take_entry()
+        {
+            let queue = &self.standby.queue;
+            if let Err(problem) = check(&fetched, frontier, conditions) {
+                queue.restart(Wanted::After(frontier.position), Some(problem));
+                return None;
+            }
+            queue.accepted();
+            self.frontier = Some(frontier.after(&fetched));
+            return Some(mirrored(fetched));
+        }
+        if conditions.has_in_flight {
+            return None;
+        }
+        let id = u32::try_from(conditions.random >> 32).unwrap_or_default();
+        let is_supported = conditions.version >= LINK_VERSION;
+        if self.follow_at.is_some() {
+            self.follow_at = (!is_supported).then_some(Micros(conditions.now.0 + RETRY_US));
+            if is_supported {
+                self.changing = Some(Vec::new());
+                return Some(own(
+                    state,
+                    conditions.now,
+                    vec![self.follow(state, conditions.now, id)],
+                ));
+            }
+        }
+        let (order, reply) = self.standby.queue.take_order()?;
+        let effects = order::effects(&order, (state, &self.standby.options), (conditions.now, id));
+        let result = match effects {
+            Ok(effects) if effects.is_empty() => Ok(()),
+            Ok(effects) if is_supported => {
+                self.changing = Some(vec![reply]);
+                return Some(own(state, conditions.now, effects));
+            }
+            Ok(_) => Err(LinkError::new(
+                "upgrading",
+                "upgrade and start every member of this cluster first",
+            )),
+            Err(error) => Err(error),
+        };
+        drop(reply.send(result));
+        None
+    }
+
+    fn follow(&self, state: &State, since: Micros, id: u32) -> LinkEffect {
+        let options = &self.standby.options;
+        let Some(seed) = &options.seed else {
+            let source = options.sources.first().cloned().unwrap_or_default();
+            return LinkEffect::Follow { id, source, since, position: LogPosition::default() };
+        };
+        let position = LogPosition { index: seed.index, term: seed.term, now: state.last_now() };
+        LinkEffect::Follow { id: seed.id, source: seed.source.clone(), since, position }
+    }
+
+    /// An entry of [`Mirror::plan`] is applied. Returns whether it changed the role; then call [`Mirror::begin`].
+    pub fn applied(&mut self, state: &State, wants_digest: bool) -> bool {
+        if let Some(link) = state.link().filter(|_| wants_digest) {
+            self.standby.queue.set_digest(link.copy.index, link.position.index);
+        }
+        let Some(replies) = self.changing.take() else { return false };
+        let role = self.standby.options.role(state).name();
+        tracing::warn!(role, index = state.applied().0, "the cluster's link role changed");
+        self.done.extend(replies);
+        true
+    }
+}
+
+impl Frontier {
+    fn after(mut self, Fetched { index, term, entry, .. }: &Fetched) -> Self {
+        self.position = LogPosition { index: *index, term: *term, now: entry.now };
+        for effect in &entry.effects {
+            match effect {
+                Effect::PartitionCreate(create) => {
+                    self.next_partition = PartitionId(create.id.0 + 1)
+                }
+                Effect::KvPut(put) => self.next_key_version = put.version + 1,
+                Effect::Link(LinkEffect::SkipKeyVersions { count }) => {
+                    self.next_key_version = self.next_key_version.saturating_add(*count);
+                }
+                _ => {}
+            }
+        }
+        self
+    }
+}
+
+/// L2.
+fn check(fetched: &Fetched, frontier: Frontier, conditions: Conditions) -> Result<(), Problem> {
+    let Fetched { index, entry, .. } = fetched;
+    let follows = *index > frontier.position.index
+        && entry.now > frontier.position.now
+        && entry.pid_base == frontier.next_partition
+        && entry.kv_version_base == frontier.next_key_version;
+    if !follows {
+        return Err(Problem::Halted(format!(
+            "the source's entry {index} does not continue this cluster's history"
+        )));
+    }
+    for effect in &entry.effects {
+        match effect {
+            Effect::CatalogueSet { version } if *version > conditions.version => {
+                return Err(Problem::Waiting(format!(
+                    "the source uses cluster version {version}: upgrade and start every member of the standby"
+                )));
+            }
+            Effect::Append(_) if conditions.is_full => {
+                return Err(Problem::Waiting(
+                    "the standby's disk is full: free space or grow the volume".to_owned(),
+                ));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The source's entry with its position. The source's own link effects mean nothing here.
+fn mirrored(Fetched { index, term, mut entry, .. }: Fetched) -> Entry {
+    for effect in &mut entry.effects {
+        if matches!(effect, Effect::Link(link) if !matches!(link, LinkEffect::SkipKeyVersions { .. }))
+        {
+            *effect = Effect::Noop;
+        }
+    }
+    append(&mut entry, Effect::Link(LinkEffect::Mirrored { index, term }));
+    entry
+}
+
+/// An entry that changes the role.
+fn own(state: &State, now: Micros, effects: Vec<LinkEffect>) -> Entry {
+    let now = match effects.last() {
+        Some(LinkEffect::Follow { .. }) => state.last_now(),
+        _ => now.max(Micros(state.last_time().0 + 1)),
+    };
+    let (pid_base, kv_version_base) = (state.next_partition(), state.kv_version_next());
+    let mut entry =
+        Entry { now, pid_base, kv_version_base, commands: Vec::new(), effects: Vec::new() };
+    if state.catalogue() < LINK_VERSION {
+        append(&mut entry, Effect::CatalogueSet { version: LINK_VERSION });
+    }
+    for effect in effects {
+        append(&mut entry, Effect::Link(effect));
+    }
+    entry
+}
+
+fn append(entry: &mut Entry, effect: Effect) {
+    let first_effect =
+        entry.commands.last().map_or(0, |last| last.first_effect + last.effect_count);
+    entry.commands.push(CommandSpan { request: NIL, first_effect, effect_count: 1, outcome: None });
+    entry.effects.push(effect);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_that_does_not_fit_is_never_proposed() {
+        let state = State::new();
+        let position = LogPosition { index: 5, term: 1, now: Micros(10) };
+        let frontier = Frontier { position, next_partition: PartitionId(1), next_key_version: 1 };
+        let conditions = Conditions {
+            now: Micros(0),
+            has_in_flight: false,
+            version: 7,
+            is_full: false,
+            random: 0,
+        };
+        let verdict = |index, change: fn(&mut Entry)| {
+            let mut entry = own(&state, Micros(11), vec![LinkEffect::Demote { id: 1 }]);
+            change(&mut entry);
+            check(&Fetched { index, term: 1, entry, bytes: 0 }, frontier, conditions)
+        };
+        assert_eq!(verdict(6, |_| ()), Ok(()));
+        for halted in [
+            verdict(5, |_| ()),
+            verdict(6, |entry| entry.now = Micros(10)),
+            verdict(6, |entry| entry.pid_base = PartitionId(2)),
+            verdict(6, |entry| entry.kv_version_base = 2),
+        ] {
+            assert!(matches!(halted, Err(Problem::Halted(_))), "{halted:?}");
+        }
+        let newer = verdict(6, |entry| append(entry, Effect::CatalogueSet { version: 8 }));
+        assert!(matches!(newer, Err(Problem::Waiting(_))), "{newer:?}");
+    }
+}

@@ -1,0 +1,214 @@
+//! The messages between a standby and its source. Requests and responses are JSON; entries and snapshot pieces are binary.
+//!
+//! ```text
+//! batch = scanned u64 | source's applied u64 | its time i64 | entries, each: index u64 | term u64 | entry with its messages
+//! ```
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use queen_model::{Entry, LogPosition};
+use queen_raft::remote::{Channel, Dialer, LogItem, decode_entry, encode_entry};
+use queen_record::ids::Micros;
+use serde::{Deserialize, Serialize};
+
+use crate::LinkOptions;
+
+const JSON: u8 = 96;
+pub(crate) const BATCH: u8 = 97;
+pub(crate) const PIECE: u8 = 98;
+
+/// A source sends at least an empty batch this often.
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(250);
+/// How long a standby waits for data from its source.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// What a standby says about itself when it connects.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Greeting {
+    pub(crate) id: u32,
+    pub(crate) name: String,
+    pub(crate) placement: String,
+    pub(crate) key: Option<String>,
+}
+
+/// A [`LogPosition`] in JSON.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Position(u64, u64, i64);
+
+impl From<LogPosition> for Position {
+    fn from(position: LogPosition) -> Self {
+        Self(position.index, position.term, position.now.0)
+    }
+}
+
+impl From<Position> for LogPosition {
+    fn from(Position(index, term, now): Position) -> Self {
+        Self { index, term, now: Micros(now) }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// Holds the log from the standby's committed position, if it has one. The response is `Node`.
+    Report(Option<u64>),
+    /// Asks a promoted cluster where it has a demotion in its own log. The response is `Resume`.
+    Resume(Position),
+    /// The response is batches of the entries after this position, until the connection ends.
+    Stream(Position),
+    /// The response is `Digest`.
+    Digest(u64),
+    /// The response is `Snapshot`, followed by pieces.
+    Snapshot,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Response {
+    Node(NodeStatus),
+    Resume(Position),
+    /// The format and one sum per table.
+    Digest(Option<(u64, Vec<u64>)>),
+    Snapshot {
+        index: u64,
+        term: u64,
+        bytes: u64,
+    },
+    Refused(Problem),
+}
+
+/// A source node as it describes itself.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct NodeStatus {
+    pub(crate) applied: u64,
+    pub(crate) is_leader: bool,
+    /// Its link ID, if it was promoted.
+    pub(crate) promoted_id: Option<u32>,
+}
+
+/// Why the link makes no progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum Problem {
+    #[error("{0}")]
+    Unreachable(String),
+    /// It can pass, or a setting can correct it.
+    #[error("{0}")]
+    Waiting(String),
+    #[error("{0}: wipe this cluster's data directories, and seed it again with QUEEN_LINK_SEED")]
+    Halted(String),
+}
+
+impl Problem {
+    /// Names the source node that it is about.
+    pub(crate) fn at(mut self, address: &str) -> Self {
+        let (Self::Unreachable(text) | Self::Waiting(text) | Self::Halted(text)) = &mut self;
+        *text = format!("{address}: {text}");
+        self
+    }
+
+    pub(crate) fn unexpected() -> Self {
+        Self::Waiting("unexpected response: upgrade the standby before the source".to_owned())
+    }
+}
+
+impl From<io::Error> for Problem {
+    fn from(error: io::Error) -> Self {
+        Self::Unreachable(error.to_string())
+    }
+}
+
+pub(crate) async fn connect(
+    dialer: &Dialer,
+    options: &LinkOptions,
+    (id, address): (u32, &str),
+) -> Result<Channel, Problem> {
+    let (placement, key) = (options.placement.clone(), options.key.clone());
+    let greeting = Greeting { id, name: options.name_of(id), placement, key };
+    let greeting = serde_json::to_vec(&greeting).map_err(io::Error::from)?;
+    Ok(dialer.dial(address, &options.source_token, &greeting).await?)
+}
+
+pub(crate) async fn send(
+    channel: &mut Channel,
+    message: &(impl Serialize + Sync),
+) -> io::Result<()> {
+    let json = serde_json::to_vec(message)?;
+    channel.send(JSON, |out| out.extend(json)).await
+}
+
+/// Sends a request, and returns a refusal as an error.
+pub(crate) async fn ask(
+    channel: &mut Channel,
+    request: &Request,
+    silence_max: Duration,
+) -> Result<Response, Problem> {
+    send(channel, request).await?;
+    response(&channel.receive(silence_max).await?.1)
+}
+
+pub(crate) fn response(body: &[u8]) -> Result<Response, Problem> {
+    match serde_json::from_slice(body) {
+        Ok(Response::Refused(problem)) => Err(problem),
+        other => other.map_err(|_| Problem::unexpected()),
+    }
+}
+
+/// The body of the next frame, which must be of `kind` unless it is a refusal.
+pub(crate) async fn expect(
+    channel: &mut Channel,
+    kind: u8,
+    silence_max: Duration,
+) -> Result<Bytes, Problem> {
+    match channel.receive(silence_max).await? {
+        (found, body) if found == kind => Ok(body),
+        (_, body) => response(&body).and(Err(Problem::unexpected())),
+    }
+}
+
+/// How far a batch and its source have come.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Marks {
+    /// The last entry that the batch covers. Entries that change no state are left out.
+    pub(crate) scanned: u64,
+    pub(crate) applied: u64,
+    pub(crate) now: Micros,
+}
+
+/// A source entry on its way into the standby's log.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    pub(crate) entry: Entry,
+    pub(crate) bytes: usize,
+}
+
+pub(crate) fn put_batch(out: &mut Vec<u8>, marks: Marks, items: &[LogItem]) {
+    out.put_u64_le(marks.scanned);
+    out.put_u64_le(marks.applied);
+    out.put_i64_le(marks.now.0);
+    for item in items {
+        if let Some(entry) =
+            item.entry.as_ref().filter(|entry| !queen_state::begins_following(entry))
+        {
+            out.put_u64_le(item.index);
+            out.put_u64_le(item.term);
+            encode_entry(entry, out);
+        }
+    }
+}
+
+pub(crate) fn read_batch(mut body: Bytes) -> Result<(Marks, Vec<Fetched>), Problem> {
+    let number = |body: &mut Bytes| body.try_get_u64_le().map_err(|_| Problem::unexpected());
+    let (scanned, applied) = (number(&mut body)?, number(&mut body)?);
+    let marks = Marks { scanned, applied, now: Micros(number(&mut body)?.cast_signed()) };
+    let mut entries = Vec::new();
+    while !body.is_empty() {
+        let (before, index, term) = (body.len(), number(&mut body)?, number(&mut body)?);
+        let entry = decode_entry(&mut body).map_err(|error| {
+            Problem::Waiting(format!("cannot read entry {index} ({error}): upgrade the standby"))
+        })?;
+        entries.push(Fetched { index, term, entry, bytes: before - body.len() });
+    }
+    Ok((marks, entries))
+}

@@ -1,0 +1,240 @@
+//! The source's side: any node serves the entries that it has applied.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use queen_model::{LinkRole, LogPosition};
+use queen_raft::remote::{Channel, LogReader, Remote, Visitor};
+use queen_record::ids::EntryIndex;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{sleep, timeout};
+
+use crate::Standby;
+use crate::options::default_name;
+use crate::protocol::{
+    self, BATCH, Greeting, HEARTBEAT, Marks, NodeStatus, PIECE, Position, Problem, Request,
+    Response,
+};
+
+const CONNECTIONS_MAX: usize = 256;
+const BATCH_BYTES: usize = 1 << 20;
+/// A standby reports every second.
+const IDLE_MAX: Duration = Duration::from_secs(15);
+
+pub(crate) async fn serve(
+    standby: Arc<Standby>,
+    remote: Remote,
+    mut visitors: mpsc::Receiver<Visitor>,
+) {
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Some((greeting, channel)) = visitors.recv().await {
+        let (Ok(slot), Ok(greeting)) =
+            (slots.clone().try_acquire_owned(), serde_json::from_slice(&greeting))
+        else {
+            tracing::warn!(
+                "closed a standby's connection: there are too many, or its greeting is of another version"
+            );
+            continue;
+        };
+        let session =
+            Session { standby: standby.clone(), remote: remote.clone(), greeting, channel };
+        remote.spawn(async move {
+            session.run().await;
+            drop(slot);
+        });
+    }
+}
+
+/// After a promotion without loss, holds the log for the former source, which may be down at that moment.
+pub(crate) async fn hold_for_former_source(standby: Arc<Standby>, remote: Remote) {
+    let mut held = None;
+    loop {
+        let due = {
+            let state = standby.state.read();
+            let link = standby.options.link(&state).filter(|link| link.role == LinkRole::Promoted);
+            let age = |since: i64| Duration::from_micros(state.last_now().0.abs_diff(since));
+            let link = link.filter(|link| age(link.since.0) < standby.options.hold);
+            link.and_then(|link| Some((link.former_source?, link.copy.index)))
+        };
+        if let Some((id, after)) = due.filter(|_| due != held) {
+            held = due;
+            if !remote.holds().has(id)
+                && let Err(error) = remote.holds().report(id, &default_name(id), after).await
+            {
+                tracing::warn!("{error}");
+            }
+        }
+        sleep(HEARTBEAT).await;
+    }
+}
+
+struct Session {
+    standby: Arc<Standby>,
+    remote: Remote,
+    greeting: Greeting,
+    channel: Channel,
+}
+
+impl Session {
+    async fn run(mut self) {
+        loop {
+            let response = match self.respond().await {
+                Ok(Some(response)) => response,
+                Ok(None) => continue,
+                Err(Problem::Unreachable(reason)) => {
+                    return tracing::debug!(
+                        standby = self.greeting.name,
+                        "a standby's connection ended: {reason}"
+                    );
+                }
+                Err(problem) => Response::Refused(problem),
+            };
+            if protocol::send(&mut self.channel, &response).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Handles the next request. `None` if its response is already sent.
+    async fn respond(&mut self) -> Result<Option<Response>, Problem> {
+        let (_, body) = self.channel.receive(IDLE_MAX).await?;
+        let request = serde_json::from_slice(&body).map_err(|_| {
+            Problem::Waiting("the source does not know this request: upgrade it".into())
+        })?;
+        self.check_greeting()?;
+        Ok(Some(match request {
+            Request::Report(after) => self.report(after).await?,
+            Request::Resume(demotion) => Response::Resume(self.resume(demotion.into())?),
+            Request::Digest(index) => {
+                let digest = self.remote.digest(EntryIndex(index));
+                Response::Digest(digest.map(|digest| (digest.format, digest.tables)))
+            }
+            Request::Stream(after) => return self.stream(after.into()).await.map(|()| None),
+            Request::Snapshot => return self.snapshot().await.map(|()| None),
+        }))
+    }
+
+    fn check_greeting(&self) -> Result<(), Problem> {
+        let (options, theirs) = (&self.standby.options, &self.greeting);
+        let own_id = options.link(&self.standby.state.read()).map(|link| link.id);
+        let problem = if own_id == Some(theirs.id) {
+            "this is a node of the standby itself: set QUEEN_LINK_SOURCE to the other cluster"
+                .to_owned()
+        } else if options.placement != theirs.placement {
+            format!(
+                "the source has {:?} and the standby has {:?}: use the same QUEEN_RAFT_GROUPS and QUEEN_TENANT_GROUPS",
+                options.placement, theirs.placement
+            )
+        } else if options.key.is_some() && options.key != theirs.key {
+            "the standby does not have the source's QUEEN_ENCRYPTION_KEY".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(Problem::Waiting(problem))
+    }
+
+    async fn hold(&self, after: u64) -> Result<(), Problem> {
+        let Greeting { id, name, .. } = &self.greeting;
+        self.remote.holds().report(*id, name, after).await.map_err(Problem::Waiting)
+    }
+
+    async fn report(&mut self, after: Option<u64>) -> Result<Response, Problem> {
+        // A hold below the purge point would keep the log for a standby that needs a seed anyway.
+        if let Some(after) = after.filter(|after| *after >= self.remote.log().purged()) {
+            self.hold(after).await?;
+        }
+        let state = self.standby.state.read();
+        let link = self.standby.options.link(&state).filter(|link| !link.refuses_writes());
+        Ok(Response::Node(NodeStatus {
+            applied: state.applied().0,
+            is_leader: self.standby.queue.is_leading(),
+            promoted_id: link.map(|link| link.id),
+        }))
+    }
+
+    /// Where this cluster has the entry that demoted the other one.
+    fn resume(&self, demotion: LogPosition) -> Result<Position, Problem> {
+        let state = self.standby.state.read();
+        match state.link() {
+            Some(link) if link.role != LinkRole::Standby && link.position == demotion => {
+                Ok(link.copy.into())
+            }
+            Some(link) if link.role == LinkRole::Promoted => Err(Problem::Halted(format!(
+                "it was promoted at entry {} of this cluster, not at the demotion ({})",
+                link.position.index, demotion.index
+            ))),
+            Some(_) => Err(Problem::Waiting("it has not been promoted yet".to_owned())),
+            None => Err(Problem::Waiting("it is not a standby of this cluster".to_owned())),
+        }
+    }
+
+    /// Makes sure that the standby's last entry is one of this log.
+    async fn check_position(&self, log: &mut LogReader, after: LogPosition) -> Result<(), Problem> {
+        let (index, applied, purged) =
+            (after.index, self.remote.applied().borrow().0, log.purged());
+        if index > applied {
+            return Err(Problem::Waiting(format!(
+                "it has applied entry {applied}, and the standby is at {index}: it is catching up, or was restored from a backup"
+            )));
+        }
+        if index < purged {
+            return Err(Problem::Halted(format!(
+                "the standby needs entry {}, and the log starts at {}",
+                index + 1,
+                purged + 1
+            )));
+        }
+        let mut is_same = index == 0 || log.term_at(index) == Some(after.term);
+        if is_same && index > purged {
+            let items = log.read(index - 1, index, 1).await.map_err(unreadable)?;
+            let mut entries = items.iter().filter_map(|item| item.entry.as_ref());
+            is_same = entries.all(|entry| entry.now == after.now);
+        }
+        if is_same {
+            return Ok(());
+        }
+        Err(Problem::Halted(format!(
+            "its entry {index} is not the one that the standby has, so it is another cluster, or was restored or force-recovered"
+        )))
+    }
+
+    async fn stream(&mut self, after: LogPosition) -> Result<(), Problem> {
+        let (mut log, mut applied) = (self.remote.log(), self.remote.applied());
+        self.check_position(&mut log, after).await?;
+        let mut scanned = after.index;
+        loop {
+            let last = applied.borrow_and_update().0;
+            let items = log.read(scanned, last, BATCH_BYTES).await.map_err(unreadable)?;
+            scanned = items.last().map_or(scanned, |item| item.index);
+            let marks = {
+                let state = self.standby.state.read();
+                Marks { scanned, applied: state.applied().0, now: state.last_now() }
+            };
+            self.channel.send(BATCH, |out| protocol::put_batch(out, marks, &items)).await?;
+            if scanned >= last && matches!(timeout(HEARTBEAT, applied.changed()).await, Ok(Err(_)))
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn snapshot(&mut self) -> Result<(), Problem> {
+        let applied = self.remote.applied().borrow().0;
+        self.hold(applied).await?;
+        let mut snapshot = self.remote.snapshot().await.map_err(Problem::Waiting)?;
+        let (index, term, bytes) = (snapshot.index.0, snapshot.term, snapshot.bytes);
+        tracing::info!(standby = self.greeting.name, index, bytes, "sending a seed to a standby");
+        protocol::send(&mut self.channel, &Response::Snapshot { index, term, bytes }).await?;
+        while let Some(piece) = snapshot.pieces.recv().await {
+            let piece = piece.map_err(Problem::Waiting)?;
+            self.channel.send(PIECE, |out| out.extend_from_slice(&piece)).await?;
+            self.hold(index).await?;
+        }
+        Ok(())
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "the argument of `map_err`")]
+fn unreadable(error: std::io::Error) -> Problem {
+    Problem::Waiting(format!("it cannot read its log: {error}"))
+}
