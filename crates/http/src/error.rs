@@ -21,6 +21,9 @@ use crate::query::BadQuery;
 /// Tells those whose cancels were refused with what they set.
 const TIMERS_HINT: HeaderName = HeaderName::from_static("x-queen-timers-hint");
 
+/// The code with which a standby or demoted cluster refuses a write.
+const STANDBY: &str = "standby";
+
 /// Every answer.
 pub(crate) type Answer = Response<AnswerBody>;
 
@@ -169,6 +172,7 @@ impl ApiError {
             "retry" | "outcome_unknown" => ("timers_unavailable", "timers_retry"),
             "bad_body" | "bad_request" => ("timers_bad_request", "timers_bad_body"),
             "internal" => ("timers_error", ""),
+            STANDBY => return self.with_standby_code(),
             other => (other, other),
         };
         self.shape = Shape::Reasoned(error, reason);
@@ -190,6 +194,7 @@ impl ApiError {
             "retry" | "outcome_unknown" => ("kv_unavailable", "kv_retry"),
             "bad_body" | "bad_request" => ("kv_bad_request", "kv_bad_body"),
             "internal" => ("kv_error", ""),
+            STANDBY => return self.with_standby_code(),
             other => (other, other),
         };
         self.shape = Shape::Reasoned(error, reason);
@@ -372,6 +377,11 @@ impl ApiError {
         self
     }
 
+    /// A standby's refusal has the same `code` on every route. Here `error` has that value too, so clients may match on either.
+    fn with_standby_code(self) -> Self {
+        Self { shape: Shape::ReasonAsCode(STANDBY, STANDBY), ..self }
+    }
+
     fn retry_after(mut self, seconds: u32) -> Self {
         self.retry_after_s = Some(seconds);
         self
@@ -497,6 +507,9 @@ impl From<CallError> for ApiError {
             CallError::Forgotten => Self::unavailable("outcome_unknown", text),
             // Of the same call, which has not ended yet.
             CallError::UnderWay => Self::unavailable("retry", text).unplaced(),
+            CallError::NotServing(ref reason) if error.is_standby() => {
+                Self::unavailable(STANDBY, reason.clone())
+            }
             // The code for "this node could not bring the call to a leader": ask another, or again.
             CallError::NotServing(_) if error.is_memory_pressure() => {
                 // Random, so that refused clients do not all return at once.
@@ -609,6 +622,7 @@ mod tests {
         check(CallError::StorageFull, 507, "storage_full", None);
         check(CallError::NoRoom(String::new()), 507, "storage_full", None);
         check(CallError::NotServing("loading".into()), 503, "retry", Some("1"));
+        check(CallError::standby(), 503, "standby", Some("1"));
         check(CallError::Internal("x".into()), 500, "internal", None);
     }
 

@@ -52,6 +52,8 @@ pub(crate) fn is_destructive(spec: &RouteSpec) -> bool {
                 | Op::RetryMessage
                 | Op::EphemeralReset
                 | Op::SetVoters
+                | Op::PromoteCluster
+                | Op::DemoteCluster
         )
 }
 

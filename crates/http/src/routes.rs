@@ -24,6 +24,7 @@ mod health;
 pub(crate) mod history;
 pub(crate) mod kv;
 mod lease;
+pub(crate) mod link;
 mod locks;
 pub(crate) mod members;
 mod messages;
@@ -84,6 +85,7 @@ impl Route {
         ) || matches!(self.spec.op, Op::RaftStatus | Op::RaftMembers | Op::RaftLiveness)
             || matches!(self.spec.op, Op::NodeHistory | Op::QueueHistory | Op::BacklogHistory)
             || matches!(self.spec.op, Op::Page | Op::PageFile)
+            || matches!(self.spec.op, Op::Link | Op::PromoteCluster | Op::DemoteCluster)
     }
 
     /// Whether it only looks at the state and the logs, which every member has.
@@ -268,6 +270,9 @@ async fn dispatch_other<A: Api>(
         Op::Promote => members::promote(call, &body).await,
         Op::SetVoters => members::set(call, &body).await,
         Op::RemoveMember => members::remove(call, &name()).await,
+        Op::Link => link::status(call).await,
+        Op::PromoteCluster => link::promote(call, &body).await,
+        Op::DemoteCluster => link::demote(call).await,
         Op::Switches => switches::kv_timers(call),
         Op::SetSwitches => switches::set_kv_timers(call, &body).await,
         Op::EphemeralSwitch => switches::ephemeral(call),

@@ -2,9 +2,9 @@
 
 use super::{
     ack, activity, analytics, backup, browse, changed, configure, dead_letters, depth, ephemeral,
-    fetch, group_reads, groups, health, history, kv, lease, locks, members, messages, metrics,
-    overview, page, pop, positions, push, queues, raft, retries, search, status, streams, switches,
-    timers, traces, transaction,
+    fetch, group_reads, groups, health, history, kv, lease, link, locks, members, messages,
+    metrics, overview, page, pop, positions, push, queues, raft, retries, search, status, streams,
+    switches, timers, traces, transaction,
 };
 
 #[derive(utoipa::OpenApi)]
@@ -61,6 +61,9 @@ use super::{
         kv::get,
         kv::put,
         lease::extend,
+        link::demote,
+        link::promote,
+        link::status,
         locks::call,
         members::add,
         members::compare,

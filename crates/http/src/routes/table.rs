@@ -89,6 +89,9 @@ pub(crate) enum Op {
     RemoveMember,
     CompareMembers,
     TransferLeader,
+    Link,
+    PromoteCluster,
+    DemoteCluster,
     Switches,
     SetSwitches,
     EphemeralSwitch,
@@ -231,6 +234,9 @@ pub(crate) static TABLE: &[RouteSpec] = &[
     row("DELETE", "/api/v1/system/raft/membership/members/{id}", Op::RemoveMember, Changes, Admin),
     row("POST", "/api/v1/system/raft/transfer-leader", Op::TransferLeader, Changes, Admin),
     row("POST", "/api/v1/system/raft/digest", Op::CompareMembers, Changes, Admin),
+    row("GET", "/api/v1/system/link", Op::Link, Reads, Admin),
+    row("POST", "/api/v1/system/link/promote", Op::PromoteCluster, Changes, Admin),
+    row("POST", "/api/v1/system/link/demote", Op::DemoteCluster, Changes, Admin),
     row("GET", "/api/v1/system/kv-timers", Op::Switches, Reads, Admin),
     row("POST", "/api/v1/system/kv-timers", Op::SetSwitches, Changes, Admin),
     row("GET", "/api/v1/system/ephemeral", Op::EphemeralSwitch, Reads, Admin),
@@ -274,7 +280,7 @@ mod tests {
             let may_read = matches!(spec.level, Public | ReadOnly);
             // Who the members are is the operator's to know, and what is switched off.
             let is_operators =
-                matches!(spec.op, Op::Membership | Op::Switches | Op::EphemeralSwitch);
+                matches!(spec.op, Op::Membership | Op::Link | Op::Switches | Op::EphemeralSwitch);
             let is_read = spec.effect == Reads && !is_operators;
             assert_eq!(may_read, is_read, "{} {}", spec.method, spec.path);
         }
