@@ -309,3 +309,69 @@ tests:
               summary: a failed a request because of a bug
               description: "Search its log for 'a request handler panicked', and report that line."
       - { eval_time: 25m, alertname: QueenHandlerPanics, exp_alerts: [] }
+
+  - name: a standby that falls behind, waits and halts
+    interval: 1m
+    input_series:
+      - series: queen_link_follower_state{instance="a", state="waiting"}
+        values: "0x2 1x10 0x10"
+      - series: queen_link_follower_state{instance="a", state="halted"}
+        values: "0x13 1x10"
+      - series: queen_link_lag_seconds{instance="a"}
+        values: "90x20"
+      - series: queen_link_lag_seconds{instance="b"}
+        values: "90x2 0x18"
+      - series: queen_link_digest_equal{instance="a"}
+        values: "1x10 0x10"
+      - series: queen_link_reader_idle_seconds{instance="a", reader="dr"}
+        values: "0+60x20"
+      - series: queen_link_holding{instance="a"}
+        values: "1x10 0x10"
+    alert_rule_test:
+      - { eval_time: 12m, alertname: QueenStandbyHalted, exp_alerts: [] }
+      - eval_time: 17m
+        alertname: QueenStandbyHalted
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, state: halted }
+            exp_annotations:
+              summary: The standby led by a has stopped copying and needs a new seed
+              description: "Run queen standby status for the cause."
+      - { eval_time: 6m, alertname: QueenStandbyWaiting, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: QueenStandbyWaiting
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, state: waiting }
+            exp_annotations:
+              summary: The standby led by a is not copying its source
+              description: "Run queen standby status for the cause. A failover now loses every write since copying stopped."
+      - { eval_time: 4m, alertname: QueenStandbyLagging, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: QueenStandbyLagging
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: The standby led by a is 1m 30s behind its source
+      - { eval_time: 9m, alertname: QueenStandbyDiffers, exp_alerts: [] }
+      - eval_time: 12m
+        alertname: QueenStandbyDiffers
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: The standby led by a has another state than its source
+              description: "Keep a backup of both clusters, report it as a bug, and seed the standby again."
+      - { eval_time: 4m, alertname: QueenStandbySilent, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: QueenStandbySilent
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, reader: dr }
+            exp_annotations:
+              summary: Standby dr has not reported to a for more than 5 minutes
+              description: "The source keeps its log for QUEEN_LINK_HOLD_S. After that, the standby may need a new seed."
+      - { eval_time: 9m, alertname: QueenStandbyHoldReleased, exp_alerts: [] }
+      - eval_time: 14m
+        alertname: QueenStandbyHoldReleased
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a no longer keeps its log for standbys
+              description: "Its disk is above QUEEN_LINK_HOLD_DISK_PCT, or the standby has been silent for QUEEN_LINK_HOLD_S. A standby that is behind may need a new seed."

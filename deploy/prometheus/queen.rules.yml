@@ -132,6 +132,51 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind"
 
+      - alert: QueenStandbyHalted
+        expr: queen_link_follower_state{state="halted"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The standby led by {{ $labels.instance }} has stopped copying and needs a new seed"
+          description: "Run queen standby status for the cause."
+
+      - alert: QueenStandbyWaiting
+        expr: queen_link_follower_state{state="waiting"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby led by {{ $labels.instance }} is not copying its source"
+          description: "Run queen standby status for the cause. A failover now loses every write since copying stopped."
+
+      - alert: QueenStandbyLagging
+        expr: queen_link_lag_seconds > 30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby led by {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its source"
+
+      - alert: QueenStandbyDiffers
+        expr: queen_link_digest_equal == 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The standby led by {{ $labels.instance }} has another state than its source"
+          description: "Keep a backup of both clusters, report it as a bug, and seed the standby again."
+
+      - alert: QueenStandbySilent
+        expr: queen_link_reader_idle_seconds > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "Standby {{ $labels.reader }} has not reported to {{ $labels.instance }} for more than 5 minutes"
+          description: "The source keeps its log for QUEEN_LINK_HOLD_S. After that, the standby may need a new seed."
+
+      - alert: QueenStandbyHoldReleased
+        expr: queen_link_holding == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} no longer keeps its log for standbys"
+          description: "Its disk is above QUEEN_LINK_HOLD_DISK_PCT, or the standby has been silent for QUEEN_LINK_HOLD_S. A standby that is behind may need a new seed."
+
       - alert: QueenSlowDisk
         expr: histogram_quantile(0.99, rate(queen_raft_log_fsync_duration_seconds_bucket[5m])) > 1
         for: 15m

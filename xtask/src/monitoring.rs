@@ -117,6 +117,7 @@ fn asked() -> anyhow::Result<BTreeSet<String>> {
             text.split(is_part).filter(|word| word.starts_with("queen_")).map(str::to_owned),
         );
     }
-    names.retain(|name| !ELSEWHERE.contains(&&**name));
+    // The tests of the standby check the series of a link.
+    names.retain(|name| !ELSEWHERE.contains(&&**name) && !name.starts_with("queen_link_"));
     Ok(names)
 }

@@ -5,6 +5,7 @@ import { h, show } from "./dom.js";
 import { area, field, form, open as dialog } from "./forms.js";
 import { follow, node, nodeName, refresh, start } from "./node.js";
 import { badge, head, say } from "./parts.js";
+import { roleNotice } from "./standby.js";
 import * as consumers from "./pages/consumers.js";
 import * as history from "./pages/history.js";
 import * as keys from "./pages/keys.js";
@@ -37,6 +38,7 @@ const main = document.getElementById("main");
 const nav = document.getElementById("nav");
 const menu = document.getElementById("menu");
 const theme = document.getElementById("theme");
+const role = h("div", { id: "role" });
 const forever = new AbortController().signal;
 
 /** Ends what the page that is shown has begun. */
@@ -62,7 +64,7 @@ function turn() {
   const isFirst = !life;
   life?.abort();
   life = new AbortController();
-  main.replaceChildren();
+  main.replaceChildren(role);
   for (const open of document.querySelectorAll("dialog")) open.close();
   for (const link of nav.querySelectorAll("a")) {
     const isHere = link.getAttribute("href") === `#/${name}`;
@@ -137,4 +139,5 @@ document.addEventListener("queen-warning", ({ detail: { warning, method } }) => 
 window.addEventListener("hashchange", turn);
 start(forever);
 follow(forever, () => show(document.getElementById("node"), state()));
+follow(forever, () => show(role, roleNotice(node.health?.raft?.link)));
 turn();

@@ -2,6 +2,7 @@
 
 import { count, group, of, span } from "./format.js";
 import { to } from "./parts.js";
+import { linkFindings } from "./standby.js";
 
 /** What weighs as much is no matter of consumers any more. */
 export const WRONG = 900;
@@ -16,6 +17,7 @@ export function findings({ health, series, queues = [], groups, members, stuck }
   return [
     ...ofNode(health, series),
     ...ofCluster(members),
+    ...linkFindings(health?.raft?.link),
     ...ofStuck(stuck),
     ...ofGroups(groups ?? []),
     ...ofQueues(queues, groups),

@@ -88,6 +88,7 @@ static EMBEDDED: &[(&str, &[u8])] = embedded! {
     "replay.js"
     "search.js"
     "series.js"
+    "standby.js"
     "verdict.js"
     "watch.js"
     "pages/consumers.js"

@@ -9,6 +9,7 @@ import { add, compare, members, probing } from "../members.js";
 import { follow, node } from "../node.js";
 import { button, facts, figure, figures, head, missing, part, say, section } from "../parts.js";
 import { RECORDED_GAP_MS, joined, watchUsage } from "../recorded.js";
+import { linkSection } from "../standby.js";
 import { quorum } from "../verdict.js";
 import { watch } from "../watch.js";
 
@@ -19,6 +20,8 @@ export function open(root, _, life) {
   const alarm = h("div");
   const nodes = h("div");
   const inner = h("div");
+  const standby = h("div");
+  const drawLink = linkSection(standby, life);
   const changes = h(
     "div",
     { class: "actions", hidden: true },
@@ -39,6 +42,7 @@ export function open(root, _, life) {
     alarm,
     numbers,
     section("Nodes", nodes, h("div", { class: "actions" }, changes, probing())),
+    standby,
     h("section", { class: "charts" }, log.element, memory.element),
     section("Node metrics", inner),
   );
@@ -55,6 +59,7 @@ export function open(root, _, life) {
   follow(life, () => {
     show(alarm, warning(quorum(node.members)));
     part(numbers, { data: node.health, failure: node.failures.health }, summary);
+    drawLink(node.health?.raft?.link);
     part(inner, { data: node.series, failure: node.failures.series }, figuresOf);
     drawCharts();
     if (node.isAlone) show(nodes, ALONE());

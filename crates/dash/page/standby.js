@@ -1,0 +1,147 @@
+// The link between a standby cluster and its source: a notice on every page, and a section of the system page.
+
+import { get } from "./api.js";
+import { h, show } from "./dom.js";
+import { UNKNOWN, count, span } from "./format.js";
+import { badge, facts, link, section, table, to, when } from "./parts.js";
+import { watch } from "./watch.js";
+
+/**
+ * @typedef {object} Follower
+ * @property {string} state
+ * @property {string | null} source
+ * @property {number} lagEntries
+ * @property {number} lagMs
+ * @property {number | null} lastAnswerMs
+ * @property {string | null} error
+ * @property {{ index: number, equal: boolean } | null} digest
+ *
+ * @typedef {{ name: string, behindEntries: number, idleMs: number }} Reader
+ *
+ * @typedef {object} Link The response of `system/link`, or one of its Raft groups.
+ * @property {string} role
+ * @property {number} [group]
+ * @property {Link[]} [groups]
+ * @property {string} [name]
+ * @property {number} [sinceUs]
+ * @property {number} [promotedAtUs]
+ * @property {{ index: number }} [position]
+ * @property {Follower} [follower]
+ * @property {Reader[]} [readers]
+ * @property {boolean} [holding]
+ */
+
+/** @type {Record<string, [string, string]>} */
+const ROLES = {
+  standby: ["Standby cluster", "It copies its source and rejects writes."],
+  demoted: ["Demoted cluster", "It rejects writes, and follows its standby once that is promoted."],
+  promoted: ["Promoted cluster", "It accepts writes."],
+  mixed: ["Mixed roles", "The Raft groups of this cluster have different roles."],
+};
+
+/** @type {Record<string, string>} */
+const STATES = { following: "good", waiting: "fair", halted: "bad" };
+
+/** @type {(status: Link) => Link[]} */
+const groupsOf = (status) => status.groups ?? [status];
+
+/**
+ * The notice above every page. A primary has none.
+ * @param {Link | undefined} status
+ */
+export function roleNotice(status) {
+  const role = status && ROLES[status.role];
+  if (!role) return null;
+  return h("p", { class: "role", role: "status" }, h("b", null, `${role[0]}.`), ` ${role[1]} `, link("Link status", "system"));
+}
+
+/**
+ * Findings for the overview, from the view of this node.
+ * @param {Link | undefined} status
+ */
+export function linkFindings(status) {
+  const page = to("system");
+  return (status ? groupsOf(status) : []).flatMap(({ follower, holding }) => {
+    const found = [];
+    if (follower?.state === "halted") found.push({ weight: 960, text: "The standby has halted", about: follower.error, page });
+    if (follower?.state === "waiting") found.push({ weight: 890, text: "The standby is not copying", about: follower.error, page });
+    if (follower?.digest?.equal === false)
+      found.push({ weight: 965, text: "The standby differs from its source", about: "Seed it again.", page });
+    if (holding === false)
+      found.push({ weight: 880, text: "The log is not held for the standby", about: "It may need a new seed.", page });
+    return found;
+  });
+}
+
+/**
+ * Returns a function that draws the section from this node's view. It also polls the leader's view, which has the lag but needs the
+ * admin role.
+ * @param {HTMLElement} root
+ * @param {AbortSignal} life
+ * @returns {(own: Link | undefined) => void}
+ */
+export function linkSection(root, life) {
+  /** @type {Link | undefined} */
+  let own;
+  /** @type {Link | undefined} */
+  let leaders;
+  let isWatching = false;
+  const draw = () => show(root, own && section("Standby link", groupsOf(leaders ?? own).map(group)));
+  return (status) => {
+    own = status;
+    if (own && !isWatching) {
+      isWatching = true;
+      watch(
+        life,
+        (/** @type {AbortSignal} */ signal) => get("api/v1/system/link?leader=true", { signal }),
+        (/** @type {{ data?: Link, failure?: Error }} */ { data, failure }) => {
+          leaders = failure ? undefined : data;
+          draw();
+        },
+      );
+    }
+    draw();
+  };
+}
+
+/** @param {Link} status */
+function group(status) {
+  const { follower, readers } = status;
+  const sinceUs = status.promotedAtUs ?? status.sinceUs;
+  return [
+    status.group !== undefined && h("h3", null, `Raft group ${status.group}`),
+    follower?.error && h("p", { class: "alarm", role: "alert" }, follower.error),
+    facts([
+      ["Cluster role", status.role],
+      sinceUs && ["Since", when(new Date(sinceUs / 1000).toISOString())],
+      follower && ["Name at the source", status.name],
+      status.position && ["Last source entry", count(status.position.index)],
+      ...(follower ? progress(follower) : []),
+      readers && ["Log held for standbys", status.holding ? "Yes" : badge("No: a standby may need a new seed", "bad")],
+    ]),
+    readers && readerTable(readers),
+  ];
+}
+
+/** @param {Follower} follower */
+function progress({ state, source, lagEntries, lagMs, lastAnswerMs, digest }) {
+  if (state === "idle") return [["State", "Only the leader copies, and its status is not available."]];
+  return [
+    ["State", badge(state, STATES[state])],
+    ["Source node", source],
+    ["Lag", lastAnswerMs === null ? UNKNOWN : `${span(lagMs / 1000)}, ${count(lagEntries)} entries`],
+    ["Last response", lastAnswerMs === null ? "never" : `${span(lastAnswerMs / 1000)} ago`],
+    digest && ["State comparison", badge(`${digest.equal ? "equal" : "different"} at entry ${count(digest.index)}`, digest.equal ? "good" : "bad")],
+  ];
+}
+
+/** @param {Reader[]} readers */
+function readerTable(readers) {
+  /** @type {{ title: string, number?: boolean, cell: (reader: Reader) => string }[]} */
+  const columns = [
+    { title: "Standby", cell: (reader) => reader.name },
+    { title: "Entries behind", number: true, cell: (reader) => count(reader.behindEntries) },
+    { title: "Last report", number: true, cell: (reader) => `${span(reader.idleMs / 1000)} ago` },
+  ];
+  return table({ label: "Standbys", columns, rows: readers, key: (/** @type {Reader} */ reader) => reader.name, empty: "" });
+}
