@@ -36,6 +36,7 @@ mod queue;
 mod queues;
 mod retry;
 mod search;
+mod standby;
 mod subscription;
 pub mod table;
 mod tail;
@@ -83,6 +84,8 @@ pub enum Command {
     Timer(timer::Args),
     /// Show the cluster's health, change its members, or transfer the leadership.
     Cluster(cluster::Args),
+    /// Show the link to a standby cluster, switch over to it, or promote it.
+    Standby(standby::Args),
     /// Back up a running node without pausing it.
     Backup(backup::Args),
     /// List, replay or delete dead letters.
@@ -108,6 +111,7 @@ pub fn run(command: &Command) -> ExitCode {
         Command::Kv(args) => kv::run(args),
         Command::Timer(args) => timer::run(args),
         Command::Cluster(args) => cluster::run(args),
+        Command::Standby(args) => standby::run(args),
     };
     ended(done.map(|()| ExitCode::SUCCESS))
 }

@@ -46,7 +46,7 @@ pub(super) struct Connection {
 
 /// A token; it is never shown.
 #[derive(Clone)]
-struct Token(String);
+pub(super) struct Token(String);
 
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,8 +79,28 @@ impl Node {
     /// # Errors
     /// The address is none, the token no header may hold, or a certificate for https is missing or invalid.
     pub(super) fn new(connection: &Connection) -> Result<Self, Failure> {
-        let base = address::base(&connection.url)?;
-        let token = connection.token.as_ref().filter(|token| !token.0.is_empty());
+        Self::at(address::base(&connection.url)?, connection, connection.token.as_ref())
+    }
+
+    /// A node of another cluster, whose URL the user gave with `flag`. It gets the same certificates, and by default the same token.
+    ///
+    /// # Errors
+    /// As [`Node::new`].
+    pub(super) fn other(
+        connection: &Connection,
+        (flag, url): (&str, &str),
+        token: Option<&Token>,
+    ) -> Result<Self, Failure> {
+        Self::at(address::of_flag(flag, url)?, connection, token.or(connection.token.as_ref()))
+    }
+
+    /// The URL, without a trailing slash.
+    pub(super) fn url(&self) -> &str {
+        &self.base
+    }
+
+    fn at(base: String, connection: &Connection, token: Option<&Token>) -> Result<Self, Failure> {
+        let token = token.filter(|token| !token.0.is_empty());
         let mut config = Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)

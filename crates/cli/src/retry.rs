@@ -11,6 +11,8 @@ use super::note;
 const PATIENCE: Duration = Duration::from_mins(2);
 /// And one that somebody waits for, even when that time is over: a node that is busy is seldom so for long.
 const PATIENCE_MIN: Duration = Duration::from_secs(10);
+/// A standby refuses until an operator acts. This covers a switchover behind one address.
+const PATIENCE_STANDBY: Duration = Duration::from_secs(3);
 /// Between two tries when the node names no time.
 const PAUSE: Duration = Duration::from_secs(1);
 /// What a node may name at most.
@@ -39,6 +41,7 @@ fn patiently_with<T>(
 ) -> Result<T, CallError> {
     let started = Instant::now();
     let mut has_said = false;
+    let mut standby_since = None;
     loop {
         let error = match call() {
             Ok(done) => return Ok(done),
@@ -47,7 +50,11 @@ fn patiently_with<T>(
         if !error.is_passing || started.elapsed() >= patience {
             return Err(error);
         }
-        if !has_said {
+        if error.is_standby() {
+            if standby_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE_STANDBY {
+                return Err(error);
+            }
+        } else if !has_said {
             note(&format!("{}; retrying for {} seconds", error.text, patience.as_secs()));
             has_said = true;
         }

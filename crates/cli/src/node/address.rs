@@ -21,11 +21,13 @@ pub(super) fn encoded(name: &str) -> PercentEncode<'_> {
 /// # Errors
 /// It is no address of a node.
 pub(super) fn base(url: &str) -> Result<String, Failure> {
-    let url = if url.is_empty() { DEFAULT } else { url };
+    of_flag("--url, QUEEN_URL", if url.is_empty() { DEFAULT } else { url })
+}
+
+/// As [`base`], without a default. An error names `flag`.
+pub(super) fn of_flag(flag: &str, url: &str) -> Result<String, Failure> {
     let refused = |reason: &str| {
-        Failure::said(format!(
-            "the address (--url, QUEEN_URL) {reason}: use a URL such as {DEFAULT}"
-        ))
+        Failure::said(format!("the address ({flag}) {reason}: use a URL such as {DEFAULT}"))
     };
     let uri: Uri = url.parse().map_err(|_| refused("is not a valid URL"))?;
     let Some(authority) = uri.authority() else { return Err(refused("is not a valid URL")) };

@@ -13,6 +13,9 @@ const SHOWN_MAX: usize = 200;
 /// The code of a path that is no route.
 const NO_ROUTE: &str = "no_such_route";
 
+/// The code with which a standby or demoted cluster refuses a write.
+const STANDBY: &str = "standby";
+
 /// A call without success.
 #[derive(Debug, Default)]
 pub(crate) struct CallError {
@@ -88,6 +91,9 @@ impl CallError {
             (404, Some(NO_ROUTE)) | (405, _) => format!(
                 "{base} does not have this route ({status}): it is not a queen node, or runs another version"
             ),
+            (503, Some(STANDBY)) => format!(
+                "{base} is a standby cluster and rejects writes and pops: set --url to the primary, or see `queen standby status`"
+            ),
             (429 | 503, _) => format!("{base} is temporarily unavailable ({status}: {error})"),
             (507, _) => {
                 format!("{base} has no disk space left ({error}): free disk space on that node")
@@ -103,11 +109,17 @@ impl CallError {
 
     /// The failure of a write that is not safe to repeat without checking.
     pub(crate) fn into_write_failure(self) -> Failure {
-        if self.status == Some(503) || (self.status.is_none() && self.is_passing) {
+        let is_unavailable = self.status == Some(503) && !self.is_standby();
+        if is_unavailable || (self.status.is_none() && self.is_passing) {
             let advice = "the request may have taken effect, so check before you repeat it";
             return Failure::said(format!("{}: {advice}", self.text));
         }
         self.into()
+    }
+
+    /// Whether a standby refused the request. Nothing was changed.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.code.as_deref() == Some(STANDBY)
     }
 
     /// Whether the token may not send this request.
@@ -123,7 +135,7 @@ impl CallError {
 
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
-        let advice = if error.is_passing { ": try again later" } else { "" };
+        let advice = if error.is_passing && !error.is_standby() { ": try again later" } else { "" };
         Self::said(format!("{}{advice}", error.text))
     }
 }

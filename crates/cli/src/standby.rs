@@ -1,0 +1,136 @@
+//! `queen standby`: shows the link between a standby cluster and its source, and changes their roles.
+
+mod link;
+mod status;
+mod switchover;
+
+use std::time::Duration;
+
+use clap::Subcommand;
+
+use crate::confirm::Confirmation;
+use crate::failure::Failure;
+use crate::node::{Connection, Node};
+use crate::output::print_line;
+use crate::{note, time};
+use link::{Group, Link, Role};
+
+/// The arguments of `queen standby`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  queen standby status --url http://standby:6632
+  queen standby switchover --url http://primary:6632 --to http://standby:6632
+  queen standby promote --url http://standby:6632
+
+Use switchover while both clusters run: it loses nothing. Use promote when the source is lost. With authentication
+enabled, these commands need the admin role. See docs/standby.md.")]
+pub struct Args {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show the cluster's role, its lag and its standbys. The exit code is 1 if the link has a problem.
+    Status {
+        /// Print the result as a JSON object.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Make a standby accept writes, or abort the switchover of a demoted cluster.
+    Promote(Promote),
+    /// Make a cluster reject writes, and print the token with which its standby is promoted.
+    Demote(Change),
+    /// Swap the roles of the cluster at --url and its standby, without losing a write.
+    Switchover(switchover::Args),
+}
+
+#[derive(Debug, clap::Args)]
+struct Promote {
+    /// The output of `queen standby demote`. Without it, writes that the standby has not copied are lost.
+    #[arg(long, value_name = "TOKEN")]
+    demotion_token: Option<String>,
+    #[command(flatten)]
+    change: Change,
+}
+
+#[derive(Debug, clap::Args)]
+struct Change {
+    /// Give up after this time.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = time::positive_seconds)]
+    timeout: u64,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+impl Change {
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout)
+    }
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    let node = Node::new(&args.connection)?;
+    match &args.action {
+        Action::Status { json } => status::print(&node, *json),
+        Action::Promote(promotion) => promote(&node, promotion),
+        Action::Demote(change) => demote(&node, change),
+        Action::Switchover(switchover) => switchover::run(&node, &args.connection, switchover),
+    }
+}
+
+fn promote(node: &Node, args: &Promote) -> Result<(), Failure> {
+    let token = args.demotion_token.as_deref();
+    if token.is_none()
+        && let Some(effect) = risk(&Link::fetch(node)?)
+    {
+        if args.change.confirmation.yes {
+            note(&format!("warning: {effect}"));
+        }
+        args.change.confirmation.ask(&effect)?;
+    }
+    link::promote(node, token, args.change.timeout())?
+        .map_err(|failed| failed.into_failure("promotion"))?;
+    print_line("the cluster is promoted and accepts writes")
+}
+
+/// What a promotion without a token may cost; `None` if it changes nothing.
+fn risk(link: &Link) -> Option<String> {
+    if link.has(Role::Standby) {
+        let standbys = link.groups.iter().filter(|group| group.role == Role::Standby);
+        let lags: Vec<_> = standbys.map(|group| group.labelled(&lag(group))).collect();
+        return Some(format!(
+            "writes that this standby has not copied will be lost ({}), and the source is not stopped",
+            lags.join("; ")
+        ));
+    }
+    link.has(Role::Demoted).then(|| {
+        "this aborts the switchover: if the standby was promoted, both clusters will accept writes".to_owned()
+    })
+}
+
+fn lag(group: &Group) -> String {
+    match group.follower.as_ref().and_then(|follower| Some((follower, follower.last_answer_ms?))) {
+        Some((follower, age_ms)) => {
+            format!(
+                "it was {} behind when the source last responded, {age_ms} ms ago",
+                follower.lag()
+            )
+        }
+        None => {
+            "its lag is unknown, because its leader has had no response from the source".to_owned()
+        }
+    }
+}
+
+fn demote(node: &Node, args: &Change) -> Result<(), Failure> {
+    args.confirmation.ask("the cluster will reject all writes until its standby is promoted")?;
+    let token =
+        link::demote(node, args.timeout())?.map_err(|failed| failed.into_failure("demotion"))?;
+    note(
+        "the cluster is demoted: run `queen standby promote --demotion-token TOKEN` on its standby, with this token",
+    );
+    print_line(&token)
+}

@@ -1,0 +1,230 @@
+//! The requests of `queen standby`, and their responses.
+
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::node::{Call, CallError, Node, Reply};
+use crate::time::as_millis;
+use crate::{note, retry};
+
+/// The node's limit for one request.
+const REQUEST_MAX: Duration = Duration::from_mins(2);
+/// Short, because writes are paused meanwhile.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Role {
+    Primary,
+    Standby,
+    Demoted,
+    Promoted,
+}
+
+impl Role {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Primary => "primary",
+            Self::Standby => "standby",
+            Self::Demoted => "demoted",
+            Self::Promoted => "promoted",
+        }
+    }
+
+    pub(super) fn accepts_writes(self) -> bool {
+        matches!(self, Self::Primary | Self::Promoted)
+    }
+}
+
+/// The link of a cluster.
+#[derive(Debug, Deserialize)]
+#[serde(from = "Shape")]
+pub(super) struct Link {
+    pub(super) groups: Vec<Group>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Shape {
+    Several { groups: Vec<Group> },
+    One(Box<Group>),
+}
+
+impl From<Shape> for Link {
+    fn from(shape: Shape) -> Self {
+        match shape {
+            Shape::Several { groups } => Self { groups },
+            Shape::One(group) => Self { groups: vec![*group] },
+        }
+    }
+}
+
+/// The link of one Raft group.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Group {
+    /// `None` if it is the only one.
+    #[serde(rename = "group")]
+    pub(super) number: Option<u64>,
+    pub(super) role: Role,
+    #[serde(default)]
+    pub(super) configured_source: Vec<String>,
+    #[serde(default)]
+    pub(super) readers: Vec<Reader>,
+    pub(super) holding: Option<bool>,
+    pub(super) name: Option<String>,
+    pub(super) position: Option<Position>,
+    pub(super) follower: Option<Follower>,
+}
+
+impl Group {
+    /// The text, with the group's number if there are several.
+    pub(super) fn labelled(&self, text: &str) -> String {
+        self.number.map_or_else(|| text.to_owned(), |number| format!("Raft group {number}: {text}"))
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Reader {
+    pub(super) name: String,
+    pub(super) behind_entries: u64,
+    pub(super) idle_ms: u64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Position {
+    pub(super) index: u64,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Follower {
+    pub(super) state: String,
+    pub(super) source: Option<String>,
+    pub(super) lag_entries: u64,
+    pub(super) lag_ms: u64,
+    pub(super) last_answer_ms: Option<u64>,
+    pub(super) error: Option<String>,
+    pub(super) digest: Option<Digest>,
+}
+
+impl Follower {
+    pub(super) fn lag(&self) -> String {
+        format!("{} entries and {} ms", self.lag_entries, self.lag_ms)
+    }
+
+    /// Why the cluster is not a good copy of its source.
+    pub(super) fn problem(&self) -> Option<String> {
+        if self.state != "following" {
+            let cause = self.error.as_deref().unwrap_or("no cause was reported");
+            return Some(format!("copying is {}: {cause}", self.state));
+        }
+        let digest = self.digest.as_ref().filter(|digest| !digest.equal)?;
+        Some(format!(
+            "the state differed from the source's at entry {}: seed the standby again",
+            digest.index
+        ))
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Digest {
+    pub(super) index: u64,
+    pub(super) equal: bool,
+}
+
+impl Link {
+    /// The leader's view.
+    pub(super) fn fetch(node: &Node) -> Result<Self, Failure> {
+        node.call(&status_call().query("leader", true))?.read()
+    }
+
+    pub(super) fn has(&self, role: Role) -> bool {
+        self.groups.iter().any(|group| group.role == role)
+    }
+
+    pub(super) fn is(&self, holds: impl Fn(Role) -> bool) -> bool {
+        self.groups.iter().all(|group| holds(group.role))
+    }
+}
+
+pub(super) fn status_call() -> Call {
+    Call::get(&["api", "v1", "system", "link"])
+}
+
+/// A promotion or demotion that did not succeed.
+pub(super) struct Failed {
+    pub(super) text: String,
+    /// Whether an attempt may have taken effect, or still may.
+    pub(super) is_uncertain: bool,
+}
+
+impl Failed {
+    pub(super) fn into_failure(self, change: &str) -> Failure {
+        let Self { text, is_uncertain } = self;
+        Failure::said(if is_uncertain {
+            format!("{text}: the {change} may have taken effect; run the command again")
+        } else {
+            text
+        })
+    }
+}
+
+/// Returns the token. The outer error is a response that cannot be read.
+pub(super) fn demote(node: &Node, timeout: Duration) -> Result<Result<String, Failed>, Failure> {
+    #[derive(Deserialize)]
+    struct Demoted {
+        token: String,
+    }
+    match change(node, &Call::bare_post(&["api", "v1", "system", "link", "demote"]), timeout) {
+        Ok(reply) => Ok(Ok(reply.read::<Demoted>()?.token)),
+        Err(failed) => Ok(Err(failed)),
+    }
+}
+
+/// The outer error is a request that cannot be built.
+pub(super) fn promote(
+    node: &Node,
+    token: Option<&str>,
+    timeout: Duration,
+) -> Result<Result<(), Failed>, Failure> {
+    let body = token.map_or_else(|| json!({}), |token| json!({"token": token}));
+    let call = Call::post(&["api", "v1", "system", "link", "promote"], &body)?;
+    Ok(change(node, &call, timeout).map(drop))
+}
+
+/// Both changes are idempotent, so they are retried until the timeout.
+fn change(node: &Node, call: &Call, timeout: Duration) -> Result<Reply, Failed> {
+    let (started, mut is_uncertain) = (Instant::now(), false);
+    loop {
+        let limit = timeout.saturating_sub(started.elapsed()).clamp(RETRY_INTERVAL, REQUEST_MAX);
+        let call = call
+            .clone()
+            .query("timeoutMs", as_millis(limit))
+            .within(Duration::from_secs(5))
+            .waiting(limit);
+        let error = match node.call(&call) {
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        let may_retry = error.is_passing || error.status == Some(504);
+        if !may_retry || started.elapsed() >= timeout {
+            return Err(Failed {
+                is_uncertain: is_uncertain || !is_refusal(&error),
+                text: error.text,
+            });
+        }
+        if !std::mem::replace(&mut is_uncertain, true) {
+            note(&format!("{}; retrying", error.text));
+        }
+        retry::pause(RETRY_INTERVAL);
+    }
+}
+
+fn is_refusal(error: &CallError) -> bool {
+    matches!(error.status, Some(300..=499 | 501))
+}
