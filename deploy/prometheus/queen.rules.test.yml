@@ -375,3 +375,26 @@ tests:
             exp_annotations:
               summary: a no longer keeps its log for standbys
               description: "Its disk is above QUEEN_LINK_HOLD_DISK_PCT, or the standby has been silent for QUEEN_LINK_HOLD_S. A standby that is behind may need a new seed."
+
+  - name: a hold that expires, and one that ends in a switchover
+    interval: 1m
+    input_series:
+      - series: queen_link_readers{instance="a"}
+        values: "1x10 stale"
+      - series: queen_serving{instance="a"}
+        values: "1x20"
+      - series: queen_link_readers{instance="b"}
+        values: "1x10 0x10"
+      - series: queen_link_role{instance="b", role="standby"}
+        values: "0x10 1x10"
+      - series: queen_serving{instance="b"}
+        values: "1x20"
+    alert_rule_test:
+      - { eval_time: 9m, alertname: QueenStandbyHoldReleased, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: QueenStandbyHoldReleased
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a no longer keeps its log for standbys
+              description: "Its disk is above QUEEN_LINK_HOLD_DISK_PCT, or the standby has been silent for QUEEN_LINK_HOLD_S. A standby that is behind may need a new seed."

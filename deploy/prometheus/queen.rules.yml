@@ -169,8 +169,13 @@ groups:
           summary: "Standby {{ $labels.reader }} has not reported to {{ $labels.instance }} for more than 5 minutes"
           description: "The source keeps its log for QUEEN_LINK_HOLD_S. After that, the standby may need a new seed."
 
+      # An expired hold removes the reader and its series. A switchover does too, but leaves a standby.
       - alert: QueenStandbyHoldReleased
-        expr: queen_link_holding == 0
+        expr: >-
+          queen_link_holding == 0
+          or (max_over_time(queen_link_readers[1h]) > 0 unless queen_link_readers > 0)
+          and on (job, instance) queen_serving == 1
+          unless ignoring (role) queen_link_role{role="standby"} == 1
         for: 1m
         labels: { severity: warning }
         annotations:
