@@ -19,6 +19,7 @@
 mod error;
 mod filter;
 mod manifest;
+mod merge;
 mod name;
 mod pack;
 mod place;
@@ -29,6 +30,7 @@ mod unpack;
 pub use error::{ArchiveError, PackError};
 pub use filter::{Output, filter_archive};
 pub use manifest::{Manifest, Member};
+pub use merge::{Merge, MergeError};
 pub use pack::{Inspect, Pack, Source, Stopped, Take};
 pub use place::{Place, remove_unpacked};
 pub use progress::Progress;

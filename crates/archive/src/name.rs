@@ -2,6 +2,17 @@
 
 /// Whether a name is that of a file of a data directory. No other is ever written.
 pub(crate) fn is_member(name: &str) -> bool {
+    match name.strip_prefix("groups/g").and_then(|rest| rest.split_once('/')) {
+        Some((group, rest)) => {
+            let is_group = group.parse::<u8>().is_ok_and(|it| it > 0 && it.to_string() == group);
+            is_group && (rest == "GROUP" || is_of_group(rest))
+        }
+        None => name == "GROUPS" || is_of_group(name),
+    }
+}
+
+/// Whether a name is that of a file in one Raft group's directory.
+fn is_of_group(name: &str) -> bool {
     let mut parts = name.split('/');
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
         (Some("ENCRYPTION"), None, ..)
@@ -37,6 +48,9 @@ mod tests {
             "qlog/q18446744073709551615/r00000001.qlog",
             "qlog/q0/r123456789.qhsh",
             "store/data.mdb",
+            "GROUPS",
+            "groups/g1/GROUP",
+            "groups/g63/store/data.mdb",
         ] {
             assert!(is_member(name), "{name}");
         }
@@ -57,6 +71,10 @@ mod tests {
             "queen.lock",
             "store/lock.mdb",
             "./ENCRYPTION",
+            "groups/g0/GROUP",
+            "groups/g01/GROUP",
+            "groups/g1/../../ENCRYPTION",
+            "groups/g1/groups/g1/GROUP",
         ] {
             assert!(!is_member(name), "{name}");
         }

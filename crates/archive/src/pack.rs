@@ -73,9 +73,7 @@ impl Pack {
 
     /// Bytes of the archive.
     pub fn bytes(&self) -> u64 {
-        let list = member_bytes(self.manifest.encode().len() as u64);
-        let files = self.manifest.members.iter().map(|member| member_bytes(member.len));
-        files.fold(2 * list + END_LEN, u64::saturating_add)
+        archive_bytes(&self.manifest)
     }
 
     /// Writes it in pieces of about a quarter of a mebibyte.
@@ -89,7 +87,7 @@ impl Pack {
         take: Take<'_>,
     ) -> Result<(), PackError> {
         let time_s = u64::try_from(self.manifest.taken_at_us / 1_000_000).unwrap_or(0);
-        let mut out = Out { piece: Vec::with_capacity(PIECE), take };
+        let mut out = Out::new(take);
         out.text(MANIFEST, &self.manifest.encode(), time_s)?;
         let mut sums = self.manifest.clone();
         for (member, path) in sums.members.iter_mut().zip(&self.paths) {
@@ -127,20 +125,31 @@ impl Pack {
     }
 }
 
+/// Bytes of the archive with this manifest.
+pub(crate) fn archive_bytes(manifest: &Manifest) -> u64 {
+    let list = member_bytes(manifest.encode().len() as u64);
+    let files = manifest.members.iter().map(|member| member_bytes(member.len));
+    files.fold(2 * list + END_LEN, u64::saturating_add)
+}
+
 /// Bytes on their way out.
-struct Out<'t> {
+pub(crate) struct Out<'t> {
     piece: Vec<u8>,
     take: Take<'t>,
 }
 
-impl Out<'_> {
-    fn text(&mut self, name: &str, text: &str, time_s: u64) -> Result<(), PackError> {
+impl<'t> Out<'t> {
+    pub(crate) fn new(take: Take<'t>) -> Self {
+        Self { piece: Vec::with_capacity(PIECE), take }
+    }
+
+    pub(crate) fn text(&mut self, name: &str, text: &str, time_s: u64) -> Result<(), PackError> {
         self.put(&head(name, text.len() as u64, time_s))?;
         self.put(text.as_bytes())?;
         self.zeros(padding(text.len() as u64))
     }
 
-    fn put(&mut self, mut bytes: &[u8]) -> Result<(), PackError> {
+    pub(crate) fn put(&mut self, mut bytes: &[u8]) -> Result<(), PackError> {
         while !bytes.is_empty() {
             let room = self.room()?;
             let (now, later) = bytes.split_at(bytes.len().min(room));
@@ -150,7 +159,7 @@ impl Out<'_> {
         Ok(())
     }
 
-    fn zeros(&mut self, count: usize) -> Result<(), PackError> {
+    pub(crate) fn zeros(&mut self, count: usize) -> Result<(), PackError> {
         static ZEROS: [u8; 1024] = [0; 1024];
         self.put(ZEROS.get(..count).unwrap_or(&ZEROS))
     }
@@ -163,7 +172,7 @@ impl Out<'_> {
         Ok(PIECE - self.piece.len())
     }
 
-    fn flush(&mut self) -> Result<(), PackError> {
+    pub(crate) fn flush(&mut self) -> Result<(), PackError> {
         if self.piece.is_empty() {
             return Ok(());
         }

@@ -70,7 +70,7 @@ pub fn read_archive(
     sink: &mut dyn Sink,
     progress: &Progress,
 ) -> Result<Manifest, ArchiveError> {
-    let mut input = Input { input, buf: vec![0; PIECE] };
+    let mut input = Input::new(input);
     let first = Manifest::decode(&input.list(MANIFEST)?)?;
     progress.set_total(first.bytes());
     sink.begin(&first)?;
@@ -161,14 +161,18 @@ fn list_len(name: &str, len: u64) -> Result<usize, ArchiveError> {
     })
 }
 
-struct Input<'i> {
+pub(crate) struct Input<'i> {
     input: &'i mut dyn Read,
     buf: Vec<u8>,
 }
 
-impl Input<'_> {
+impl<'i> Input<'i> {
+    pub(crate) fn new(input: &'i mut dyn Read) -> Self {
+        Self { input, buf: vec![0; PIECE] }
+    }
+
     /// A member that is a list.
-    fn list(&mut self, name: &str) -> Result<Vec<u8>, ArchiveError> {
+    pub(crate) fn list(&mut self, name: &str) -> Result<Vec<u8>, ArchiveError> {
         let Head { len, .. } = self.head(name)?;
         let mut left = list_len(name, len)?;
         let mut text = Vec::new();
@@ -182,7 +186,7 @@ impl Input<'_> {
         Ok(text)
     }
 
-    fn head(&mut self, expected: &str) -> Result<Head, ArchiveError> {
+    pub(crate) fn head(&mut self, expected: &str) -> Result<Head, ArchiveError> {
         let mut block = [0; BLOCK];
         self.exact(&mut block, expected)?;
         match parse(&block)? {
@@ -220,7 +224,7 @@ impl Input<'_> {
         Ok(hash.digest())
     }
 
-    fn skip(&mut self, count: usize, name: &str) -> Result<(), ArchiveError> {
+    pub(crate) fn skip(&mut self, count: usize, name: &str) -> Result<(), ArchiveError> {
         let mut block = [0; BLOCK];
         match block.get_mut(..count) {
             Some(slot) => self.exact(slot, name),
@@ -229,7 +233,7 @@ impl Input<'_> {
     }
 
     /// Two blocks of zeros, and nothing else behind them.
-    fn end(&mut self) -> Result<(), ArchiveError> {
+    pub(crate) fn end(&mut self) -> Result<(), ArchiveError> {
         let mut blocks = [0; 2 * BLOCK];
         self.exact(&mut blocks, "its end")?;
         let mut zeros = blocks.iter().all(|byte| *byte == 0);
@@ -248,7 +252,7 @@ impl Input<'_> {
     }
 
     /// Some of the next bytes, at most `most`.
-    fn take(&mut self, most: usize, name: &str) -> Result<&[u8], ArchiveError> {
+    pub(crate) fn take(&mut self, most: usize, name: &str) -> Result<&[u8], ArchiveError> {
         match self.read(most.min(PIECE))? {
             0 => Err(ArchiveError::EndsEarly(name.to_owned())),
             count => Ok(self.buf.get(..count).unwrap_or_default()),

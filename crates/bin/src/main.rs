@@ -6,6 +6,7 @@ mod auth;
 mod cli;
 mod node;
 mod runtime;
+mod standby;
 mod start;
 mod tls;
 mod token;

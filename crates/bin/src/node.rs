@@ -1,5 +1,6 @@
 //! Opens the data directory and makes the node of it.
 
+mod groups;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures_util::future::select_all;
 use metrics::{NoopRecorder, Recorder};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use queen_broker::cycle::CycleLimits;
@@ -19,20 +21,22 @@ use queen_broker::{
 };
 use queen_config::Environment;
 use queen_config::{Replicator, Settings};
+use queen_groups::Placement;
 use queen_http::Gate;
 use queen_io::{RealDisk, SystemClock};
 use queen_planner::limits::Limits;
 use queen_raft::{ClusterOptions, Member, SecurityOptions};
 use queen_record::layout::Shards;
 use queen_store::{LmdbOptions, LmdbStore};
+use queen_telemetry::metrics::GroupRecorder;
 
-use crate::runtime::Hooks;
-use crate::start::Broker as _;
+use crate::runtime::{Hook, Hooks};
 use crate::start::{self, Boot};
 
-/// A running node and its hold on the directory.
+/// The running Raft groups of a node, and its hold on the directory.
 pub(crate) struct OpenNode {
-    node: Node,
+    nodes: Vec<Node>,
+    placement: Placement,
     /// Held until the process ends, so that no second one uses the directory.
     _lock: File,
     _memory_guard: Option<std::sync::mpsc::Sender<()>>,
@@ -45,45 +49,89 @@ pub(crate) struct OpenNode {
 /// The start is refused; the text is that of the FATAL line.
 pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     queen_memory::bound();
-    let settings = boot.settings;
-    let (dir, lock) = queen_offline::directory::acquire(Path::new(&settings.dir))?;
-    if settings.replicator != Replicator::Local {
-        let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
-        queen_raft::load_staged(&disk, &dir, settings.node_number()?)?;
-    }
-    let store_dir = dir.join("store");
-    let lmdb = LmdbOptions::for_disk(&dir)?;
-    let parts = NodeParts {
-        disk: Arc::new(RealDisk),
-        clock: Arc::new(SystemClock::new()),
-        store: Box::new(LmdbStore::open(&store_dir, lmdb).inspect_err(|_| advise(&dir))?),
-        ids: None,
-    };
-    let recorder: &dyn Recorder = if settings.metrics { &*boot.recorder } else { &NoopRecorder };
+    let (settings, placement) = (boot.settings, boot.settings.placement()?);
+    crate::standby::check(settings)?;
+    let (root, lock) = queen_offline::directory::acquire(Path::new(&settings.dir))?;
     let (tokens, token_reload) = tokens::start(settings)?;
     let mut security = SecurityOptions::default();
     security.tokens = Some(tokens);
     security.tls.clone_from(&boot.peer_tls);
     security.is_listen_default = settings.raft_listen.is_empty();
-    let options = options(settings, dir.clone())?;
-    let node = Node::open_secured(&options, &storage(settings), &security, parts, recorder);
+    let nodes = groups::open(boot, &root, &placement, &security)?;
+    let idle: Hook = if let [node] = &*nodes {
+        node.idle_hook()
+    } else {
+        let hooks: Vec<_> = nodes.iter().map(Node::idle_hook).collect();
+        Arc::new(move || hooks.iter().for_each(|hook| hook()))
+    };
+    boot.hooks.set(idle, Arc::new(|| {}));
+    let hooks: Vec<_> = nodes.iter().map(Node::memory_pressure_hook).collect();
+    let publish = move |pressure| hooks.iter().for_each(|hook| hook(pressure));
+    let guard = queen_host::memory::start_guard(settings, &*boot.recorder, publish)
+        .context("cannot start the memory guard")?;
+    Ok(OpenNode {
+        nodes,
+        placement,
+        _lock: lock,
+        _memory_guard: guard,
+        _token_reload: token_reload,
+    })
+}
+
+/// Opens one Raft group in its directory.
+fn open_group(
+    boot: &Boot<'_>,
+    dir: &Path,
+    (placement, group): (&Placement, usize),
+    security: &SecurityOptions,
+) -> anyhow::Result<Node> {
+    let (settings, count) = (boot.settings, placement.count());
+    let (mut options, mut storage) = (options(settings, dir.to_owned())?, storage(settings));
+    if group == 0
+        && let Some(cluster) = options.cluster.as_ref().filter(|it| it.force_recover)
+    {
+        check_others_gone(settings, cluster.node, &cluster.peers)?;
+    }
+    options.skips = boot.environment.skips_in(group)?;
+    options.damage_accepted = settings.damage_accepted_in(group);
+    groups::fit(settings, (&mut options, &mut storage), (group, count))?;
+    let link =
+        crate::standby::prepare(boot, group as u64, &placement.text_of(group), &mut options)?;
+    if settings.replicator != Replicator::Local {
+        let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
+        queen_raft::load_staged(&disk, dir, settings.node_number()?)?;
+    }
+    let advise = || advise(Path::new(&settings.dir));
+    let lmdb = LmdbOptions::for_disk(dir)?;
+    let parts = NodeParts {
+        disk: Arc::new(RealDisk),
+        clock: Arc::new(SystemClock::new()),
+        store: Box::new(LmdbStore::open(&dir.join("store"), lmdb).inspect_err(|_| advise())?),
+        ids: None,
+    };
+    let labelled = GroupRecorder::new(&*boot.recorder, group);
+    let recorder: &dyn Recorder = match (settings.metrics, count) {
+        (false, _) => &NoopRecorder,
+        (true, 1) => &*boot.recorder,
+        (true, _) => &labelled,
+    };
+    let mut security = security.clone();
+    security.group = queen_raft::Group::new(group.try_into()?, count.try_into()?);
+    let node = Node::open_linked(&options, &storage, &security, link, parts, recorder);
     let node = node.inspect_err(|error| {
         if matches!(error, StartError::Store(_) | StartError::Logs(_) | StartError::Replay(_)) {
-            advise(&dir);
+            advise();
         }
     })?;
     node.api().set_default_retry_delay(u32::try_from(settings.retry_delay_ms).unwrap_or(u32::MAX));
-    boot.hooks.set(node.idle_hook(), Arc::new(|| {}));
     node.api().set_lag_cursors_max(settings.lag_cursors_max);
     node.set_fetch_topic_wake(settings.fetch_wake_ms);
-    let guard =
-        queen_host::memory::start_guard(settings, &*boot.recorder, node.memory_pressure_hook())
-            .context("cannot start the memory guard")?;
-    Ok(OpenNode { node, _lock: lock, _memory_guard: guard, _token_reload: token_reload })
+    Ok(node)
 }
 
-/// Starts the node without its edges and stops it: everything in its logs is in the checkpoint then.
+/// Starts one group without its edges and stops it: everything in its logs is in the checkpoint then.
 pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Result<()> {
+    queen_memory::bound();
     let mut settings = Settings::read(environment)?;
     dir.to_str()
         .ok_or_else(|| anyhow::anyhow!("{} is not UTF-8", dir.display()))?
@@ -91,29 +139,49 @@ pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Resul
     settings.replicator = Replicator::Local;
     let boot = Boot {
         settings: &settings,
+        environment,
         recorder: Arc::new(PrometheusBuilder::new().build_recorder()),
         hooks: Hooks::default(),
         peer_tls: None,
         address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
     };
-    open(&boot)?.stop()
+    let (dir, _lock) = queen_offline::directory::acquire(dir)?;
+    let group = (&Placement::default(), queen_groups::layout::number(&dir)?);
+    let node = open_group(&boot, &dir, group, &SecurityOptions::default())?;
+    node.stop().map_err(|reason| anyhow::anyhow!(reason))
 }
 
 impl start::Broker for OpenNode {
     fn open(&self, gate: &Gate<Broker>) {
-        gate.open(self.node.api());
+        gate.open_groups(self.nodes.iter().map(Node::api).collect(), self.placement.clone());
     }
 
     fn must_end(&self) -> impl Future<Output = End> + Send + 'static {
-        self.node.must_end()
+        let ends = select_all(self.nodes.iter().map(|node| Box::pin(node.must_end())));
+        async move {
+            match ends.await {
+                (End::Damage(reason), group, others) if !others.is_empty() => {
+                    End::Damage(format!("Raft group {group}: {reason}"))
+                }
+                (end, ..) => end,
+            }
+        }
     }
 
     fn begin_stop(&self) {
-        self.node.begin_stop();
+        groups::at_once(self.nodes.iter().collect(), Node::begin_stop);
     }
 
     fn stop(self) -> anyhow::Result<()> {
-        self.node.stop().map_err(|reason| anyhow::anyhow!(reason))
+        let has_groups = self.nodes.len() > 1;
+        for (group, stopped) in groups::at_once(self.nodes, Node::stop).into_iter().enumerate() {
+            match stopped {
+                Ok(()) => {}
+                Err(reason) if has_groups => anyhow::bail!("Raft group {group}: {reason}"),
+                Err(reason) => anyhow::bail!(reason),
+            }
+        }
+        Ok(())
     }
 }
 
@@ -147,9 +215,6 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
             "QUEEN_RAFT_FORCE_RECOVER is {forced}, but this is node {node}: set it to this node's ID, or unset it"
         );
     }
-    if settings.force_recover.0.is_some() {
-        check_others_gone(settings, node, &peers)?;
-    }
     Ok(Some(ClusterOptions {
         dir: dir.to_owned(),
         node,
@@ -181,6 +246,8 @@ fn check_others_gone(
     #[derive(serde::Deserialize)]
     struct Raft {
         leader: bool,
+        #[serde(default)]
+        groups: Vec<Raft>,
     }
     for (other, member) in peers.iter().filter(|(other, _)| **other != node) {
         let body = crate::tls::peer_health(settings, &member.http)
@@ -188,7 +255,9 @@ fn check_others_gone(
         // Who does not answer, or is no such node, leads nobody.
         let health = body.and_then(|body| serde_json::from_str::<Health>(&body).ok());
         anyhow::ensure!(
-            !health.is_some_and(|health| health.raft.leader),
+            !health.is_some_and(
+                |Health { raft }| raft.leader || raft.groups.iter().any(|it| it.leader)
+            ),
             "QUEEN_RAFT_FORCE_RECOVER is set, but node {other} at {} is running and has a leader, so the cluster \
              is still available. Replace this node (docs/cluster.md), or stop the other nodes first",
             member.http

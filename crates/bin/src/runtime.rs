@@ -20,7 +20,7 @@ pub(crate) struct Hooks {
 impl Hooks {
     /// Sets both hooks, once.
     pub(crate) fn set(&self, park: Hook, unpark: Hook) {
-        // There is one broker per process, so the first hooks stay.
+        // There is one node per process, and its hooks cover all of its Raft groups.
         self.park.get_or_init(|| park);
         self.unpark.get_or_init(|| unpark);
     }

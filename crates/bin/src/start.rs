@@ -75,6 +75,7 @@ pub(crate) trait Broker {
 /// What a node is opened with.
 pub(crate) struct Boot<'a> {
     pub(crate) settings: &'a Settings,
+    pub(crate) environment: &'a Environment,
     /// Where the node registers its series.
     pub(crate) recorder: Arc<dyn Recorder + Send + Sync>,
     /// To be set by a node that wants to know when no request is at hand.
@@ -106,7 +107,7 @@ pub(crate) fn run<B: Broker>(
     let auth = Auth::open(settings)?;
     let is_open = Arc::new(AtomicBool::new(false));
     let stopped = signals.watch(&runtime, Arc::clone(&is_open));
-    let node = Node { settings, auth, hooks, runtime, is_open };
+    let node = Node { settings, environment, auth, hooks, runtime, is_open };
     node.run(open, stopped)
 }
 
@@ -125,6 +126,7 @@ fn announce(settings: &Settings, environment: &Environment) {
 /// The pieces that live as long as the node.
 struct Node<'a> {
     settings: &'a Settings,
+    environment: &'a Environment,
     auth: Auth,
     hooks: Hooks,
     runtime: Runtime,
@@ -155,18 +157,20 @@ impl Node<'_> {
             .with_tls(tls)
             .with_access(access)
             .with_limits(load_limits(self.settings), &*metrics.recorder());
+        let app = Arc::new(app);
         let (stop, mut stopping) = watch::channel(false);
         let until = Box::pin(async move {
             // The sender outlives the server; without it the server stops too.
             drop(stopping.wait_for(|is_stopping| *is_stopping).await);
         });
         let serving = serve_options(self.settings);
-        let served = self.runtime.spawn(serve(listener, Arc::new(app), serving, until));
+        let served = self.runtime.spawn(serve(listener, Arc::clone(&app), serving, until));
         self.runtime.spawn(upkeep(Arc::clone(&metrics)));
 
         let started = Instant::now();
         let boot = Boot {
             settings: self.settings,
+            environment: self.environment,
             recorder: metrics.recorder(),
             hooks: self.hooks.clone(),
             peer_tls,
@@ -199,6 +203,7 @@ impl Node<'_> {
             sampled = Some(self.runtime.spawn(sampler.run(queue_sampler, sampling)));
         }
         broker.open(&gate);
+        let maintenance = self.runtime.spawn(queen_front::maintain_groups(app));
         self.is_open.store(true, Ordering::SeqCst);
         let took_ms = millis(started.elapsed());
         match self.settings.replicator {
@@ -215,7 +220,10 @@ impl Node<'_> {
                 () = stopped => None,
             }
         });
-        if let Some(end) = ended {
+        maintenance.abort();
+        // When one group has to restart, the others stop in order.
+        let is_restart = self.settings.raft_groups > 1 && matches!(ended, Some(End::Restart(_)));
+        if let Some(end) = ended.filter(|_| !is_restart) {
             // No last checkpoint: it would write what is damaged, or what is replaced at the next start.
             self.runtime.shutdown_background();
             return match end {
@@ -240,7 +248,7 @@ impl Node<'_> {
         // Said once more, on the FATAL line: the node may have met its failure long before.
         stopped.context("the node did not shut down cleanly")?;
         info!(took_ms = millis(stopping.elapsed()), "stopped");
-        Ok(ExitCode::SUCCESS)
+        Ok(if is_restart { ExitCode::from(RESTART) } else { ExitCode::SUCCESS })
     }
 }
 
@@ -477,7 +485,8 @@ mod tests {
         let hooks = Hooks::default();
         let runtime = runtime::build(1, &hooks).unwrap();
         let auth = Auth::open(settings).unwrap();
-        Node { settings, auth, hooks, runtime, is_open: Arc::default() }
+        let environment = Box::leak(Box::new(Environment::new([]).unwrap()));
+        Node { settings, environment, auth, hooks, runtime, is_open: Arc::default() }
     }
 
     fn get(address: SocketAddr, path: &str) -> String {

@@ -148,7 +148,10 @@ impl Jobs<'_> {
         })?;
         let (state, gate, dir) =
             (shared.state.clone(), shared.disk_gate.clone(), options.dir.clone());
-        self.start("disk-space", move |stopped| space::run(&state, &gate, &*disk, &dir, stopped))?;
+        let has_ballast = self.storage.has_ballast;
+        self.start("disk-space", move |stopped| {
+            space::run(&state, &gate, &*disk, (&dir, has_ballast), stopped);
+        })?;
         let handles = reclaim::Handles {
             clock: shared.clock.clone(),
             metrics: shared.metrics.clone(),

@@ -10,6 +10,7 @@ mod pops;
 mod reads;
 mod retries;
 mod streams;
+mod tenants;
 mod traces;
 
 use std::pin::pin;

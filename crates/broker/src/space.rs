@@ -215,12 +215,12 @@ pub(crate) fn run(
     state: &RwLock<State>,
     gate: &DiskGate,
     disk: &dyn Disk,
-    dir: &Path,
+    (dir, has_ballast): (&Path, bool),
     stopped: &Receiver<()>,
 ) {
     let ballast = Ballast::of(dir);
     let mut complained = false;
-    let mut is_taken = false;
+    let mut is_taken = !has_ballast;
     loop {
         match disk.space(dir) {
             Ok(None) => return,

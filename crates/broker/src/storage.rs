@@ -25,6 +25,8 @@ pub struct StorageOptions {
     pub dlq_max_age_s: u64,
     /// The memory limit of the process. Caches are sized to fit it.
     pub memory_limit_bytes: Option<u64>,
+    /// Whether to reserve the ballast file. One Raft group does so for the whole volume.
+    pub has_ballast: bool,
 }
 
 impl Default for StorageOptions {
@@ -38,6 +40,7 @@ impl Default for StorageOptions {
             dlq_max_bytes: 0,
             dlq_max_age_s: 0,
             memory_limit_bytes: None,
+            has_ballast: true,
         }
     }
 }

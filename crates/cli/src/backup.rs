@@ -299,12 +299,20 @@ pub fn of_archive(error: ArchiveError) -> Failure {
     Failure::said(error.to_string())
 }
 
+/// What a backup covers, for a message.
+pub fn scope(manifest: &Manifest) -> String {
+    match manifest.members.iter().filter(|member| member.name.ends_with("/GROUP")).count() {
+        0 => format!("everything up to entry {}", manifest.index),
+        others => format!("everything in {} Raft groups", others + 1),
+    }
+}
+
 fn told(manifest: &Manifest, to: &Path) -> String {
     let files = counted(manifest.members.len() as u64, "file");
-    let (index, bytes) = (manifest.index, manifest.bytes());
+    let (scope, bytes) = (scope(manifest), manifest.bytes());
     let place =
         if to == Path::new("-") { "standard output".to_owned() } else { to.display().to_string() };
-    format!("everything up to entry {index}: {files}, {bytes} bytes, in {place}")
+    format!("{scope}: {files}, {bytes} bytes, in {place}")
 }
 
 /// Opens a file to be read.

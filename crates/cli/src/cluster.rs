@@ -1,5 +1,6 @@
 //! `queen cluster`: shows the members of a cluster, changes the membership, and moves the leadership.
 
+mod groups;
 mod membership;
 mod procedure;
 mod view;
@@ -7,7 +8,7 @@ mod view;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use clap::builder::RangedU64ValueParser;
+use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
 
 use crate::failure::Failure;
 use crate::node::{Connection, Node};
@@ -57,6 +58,12 @@ enum Action {
         #[arg(long)]
         json: bool,
     },
+    /// Print the number of the Raft group that holds a tenant.
+    Locate {
+        /// A tenant's UUID, or its name in the tenant claim of a token.
+        #[arg(default_value = "00000000-0000-0000-0000-000000000001", value_parser = NonEmptyStringValueParser::new())]
+        tenant: String,
+    },
     /// Add an empty node as a learner, wait until it has caught up, and promote it to a voter.
     Add(membership::Add),
     /// Remove a member, if the other voters are healthy.
@@ -82,6 +89,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
     match &args.action {
         Action::Status { json } => status(&node, *json),
+        Action::Locate { tenant } => groups::locate(&node, tenant),
         Action::Add(args) => membership::add(args, &node),
         Action::Remove(args) => membership::remove(args, &node),
         Action::Replace(args) => membership::replace(args, &node),
@@ -111,7 +119,7 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
     } else {
         let mut table = Table::new(COLUMNS);
         for member in &view.members {
-            let role = if view.has_leader() && view.leader == Some(member.id) {
+            let role = if view.leads_any(member.id) {
                 "leader"
             } else if member.voter {
                 "voter"
@@ -129,6 +137,9 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
             ]);
         }
         output.table(&table, "no members")?;
+        if !view.groups.is_empty() {
+            groups::print(&view.groups, &mut output)?;
+        }
     }
     output.flush()?;
     if view.change_in_flight {
@@ -160,7 +171,7 @@ fn transfer_leader(node: &Node, id: Option<u64>, timeout_s: u64) -> Result<(), F
     if let Some(problem) = &target.problem {
         return Err(Failure::said(format!("node {id} is {problem}: choose a healthy voter")));
     }
-    if view.leader == Some(id) {
+    if view.leader == Some(id) && view.groups.iter().all(|it| it.view.leader == Some(id)) {
         return print_line(&format!("node {id} is already the leader"));
     }
     let resume = "run `queen cluster status` to see which node leads".to_owned();

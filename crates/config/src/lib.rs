@@ -7,6 +7,7 @@
 pub mod auth;
 mod choices;
 mod file;
+mod groups;
 mod names;
 mod normalize;
 mod secret_file;
@@ -78,6 +79,7 @@ impl Settings {
             bail!("QUEEN_TEST_FAULTS is set, but this build does not support fault injection");
         }
         self.check_cluster(environment)?;
+        groups::check(self)?;
         tls::check(self)?;
         if self.dir.is_empty() {
             bail!("QUEEN_RAFT_DIR is empty: set it to the data directory");

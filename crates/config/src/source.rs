@@ -201,7 +201,7 @@ impl Environment {
         self.source(name) != DEFAULT && !self.text(name).is_empty()
     }
 
-    fn text(&self, name: &str) -> String {
+    pub(crate) fn text(&self, name: &str) -> String {
         // Every setting has a default.
         self.figment.extract_inner(name).unwrap_or_default()
     }

@@ -363,16 +363,15 @@ impl fmt::Display for OwnNumber {
     }
 }
 
-/// Entries to be left out.
+/// Entries to be left out in Raft group 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SkipList(pub Vec<Skip>);
 
 impl Parse for SkipList {
-    const ACCEPTS: &'static str = "`index:digest`, comma-separated";
+    const ACCEPTS: &'static str = "`[gN/]index:digest`, comma-separated";
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
-        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-        parts.map(str::parse).collect::<Result<_, String>>().map(Self)
+        crate::groups::parse_skips(text, 0).map(Self)
     }
 }
 
@@ -395,7 +394,7 @@ impl Parse for LogFiles {
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-        let file = |part: &str| match part.split_once('/') {
+        let file = |part: &str| match queen_groups::split_group(part).1.split_once('/') {
             Some((log, name)) if log_of_name(log).is_some() && number_of_name(name).is_some() => {
                 Ok(part.to_owned())
             }

@@ -20,8 +20,16 @@ use crate::report::{Figures, Findings, Report, Severity, Verdict};
 use crate::start::{self, RecoveryOptions, StoreKind, Target};
 
 /// Files directly in the data directory that belong there; the last is that of a backup, which may be examined as it is.
-const TOP: [&str; 6] =
-    ["queen.lock", "ballast", "ENCRYPTION", "local.db", "dash.db", "queen-backup.sums"];
+const TOP: [&str; 8] = [
+    "GROUPS",
+    "GROUP",
+    "queen.lock",
+    "ballast",
+    "ENCRYPTION",
+    "local.db",
+    "dash.db",
+    "queen-backup.sums",
+];
 /// What a member of a cluster keeps beside its log, and what says which entries were left out.
 const MEMBER: [&str; 11] = [
     "state.json",
@@ -209,6 +217,10 @@ fn all_files(disk: &dyn Disk, dir: &Path, findings: &mut Findings) -> io::Result
     let mut files = Vec::new();
     for entry in disk.list(dir)? {
         let path = dir.join(&entry.name);
+        // The other Raft groups are examined as directories of their own.
+        if entry.name == "groups" && disk.exists(&dir.join("GROUPS"))? {
+            continue;
+        }
         if entry.is_dir {
             match all_files(disk, &path, findings) {
                 Ok(below) => files.extend(below),

@@ -21,3 +21,9 @@ pub fn serve(
 ) -> BoxFuture<'static, ()> {
     Box::pin(queen_http::serve(listener, app, options, shutdown))
 }
+
+/// [`App::maintain_groups`] for the real broker.
+#[must_use]
+pub fn maintain_groups(app: Arc<App<Broker>>) -> BoxFuture<'static, ()> {
+    Box::pin(async move { app.maintain_groups(Broker::tenants).await })
+}

@@ -63,7 +63,7 @@ const HELD_BYTES: usize = 256 << 10;
 /// How long it keeps it: a body that does not come must not keep others out. As long the body of a refused one is waited for.
 const HELD: Duration = Duration::from_millis(250);
 
-/// The routes over one broker.
+/// The routes over the brokers of one node.
 #[derive(Debug)]
 pub struct App<A> {
     pub(crate) gate: Arc<Gate<A>>,
@@ -78,16 +78,18 @@ pub struct App<A> {
 }
 
 /// A call whose body is there.
-struct Carried<'a> {
-    parts: &'a Parts,
-    route: &'a Route,
-    body: Bytes,
-    caller: &'a Caller,
-    taker: &'a Arc<Taker>,
+pub(crate) struct Carried<'a> {
+    pub(crate) parts: &'a Parts,
+    pub(crate) route: &'a Route,
+    pub(crate) group: usize,
+    pub(crate) body: Bytes,
+    pub(crate) caller: &'a Caller,
+    pub(crate) taker: &'a Arc<Taker>,
 }
 
 /// What has been taken in for a call.
-struct Admitted {
+#[derive(Default)]
+pub(crate) struct Admitted {
     is_write: bool,
     /// Whether it has had room, which it may have given back.
     has_room: bool,
@@ -169,15 +171,33 @@ impl<A: Api> App<A> {
             return Err(Box::pin(Self::refuse(refused, body, bytes)).await);
         }
         // Before the body is read: where it goes decides what is done with it.
-        let wait = members::leader_wait(route.spec.op, parts.uri.query(), LEADER_WAIT);
+        // Checked first: if the gate opened later, a tenant's request would reach group 0.
+        if let (Err(loading), false) = (self.gate.all(), route.is_local()) {
+            let error = ApiError::from(loading);
+            return Err(if attempt::is_forwarded(&parts.headers) {
+                error.unplaced()
+            } else {
+                error
+            });
+        }
+        let placement = self.gate.placement();
+        let group = match placement {
+            Some(placement) => {
+                Box::pin(self.group_for(placement, &parts.headers, &route, caller.tenant)).await?
+            }
+            None => Some(0),
+        };
+        let (fan_out, group) = (placement.filter(|_| group.is_none()), group.unwrap_or(0));
+        let wait = Self::leader_wait(parts, &route);
         let leader = match route.spec.op {
+            _ if fan_out.is_some() => None,
             Op::Membership => {
-                if let Some(answer) = Box::pin(self.look(parts, &route)).await {
+                if let Some(answer) = Box::pin(self.look(parts, &route, group)).await {
                     return Ok(answer);
                 }
                 None
             }
-            _ => self.leader(parts, &route, wait).await?,
+            _ => self.leader(parts, (&route, group), wait).await?,
         };
         let most = self.options.body_bytes_max;
         let limit = BodyLimit {
@@ -191,7 +211,7 @@ impl<A: Api> App<A> {
         // Taken before the body is read: what has to wait, or is refused, waits in the socket and costs no memory.
         if is_admitted {
             let bytes = self.expected(&body)?;
-            let room = match self.room(bytes.min(HELD_BYTES), stopping.as_mut()).await {
+            let room = match self.room(group, bytes.min(HELD_BYTES), stopping.as_mut()).await {
                 Ok(room) => room,
                 Err(refused) => return Err(Box::pin(Self::refuse(refused, body, bytes)).await),
             };
@@ -209,7 +229,10 @@ impl<A: Api> App<A> {
         if let Some(audit) = &caller.audit {
             audit.set_body(&body);
         }
-        let carried = Carried { parts, route: &route, body, caller, taker };
+        let carried = Carried { parts, route: &route, group, body, caller, taker };
+        if let Some(placement) = fan_out {
+            return Box::pin(self.fan_out(placement, carried)).await;
+        }
         let admitted = Admitted { is_write, has_room: is_admitted, room: admission };
         if !pop::is_about(route.spec.op) {
             return self.carry_out(carried, (leader, wait), admitted, stopping).await;
@@ -225,6 +248,10 @@ impl<A: Api> App<A> {
             answer = self.carry_out(carried, (leader, wait), admitted, never) => answer,
             () = stopped => pop::nothing(route.spec.op, &Query::new(parts.uri.query())),
         }
+    }
+
+    pub(crate) fn leader_wait(parts: &Parts, route: &Route) -> Duration {
+        members::leader_wait(route.spec.op, parts.uri.query(), LEADER_WAIT)
     }
 
     /// Reads a body. While it does not come, a write gives back the room that it has.
@@ -251,19 +278,20 @@ impl<A: Api> App<A> {
     }
 
     /// Has a call carried out here or by the leader, wherever that is meanwhile.
-    async fn carry_out(
+    pub(crate) async fn carry_out(
         &self,
         carried: Carried<'_>,
         (mut leader, wait): (Option<String>, Duration),
         admitted: Admitted,
         mut stopping: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<Answer, ApiError> {
-        let Carried { parts, route, body, caller, taker } = carried;
+        let Carried { parts, route, group, body, caller, taker } = carried;
         let Admitted { is_write, has_room: mut is_admitted, room: mut admission } = admitted;
         let mut attempt = Attempt::new(&parts.headers);
         loop {
             if let Some(leader) = leader.take() {
-                let forward = self.forward(parts, route, &body, (leader, wait), &mut attempt);
+                let forward =
+                    self.forward(parts, (route, group), &body, (leader, wait), &mut attempt);
                 let handed = Box::pin(forward).await;
                 let op = route.spec.op;
                 if ephemeral::is_about(op) {
@@ -280,7 +308,7 @@ impl<A: Api> App<A> {
                 is_admitted = is_write;
             }
             if is_admitted && admission.is_none() {
-                admission = Some(self.room(body.len(), stopping.as_mut()).await?);
+                admission = Some(self.room(group, body.len(), stopping.as_mut()).await?);
             }
             // A fetch takes its slot itself, and only if it does not wait.
             let is_heavy = route.spec.op != Op::Fetch && guard::is_heavy_read(route.spec);
@@ -292,6 +320,7 @@ impl<A: Api> App<A> {
                 options: &self.options,
                 query: Query::new(parts.uri.query()),
                 tenant: caller.tenant,
+                group,
                 sub: caller.sub.as_deref(),
                 grants: caller.grants.as_ref(),
                 bodies: &self.bodies,
@@ -307,7 +336,7 @@ impl<A: Api> App<A> {
                 Err(lost) if lost.is_unknown() && may_go_on(parts, route, &mut attempt) => {
                     // A leader that was lost is taken for one until the others have elected.
                     tokio::time::sleep(LEADER_LOOK).await;
-                    match self.leader(parts, route, wait).await {
+                    match self.leader(parts, (route, group), wait).await {
                         Ok(next) => leader = next,
                         Err(_) => return Err(lost),
                     }
@@ -321,8 +350,8 @@ impl<A: Api> App<A> {
     }
 
     /// What the leader answers to a question that this node can answer too; nothing when it does not answer it now.
-    async fn look(&self, parts: &Parts, route: &Route) -> Option<Answer> {
-        let leader = self.leader(parts, route, Duration::ZERO).await.ok().flatten()?;
+    pub(crate) async fn look(&self, parts: &Parts, route: &Route, group: usize) -> Option<Answer> {
+        let leader = self.leader(parts, (route, group), Duration::ZERO).await.ok().flatten()?;
         let attempt = Attempt::new(&parts.headers);
         let to = (&*leader, route.answer_max());
         let asked = self.forwarder.forward(parts, Bytes::new(), to, &attempt);
@@ -331,10 +360,10 @@ impl<A: Api> App<A> {
     }
 
     /// The member that serves this call, when it is not this one.
-    async fn leader(
+    pub(crate) async fn leader(
         &self,
         parts: &Parts,
-        route: &Route,
+        (route, group): (&Route, usize),
         limit: Duration,
     ) -> Result<Option<String>, ApiError> {
         if route.is_local() {
@@ -346,7 +375,7 @@ impl<A: Api> App<A> {
             let error = ApiError::from(error);
             if is_forwarded { error.unplaced() } else { error }
         };
-        let api = self.gate.api().map_err(unplaced)?;
+        let api = self.gate.group(group).map_err(unplaced)?;
         let is_read = route.is_read_anywhere();
         if is_read && api.may_read(READ_WAIT).await {
             return Ok(None);
@@ -387,7 +416,7 @@ impl<A: Api> App<A> {
     async fn forward(
         &self,
         parts: &Parts,
-        route: &Route,
+        (route, group): (&Route, usize),
         body: &Bytes,
         (mut leader, wait): (String, Duration),
         attempt: &mut Attempt,
@@ -400,7 +429,7 @@ impl<A: Api> App<A> {
             let answered = tokio::select! {
                 biased;
                 answered = asked => answered,
-                () = self.deposed(&leader) => {
+                () = self.deposed(group, &leader) => {
                     Err(NotForwarded::Unknown(CallError::LeadLost.into()))
                 }
             };
@@ -418,7 +447,7 @@ impl<A: Api> App<A> {
             // A leader that died is still taken for one until the others have elected.
             tokio::time::sleep(LEADER_LOOK).await;
             let left = until.saturating_duration_since(tokio::time::Instant::now());
-            match self.leader(parts, route, left).await? {
+            match self.leader(parts, (route, group), left).await? {
                 None => return Ok(None),
                 Some(next) if !left.is_zero() => leader = next,
                 Some(_) => return Err(refused),
@@ -428,10 +457,10 @@ impl<A: Api> App<A> {
 
     /// Completes once another member is known to lead, and the one that was asked has had its time to answer what it still
     /// could: one that hangs is not waited for until a client gives up.
-    async fn deposed(&self, leader: &str) {
+    async fn deposed(&self, group: usize, leader: &str) {
         loop {
             tokio::time::sleep(DEPOSED_LOOK).await;
-            let Ok(api) = self.gate.api() else { continue };
+            let Ok(api) = self.gate.group(group) else { continue };
             let is_deposed = match api.place(Duration::ZERO).await {
                 Place::Here => true,
                 Place::At(now) => now != leader,
@@ -472,10 +501,11 @@ impl<A: Api> App<A> {
     /// Room for a write.
     async fn room(
         &self,
+        group: usize,
         bytes: usize,
         stopping: impl Future<Output = ()>,
     ) -> Result<Admission, ApiError> {
-        let api = self.gate.api()?;
+        let api = self.gate.group(group)?;
         tokio::select! {
             biased;
             admission = api.admit(bytes) => Ok(admission?),

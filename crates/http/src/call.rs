@@ -34,6 +34,8 @@ pub(crate) struct Call<'a, A> {
     pub(crate) may_wait: bool,
     pub(crate) query: Query<'a>,
     pub(crate) tenant: Tenant,
+    /// The Raft group that serves the request.
+    pub(crate) group: usize,
     pub(crate) bodies: &'a BodyBudget,
     /// For what is asked of other members, with the caller's own right.
     pub(crate) forwarder: &'a Forwarder,
@@ -52,12 +54,18 @@ pub(crate) struct Call<'a, A> {
 impl<A> Call<'_, A> {
     /// The broker, once it is open, limited to the caller's grants.
     pub(crate) fn api(&self) -> Result<Scoped<'_, A>, ApiError> {
-        Ok(Scoped::new(self.gate.api()?, self.grants))
+        Ok(Scoped::new(self.gate.group(self.group)?, self.grants))
     }
 
     /// The broker, for an operation on the whole node. A caller with grants is refused.
     pub(crate) fn node(&self) -> Result<&A, ApiError> {
         Ok(self.api()?.unlimited()?)
+    }
+
+    /// The broker of every Raft group, in order. A caller with grants is refused.
+    pub(crate) fn groups(&self) -> Result<&[Arc<A>], ApiError> {
+        self.node()?;
+        Ok(self.gate.all()?)
     }
 
     /// Reads the groups of a binary body within the limits of this request.

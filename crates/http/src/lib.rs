@@ -41,6 +41,7 @@ mod conn;
 mod error;
 mod forward;
 mod gate;
+mod groups;
 mod guard;
 mod json;
 mod metrics;

@@ -50,7 +50,10 @@ pub(crate) const USUAL: [&str; 3] = ["lost+found", "queen.lock", "ballast"];
 
 /// Warns before a data directory is begun among the files of something else: the name may be wrong.
 fn warn_of_others(dir: &Path) -> anyhow::Result<()> {
-    if ["qlog", "store", queen_raft::DIR].iter().any(|name| dir.join(name).exists()) {
+    if ["qlog", "store", queen_raft::DIR, queen_groups::layout::DIR]
+        .iter()
+        .any(|name| dir.join(name).exists())
+    {
         return Ok(());
     }
     let listed = || format!("{} cannot be listed", dir.display());

@@ -3,6 +3,7 @@
 
 pub mod directory;
 pub mod examine;
+mod groups;
 pub mod promote;
 pub mod relayout;
 pub mod restore;

@@ -10,11 +10,13 @@ use queen_cli::failure::Failure;
 use queen_cli::fatal;
 use queen_cli::output::Output;
 use queen_config::{Environment, is_address};
+use queen_groups::{layout, raft_address};
 use queen_io::{Disk, RealDisk, ScratchDisk};
 use queen_raft::Member;
 use queen_record::ids::EntryIndex;
 
 use crate::examine::{doctor, lock};
+use crate::groups;
 
 /// The arguments of `queen promote-dir`.
 #[derive(Debug, clap::Args)]
@@ -64,20 +66,51 @@ fn promote(
     checkpoint: Checkpoint,
 ) -> Result<ExitCode, Failure> {
     let dir = &*lock::resolved(&args.dir);
-    let said = |error: anyhow::Error| Failure::said(fatal::text(&error));
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     // A restored backup has a store and was never locked.
     if lock::take(dir)?.is_none() && !doctor::target(dir, environment)?.store_dir().is_dir() {
         let dir = dir.display();
         return Err(Failure::said(format!("{dir} contains no node data: nothing to promote")));
     }
-    let kind = Kind::of(&*disk, dir).map_err(|error| Failure::said(error.to_string()))?;
-    if kind == Kind::Member {
+    let kind = |dir: &Path| Kind::of(&*disk, dir).map_err(|error| Failure::said(error.to_string()));
+    if kind(dir)? == Kind::Member {
         let dir = dir.display();
         return Err(Failure::said(format!(
             "{dir} already belongs to a cluster member: start it as it is"
         )));
     }
+    let count = groups::count(dir)?;
+    let member = |group| {
+        let raft = raft_address(&args.raft, group).ok_or_else(|| {
+            Failure::said(format!(
+                "--raft {} is too high: group {group} needs that port plus {group}",
+                args.raft
+            ))
+        })?;
+        Ok::<_, Failure>((args.node, Member::at(raft, &*args.http)))
+    };
+    let root_lock = lock::take(dir)?;
+    // Group 0 is last, so that an interrupted conversion can be run again.
+    for group in (1..count).rev() {
+        let dir = layout::group_dir(dir, group);
+        if kind(&dir)? != Kind::Member {
+            convert(&disk, &dir, member(group)?, environment, checkpoint)?;
+        }
+    }
+    drop(root_lock);
+    let applied = convert(&disk, dir, member(0)?, environment, checkpoint)?;
+    report(args, dir, applied)
+}
+
+/// Converts the directory of one Raft group, and returns its last entry.
+fn convert(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    member: (u64, Member),
+    environment: &Environment,
+    checkpoint: Checkpoint,
+) -> Result<EntryIndex, Failure> {
+    let said = |error: anyhow::Error| Failure::said(fatal::text(&error));
     let raft = dir.join(queen_raft::DIR);
     if raft.symlink_metadata().is_ok_and(|entry| !entry.is_dir()) {
         return Err(Failure::said(format!(
@@ -87,12 +120,15 @@ fn promote(
     }
     checkpoint(dir, environment).map_err(said)?;
     let _lock = lock::take(dir)?;
-    let applied = applied(&disk, dir, environment)?;
-    let member = Member::at(&*args.raft, &*args.http);
-    queen_raft::promote(&disk, dir, (args.node, member), applied)
+    let applied = applied(disk, dir, environment)?;
+    queen_raft::promote(disk, dir, member, applied)
         .map_err(|error| Failure::said(error.to_string()))?;
+    Ok(applied.0)
+}
+
+fn report(args: &Args, dir: &Path, entry: EntryIndex) -> Result<ExitCode, Failure> {
     let mut output = Output::new();
-    let (node, entry) = (args.node, applied.0);
+    let node = args.node;
     output.line(&format!(
         "{} is now node {node} of a one-member cluster, at entry {entry}.",
         dir.display()

@@ -9,12 +9,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_cli::backup::{beside, said, take_dir};
+use queen_cli::backup::{beside, put_in_place, said, take_dir};
 use queen_cli::failure::Failure;
 use queen_cli::output::Output;
 use queen_cli::watch::watched;
 use queen_cli::{counted, ended};
 use queen_config::{Environment, Settings};
+use queen_groups::layout;
 use queen_io::{Disk, RealDisk};
 use queen_record::layout::{LANES_MAX, Layout, SHARDS_MAX, Shards};
 use queen_relayout::{Job, Outcome, Progress, Report, Stage, relayout};
@@ -22,6 +23,7 @@ use queen_store::{Checkpoint, LmdbOptions, LmdbStore, StoreError};
 use serde_json::{Value, json};
 
 use crate::examine::{doctor, lock};
+use crate::groups;
 
 /// The arguments of `queen relayout`.
 #[derive(Debug, clap::Args)]
@@ -91,6 +93,10 @@ fn make(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> {
         lanes: args.lanes.map(NonZeroU32::get),
         segment_bytes: settings.segment_bytes,
     };
+    let count = groups::count(&job.from.dir)?;
+    if count > 1 {
+        return make_groups(args, job, count);
+    }
     let done = {
         let _growing = take_dir(&partial)?;
         let done = relayout_watched(&job);
@@ -103,6 +109,52 @@ fn make(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> {
         Ok(()) | Err(Failure::ReaderGone) => Ok(ExitCode::SUCCESS),
         Err(failure) => Err(failure),
     }
+}
+
+/// Copies every Raft group into `NEWDIR.groups`, which gets its name when all are verified.
+fn make_groups(args: &Args, mut job: Job, count: usize) -> Result<ExitCode, Failure> {
+    let (from, to) = (job.from.dir.clone(), job.to.clone());
+    let is_taken = to.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+    // A finished copy is compared again. Anything else there is refused with group 0.
+    let root = if is_taken { to.clone() } else { beside(&to, "groups")? };
+    let mut reports = Vec::new();
+    for group in 0..count {
+        (job.from.dir, job.to) = (layout::group_dir(&from, group), layout::group_dir(&root, group));
+        if let Some(parent) = job.to.parent().filter(|_| group > 0) {
+            RealDisk.create_dir(parent).map_err(said(parent, "cannot be created"))?;
+        }
+        let partial = with_end(&job.to, ".partial");
+        let _growing = take_dir(&partial)?;
+        let done = relayout_watched(&job);
+        remove_if_empty(&partial)?;
+        reports.push(done.map_err(|error| Failure::said(format!("Raft group {group}: {error}")))?);
+    }
+    layout::record(&root, count).map_err(groups::refused)?;
+    if !is_taken {
+        put_in_place(&root, &to)?;
+    }
+    match show_groups(&reports, &to, args) {
+        Ok(()) | Err(Failure::ReaderGone) => Ok(ExitCode::SUCCESS),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn show_groups(reports: &[Report], to: &Path, args: &Args) -> Result<(), Failure> {
+    let (mut output, mut documents) = (Output::new(), Vec::new());
+    for (group, report) in reports.iter().enumerate() {
+        if args.json {
+            documents.push(document(report, to, &args.from));
+        } else {
+            let (to, from) = (layout::group_dir(to, group), layout::group_dir(&args.from, group));
+            print(report, &to, &from, &mut output)?;
+        }
+    }
+    if args.json {
+        output.json_of(&json!({"groups": documents}))?;
+    } else {
+        print_switch(to, &args.from, &mut output)?;
+    }
+    output.flush()
 }
 
 /// The new directory must not lie in the old one, which stays as it is.
@@ -171,6 +223,7 @@ fn show(report: &Report, to: &Path, args: &Args) -> Result<(), Failure> {
         return output.flush();
     }
     print(report, to, &args.from, &mut output)?;
+    print_switch(to, &args.from, &mut output)?;
     output.flush()
 }
 
@@ -208,7 +261,10 @@ fn print(report: &Report, to: &Path, from: &Path, output: &mut Output) -> Result
         report.applied, report.digest
     ))?;
     doctor::print(&report.doctor, &report_dir(report, to), output)?;
-    output.line("")?;
+    output.line("")
+}
+
+fn print_switch(to: &Path, from: &Path, output: &mut Output) -> Result<(), Failure> {
     let (from_text, to_text) = (quoted(from), quoted(to));
     let kept = quoted(&with_end(from, ".old"));
     output.line(&format!("{} is unchanged. To switch, with the node stopped:", from.display()))?;

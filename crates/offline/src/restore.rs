@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use queen_archive::{ArchiveError, Manifest, Place, Progress, read_archive, read_directory};
-use queen_cli::backup::{of_archive, open, said, take_dir};
+use queen_cli::backup::{of_archive, open, said, scope, take_dir};
 use queen_cli::failure::Failure;
 use queen_cli::output::Output;
 use queen_cli::watch::{copying, watched};
@@ -21,6 +21,7 @@ use queen_doctor::Verdict;
 use queen_io::RealDisk;
 
 use crate::examine::doctor;
+use crate::groups;
 use destination::Destination;
 pub(crate) use destination::is_unfinished;
 
@@ -51,16 +52,16 @@ fn restore(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> 
     let destination = Destination::prepare(to)?;
     let growing = destination.staging.clone();
     // The settings first: a wrong key costs no copy.
-    let target = doctor::target(&growing, environment)?;
+    doctor::target(&growing, environment)?;
     let _lock = take_dir(&growing)?;
     let manifest = unpack(&args.from, &growing).inspect_err(|_| {
         // What was unpacked is gone on with; of what was no backup nothing is left. This fails where there is something.
         drop(std::fs::remove_dir(&growing));
     })?;
-    let report = doctor::examine_watched(&target, environment);
-    let report = report.map_err(said(&growing, "cannot be examined"))?;
+    let reports = groups::examine(&growing, &growing, environment)?;
     let mut output = Output::new();
-    if let Verdict::Refuses(text) = &report.verdict {
+    let refusing = reports.iter().find(|report| !report.starts());
+    if let Some(Verdict::Refuses(text)) = refusing.map(|report| &report.verdict) {
         let growing = growing.display();
         return Err(Failure::said(format!(
             "the backup is complete, but a node would not start from it ({text}); the restored files are in {growing}"
@@ -68,14 +69,11 @@ fn restore(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> 
     }
     destination.commit()?;
     let files = counted(manifest.members.len() as u64, "file");
-    let (index, bytes) = (manifest.index, manifest.bytes());
-    output.line(&format!(
-        "restored everything up to entry {index}: {files}, {bytes} bytes, in {}",
-        to.display()
-    ))?;
-    doctor::print(&report, &growing, &mut output)?;
+    let (scope, bytes) = (scope(&manifest), manifest.bytes());
+    output.line(&format!("restored {scope}: {files}, {bytes} bytes, in {}", to.display()))?;
+    groups::print(&reports, &growing, &mut output)?;
     output.flush()?;
-    Ok(doctor::exit_code(&report))
+    Ok(groups::exit_code(&reports))
 }
 
 fn unpack(from: &Path, growing: &Path) -> Result<Manifest, Failure> {

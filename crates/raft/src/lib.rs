@@ -19,6 +19,7 @@ use queen_model::Entry;
 use queen_qlog::Fault;
 use queen_record::ids::{EntryIndex, LogId};
 
+pub use cluster::Group;
 pub use cluster::{
     Change, Cluster, ClusterError, ClusterOptions, ClusterParts, ClusterReplicator, Compared, DIR,
     Digested, DiskId, EmptyToken, Errands, FilesError, Link, Listen, LogRetention, Member,

@@ -350,6 +350,10 @@ impl KvTable {
         })
     }
 
+    pub(crate) fn tenants(&self) -> impl Iterator<Item = Tenant> + '_ {
+        self.totals.iter().filter(|(_, totals)| totals.rows > 0).map(|(tenant, _)| *tenant)
+    }
+
     pub(crate) fn totals(&self, tenant: Tenant) -> KvTotals {
         self.totals.get(&tenant).copied().unwrap_or_default()
     }

@@ -27,6 +27,7 @@ mod rows;
 mod stored;
 mod streams;
 mod tables;
+mod tenants;
 mod timers;
 
 pub use apply::ApplyError;

@@ -192,6 +192,11 @@ impl State {
         rows.filter_map(|row| QueryView::of(row).ok()).filter(move |query| query.tenant == tenant)
     }
 
+    pub(crate) fn query_tenants(&self) -> impl Iterator<Item = Tenant> + '_ {
+        let rows = self.streams.queries.rows_from(NOBODY, "", std::ops::Bound::Unbounded);
+        rows.filter_map(|row| Some(QueryView::of(row).ok()?.tenant))
+    }
+
     /// The first partition above `after` for which any query has state.
     pub fn next_partition_with_state(&self, after: PartitionId) -> Option<PartitionId> {
         let from = format!("{:016x}", after.0.checked_add(1)?);

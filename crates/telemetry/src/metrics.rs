@@ -3,6 +3,7 @@
 //! The recorder is not installed for the process: whoever has something to count gets it and registers handles,
 //! so several nodes in one process keep apart.
 
+mod grouped;
 mod histograms;
 mod io;
 
@@ -14,6 +15,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use queen_host::usage::{anonymous_bytes, approximate, resident_bytes};
 use queen_http::HttpStats;
 
+pub use grouped::GroupRecorder;
 pub use histograms::NodeRecorder;
 
 /// The recorder and what it says about the process.

@@ -146,11 +146,18 @@ fn minute() -> u32 {
     u32::try_from(since.as_secs() / 60).unwrap_or(u32::MAX)
 }
 
-/// The value of a series; 0 when it is not there.
+/// The value of a series, summed over the Raft groups; 0 when it is not there.
 fn figure(text: &str, series: &str) -> u64 {
-    let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-    let whole = line.and_then(|value| value.split('.').next());
-    whole.and_then(|value| value.parse().ok()).unwrap_or(0)
+    let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
+    let of_line = |line: &str| {
+        let of_group = || {
+            let (_, rest) = line.strip_prefix(name)?.strip_prefix("{group=\"")?.split_once('"')?;
+            rest.trim_start_matches(',').strip_prefix(labels)
+        };
+        let value = line.strip_prefix(series).and_then(|rest| rest.strip_prefix(' '));
+        value.or_else(|| of_group()?.strip_prefix(' '))?.split('.').next()?.parse::<u64>().ok()
+    };
+    text.lines().filter_map(of_line).fold(0, u64::saturating_add)
 }
 
 #[cfg(test)]
@@ -164,6 +171,8 @@ mod tests {
             (figure(text, "a"), figure(text, "b{kind=\"x\"}"), figure(text, "c")),
             (17, 2, 0)
         );
+        let text = "a{group=\"0\"} 1\na{group=\"1\"} 2\nb{group=\"1\",kind=\"x\"} 4\nb{group=\"1\",kind=\"y\"} 8\n";
+        assert_eq!((figure(text, "a"), figure(text, "b{kind=\"x\"}")), (3, 4));
     }
 
     #[test]

@@ -18,6 +18,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cluster-types", &["model"]),
     ("api", &["cluster-types", "ephemeral", "planner"]),
     ("access", &["api"]),
+    ("groups", &["access"]),
     ("tls", &[]),
     ("time", &["record"]),
     ("memory", &[]),
@@ -39,9 +40,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("relayout", &["doctor"]),
     ("auth", &[]),
     ("dash", &["history"]),
-    ("http", &["access", "auth", "dash", "time", "tls"]),
+    ("http", &["archive", "auth", "dash", "groups", "time", "tls"]),
     ("front", &["broker", "http"]),
-    ("config", &["auth", "cipher", "cluster-types", "qlog", "tls"]),
+    ("config", &["auth", "cipher", "groups", "qlog", "tls"]),
     ("host", &["api", "config", "memory"]),
     ("telemetry", &["host", "http"]),
     ("cli", &["archive", "time", "tls"]),
@@ -49,6 +50,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("bin", &["front", "offline", "telemetry"]),
     ("sim", &["doctor"]),
     ("bench", &["tls"]),
+    ("rollout", &[]),
 ];
 
 /// The pure core: no clock, environment, thread or file, not even in tests of another layer.
@@ -81,7 +83,7 @@ pub(super) fn check(metadata: &Value, files: &[SourceFile]) -> anyhow::Result<Ve
 }
 
 fn is_member_manifest(name: &str) -> bool {
-    name.ends_with("/Cargo.toml") && !name.starts_with("fuzz/")
+    name.ends_with("/Cargo.toml") && !name.starts_with("fuzz/") && !name.starts_with("operator/")
 }
 
 /// `queen` is the program; the others carry their directory's name.

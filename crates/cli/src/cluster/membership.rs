@@ -134,6 +134,8 @@ pub(super) fn add(args: &Add, node: &Node) -> Result<(), Failure> {
     if member.is_none() {
         note(&format!("on node {id}: {}", start_instructions(id, &addresses)));
         add_learner(&procedure, id, &addresses, &args.join)?;
+    } else if view.is_missing_in_a_group(id) {
+        procedure.add_learner(id, &addresses)?;
     }
     promote(&procedure, id)
 }
@@ -198,6 +200,8 @@ pub(super) fn replace(args: &Replace, node: &Node) -> Result<(), Failure> {
         let start = start_instructions(id, &addresses);
         note(&format!("on node {id}: stop queen, move its data directory aside, and {start}"));
         add_learner(&procedure, id, &addresses, &args.join)?;
+    } else if view.is_missing_in_a_group(id) {
+        procedure.add_learner(id, &addresses)?;
     }
     promote(&procedure, id)
 }
@@ -243,7 +247,7 @@ fn check_removal(
 
 /// Removes a member. A leader hands over first, which avoids an election timeout.
 fn leave(procedure: &Procedure<'_>, view: &View, id: u64) -> Result<View, Failure> {
-    if view.leader == Some(id)
+    if view.leads_any(id)
         && !view.change_in_flight
         && let Some(successor) = view.best_voter(Some(id))
     {

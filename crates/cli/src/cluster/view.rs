@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::groups::Group;
 use crate::failure::Failure;
 use crate::node::{Call, Node, Reply};
 
@@ -27,6 +28,9 @@ pub(super) struct View {
     /// The node at `--url`.
     #[serde(skip)]
     pub(super) contacted: Option<u64>,
+    /// Empty if there is one Raft group. Otherwise the fields above are those of group 0, with the worst state of any group.
+    #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
+    pub(super) groups: Vec<Group>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -84,9 +88,63 @@ impl View {
     pub(super) fn parse(reply: &Reply) -> Result<Self, Failure> {
         #[derive(Deserialize)]
         struct Response {
-            membership: View,
+            membership: Option<View>,
+            #[serde(default)]
+            groups: Vec<Part>,
+            error: Option<String>,
         }
-        Ok(reply.read::<Response>()?.membership)
+        #[derive(Deserialize)]
+        struct Part {
+            group: usize,
+            body: Response,
+        }
+        let view_of = |body: Response| {
+            let reason = body.error.unwrap_or_else(|| "the response has no membership".to_owned());
+            body.membership.ok_or_else(|| Failure::said(reason))
+        };
+        let mut response = reply.read::<Response>()?;
+        let parts = std::mem::take(&mut response.groups).into_iter();
+        let groups = parts.map(|part| Ok(Group { group: part.group, view: view_of(part.body)? }));
+        let groups = groups.collect::<Result<Vec<_>, Failure>>()?;
+        let mut view = view_of(response)?;
+        for group in &groups {
+            view.include(group);
+        }
+        view.groups = groups;
+        Ok(view)
+    }
+
+    /// Combines one group's view with this one. Groups with different members count as a change in flight.
+    fn include(&mut self, Group { group, view }: &Group) {
+        if !view.has_leader() {
+            self.source.clone_from(&view.source);
+        }
+        let ids = |view: &Self| view.members.iter().map(|member| member.id).collect::<Vec<_>>();
+        self.change_in_flight |=
+            view.change_in_flight || view.voters != self.voters || ids(view) != ids(self);
+        for theirs in &view.members {
+            if let Some(own) = self.members.iter_mut().find(|own| own.id == theirs.id) {
+                own.live &= theirs.live;
+                own.lag = own.lag.zip(theirs.lag).map(|(a, b)| a.max(b));
+                continue;
+            }
+            // Left over from an interrupted removal. Commands take group 0's address.
+            let base = theirs.raft.rsplit_once(':').and_then(|(host, port)| {
+                Some(format!("{host}:{}", port.parse::<usize>().ok()?.checked_sub(*group)?))
+            });
+            self.members.push(Member { raft: base.unwrap_or_default(), ..theirs.clone() });
+        }
+    }
+
+    /// Whether a member leads the cluster, or at least one of its Raft groups.
+    pub(super) fn leads_any(&self, id: u64) -> bool {
+        (self.has_leader() && self.leader == Some(id))
+            || self.groups.iter().any(|it| it.view.leads_any(id))
+    }
+
+    /// Whether some Raft group lacks a node, as after an interrupted change.
+    pub(super) fn is_missing_in_a_group(&self, id: u64) -> bool {
+        self.groups.iter().any(|group| group.view.member(id).is_none())
     }
 
     pub(super) fn has_leader(&self) -> bool {

@@ -41,6 +41,7 @@ impl Forwarder {
         if let Some(tenant) = headers.get(tenancy::HEADER) {
             request.headers_mut().insert(tenancy::HEADER, tenant.clone());
         }
+        crate::groups::copy_header(headers, request.headers_mut());
         attempt::mark(request.headers_mut());
         let response = timeout(SILENCE_MAX, self.0.request(request))
             .await

@@ -1,5 +1,7 @@
 //! A backup of the whole node, streamed as it is made.
 
+mod merged;
+
 use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
 use queen_api::{Api, Backup};
 
@@ -20,7 +22,10 @@ use crate::routes::schemas::ErrorResponse;
     ),
 )]
 pub(crate) async fn take<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
-    let Backup { index, bytes, pieces } = call.node()?.backup().await?;
+    let Backup { index, bytes, pieces } = match call.groups()? {
+        [api] => api.backup().await?,
+        groups => merged::take(groups).await?,
+    };
     let mut answer = error::streamed("application/x-tar", AnswerBody::pieces(bytes, pieces));
     let name = format!("attachment; filename=\"queen-{index}.tar\"");
     if let Ok(name) = HeaderValue::from_str(&name) {

@@ -2,10 +2,12 @@
 
 use hyper::StatusCode;
 use queen_api::{Api, Health};
+use queen_groups::Placement;
 use queen_model::KINDS_VERSION;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::link::{self, LinkResponse};
 use super::members::millis;
 use crate::call::Call;
 use crate::error::{Answer, ApiError};
@@ -31,6 +33,9 @@ use crate::wire;
 )]
 pub(crate) fn health<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let health = call.gate.health();
+    let placement = call.gate.placement();
+    let apis = call.gate.all().ok().filter(|_| placement.is_some()).unwrap_or_default();
+    let each: Vec<Health> = apis.iter().map(|api| api.health()).collect();
     let status = if health.serving { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let response = HealthResponse {
         status: if health.serving { HealthStatus::Healthy } else { HealthStatus::Settling },
@@ -42,7 +47,15 @@ pub(crate) fn health<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
             node_state: node(&health),
             cluster_version: health.catalogue,
             kinds: KINDS_VERSION,
-            apply: apply(&health),
+            apply: if each.is_empty() {
+                Applies::One(apply(&health))
+            } else {
+                let of_group = |(group, health)| GroupApply { group, apply: apply(health) };
+                Applies::Groups(each.iter().enumerate().map(of_group).collect())
+            },
+            link: link::health(call),
+            placement: placement.map(Placement::digest),
+            groups: placement.map(|placement| groups(call, placement, &each)),
         },
     };
     wire::with_status(status, &response)
@@ -74,7 +87,61 @@ pub(crate) struct RaftHealth<'a> {
     node_state: NodeState,
     cluster_version: u32,
     kinds: u32,
+    apply: Applies<'a>,
+    /// The state of the standby link, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    link: Option<LinkResponse>,
+    /// With several Raft groups, a digest of this node's group count and pins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement: Option<String>,
+    /// With several Raft groups, the state of each.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    groups: Option<Vec<GroupHealth<'a>>>,
+}
+
+/// One object, or with several Raft groups a list.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum Applies<'a> {
+    One(ApplyState<'a>),
+    Groups(Vec<GroupApply<'a>>),
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct GroupApply<'a> {
+    group: usize,
     apply: ApplyState<'a>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupHealth<'a> {
+    group: usize,
+    ready: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+    #[serde(flatten)]
+    node_state: NodeState,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_id: Option<u64>,
+    /// Whether the group enforces exactly this node's pins.
+    placed: bool,
+}
+
+fn groups<'a, A: Api>(
+    call: &Call<'_, A>,
+    placement: &Placement,
+    each: &'a [Health],
+) -> Vec<GroupHealth<'a>> {
+    let row = |(group, health): (usize, &'a Health)| GroupHealth {
+        group,
+        ready: health.serving,
+        reason: health.reason.as_deref(),
+        node_state: node(health),
+        leader_id: call.gate.group(group).ok().and_then(|api| api.members()?.leader),
+        placed: call.gate.state(group).is_some_and(|state| state.is_settled(placement)),
+    };
+    each.iter().enumerate().map(row).collect()
 }
 
 /// The entry that stopped the node, and those that were left out.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use queen_api::{Api, Member, Members, MembersChange, MembersError};
+use queen_groups::raft_address;
 use queen_record::ids::Tenant;
 use serde::Serialize;
 use serde::de::MapAccess;
@@ -39,8 +40,11 @@ const CHANGE_MAX: i64 = 120_000;
 /// | `lag` | The number of entries by which the member is behind. |
 /// | `live` | Whether the member responded to the leader within `liveWithinMs`. |
 /// | `joint` | During a change of voters, the voter sets that must all agree. Otherwise null. |
+///
+/// With several [Raft groups](raft-groups.md), `groups` adds each group's `status` and `body`, here and in the response to a change.
 #[utoipa::path(
     get, path = "/api/v1/system/raft/membership", tag = "cluster",
+    params(("tenant" = Option<String>, Query, description = "A tenant's UUID or name. With several Raft groups, the response adds `tenant` with its `id` and `group`")),
     responses(
         (status = 200, body = MembershipResponse<'static>, description = "The leader's view, or this node's own view"),
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
@@ -96,6 +100,11 @@ pub(super) async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answe
     let body: MembershipRequest<'_> = read(body)?;
     let node = body.id.ok_or_else(|| bad("\"id\" is required: the ID of the node to add"))?;
     let raft = address("raft", body.raft)?;
+    // Checked for the last group, so that the change cannot fail halfway for this reason.
+    let last = call.groups()?.len().saturating_sub(1);
+    let raft = raft_address(&raft, last).and(raft_address(&raft, call.group)).ok_or_else(|| {
+        bad(format!("the port in \"raft\" is too high: group {last} needs that port plus {last}"))
+    })?;
     let http = address("http", body.http)?;
     change(call, MembersChange::AddLearner { node: number(node)?, raft, http }).await
 }
@@ -214,6 +223,9 @@ pub(super) async fn transfer<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<
     let to = read(body)?.id.ok_or_else(|| bad("\"id\" is required: the ID of the next leader"))?;
     call.node()?.transfer_leadership(number(to)?, limit(&call.query)?).await.map_err(refused)?;
     let members = known(call)?;
+    if let Some(state) = call.gate.state(call.group).filter(|_| members.node == to) {
+        state.keep_leadership();
+    }
     wire::ok(&MembershipChanged { ok: true, membership: membership(&members) })
 }
 

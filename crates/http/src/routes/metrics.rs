@@ -2,8 +2,11 @@
 
 mod cluster;
 mod lag;
+mod link;
 mod queues;
 mod stuck;
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -112,22 +115,45 @@ pub(crate) async fn prometheus<A: Api>(call: &Call<'_, A>) -> Answer {
             .collect(),
     );
     let health = call.gate.health();
-    cluster::add(&mut series, call, &health);
+    series.single("queen_serving", "1 if /health returns 200", u8::from(health.serving));
+    let uptime = call.options.stats.uptime();
+    let groups = call.groups().unwrap_or_default();
+    if groups.is_empty() {
+        cluster::add_health(&mut series, &health, uptime);
+    }
+    for (group, api) in groups.iter().enumerate() {
+        if let Some(placement) = call.gate.placement() {
+            series.set_group(Some(group));
+            series.single(
+                "queen_raft_placement_pending",
+                "1 until the Raft group enforces exactly this node's tenant pins",
+                u8::from(!call.gate.state(group).is_some_and(|state| state.is_settled(placement))),
+            );
+        }
+        add_group(&mut series, &**api, uptime).await;
+    }
+    series.set_group(None);
+    text.push_str(&series.into_text());
+    error::answer(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(text))
+}
+
+/// Adds the series of one Raft group.
+async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration) {
+    let health = api.health();
+    cluster::add_health(series, &health, uptime);
+    cluster::add_peers(series, api);
+    link::add(series, api);
     // The leader speaks for all: else everything would be counted once for each node.
-    if let Ok(api) = call.node()
-        && health.role == "leader"
-    {
-        stuck::add(&mut series, api);
+    if health.role == "leader" {
+        stuck::add(series, api);
         let letters = api.dead_letter_counts().into_iter();
         series.gauge(
             "queen_dlq_depth_by_queue",
             "Dead letters in the queue",
             letters.map(|(tenant, queue, count)| (tenant, vec![("queue", queue)], count)).collect(),
         );
-        lag::add(&mut series, api).await;
+        lag::add(series, api).await;
     }
-    text.push_str(&series.into_text());
-    error::answer(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(text))
 }
 
 /// Check liveness.

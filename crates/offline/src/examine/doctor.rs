@@ -19,7 +19,7 @@ use queen_record::ids::Micros;
 use serde_json::{Value, json};
 
 use super::lock;
-use crate::directory;
+use crate::{directory, groups};
 
 /// A node would start, and something was found all the same. 2 says that the arguments are wrong.
 const EXIT_FINDINGS: u8 = 3;
@@ -43,15 +43,13 @@ pub(super) fn run(args: &Args, environment: &Environment) -> Result<ExitCode, Fa
     let _lock = lock::take(&target.dir)?;
     directory::check_finished(&target.dir)
         .map_err(|error| Failure::said(queen_cli::fatal::text(&error)))?;
-    let report = examine_watched(&target, environment).map_err(|error| {
-        Failure::said(format!("{} cannot be examined: {error}", args.dir.display()))
-    })?;
-    match show(&report, &target.dir, args.json) {
+    let reports = groups::examine(&target.dir, &args.dir, environment)?;
+    match show(&reports, &target.dir, args.json) {
         // The verdict stands, whoever has stopped reading.
         Ok(()) | Err(Failure::ReaderGone) => {}
         Err(failure) => return Err(failure),
     }
-    Ok(exit_code(&report))
+    Ok(groups::exit_code(&reports))
 }
 
 /// What is examined, under the settings of a start.
@@ -79,12 +77,16 @@ pub(crate) fn exit_code(report: &Report) -> ExitCode {
     }
 }
 
-fn show(report: &Report, dir: &Path, json: bool) -> Result<(), Failure> {
+fn show(reports: &[Report], dir: &Path, json: bool) -> Result<(), Failure> {
     let mut output = Output::new();
-    if json {
-        output.json_of(&document(report))?;
-    } else {
-        print(report, dir, &mut output)?;
+    match reports {
+        _ if !json => groups::print(reports, dir, &mut output)?,
+        [report] => output.json_of(&document(report))?,
+        _ => output.json_of(&json!({
+            "starts": reports.iter().all(Report::starts),
+            "clean": reports.iter().all(Report::is_clean),
+            "groups": reports.iter().map(document).collect::<Vec<_>>(),
+        }))?,
     }
     output.flush()
 }
@@ -93,7 +95,9 @@ fn show(report: &Report, dir: &Path, json: bool) -> Result<(), Failure> {
 pub(crate) fn examine_watched(
     target: &Target,
     environment: &Environment,
+    group: usize,
 ) -> std::io::Result<Report> {
+    let skips = environment.skips_in(group).map_err(std::io::Error::other)?;
     let settings = Settings::read(environment).map_err(std::io::Error::other)?;
     let progress = Progress::new();
     let shown = progress.clone();
@@ -103,8 +107,8 @@ pub(crate) fn examine_watched(
             let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
             let options = RecoveryOptions {
                 verify_bytes: settings.verify_bytes.0,
-                damage_accepted: &settings.damage_accepted.0,
-                skips: &settings.apply_skip.0,
+                damage_accepted: &settings.damage_accepted_in(group),
+                skips: &skips,
             };
             examine_with(&disk, target, options, &progress)
         },

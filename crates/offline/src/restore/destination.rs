@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use queen_cli::backup::{beside, put_in_place, said, take_dir};
 use queen_cli::failure::Failure;
+use queen_groups::layout;
 use queen_io::{Disk, RealDisk};
 use rustix::fs::{Access, access};
 
@@ -20,7 +21,7 @@ const UNPACKING: &str = "restore.unpacking";
 /// The same while its entries are moved up.
 const MOVING: &str = "restore.moving";
 /// The top-level entries of a backup.
-const RESTORED: [&str; 3] = ["qlog", "store", "ENCRYPTION"];
+const RESTORED: [&str; 5] = ["qlog", "store", "ENCRYPTION", layout::COUNT_FILE, layout::DIR];
 
 /// Whether a restore into `dir` is running or was interrupted.
 pub(crate) fn is_unfinished(dir: &Path) -> bool {

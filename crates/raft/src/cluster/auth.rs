@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 use queen_tls::PeerTls;
 
+use super::Group;
+
 pub(crate) use fallback::{Fallback, Stage};
 pub(crate) use proof::{Nonce, Role, Transcript, nonce};
 pub(crate) use tokens::Token;
@@ -31,6 +33,8 @@ pub struct SecurityOptions {
     /// Whether [`crate::ClusterOptions::listen`] is a default, not the operator's choice. A default of loopback is then widened
     /// if the stored membership gives this node another address.
     pub is_listen_default: bool,
+    /// Connections from any other Raft group are refused.
+    pub group: Group,
 }
 
 impl std::fmt::Debug for SecurityOptions {

@@ -52,6 +52,7 @@ pub(crate) const PIPELINE_VERSION: u32 = 7;
 pub(crate) struct Caller {
     pub(crate) identity: Arc<Identity>,
     node: u64,
+    pub(crate) group: super::Group,
     pub(crate) tokens: Tokens,
     pub(crate) fallback: Fallback,
     pub(crate) transport: Transport,
@@ -80,6 +81,7 @@ impl Caller {
         Self {
             identity,
             node: options.node,
+            group: super::Group::default(),
             tokens,
             fallback,
             transport,

@@ -45,6 +45,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) node: u64,
+    pub(crate) group: super::Group,
     pub(crate) tokens: Tokens,
     pub(crate) fallback: Fallback,
     pub(crate) raft: Raft,

@@ -307,8 +307,10 @@ impl<'a> Opened<'a> {
         let machine =
             Machine::new(core.clone(), shared.clone(), files.clone(), fallback.clone(), durable);
         let identity = Arc::new(Identity::open(options.node, files.clone(), shared.clone())?);
-        let caller = Caller::new(options, shared.clone(), identity, transport, (tokens, fallback))
-            .sending(Sending::new(snapshots, shared.clone()));
+        let mut caller =
+            Caller::new(options, shared.clone(), identity, transport, (tokens, fallback))
+                .sending(Sending::new(snapshots, shared.clone()));
+        caller.group = security.group;
         let intake = Arc::new(Intake {
             disk,
             dir: options.dir.clone(),
@@ -467,6 +469,7 @@ impl Running<'_> {
             let listener = listening.map_err(|error| ClusterError::Listen { address, error })?;
             let server = Server {
                 node: self.options.node,
+                group: self.caller.group,
                 tokens: self.caller.tokens.clone(),
                 fallback: self.caller.fallback.clone(),
                 raft: self.raft.clone(),

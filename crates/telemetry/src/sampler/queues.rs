@@ -26,12 +26,13 @@ impl<A: Api> QueueSampler<A> {
 
     /// Keeps the rows of a minute.
     pub(crate) async fn keep(&mut self, minute: u32) {
-        let tallies = match self.gate.api() {
-            Ok(api) => api.queue_tallies().await,
-            Err(error) => Err(error),
-        };
-        // A node that stops has nothing to say any more.
-        let Ok(tallies) = tallies else { return };
+        let Ok(groups) = self.gate.all() else { return };
+        let mut tallies = Vec::new();
+        for api in groups {
+            // A node that stops has nothing to say any more.
+            let Ok(more) = api.queue_tallies().await else { return };
+            tallies.extend(more);
+        }
         let rows = self.rows(tallies);
         let served = self.stats.queues.take(rows);
         let named = served.into_iter().map(|(tenant, queue, row)| ((tenant.0.0, queue), row));
@@ -45,11 +46,15 @@ impl<A: Api> QueueSampler<A> {
 
     /// Records the backlog of every queue.
     pub(crate) async fn sample_backlog(&self, minute: u32) {
-        let Ok(api) = self.gate.api() else { return };
-        match api.lag_report().await {
-            Ok(report) => self.stats.backlog.record(minute, report.queues),
-            Err(error) => warn!("cannot sample the backlog: {error}"),
+        let Ok(groups) = self.gate.all() else { return };
+        let mut queues = Vec::new();
+        for api in groups {
+            match api.lag_report().await {
+                Ok(report) => queues.extend(report.queues),
+                Err(error) => return warn!("cannot sample the backlog: {error}"),
+            }
         }
+        self.stats.backlog.record(minute, queues);
     }
 
     /// What happened since the last time; queues without anything are left out.

@@ -9,13 +9,11 @@ use queen_api::{Api, ClusterStats, Health, Members, PeerStats, Traffic};
 use queen_record::ids::Tenant;
 
 use super::queues::{One, Series};
-use crate::call::Call;
 
 const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "stopped"];
 
-/// Adds all series that apply to this node.
-pub(super) fn add<A: Api>(series: &mut Series, call: &Call<'_, A>, health: &Health) {
-    series.single("queen_serving", "1 if /health returns 200", u8::from(health.serving));
+/// Adds the series that exist from the start of the process.
+pub(super) fn add_health(series: &mut Series, health: &Health, uptime: Duration) {
     let roles = ROLES.map(|role| labelled("role", role, u8::from(role == health.role)));
     series.gauge("queen_raft_role", "1 for the current role of the node", roles.into());
     series.single("queen_raft_term", "Current election term", health.term);
@@ -25,11 +23,13 @@ pub(super) fn add<A: Api>(series: &mut Series, call: &Call<'_, A>, health: &Heal
         health.committed.saturating_sub(health.applied),
     );
     if health.is_clustered {
-        quorum(series, health, call.options.stats.uptime());
+        quorum(series, health, uptime);
     }
-    if let Ok(api) = call.node()
-        && let (Some(stats), Some(members)) = (api.cluster_stats(), api.members())
-    {
+}
+
+/// Adds the series of a cluster member.
+pub(super) fn add_peers(series: &mut Series, api: &impl Api) {
+    if let (Some(stats), Some(members)) = (api.cluster_stats(), api.members()) {
         replication(series, &stats);
         peers(series, &stats.peers, &members);
     }

@@ -17,11 +17,20 @@ pub(super) type One<V> = (Tenant, Vec<(&'static str, String)>, V);
 /// Series as text.
 #[derive(Debug, Default)]
 pub(super) struct Series {
-    text: String,
+    /// The name and the lines of each family. Every Raft group adds to the same families.
+    families: Vec<(String, String)>,
+    /// The family that lines are added to.
+    current: usize,
+    group: Option<usize>,
     left_out: usize,
 }
 
 impl Series {
+    /// Sets the Raft group that labels the following series.
+    pub(super) fn set_group(&mut self, group: Option<usize>) {
+        self.group = group;
+    }
+
     /// Adds a family; without a series it is left out.
     pub(super) fn gauge<V: Display>(&mut self, name: &str, help: &str, series: Vec<One<V>>) {
         self.family(name, "gauge", help, series);
@@ -35,7 +44,10 @@ impl Series {
     /// Adds a gauge without labels.
     pub(super) fn single(&mut self, name: &str, help: &str, value: impl Display) {
         self.head(name, "gauge", help);
-        self.line(format_args!("{name} {value}\n"));
+        match self.group {
+            Some(group) => self.line(format_args!("{name}{{group=\"{group}\"}} {value}\n")),
+            None => self.line(format_args!("{name} {value}\n")),
+        }
     }
 
     fn family<V: Display>(&mut self, name: &str, kind: &str, help: &str, series: Vec<One<V>>) {
@@ -46,7 +58,10 @@ impl Series {
         self.head(name, kind, help);
         for (tenant, labels, value) in series.into_iter().take(SERIES_MAX) {
             let tenant = (tenant != Tenant::DEFAULT).then(|| ("tenant", tenant.to_string()));
-            let labels = tenant.into_iter().chain(labels);
+            // A consumer group keeps its label. The tenant already tells such series apart.
+            let group = self.group.filter(|_| labels.iter().all(|(name, _)| *name != "group"));
+            let group = group.map(|group| ("group", group.to_string()));
+            let labels = group.into_iter().chain(tenant).chain(labels);
             let labels = labels.map(|(name, value)| format!("{name}=\"{}\"", escaped(&value)));
             let labels = labels.collect::<Vec<_>>().join(",");
             self.line(format_args!("{name}{{{labels}}} {value}\n"));
@@ -60,16 +75,23 @@ impl Series {
             "Per-queue series omitted because a metric family is limited to 1000",
             self.left_out,
         );
-        self.text
+        self.families.into_iter().map(|(_, lines)| lines).collect()
     }
 
     fn head(&mut self, name: &str, kind: &str, help: &str) {
-        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
+        let known = self.families.iter().position(|(known, _)| known == name);
+        self.current = known.unwrap_or(self.families.len());
+        if known.is_none() {
+            let head = format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+            self.families.push((name.to_owned(), head));
+        }
     }
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        // Writing to a string cannot fail.
-        self.text.write_fmt(line).unwrap_or_default();
+        if let Some((_, lines)) = self.families.get_mut(self.current) {
+            // Writing to a string cannot fail.
+            lines.write_fmt(line).unwrap_or_default();
+        }
     }
 }
 

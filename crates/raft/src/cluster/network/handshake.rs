@@ -123,6 +123,11 @@ impl Handshake<'_> {
     }
 
     fn check_fallback(&self) -> Result<(), CallFailed> {
+        if !self.caller.group.is_only() {
+            return Err(
+                self.distrusted("it runs an older version without Raft groups: upgrade that node")
+            );
+        }
         match self.caller.fallback.stage() {
             Stage::Open => Ok(()),
             Stage::Unknown => Err(self.distrusted(
@@ -147,6 +152,7 @@ impl Handshake<'_> {
 
     fn first_frame(&self, kind: u8, rest: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
         frame(kind, |out| {
+            self.caller.group.put(out);
             out.put_slice(&MAGIC);
             out.put_u64_le(self.caller.node);
             out.put_u64_le(self.target);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{HELLO_BYTES_MAX, Server};
+use crate::cluster::Group;
 use crate::cluster::auth::{Nonce, Role, Stage, Token, Transcript, nonce};
 use crate::cluster::identity::{Greeting, Welcome};
 use crate::cluster::link::Link;
@@ -125,6 +126,7 @@ impl Server {
                 .map(Admitted::Standby)
                 .map_err(|reason| Failure::Refused(reason.into()));
         }
+        let group = Group::take(&mut body);
         if !matches!(first, kind::OPEN | kind::HELLO) || !body.starts_with(&MAGIC) {
             return Err(Failure::Refused("unsupported handshake or protocol version".to_owned()));
         }
@@ -142,6 +144,9 @@ impl Server {
             };
             self.verify_proof(link, transcript).await?
         };
+        if let Some(reason) = self.group.mismatch(from, group) {
+            return Err(Failure::Refused(reason));
+        }
         if to != self.node {
             let reason = format!("node {from} expected node {to}, but this is node {}", self.node);
             return Err(Failure::Refused(reason));

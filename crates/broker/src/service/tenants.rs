@@ -1,0 +1,27 @@
+//! The tenants whose data this broker holds, for the placement of tenants on Raft groups.
+
+use queen_record::ids::Tenant;
+use queen_state::State;
+use queen_views::trace_queue::QUEUE;
+
+use super::Broker;
+
+impl Broker {
+    /// The tenants that have durable data here.
+    pub fn tenants(&self) -> Vec<Tenant> {
+        let state = self.shared.state.read();
+        state.tenants().into_iter().filter(|tenant| !keeps_traces(&state, *tenant)).collect()
+    }
+}
+
+/// Whether a tenant only stores the traces of another. Its ID is a hash of that tenant's, so only its contents show that.
+fn keeps_traces(state: &State, tenant: Tenant) -> bool {
+    let is_lane = |name: &str| matches!(name.as_bytes(), [b'm' | b'n', b'0'..=b'9', b'0'..=b'9']);
+    let mut queues = state.queues(tenant);
+    let (Some(queue), None) = (queues.next(), queues.next()) else { return false };
+    let mut partitions = queue.partitions().filter_map(|id| state.partition(id));
+    &*queue.name == QUEUE
+        && partitions.all(|partition| is_lane(state.partition_name(partition)))
+        && state.kv_namespaces(tenant).all(|(namespace, _)| namespace == QUEUE)
+        && state.timer_totals(tenant).rows == 0
+}

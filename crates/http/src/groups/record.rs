@@ -1,0 +1,221 @@
+//! The placement that each group records in its log, so that nodes with different pins never split a tenant.
+//!
+//! A node serves a tenant only if its own settings and the group's record agree. A record is a list of placements, and the
+//! group owns the tenants that all of them give it. A change takes two steps, each written by the group's leader:
+//!
+//! 1. Once every member announces the new placement, it is appended. The group thereby gives up the tenants that leave.
+//! 2. Once every group has appended it, and no group has data of a tenant that left, it replaces the list.
+//!
+//! The first record for a group count is written by group 0 and copied by the others.
+
+use std::time::Duration;
+
+use queen_api::{Api, CallError, Expiry, KvAction, KvOp, KvQuery, Members, RequestId};
+use queen_groups::{Placement, RECORD_TENANT};
+use queen_record::ids::Tenant;
+use tokio::time::Instant;
+
+use crate::app::App;
+use crate::attempt;
+
+const NAMESPACE: &str = "groups";
+const KEY: &str = "placement";
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between attempts while requests wait for the record, and otherwise.
+const INTERVAL_URGENT: Duration = Duration::from_millis(50);
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long an obstacle lasts before it is logged, and between two such lines.
+const WARN_AFTER: Duration = Duration::from_secs(30);
+
+/// The placements in force in one group, oldest first. Never empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Record(Vec<Placement>);
+
+impl Record {
+    pub(super) fn owns(&self, tenant: Tenant, group: usize) -> bool {
+        self.0.iter().all(|placement| placement.group_of(tenant) == group)
+    }
+
+    pub(super) fn is_only(&self, placement: &Placement) -> bool {
+        self.0 == std::slice::from_ref(placement)
+    }
+
+    fn ends_with(&self, placement: &Placement) -> bool {
+        self.0.last() == Some(placement)
+    }
+
+    /// `None` for a record of another group count, which a restart of all nodes has superseded.
+    fn decode(value: &[u8], count: usize) -> Option<Self> {
+        let texts: Vec<String> = serde_json::from_slice(value).ok()?;
+        let parse = |text: &String| text.parse().ok().filter(|it: &Placement| it.count() == count);
+        texts.iter().map(parse).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()).map(Self)
+    }
+
+    fn encode(&self) -> String {
+        self.0.iter().map(Placement::to_string).collect::<serde_json::Value>().to_string()
+    }
+}
+
+impl<A: Api> App<A> {
+    /// Follows a group's record, and advances it while this node leads, until it equals `placement`.
+    ///
+    /// After that it cannot change while this process runs, because a change needs this node's announcement.
+    pub(super) async fn settle(
+        &self,
+        placement: &Placement,
+        group: usize,
+        tenants: fn(&A) -> Vec<Tenant>,
+    ) {
+        let (Ok(api), Some(state)) = (self.gate.group(group), self.gate.state(group)) else {
+            return;
+        };
+        // A single node has checked its data at startup, and has nobody to disagree with.
+        if !api.health().is_clustered {
+            state.record.send_replace(Some(Record(vec![placement.clone()])));
+            return;
+        }
+        let mut warned = Instant::now();
+        loop {
+            let mut pause = INTERVAL_URGENT;
+            if let Ok((record, version)) = self.read_record(group, placement.count()).await {
+                state.record.send_replace(record.clone());
+                if state.is_settled(placement) {
+                    return;
+                }
+                if record.is_some() {
+                    pause = INTERVAL;
+                }
+                if let Some(members) = api.members().filter(|members| members.leads) {
+                    let next =
+                        self.next_record(placement, (group, record), &members, tenants).await;
+                    let written = match next {
+                        Ok(next) => write(api, &next, version).await,
+                        Err(obstacle) => Err(obstacle),
+                    };
+                    match written {
+                        Ok(()) => pause = INTERVAL_URGENT,
+                        Err(obstacle) if warned.elapsed() >= WARN_AFTER => {
+                            tracing::warn!(
+                                group,
+                                "the tenant placement is not in effect: {obstacle}"
+                            );
+                            warned = Instant::now();
+                        }
+                        Err(_) => {}
+                    }
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// The latest committed record of a group, and the version of its key.
+    async fn read_record(
+        &self,
+        group: usize,
+        count: usize,
+    ) -> Result<(Option<Record>, u64), String> {
+        let api = self.gate.group(group).map_err(|error| error.to_string())?;
+        if !api.may_read(READ_TIMEOUT).await {
+            return Err(format!("group {group} has no leader"));
+        }
+        let query = KvQuery {
+            tenant: RECORD_TENANT,
+            namespace: NAMESPACE.to_owned(),
+            prefix: KEY.to_owned(),
+            after: None,
+            limit: 1,
+            keys_only: false,
+            include_expired: false,
+        };
+        let page = api.kv_page(query).await.map_err(|error| error.to_string())?;
+        Ok(page.rows.first().map_or((None, 0), |row| {
+            (row.value.as_ref().and_then(|value| Record::decode(value, count)), row.version)
+        }))
+    }
+
+    /// The record that a leader may write next, or what it has to wait for.
+    async fn next_record(
+        &self,
+        placement: &Placement,
+        (group, record): (usize, Option<Record>),
+        members: &Members,
+        tenants: fn(&A) -> Vec<Tenant>,
+    ) -> Result<Record, String> {
+        let count = placement.count();
+        let check_data = |placement: &Placement| {
+            let apis = self.gate.all().map_err(|error| error.to_string())?;
+            let holders = apis.iter().enumerate().flat_map(|(group, api)| {
+                tenants(api).into_iter().map(move |tenant| (tenant, group))
+            });
+            placement.check_holders(holders).map_err(|error| error.to_string())
+        };
+        match record {
+            None if group > 0 => {
+                let first = self.read_record(0, count).await?.0;
+                first.ok_or_else(|| "group 0 has not recorded it yet".to_owned())
+            }
+            Some(mut record) if !record.ends_with(placement) => {
+                for member in members.members.iter().filter(|member| member.node != members.node) {
+                    let health = self.member_health(&member.http).await?;
+                    let digest = health.pointer("/raft/placement").and_then(|it| it.as_str());
+                    if digest != Some(&placement.digest()) {
+                        return Err(format!("node {} has other QUEEN_TENANT_GROUPS", member.node));
+                    }
+                }
+                record.0.push(placement.clone());
+                Ok(record)
+            }
+            record => {
+                // Reading also brings this node's copy of each group up to date for the check of the data.
+                for other in 0..count {
+                    let found = self.read_record(other, count).await?.0;
+                    if record.is_some() && !found.is_some_and(|found| found.ends_with(placement)) {
+                        return Err(format!("group {other} has not released its tenants yet"));
+                    }
+                }
+                check_data(placement)?;
+                Ok(Record(vec![placement.clone()]))
+            }
+        }
+    }
+}
+
+/// Replaces the record if its key still has `version`. The caller reads the result back.
+async fn write(api: &impl Api, record: &Record, version: u64) -> Result<(), String> {
+    let action = KvAction::Put {
+        key: KEY.to_owned(),
+        value: record.encode().into(),
+        expires: Expiry::Never,
+        expect: Some(version),
+    };
+    let op = KvOp { namespace: NAMESPACE.to_owned(), action, is_required: false };
+    let request = RequestId { id: attempt::new_id(), asked_before: None };
+    let written = api.kv(RECORD_TENANT, vec![op], request, WRITE_TIMEOUT).await;
+    written.map(drop).map_err(|error: CallError| {
+        if error.is_standby() {
+            return "this standby has not received it from its source".to_owned();
+        }
+        format!("cannot write it: {error}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moving_tenant_has_no_owner_between_the_two_steps() {
+        let old = Placement::new(2, "").unwrap();
+        let new = Placement::new(2, &format!("{}=0", Tenant::DEFAULT)).unwrap();
+        let owners = |record: &Record| [0, 1].map(|group| record.owns(Tenant::DEFAULT, group));
+        let between = Record(vec![old.clone(), new.clone()]);
+        assert_eq!(owners(&Record(vec![old])), [false, true]);
+        assert_eq!(owners(&between), [false, false]);
+        assert_eq!(owners(&Record(vec![new])), [true, false]);
+        assert_eq!(Record::decode(between.encode().as_bytes(), 2), Some(between.clone()));
+        assert_eq!(Record::decode(between.encode().as_bytes(), 3), None);
+        assert_eq!(Record::decode(b"[]", 2), None);
+    }
+}
