@@ -1,0 +1,26 @@
+//! The decisions of the Kubernetes operator, as pure functions of the observed state.
+//!
+//! One reconciliation fills an [`Observed`], applies the objects that [`layout`] asks for, and takes the one step that
+//! [`decide`] returns. Only [`Memory`] must survive between reconciliations, so the operator can stop at any point.
+//!
+//! Pods, claims and members are all identified by their node id, which is the pod's ordinal plus one.
+#![forbid(unsafe_code)]
+
+mod decide;
+mod decision;
+mod observed;
+mod progress;
+mod quantity;
+mod quorum;
+mod replace;
+mod resize;
+mod restart;
+mod scale;
+mod spec;
+
+pub use decide::{decide, layout};
+pub use decision::{Decision, Layout, Phase, Step};
+pub use observed::{Claim, Group, Member, Memory, Node, Observed, Pod, Replacement, Resize, Set};
+pub use progress::Progress;
+pub use quantity::bytes_of;
+pub use spec::{MAX_NODES, Spec};

@@ -1,0 +1,43 @@
+//! Grows the volumes.
+
+use crate::decision::{Phase, Plan, Step};
+use crate::observed::{Observed, Resize, Set};
+use crate::quantity::bytes_of;
+use crate::restart;
+
+const PHASE: Phase = Phase::Resizing;
+
+/// The next step towards volumes of `size` bytes, or `None` if the claims and their template have that size.
+pub(crate) fn plan(observed: &Observed, set: &Set, size: u64) -> Option<Plan> {
+    let spec = &observed.spec;
+    let claims = || observed.claims.iter().filter(|(_, claim)| !claim.is_terminating);
+    for (&node, claim) in claims() {
+        let name = spec.claim_name(node);
+        if let Resize::Failed(reason) = &claim.resize {
+            return Some(Phase::Blocked.wait(format!("cannot resize claim {name}: {reason}")));
+        }
+        if claim.requested < size {
+            if claim.capacity.is_none() {
+                return Some(PHASE.wait(format!("waiting for claim {name} to be bound")));
+            }
+            let step = Step::GrowClaim { node, uid: claim.uid.clone() };
+            return Some(PHASE.take(step, format!("growing claim {name} to {}", spec.size)));
+        }
+    }
+    let needs_restart =
+        |node| observed.claims.get(&node).is_some_and(|claim| claim.resize == Resize::NeedsRestart);
+    let is_any_due = observed.pods.keys().any(|node| needs_restart(*node));
+    let small = claims().find(|(_, claim)| claim.capacity.is_some_and(|bytes| bytes < size));
+    if is_any_due || small.is_some() {
+        // A pod that failed with an earlier template would otherwise hold the resize forever.
+        let restart = restart::next(observed, PHASE, |node, pod| {
+            needs_restart(node) || pod.is_outdated && pod.ready_seconds.is_none()
+        });
+        let wait = |node| PHASE.wait(format!("waiting for {} to grow", spec.claim_name(node)));
+        return restart.or_else(|| small.map(|(node, _)| wait(*node)));
+    }
+    (bytes_of(&set.size) != Some(size)).then(|| {
+        let step = Step::RecreateSet { uid: set.uid.clone() };
+        PHASE.take(step, format!("recreating the StatefulSet with claims of {}", spec.size))
+    })
+}

@@ -1,0 +1,12 @@
+# A three-node cluster. Install the operator and create the Secret first; see docs/operator.md.
+apiVersion: queenmq.com/v1alpha1
+kind: QueenCluster
+metadata:
+  name: queen
+  namespace: queen
+spec:
+  version: 0.1.0
+  secretName: queen
+  replicas: 3
+  storage:
+    size: 50Gi

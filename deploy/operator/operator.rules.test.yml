@@ -1,0 +1,31 @@
+# Run with: promtool test rules operator.rules.test.yml
+rule_files: [operator.rules.yml]
+tests:
+  - name: a new cluster that is forming raises no alert
+    interval: 1m
+    input_series:
+      - { series: queen_operator_leader, values: 1x20 }
+      - { series: 'queen_operator_cluster_commits{queencluster="a/b"}', values: 0x20 }
+      - { series: 'queen_operator_cluster_phase{queencluster="a/b",phase="Forming"}', values: 1x20 }
+      - { series: 'queen_operator_cluster_phase{queencluster="a/b",phase="Ready"}', values: 0x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: [] }
+
+  - name: every alert fires, and a blocked cluster is not also reported as not ready
+    interval: 1m
+    input_series:
+      - { series: queen_operator_leader, values: 0x40 }
+      - { series: 'queen_operator_reconciliations_total{result="error"}', values: 0+1x40 }
+      - { series: 'queen_operator_cluster_commits{queencluster="a/down"}', values: 0x40 }
+      - { series: 'queen_operator_cluster_phase{queencluster="a/down",phase="Ready"}', values: 0x40 }
+      - { series: 'queen_operator_cluster_phase{queencluster="a/blocked",phase="Ready"}', values: 0x40 }
+      - { series: 'queen_operator_cluster_phase{queencluster="a/blocked",phase="Blocked"}', values: 1x40 }
+    promql_expr_test:
+      - expr: count by (alertname, queencluster) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="QueenOperatorDown"}', value: 1 }
+          - { labels: '{alertname="QueenOperatorFailing"}', value: 1 }
+          - { labels: '{alertname="QueenClusterNotCommitting",queencluster="a/down"}', value: 1 }
+          - { labels: '{alertname="QueenClusterNotReady",queencluster="a/down"}', value: 1 }
+          - { labels: '{alertname="QueenClusterBlocked",queencluster="a/blocked"}', value: 1 }

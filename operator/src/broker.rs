@@ -1,0 +1,216 @@
+//! HTTP requests to the nodes of one cluster: the membership, its changes, and the probe.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Method, Request, StatusCode};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use queen_rollout::Node;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+const VIEW_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than the timeout that a change passes to the node.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+const BODY_MAX: usize = 1 << 20;
+
+const RAFT: &str = "/api/v1/system/raft";
+
+/// One group's membership as a node reports it.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct View {
+    source: String,
+    pub(crate) leader: Option<Node>,
+    pub(crate) term: u64,
+    pub(crate) joint: Option<Vec<Vec<Node>>>,
+    pub(crate) change_in_flight: bool,
+    pub(crate) promote_max_lag: u64,
+    pub(crate) members: Vec<MemberView>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberView {
+    pub(crate) node_id: Node,
+    pub(crate) voter: bool,
+    pub(crate) live: bool,
+    pub(crate) matched: Option<u64>,
+    pub(crate) lag: Option<u64>,
+}
+
+/// The running pods of a cluster. It has no `Debug`, which would print the token.
+#[derive(Default)]
+pub(crate) struct Nodes {
+    pub(crate) addresses: BTreeMap<Node, SocketAddr>,
+    /// The bearer token from the Secret.
+    pub(crate) token: Option<String>,
+}
+
+impl Nodes {
+    /// The leaders' views of all groups, through the first of `order` that has them, and that node.
+    pub(crate) async fn views(&self, order: &[Node]) -> anyhow::Result<(Node, Vec<View>)> {
+        let mut first_error = None;
+        for &node in order {
+            let path = format!("{RAFT}/membership");
+            let response = self.send(node, Method::GET, &path, None, VIEW_TIMEOUT).await;
+            match response.and_then(success).and_then(|body| views_of(&body)) {
+                Ok(views) => return Ok((node, views)),
+                Err(error) => first_error.get_or_insert(error.context(format!("node {node}"))),
+            };
+        }
+        Err(first_error.unwrap_or_else(|| anyhow!("no pod is running")))
+    }
+
+    /// Sends a request below `/api/v1/system/raft`, which applies to every group.
+    pub(crate) async fn change(
+        &self,
+        through: Node,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> anyhow::Result<()> {
+        let path = format!("{RAFT}/{path}?timeoutMs=10000");
+        success(self.send(through, method, &path, body, CHANGE_TIMEOUT).await?).map(drop)
+    }
+
+    /// Checks that a write commits. Where writes are refused by design, a read that needs a quorum takes its place.
+    pub(crate) async fn probe(&self, through: Node) -> anyhow::Result<()> {
+        let (path, value) =
+            ("/api/v1/kv/queen-operator/probe", json!({"value": 1, "ttlSeconds": 300}));
+        let mut response =
+            self.send(through, Method::PUT, path, Some(value), PROBE_TIMEOUT).await?;
+        if refuses_writes(&response) {
+            let path = "/api/v1/system/kv-timers";
+            response = self.send(through, Method::GET, path, None, PROBE_TIMEOUT).await?;
+        }
+        success(response).map(drop)
+    }
+
+    async fn send(
+        &self,
+        node: Node,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+        timeout: Duration,
+    ) -> anyhow::Result<(StatusCode, Value)> {
+        let address = self.addresses.get(&node).context("the pod is not running")?;
+        let mut request = Request::builder().method(method).uri(format!("http://{address}{path}"));
+        if let Some(token) = &self.token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
+        let request = request.header(CONTENT_TYPE, "application/json").body(Full::new(body));
+        let request = request.context("QUEEN_TOKEN in the Secret is not a valid header value")?;
+        let exchange = async {
+            // Pod addresses change, so connections are not reused.
+            let client = Client::builder(TokioExecutor::new()).build_http();
+            let (head, body) = client.request(request).await?.into_parts();
+            let body =
+                Limited::new(body, BODY_MAX).collect().await.map_err(|error| anyhow!(error))?;
+            let body = serde_json::from_slice(&body.to_bytes());
+            Ok((head.status, body.with_context(|| format!("{} without JSON", head.status))?))
+        };
+        let timed_out = |_| anyhow!("no response within {} s", timeout.as_secs());
+        tokio::time::timeout(timeout, exchange).await.map_err(timed_out)?
+    }
+}
+
+/// Whether the cluster is a standby, has keys switched off, or is short of disk space.
+fn refuses_writes((status, body): &(StatusCode, Value)) -> bool {
+    let has =
+        |code: &str| ["code", "error"].iter().any(|key| body.get(key).is_some_and(|it| it == code));
+    *status == StatusCode::INSUFFICIENT_STORAGE
+        || *status == StatusCode::SERVICE_UNAVAILABLE && (has("standby") || has("kv_disabled"))
+}
+
+fn success((status, body): (StatusCode, Value)) -> anyhow::Result<Value> {
+    if status.is_success() {
+        return Ok(body);
+    }
+    if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+        bail!("{status}: set QUEEN_TOKEN in the Secret to a token with the admin role");
+    }
+    let reason = ["code", "error"].iter().filter_map(|key| body.get(key)?.as_str());
+    bail!("{status}: {}", reason.collect::<Vec<_>>().join(": "))
+}
+
+/// Reads a membership response with one group or several. Fails unless every group's view is its leader's.
+fn views_of(body: &Value) -> anyhow::Result<Vec<View>> {
+    let bodies = match body.get("groups").and_then(Value::as_array) {
+        Some(groups) => groups.iter().map(|group| group.get("body")).collect(),
+        None => vec![Some(body)],
+    };
+    let view = |(group, body): (usize, Option<&Value>)| {
+        let view = body.and_then(|body| body.get("membership"));
+        let view = view.with_context(|| format!("group {group} reports no membership"))?;
+        let view = View::deserialize(view).context("invalid membership response")?;
+        ensure!(view.source == "leader" && view.leader.is_some(), "group {group} has no leader");
+        Ok(view)
+    };
+    bodies.into_iter().enumerate().map(view).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::http::HeaderMap;
+    use axum::routing::{get, put};
+
+    use super::*;
+
+    fn membership(source: &str) -> Value {
+        json!({"membership": {
+            "source": source, "leader": 1, "term": 2, "joint": null, "changeInFlight": false, "promoteMaxLag": 1000,
+            "members": [{"nodeId": 1, "voter": true, "live": true, "matched": 4, "lag": 0}],
+        }})
+    }
+
+    #[test]
+    fn every_group_needs_a_leader() {
+        assert_eq!(views_of(&membership("leader")).unwrap().len(), 1);
+        let with = |second: Value| {
+            let mut body = membership("leader");
+            body["groups"] = json!([{"body": membership("leader")}, {"body": second}]);
+            views_of(&body).map(|views| views.len()).map_err(|error| error.to_string())
+        };
+        assert_eq!(with(membership("leader")), Ok(2));
+        assert_eq!(with(membership("follower")), Err("group 1 has no leader".into()));
+        assert_eq!(with(json!({"code": "retry"})), Err("group 1 reports no membership".into()));
+    }
+
+    /// Probes a node that refuses the write in this way, and serves the read to the bearer of `secret`.
+    async fn probe(status: u16, refusal: Value, token: &str) -> anyhow::Result<()> {
+        let write = async move || (StatusCode::from_u16(status).unwrap(), refusal.to_string());
+        let read = async |headers: HeaderMap| {
+            let is_known = headers[AUTHORIZATION] == "Bearer secret";
+            (if is_known { StatusCode::OK } else { StatusCode::UNAUTHORIZED }, "{}")
+        };
+        let routes = Router::new()
+            .route("/api/v1/kv/queen-operator/probe", put(write))
+            .route("/api/v1/system/kv-timers", get(read));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = [(1, listener.local_addr().unwrap())].into();
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        Nodes { addresses, token: Some(token.into()) }.probe(1).await
+    }
+
+    #[tokio::test]
+    async fn the_probe_reads_only_where_writes_are_refused_by_design() {
+        probe(503, json!({"code": "standby"}), "secret").await.unwrap();
+        probe(503, json!({"error": "kv_disabled"}), "secret").await.unwrap();
+        probe(507, json!({}), "secret").await.unwrap();
+        let error = probe(503, json!({"error": "kv_unavailable"}), "secret").await.unwrap_err();
+        assert!(error.to_string().contains("kv_unavailable"), "{error}");
+        let error = probe(503, json!({"code": "standby"}), "other").await.unwrap_err();
+        assert!(error.to_string().contains("QUEEN_TOKEN"), "{error}");
+    }
+}

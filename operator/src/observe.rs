@@ -1,0 +1,322 @@
+//! Reads the state of a cluster from the API server and from its nodes. Nothing is cached, so no step rests on stale objects.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::net::SocketAddr;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, Secret, Service};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::jiff::Timestamp;
+use kube::{Client, Resource, ResourceExt};
+use queen_rollout::{
+    self as rollout, MAX_NODES, Node, Observed, Phase, Progress, Resize, bytes_of,
+};
+use serde::de::DeserializeOwned;
+
+use crate::broker::{Nodes, View};
+use crate::crd::{PAUSE, QueenCluster, REPLACE_POD};
+use crate::manifests::{
+    CONFIG_HASH, CONTAINER, INSTANCE, JOIN, MANAGED_BY, MANAGER, Manifests, RAFT_TOKEN,
+};
+
+/// A kind of object that the operator reads or applies.
+pub(crate) trait Kind:
+    Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
+    + Clone
+    + Debug
+    + DeserializeOwned
+{
+}
+
+impl<K> Kind for K where
+    K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
+        + Clone
+        + Debug
+        + DeserializeOwned
+{
+}
+
+/// The state of a cluster at one time.
+#[derive(Default)]
+pub(crate) struct Snapshot {
+    pub(crate) observed: Observed,
+    pub(crate) nodes: Nodes,
+    /// The leaders' views; empty without them.
+    pub(crate) views: Vec<View>,
+    /// The node that provided the views.
+    pub(crate) contact: Option<Node>,
+    /// Why there are no views.
+    pub(crate) view_error: Option<String>,
+    /// The image tag of each pod.
+    pub(crate) versions: BTreeMap<Node, String>,
+    /// The UID of each existing object that the cluster owns, by kind and name.
+    pub(crate) uids: BTreeMap<(String, String), String>,
+}
+
+pub(crate) async fn observe(
+    client: &Client,
+    manifests: Manifests<'_>,
+    progress: &mut Progress,
+) -> kube::Result<Snapshot> {
+    let cluster = manifests.cluster;
+    let mut reader = Reader { client, cluster, snapshot: Snapshot::default() };
+    reader.resource();
+    let name = cluster.name_any();
+    reader.snapshot.observed.set = reader.owned(&name).await?.as_ref().map(set_of);
+    reader.owned::<Service>(&name).await?;
+    reader.owned::<Service>(&manifests.headless_name()).await?;
+    reader.owned::<PodDisruptionBudget>(&name).await?;
+    reader.owned::<NetworkPolicy>(&name).await?;
+    reader.secret().await?;
+    let hash = manifests.config_hash();
+    for node in 1..=MAX_NODES {
+        reader.node(node, &hash).await?;
+    }
+    reader.membership(progress).await;
+    Ok(reader.snapshot)
+}
+
+struct Reader<'a> {
+    client: &'a Client,
+    cluster: &'a QueenCluster,
+    snapshot: Snapshot,
+}
+
+impl Reader<'_> {
+    fn resource(&mut self) {
+        let (observed, annotations) = (&mut self.snapshot.observed, self.cluster.annotations());
+        observed.spec = self.cluster.rollout_spec();
+        // A misspelled value must not let the operator interfere with a manual recovery.
+        observed.is_paused = annotations.get(PAUSE).is_some_and(|value| value != "false");
+        observed.replace_request = annotations.get(REPLACE_POD).cloned();
+        let Some(status) = &self.cluster.status else { return };
+        observed.phase = Phase::ALL.into_iter().find(|phase| phase.to_string() == status.phase);
+        observed.memory.is_formed = status.formed;
+        observed.memory.replacement = status.replace.as_ref().and_then(|replace| {
+            let node = observed.spec.node_of(&replace.pod)?;
+            Some(rollout::Replacement { node, claim_uid: replace.claim_uid.clone() })
+        });
+    }
+
+    fn block(&mut self, reason: String) {
+        self.snapshot.observed.obstacle.get_or_insert(reason);
+    }
+
+    /// Gets an object. One that `is_ours` rejects blocks the cluster and is not returned.
+    async fn get<K: Kind>(
+        &mut self,
+        name: &str,
+        is_ours: impl Fn(&K) -> bool,
+    ) -> kube::Result<Option<K>> {
+        let object = self.cluster.api::<K>(self.client).get_opt(name).await?;
+        if object.as_ref().is_some_and(|object| !is_ours(object)) {
+            self.block(format!(
+                "{} {name} exists and does not belong to this QueenCluster: remove it, or use another name",
+                K::kind(&())
+            ));
+            return Ok(None);
+        }
+        Ok(object)
+    }
+
+    async fn owned<K: Kind>(&mut self, name: &str) -> kube::Result<Option<K>> {
+        let uid = self.cluster.uid().unwrap_or_default();
+        let is_ours = |object: &K| object.owner_references().iter().any(|owner| owner.uid == uid);
+        let object = self.get(name, is_ours).await?;
+        if let Some(uid) = object.as_ref().and_then(ResourceExt::uid) {
+            self.snapshot.uids.insert((K::kind(&()).into(), name.into()), uid);
+        }
+        Ok(object)
+    }
+
+    /// Pods and claims outlive their owners, so labels identify them.
+    async fn labeled<K: Kind>(&mut self, name: &str) -> kube::Result<Option<K>> {
+        let instance = self.cluster.name_any();
+        let has =
+            |object: &K, key, value: &str| object.labels().get(key).is_some_and(|it| it == value);
+        self.get(name, |it| has(it, MANAGED_BY, MANAGER) && has(it, INSTANCE, &instance)).await
+    }
+
+    async fn secret(&mut self) -> kube::Result<()> {
+        let name = &self.cluster.spec.secret_name;
+        let Some(secret) = self.cluster.api::<Secret>(self.client).get_opt(name).await? else {
+            self.block(format!(
+                "Secret {name} does not exist: create it with the key {RAFT_TOKEN}"
+            ));
+            return Ok(());
+        };
+        let text = |key: &str| {
+            let value = String::from_utf8_lossy(&secret.data.as_ref()?.get(key)?.0);
+            Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+        };
+        if text(RAFT_TOKEN).is_none() {
+            self.block(format!("{RAFT_TOKEN} is missing or empty in Secret {name}"));
+        }
+        self.snapshot.nodes.token = text("QUEEN_TOKEN");
+        Ok(())
+    }
+
+    async fn node(&mut self, node: Node, hash: &str) -> kube::Result<()> {
+        let spec = &self.snapshot.observed.spec;
+        let (pod_name, claim_name) = (spec.pod_name(node), spec.claim_name(node));
+        let pod = self.labeled::<Pod>(&pod_name).await?;
+        if let Some(claim) = self.labeled(&claim_name).await? {
+            self.snapshot.observed.claims.insert(node, claim_of(&claim, pod.as_ref()));
+        }
+        let Some(pod) = pod else { return Ok(()) };
+        let seen = pod_of(&pod, hash, Timestamp::now());
+        let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()?.parse().ok());
+        if let Some(ip) = ip.filter(|_| seen.is_running) {
+            self.snapshot.nodes.addresses.insert(node, SocketAddr::new(ip, self.cluster.spec.port));
+        }
+        let image = pod.spec.as_ref().and_then(|spec| broker_of(&spec.containers)?.image.as_ref());
+        let tag = image.and_then(|image| image.split('@').next()?.rsplit(':').next());
+        self.snapshot.versions.insert(node, tag.unwrap_or_default().to_owned());
+        self.snapshot.observed.pods.insert(node, seen);
+        Ok(())
+    }
+
+    async fn membership(&mut self, progress: &mut Progress) {
+        let snapshot = &mut self.snapshot;
+        let mut order: Vec<Node> = snapshot.nodes.addresses.keys().copied().collect();
+        order.sort_by_key(|node| {
+            let pod = snapshot.observed.pods.get(node);
+            pod.map(|pod| (pod.is_terminating, pod.ready_seconds.is_none()))
+        });
+        match snapshot.nodes.views(&order).await {
+            Ok((contact, views)) => (snapshot.contact, snapshot.views) = (Some(contact), views),
+            Err(error) => snapshot.view_error = Some(format!("{error:#}")),
+        }
+        let now = Timestamp::now().as_second().unsigned_abs();
+        let groups = snapshot.views.iter().enumerate();
+        snapshot.observed.groups =
+            groups.map(|(at, view)| group_of(at, view, progress, now)).collect();
+    }
+}
+
+fn broker_of(containers: &[Container]) -> Option<&Container> {
+    containers.iter().find(|container| container.name == CONTAINER)
+}
+
+fn storage(resources: Option<&BTreeMap<String, Quantity>>) -> Option<&str> {
+    Some(&resources?.get("storage")?.0)
+}
+
+fn requested(claim: &PersistentVolumeClaim) -> Option<&str> {
+    storage(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref())
+}
+
+pub(crate) fn set_of(set: &StatefulSet) -> rollout::Set {
+    let spec = set.spec.as_ref();
+    let env =
+        spec.and_then(|spec| broker_of(&spec.template.spec.as_ref()?.containers)?.env.as_ref());
+    let size = spec.and_then(|spec| requested(spec.volume_claim_templates.as_ref()?.first()?));
+    let seen = set.status.as_ref().and_then(|status| status.observed_generation);
+    rollout::Set {
+        uid: set.uid().unwrap_or_default(),
+        replicas: spec.and_then(|spec| spec.replicas).unwrap_or(1).unsigned_abs().into(),
+        size: size.unwrap_or_default().to_owned(),
+        joins: env.is_some_and(|env| env.iter().any(|variable| variable.name == JOIN)),
+        is_settled: seen == set.metadata.generation,
+        is_terminating: set.metadata.deletion_timestamp.is_some(),
+    }
+}
+
+fn pod_of(pod: &Pod, hash: &str, now: Timestamp) -> rollout::Pod {
+    let status = pod.status.as_ref();
+    let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
+    let ready = conditions.find(|it| it.type_ == "Ready" && it.status == "True");
+    let since = ready.map(|it| it.last_transition_time.as_ref().map_or(now, |time| time.0));
+    let mut containers = status.and_then(|it| it.container_statuses.as_ref()).into_iter().flatten();
+    let state = containers.find(|it| it.name == CONTAINER).and_then(|it| it.state.as_ref());
+    rollout::Pod {
+        uid: pod.uid().unwrap_or_default(),
+        is_running: state.is_some_and(|state| state.running.is_some()),
+        ready_seconds: since.map(|since| now.duration_since(since).as_secs().max(0).unsigned_abs()),
+        is_outdated: pod.annotations().get(CONFIG_HASH).is_none_or(|found| found != hash),
+        is_terminating: pod.metadata.deletion_timestamp.is_some(),
+    }
+}
+
+fn claim_of(claim: &PersistentVolumeClaim, pod: Option<&Pod>) -> rollout::Claim {
+    let bound = claim.status.as_ref().filter(|status| status.phase.as_deref() == Some("Bound"));
+    let condition = |kind: &str| {
+        let mut conditions = bound?.conditions.as_ref()?.iter();
+        conditions.find(|condition| condition.type_ == kind && condition.status == "True")
+    };
+    let state =
+        bound.and_then(|status| status.allocated_resource_statuses.as_ref()?.get("storage"));
+    let error = condition("ControllerResizeError").or_else(|| condition("NodeResizeError"));
+    // A pod that was created after the volume grew resizes the file system when it mounts it.
+    let needs_restart = condition("FileSystemResizePending").is_some_and(|pending| {
+        pod.is_some_and(|pod| pod.metadata.creation_timestamp <= pending.last_transition_time)
+    });
+    let resize = match state.filter(|state| state.ends_with("Infeasible")) {
+        Some(state) => {
+            Resize::Failed(error.and_then(|it| it.message.as_ref()).unwrap_or(state).clone())
+        }
+        None if needs_restart => Resize::NeedsRestart,
+        None => Resize::Unattended,
+    };
+    rollout::Claim {
+        uid: claim.uid().unwrap_or_default(),
+        requested: requested(claim).and_then(bytes_of).unwrap_or_default(),
+        capacity: bound.and_then(|status| bytes_of(storage(status.capacity.as_ref())?)),
+        resize,
+        is_terminating: claim.metadata.deletion_timestamp.is_some(),
+    }
+}
+
+fn group_of(group: usize, view: &View, progress: &mut Progress, now: u64) -> rollout::Group {
+    let members = view.members.iter().map(|member| {
+        let (matched, lag) = (member.matched.unwrap_or(0), member.lag.unwrap_or(u64::MAX));
+        let seen = rollout::Member {
+            is_voter: member.voter,
+            is_current: member.live && lag <= view.promote_max_lag,
+            is_stalled: progress.observe(group, member.node_id, matched, lag, now),
+        };
+        (member.node_id, seen)
+    });
+    let target = view.joint.as_ref().and_then(|sets| sets.last());
+    rollout::Group {
+        leader: view.leader.unwrap_or_default(),
+        members: members.collect(),
+        is_changing: view.change_in_flight,
+        joint_target: target.map(|voters| voters.iter().copied().collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn resize(status: &Value, pod_created: &str) -> Resize {
+        let claim = from_value(json!({"metadata": {}, "status": status})).unwrap();
+        let pod = from_value(json!({"metadata": {"creationTimestamp": pod_created}})).unwrap();
+        claim_of(&claim, Some(&pod)).resize
+    }
+
+    #[test]
+    fn a_pending_resize_restarts_a_pod_only_once() {
+        let status = json!({"phase": "Bound", "conditions": [
+            {"type": "FileSystemResizePending", "status": "True", "lastTransitionTime": "2026-01-02T00:00:00Z"},
+        ]});
+        assert_eq!(resize(&status, "2026-01-01T00:00:00Z"), Resize::NeedsRestart);
+        assert_eq!(resize(&status, "2026-01-03T00:00:00Z"), Resize::Unattended);
+    }
+
+    #[test]
+    fn an_infeasible_resize_fails_with_the_message_of_the_driver() {
+        let status = json!({
+            "phase": "Bound",
+            "allocatedResourceStatuses": {"storage": "ControllerResizeInfeasible"},
+            "conditions": [{"type": "ControllerResizeError", "status": "True", "message": "too large"}],
+        });
+        assert_eq!(resize(&status, "2026-01-01T00:00:00Z"), Resize::Failed("too large".into()));
+    }
+}
