@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use queen_cluster_types::LinkError;
-use queen_model::{
-    CommandSpan, Effect, Entry, LINK_VERSION, LinkEffect, LinkRole, LogPosition, NIL,
-};
-use queen_record::ids::{Micros, PartitionId};
+use queen_model::{CommandSpan, Effect, Entry, LINK_VERSION, LinkEffect, LinkRole, LogPosition};
+use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::State;
 
 use crate::Standby;
@@ -246,6 +244,12 @@ fn mirrored(Fetched { index, term, mut entry, .. }: Fetched) -> Entry {
             *effect = Effect::Noop;
         }
     }
+    // The source's marker of a pipelined entry could have the same ID as this cluster's.
+    for (position, command) in entry.commands.iter_mut().enumerate() {
+        if command.outcome.is_none() {
+            command.request = command_id(position);
+        }
+    }
     append(&mut entry, Effect::Link(LinkEffect::Mirrored { index, term }));
     entry
 }
@@ -271,13 +275,34 @@ fn own(state: &State, now: Micros, effects: Vec<LinkEffect>) -> Entry {
 fn append(entry: &mut Entry, effect: Effect) {
     let first_effect =
         entry.commands.last().map_or(0, |last| last.first_effect + last.effect_count);
-    entry.commands.push(CommandSpan { request: NIL, first_effect, effect_count: 1, outcome: None });
+    let request = command_id(entry.commands.len());
+    entry.commands.push(CommandSpan { request, first_effect, effect_count: 1, outcome: None });
     entry.effects.push(effect);
+}
+
+/// The request ID of a command that no client sent. The IDs of an entry must differ, and no minted ID looks like this one.
+fn command_id(position: usize) -> Uuid {
+    Uuid((u128::from(u64::from_le_bytes(*b"STANDBY ")) | (position as u128) << 64).to_le_bytes())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn own_entries_and_copies_of_copies_can_be_decoded() {
+        let effects = vec![
+            LinkEffect::SkipKeyVersions { count: 1 },
+            LinkEffect::Promote { former_source: None },
+        ];
+        let mut entry = own(&State::new(), Micros(11), effects);
+        for index in 1..4 {
+            let mut bytes = Vec::new();
+            entry.encode(&mut bytes);
+            assert_eq!(Entry::decode(&bytes).unwrap(), entry);
+            entry = mirrored(Fetched { index, term: 1, entry, bytes: 0 });
+        }
+    }
 
     #[test]
     fn an_entry_that_does_not_fit_is_never_proposed() {
