@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use crate::cluster::Cluster;
-use crate::node::{Node, NodeOptions};
+use crate::node::{self, Node, NodeOptions};
 use crate::python::Python;
 use crate::shell::{self, Scratch, capture, tail};
 use crate::test::{Job, Parts, Tally};
@@ -18,6 +18,7 @@ const ALONE: [&str; 7] =
     ["look", "figures", "names", "troubleshooting", "actions", "keyboard", "cross-site"];
 const TOKENS: &str = "tokens";
 const CLUSTER: &str = "cluster";
+const STANDBY: &str = "standby";
 /// How long one file may take.
 const FILE_LIMIT: Duration = Duration::from_mins(10);
 /// What a node did is soon a row of its history.
@@ -28,7 +29,7 @@ const SECRET: &str = "a secret of the tests, long enough for every HMAC";
 /// Runs every file as a part of its own.
 pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: bool) {
     let name = |file: &str| format!("dashboard, {file}");
-    if !ALONE.iter().chain(&[TOKENS, CLUSTER]).any(|file| parts.wants(&name(file))) {
+    if !ALONE.iter().chain(&[TOKENS, CLUSTER, STANDBY]).any(|file| parts.wants(&name(file))) {
         return;
     }
     let browser = match Browser::set_up(python) {
@@ -45,6 +46,7 @@ pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: 
     parts.run_in_pairs(jobs);
     if is_slow {
         parts.run(&name(CLUSTER), || browser.cluster(binary));
+        parts.run(&name(STANDBY), || browser.standby(binary));
     }
 }
 
@@ -101,6 +103,29 @@ impl Browser {
         tally.add(self.run("cluster-lost", &first, &addresses)?);
         cluster.node(0)?.check_running()?;
         Ok(tally)
+    }
+
+    /// A standby and its source, of one node each.
+    fn standby(&self, binary: &Path) -> anyhow::Result<Tally> {
+        let member = |scratch: &Scratch, raft: &str| -> anyhow::Result<NodeOptions> {
+            let options = NodeOptions::below(scratch.path(), binary)?;
+            let peers = format!("1={raft}/{}", options.address);
+            Ok(options
+                .set("QUEEN_RAFT_REPLICATOR", "openraft")
+                .set("QUEEN_RAFT_NODE_ID", "1")
+                .set("QUEEN_RAFT_PEERS", &peers))
+        };
+        let (first, second) = (Scratch::new("source")?, Scratch::new("standby")?);
+        let raft = node::free_address()?.to_string();
+        let source = member(&first, &raft)?.set("QUEEN_LINK_TOKEN", SECRET);
+        let _source = Node::start(&source)?;
+        let standby = member(&second, &node::free_address()?.to_string())?
+            .set("QUEEN_LINK_STANDBY", "true")
+            .set("QUEEN_LINK_NAME", "dublin")
+            .set("QUEEN_LINK_SOURCE", &raft)
+            .set("QUEEN_LINK_SOURCE_TOKEN", SECRET);
+        let _standby = Node::start(&standby)?;
+        self.run(STANDBY, &standby, &[("QUEEN_SOURCE_URL", &source.url())])
     }
 
     fn run(

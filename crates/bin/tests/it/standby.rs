@@ -1,0 +1,49 @@
+//! A standby cluster and its source, as real processes.
+
+mod copying;
+mod faults;
+mod groups;
+mod seed;
+mod site;
+mod switchover;
+
+use site::Site;
+
+const LINK: &str = "/api/v1/system/link";
+const PROMOTE: &str = "/api/v1/system/link/promote";
+const DEMOTE: &str = "/api/v1/system/link/demote";
+
+/// Makes a source purge its log as soon as nothing holds it.
+const PURGING: [(&str, &str); 4] = [
+    ("QUEEN_RAFT_LOG_KEEP", "8"),
+    ("QUEEN_RAFT_PURGE_HOLD_S", "1"),
+    ("QUEEN_RAFT_DURABLE_EVERY_MS", "50"),
+    ("QUEEN_RAFT_SEGMENT_BYTES", "65536"),
+];
+
+fn is_slow() -> bool {
+    std::env::var_os("QUEEN_TEST_SLOW").is_some()
+}
+
+/// Voters in each cluster of a test that works with any number.
+fn voters() -> usize {
+    if is_slow() { 3 } else { 1 }
+}
+
+/// A source and an empty standby that are configured for failback, and not started.
+fn configured(nodes: usize, settings: &[(&str, &str)]) -> (Site, Site) {
+    let (mut source, mut standby) = (Site::new(0, nodes, settings), Site::new(1, nodes, settings));
+    source.read_from(&standby);
+    standby.read_from(&source);
+    standby.set("QUEEN_LINK_STANDBY", "true");
+    (source, standby)
+}
+
+/// The same, once the standby follows.
+fn linked(nodes: usize, settings: &[(&str, &str)]) -> (Site, Site) {
+    let (mut source, mut standby) = configured(nodes, settings);
+    source.start();
+    standby.start();
+    standby.wait_state("following");
+    (source, standby)
+}

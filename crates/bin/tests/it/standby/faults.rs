@@ -1,0 +1,111 @@
+//! Wrong settings, lost nodes and replaced sources: the standby stops with a reason, or continues, and never diverges.
+
+use super::{PURGING, configured, is_slow, linked};
+use crate::{queen, text};
+
+#[test]
+fn a_wrong_token_or_key_waits_until_it_is_corrected() {
+    let key = "ab".repeat(32);
+    let (mut source, mut standby) = configured(1, &[("QUEEN_ENCRYPTION_KEY", &key)]);
+    source.start();
+    source.push(0..2);
+    for (name, wrong, cause) in [
+        ("QUEEN_LINK_SOURCE_TOKEN", "raft token 0", "TOKEN"),
+        ("QUEEN_ENCRYPTION_KEY", &"cd".repeat(32), "QUEEN_ENCRYPTION_KEY"),
+    ] {
+        standby.set(name, wrong);
+        standby.start();
+        assert_eq!(standby.wait_error(cause), "waiting");
+        assert!(standby.queen("standby status").failed().contains(cause));
+        assert!(standby.messages(0).is_empty());
+        standby.kill();
+        // A directory is bound to the first key that it is used with.
+        std::fs::remove_dir_all(standby.dir(0)).unwrap();
+        standby.read_from(&source);
+        standby.set("QUEEN_ENCRYPTION_KEY", &key);
+    }
+    standby.start();
+    standby.wait_messages(2);
+}
+
+#[test]
+fn a_standby_does_not_follow_itself() {
+    let (_, mut standby) = configured(1, &[]);
+    standby.set("QUEEN_LINK_SOURCE", &standby.raft(0));
+    standby.set("QUEEN_LINK_SOURCE_TOKEN", "link token 1");
+    let log = standby.try_start(0).unwrap_err();
+    assert!(log.contains("FATAL") && log.contains("a node of this cluster"), "{log}");
+    // An address that is not in the list of peers is recognized over the link.
+    let other = standby.raft(1);
+    standby.set("QUEEN_RAFT_LISTEN", &other);
+    standby.set("QUEEN_LINK_SOURCE", &other);
+    standby.start();
+    assert_eq!(standby.wait_error("the standby itself"), "waiting");
+}
+
+#[test]
+fn a_restored_source_halts_the_standby() {
+    let (mut source, standby) = linked(1, &[]);
+    source.push(0..2);
+    let backup = source.dir(0).with_extension("tar");
+    let backup = backup.to_str().unwrap();
+    let taken = source.queen(&format!("backup --to {backup}"));
+    assert_eq!(taken.code, Some(0), "{taken:?}");
+    source.push(2..6);
+    standby.wait_messages(6);
+    source.kill();
+    std::fs::remove_dir_all(source.dir(0)).unwrap();
+    let restored =
+        queen(&["restore", "--from", backup, "--to", source.dir(0).to_str().unwrap()], &[]);
+    assert!(restored.status.success(), "{}", text(&restored.stderr));
+    source.set("QUEEN_RAFT_FORCE_RECOVER", "1");
+    source.start();
+    source.push(100..120);
+    standby.wait_state("halted");
+    standby.wait_messages(6);
+    assert!(standby.metrics().contains("queen_link_follower_state{state=\"halted\"} 1\n"));
+}
+
+#[test]
+fn the_hold_survives_a_restart_of_the_source_and_then_expires() {
+    let (mut source, mut standby) = linked(1, &PURGING);
+    // The log is purged behind a standby that keeps up.
+    let copied = source.push_until_purged(0, 0);
+    standby.wait_messages(copied);
+    let position = standby.wait_state("following")["position"]["index"].as_u64().unwrap();
+    standby.kill();
+    source.kill();
+    source.start();
+    source.push(copied..copied + 100);
+    assert!(source.purged() <= position);
+    standby.start();
+    standby.wait_messages(copied + 100);
+    if !is_slow() {
+        return;
+    }
+
+    let position = standby.wait_state("following")["position"]["index"].as_u64().unwrap();
+    standby.kill();
+    source.kill();
+    source.set("QUEEN_LINK_HOLD_S", "1");
+    source.start();
+    source.push_until_purged(copied + 100, position + 20);
+    standby.start();
+    assert_eq!(standby.wait_error("seed"), "halted");
+}
+
+#[test]
+fn copying_continues_after_nodes_are_killed() {
+    let (mut source, mut standby) = linked(super::voters(), &[]);
+    let mut count = 0;
+    for node in source.all() {
+        source.push(count..count + 5);
+        source.kill_node(node);
+        standby.kill_node(node);
+        standby.start_node(node);
+        source.start_node(node);
+        source.push(count + 5..count + 10);
+        count += 10;
+        standby.wait_messages(count);
+    }
+}

@@ -1,0 +1,48 @@
+//! Clusters with several Raft groups.
+
+use serde_json::json;
+
+use super::site::item;
+use super::switchover::switch;
+use super::{LINK, PROMOTE, configured, linked};
+use crate::program::call_at;
+
+const TENANT: &str = "x-queen-tenant: 7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21\r\n";
+
+/// The default tenant is in group 1.
+const TWO_GROUPS: [(&str, &str); 4] = [
+    ("QUEEN_RAFT_GROUPS", "2"),
+    ("QUEEN_TENANT_GROUPS", "7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21=0"),
+    ("QUEEN_TENANCY_HEADER", "true"),
+    ("QUEEN_KV_TRUSTED_PROXY", "true"),
+];
+
+#[test]
+fn a_switchover_covers_every_group() {
+    let (source, standby) = linked(1, &TWO_GROUPS);
+    let push = |address: String| call_at(&address, TENANT, ("POST", "/api/v1/push", &item(7)));
+    source.push(0..3);
+    assert_eq!(push(source.http(0)).0, 201);
+    assert_eq!(push(standby.http(0)).0, 503);
+    assert_eq!(call_at(&standby.http(0), TENANT, ("POST", PROMOTE, "")).0, 403);
+    let link = standby.ok("GET", LINK, "");
+    assert_eq!((&link["role"], &link["groups"][1]["group"]), (&json!("standby"), &json!(1)));
+    let (status, refused) = source.call(0, "POST", PROMOTE, "");
+    assert_eq!((status, &refused["groups"][1]["code"]), (409, &json!("not_standby")), "{refused}");
+
+    switch(&source, &standby);
+    assert!(push(standby.http(0)).1.contains(r#""status":"duplicate""#));
+    standby.push(3..4);
+    source.wait_messages(4);
+    assert_eq!(push(source.http(0)).0, 503);
+}
+
+#[test]
+fn a_standby_with_fewer_groups_copies_nothing() {
+    let (mut source, mut standby) = configured(1, &[]);
+    source.set("QUEEN_RAFT_GROUPS", "2");
+    source.start();
+    standby.start();
+    assert_eq!(standby.wait_error("QUEEN_RAFT_GROUPS"), "waiting");
+    assert_eq!(standby.wait_state("waiting")["follower"]["entries"], 0);
+}

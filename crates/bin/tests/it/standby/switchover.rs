@@ -1,0 +1,115 @@
+//! `queen standby`: planned switchovers, and their abort.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+
+use serde_json::json;
+
+use super::site::{Site, item};
+use super::{DEMOTE, PROMOTE, configured, is_slow, linked, voters};
+use crate::cluster::trio::wait;
+use crate::program::call_at;
+
+pub(super) fn switch(from: &Site, to: &Site) {
+    let done = from.queen(&format!("standby switchover --yes --to {}", to.url()));
+    assert!(done.warned("now follows it").contains("is promoted and accepts writes"), "{done:?}");
+}
+
+/// Stops the writer even if the test fails.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, SeqCst);
+    }
+}
+
+#[test]
+fn switchover_and_failback_lose_no_write() {
+    let (first, second) = linked(voters(), &[]);
+    let addresses: Vec<_> =
+        first.all().flat_map(|node| [first.http(node), second.http(node)]).collect();
+    let (confirmed, is_stopped) = (AtomicU64::new(0), AtomicBool::new(false));
+    let write = || {
+        // Never repeats a confirmed push, so a lost one leaves a gap.
+        for address in addresses.iter().cycle().take_while(|_| !is_stopped.load(SeqCst)) {
+            let push = ("POST", "/api/v1/push", &*item(confirmed.load(SeqCst)));
+            match call_at(address, "", push) {
+                (201, _) => drop(confirmed.fetch_add(1, SeqCst)),
+                (status, body) => assert!(
+                    status == 503 && body.contains(r#""code":"standby""#),
+                    "{status} {body}"
+                ),
+            }
+        }
+    };
+    let wait_for_writes = || {
+        let before = confirmed.load(SeqCst);
+        wait(|| confirmed.load(SeqCst) > before + 10, || "no cluster accepts writes".to_owned());
+    };
+    std::thread::scope(|scope| {
+        let _stop = Stop(&is_stopped);
+        scope.spawn(write);
+        for (from, to) in [(&first, &second), (&second, &first)].repeat(2) {
+            wait_for_writes();
+            switch(from, to);
+        }
+        wait_for_writes();
+    });
+    first.wait_messages(confirmed.load(SeqCst));
+    second.wait_messages(confirmed.load(SeqCst));
+    let index = first.ok("POST", "/api/v1/system/raft/digest", "")["index"].clone();
+    second.wait_link(|link| link["follower"]["digest"] == json!({"index": index, "equal": true}));
+    let again = second.queen(&format!("standby switchover --yes --to {}", first.url()));
+    assert!(again.code == Some(0) && again.out.contains("nothing was changed"), "{again:?}");
+}
+
+#[test]
+fn an_interrupted_switchover_is_aborted_or_resumed() {
+    let (mut source, mut standby) = configured(1, &[]);
+    source.start();
+    assert!(source.queen("standby demote --yes").failed().contains("standby"));
+    assert_eq!(source.call(0, "POST", DEMOTE, "").1["code"], "no_standby");
+    standby.start();
+    source.push(0..1);
+    standby.wait_messages(1);
+    source.wait_link(|link| link["readers"].is_array());
+
+    let stale = source.queen("standby demote --yes").warned("is demoted").trim().to_owned();
+    assert_eq!(source.call(0, "POST", "/api/v1/push", &item(1)).1["code"], "standby");
+    if is_slow() {
+        assert!(source.queen("push q 1").failed().contains("is a standby cluster"));
+    }
+    source.queen("standby promote --yes").warned("aborts the switchover");
+    source.push(1..2);
+    standby.wait_messages(2);
+    // The source has accepted writes since, so this token would not make the promotion lossless.
+    let body = json!({"token": stale}).to_string();
+    let (status, refused) = standby.call(0, "POST", &format!("{PROMOTE}?timeoutMs=500"), &body);
+    assert!(matches!(status, 400 | 409), "{status} {refused}");
+
+    let token = source.ok("POST", DEMOTE, "")["token"].clone();
+    source.kill();
+    source.start();
+    assert_eq!(source.ok("POST", DEMOTE, "")["token"], token);
+    switch(&source, &standby);
+    standby.push(2..3);
+    source.wait_messages(3);
+}
+
+#[test]
+fn a_standby_that_is_behind_the_token_is_not_promoted() {
+    let (mut source, mut standby) = linked(1, &[]);
+    source.wait_link(|link| link["readers"].is_array());
+    standby.kill();
+    source.push(0..2);
+    let token = source.ok("POST", DEMOTE, "")["token"].as_str().unwrap().to_owned();
+    source.kill();
+    standby.start();
+    let body = json!({"token": token}).to_string();
+    let (status, refused) = standby.call(0, "POST", &format!("{PROMOTE}?timeoutMs=300"), &body);
+    assert_eq!((status, &refused["code"]), (409, &json!("behind")), "{refused}");
+    source.start();
+    let promoted = standby.queen(&format!("standby promote --demotion-token {token}"));
+    assert_eq!(promoted.code, Some(0), "{promoted:?}");
+    assert_eq!(standby.messages(0), [0, 1]);
+}
