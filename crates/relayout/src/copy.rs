@@ -110,11 +110,20 @@ pub(crate) fn others(
 ) -> Result<Vec<Finding>, RelayoutError> {
     let mut skipped = Vec::new();
     for entry in disk.list(from).map_err(RelayoutError::io(from, "list"))? {
-        if !NOT_COPIED.contains(&&*entry.name) {
+        if is_copied(disk, from, &entry.name)? {
             one(disk, &from.join(&entry.name), &to.join(&entry.name), entry.is_dir, &mut skipped)?;
         }
     }
     Ok(skipped)
+}
+
+/// Whether an entry of the old directory is copied as it is. The other Raft groups get a job of their own.
+fn is_copied(disk: &dyn Disk, from: &Path, name: &str) -> Result<bool, RelayoutError> {
+    if name == "groups" {
+        let count = from.join("GROUPS");
+        return Ok(!disk.exists(&count).map_err(RelayoutError::io(&count, "check for"))?);
+    }
+    Ok(!NOT_COPIED.contains(&name))
 }
 
 /// Why an entry cannot be copied, if its type, name or permissions prevent it. Other errors are left to fail the copy.
@@ -167,7 +176,7 @@ fn one(
 pub(crate) fn other_bytes(disk: &dyn Disk, from: &Path) -> Result<u64, RelayoutError> {
     let mut bytes = 0;
     for entry in disk.list(from).map_err(RelayoutError::io(from, "list"))? {
-        if entry.name == "store" || !NOT_COPIED.contains(&&*entry.name) {
+        if entry.name == "store" || is_copied(disk, from, &entry.name)? {
             bytes += bytes_of(disk, &from.join(&entry.name), entry.is_dir)?;
         }
     }
