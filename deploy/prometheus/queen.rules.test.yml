@@ -398,3 +398,36 @@ tests:
             exp_annotations:
               summary: a no longer keeps its log for standbys
               description: "Its disk is above QUEEN_LINK_HOLD_DISK_PCT, or the standby has been silent for QUEEN_LINK_HOLD_S. A standby that is behind may need a new seed."
+
+  - name: one of two Raft groups has no leader, and their disk is full
+    interval: 15s
+    input_series:
+      - { series: 'queen_raft_role{instance="a", group="0", role="leader"}', values: "1x20" }
+      - { series: 'queen_raft_role{instance="b", group="0", role="leader"}', values: "0x20" }
+      - { series: 'queen_raft_role{instance="a", group="1", role="leader"}', values: "0x20" }
+      - { series: 'queen_raft_role{instance="b", group="1", role="leader"}', values: "0x20" }
+      - { series: 'queen_raft_storage_full{instance="a", group="0"}', values: "1x20" }
+      - { series: 'queen_raft_storage_full{instance="a", group="1"}', values: "1x20" }
+      - { series: 'queen_raft_placement_pending{instance="a", group="1"}', values: "1x130" }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QueenGroupWithoutLeader
+        exp_alerts:
+          - exp_labels: { severity: critical, group: "1" }
+            exp_annotations:
+              summary: Raft group 1 has no leader
+              description: "Its tenants are not served. Run queen cluster status, and see docs/raft-groups.md."
+      - eval_time: 2m
+        alertname: QueenDiskFull
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: a is rejecting pushes because its disk is nearly full
+              description: "Consumers are still served. Enlarge the volume, delete a queue or shorten retention. See docs/retention.md."
+      - eval_time: 31m
+        alertname: QueenPlacementPending
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: The tenant pins of a are not in effect
+              description: "Tenants with a changed pin are not served. Give all nodes the same QUEEN_TENANT_GROUPS."

@@ -24,6 +24,22 @@ groups:
           summary: "{{ $labels.instance }} has had no contact with a quorum for {{ $value | humanizeDuration }}"
           description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
 
+      - alert: QueenGroupWithoutLeader
+        expr: max without (instance, role) (queen_raft_role{role="leader", group!=""}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Raft group {{ $labels.group }} has no leader"
+          description: "Its tenants are not served. Run queen cluster status, and see docs/raft-groups.md."
+
+      - alert: QueenPlacementPending
+        expr: max without (group) (queen_raft_placement_pending) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The tenant pins of {{ $labels.instance }} are not in effect"
+          description: "Tenants with a changed pin are not served. Give all nodes the same QUEEN_TENANT_GROUPS."
+
       - alert: QueenCannotCommit
         expr: queen_raft_commit_stall_seconds > 0
         for: 15s
@@ -47,14 +63,14 @@ groups:
           summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}, partition {{ $labels.partition }}"
 
       - alert: QueenClockDisagrees
-        expr: abs(queen_clock_offset_seconds) >= 5
+        expr: max without (group) (abs(queen_clock_offset_seconds)) >= 5
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has a clock that disagrees with stored times"
 
       - alert: QueenClockStepped
-        expr: sum without (direction) (increase(queen_clock_steps_total[15m])) > 0
+        expr: sum without (direction, group) (increase(queen_clock_steps_total[15m])) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} detected a step of its system clock"
@@ -79,7 +95,7 @@ groups:
           summary: "{{ $labels.instance }} has seen more than 5 leader changes in 15 minutes"
 
       - alert: QueenDiskFull
-        expr: queen_raft_storage_full == 1
+        expr: max without (group) (queen_raft_storage_full) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -87,7 +103,7 @@ groups:
           description: "Consumers are still served. Enlarge the volume, delete a queue or shorten retention. See docs/retention.md."
 
       - alert: QueenDiskFilling
-        expr: predict_linear(queen_disk_used_ratio[6h], 86400) > 0.85 and queen_disk_used_ratio > 0.6
+        expr: max without (group) (predict_linear(queen_disk_used_ratio[6h], 86400) > 0.85 and queen_disk_used_ratio > 0.6)
         for: 30m
         labels: { severity: warning }
         annotations:

@@ -169,7 +169,9 @@ export function add(changed) {
 
 /** Has all members count their rows after the same entry. */
 export async function compare() {
-  const { ok, index, members: rows } = await call("POST", "api/v1/system/raft/digest");
+  const { groups, ...first } = await call("POST", "api/v1/system/raft/digest");
+  if (groups && first.ok) return `All nodes are consistent in all ${count(groups.length)} Raft groups.`;
+  const { ok, index, members: rows } = groups?.find((/** @type {any} */ part) => !part.body.ok)?.body ?? first;
   const silent = rows.filter((row) => row.digest === null).map((row) => row.nodeId);
   if (ok) return `All ${count(rows.length)} nodes are consistent at entry ${count(index)}.`;
   return silent.length > 0

@@ -12,7 +12,13 @@ export function series(text) {
   for (const line of text.split("\n")) {
     const [, name, own = "", value] = LINE.exec(line) ?? [];
     if (name === undefined) continue;
-    values.set(`${name}{${own}}`, Number(value));
+    // The series of Raft groups are combined: counts add up, and of levels and quantiles the highest counts.
+    const shared = own.replace(/^group="\d+",?/, "");
+    const key = `${name}{${shared}}`;
+    const before = values.get(key);
+    const isLevel = shared.includes("quantile=") || /_(ratio|full|seconds)$/.test(name);
+    const combine = isLevel ? Math.max : (/** @type {number} */ a, /** @type {number} */ b) => a + b;
+    values.set(key, before === undefined ? Number(value) : combine(before, Number(value)));
     if (!labels.has(name)) labels.set(name, own);
   }
   const of = (name, own = "") => values.get(`${name}{${own}}`) ?? null;

@@ -27,7 +27,8 @@ export function findings({ health, series, queues = [], groups, members, stuck }
 function ofNode(health, series) {
   const found = [];
   const add = (weight, text, about) => found.push({ weight, text, about, page: to("system") });
-  if (health?.raft?.apply?.failure) add(990, "A log entry cannot be applied", health.raft.apply.failure.error);
+  const failure = applyFailure(health?.raft);
+  if (failure) add(990, "A log entry cannot be applied", failure.error);
   if (series?.("queen_raft_storage_full") === 1)
     add(
       980,
@@ -144,3 +145,13 @@ const wait = ({ messages, lag }) =>
   messages.pending === 0
     ? "No pending messages"
     : `${of(messages.pending, "message")} pending, the oldest for ${span(lag.time.max)}`;
+
+/**
+ * The entry that stopped the node, or one of its Raft groups.
+ * @param {any} raft The `raft` field of `/health`.
+ */
+export function applyFailure(raft) {
+  if (!Array.isArray(raft?.apply)) return raft?.apply?.failure;
+  const stopped = raft.apply.find((/** @type {any} */ part) => part.apply.failure);
+  return stopped && { ...stopped.apply.failure, error: `Raft group ${stopped.group}: ${stopped.apply.failure.error}` };
+}

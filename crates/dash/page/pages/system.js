@@ -7,10 +7,10 @@ import { h, show } from "../dom.js";
 import { bytes, count, of, span } from "../format.js";
 import { add, compare, members, probing } from "../members.js";
 import { follow, node } from "../node.js";
-import { button, facts, figure, figures, head, missing, part, say, section } from "../parts.js";
+import { button, facts, figure, figures, head, missing, part, say, section, table } from "../parts.js";
 import { RECORDED_GAP_MS, joined, watchUsage } from "../recorded.js";
 import { linkSection } from "../standby.js";
-import { quorum } from "../verdict.js";
+import { applyFailure, quorum } from "../verdict.js";
 import { watch } from "../watch.js";
 
 export const title = () => "System";
@@ -20,6 +20,7 @@ export function open(root, _, life) {
   const alarm = h("div");
   const nodes = h("div");
   const inner = h("div");
+  const groups = h("div");
   const standby = h("div");
   const drawLink = linkSection(standby, life);
   const changes = h(
@@ -42,6 +43,7 @@ export function open(root, _, life) {
     alarm,
     numbers,
     section("Nodes", nodes, h("div", { class: "actions" }, changes, probing())),
+    groups,
     standby,
     h("section", { class: "charts" }, log.element, memory.element),
     section("Node metrics", inner),
@@ -59,6 +61,7 @@ export function open(root, _, life) {
   follow(life, () => {
     show(alarm, warning(quorum(node.members)));
     part(numbers, { data: node.health, failure: node.failures.health }, summary);
+    show(groups, node.health?.raft?.groups ? section("Raft groups", raftGroups(node.health.raft.groups)) : null);
     drawLink(node.health?.raft?.link);
     part(inner, { data: node.series, failure: node.failures.series }, figuresOf);
     drawCharts();
@@ -102,7 +105,22 @@ function warning(state) {
   return alarm(state.live <= state.needed ? `${answer} One more failure will stop all writes.` : answer);
 }
 
+/** @param {any[]} rows The `raft.groups` field of `/health`. */
+function raftGroups(rows) {
+  /** @type {{ title: string, number?: boolean, cell: (row: any) => string }[]} */
+  const columns = [
+    { title: "Group", number: true, cell: (row) => count(row.group) },
+    { title: "Role of this node", cell: (row) => row.role },
+    { title: "Leader", cell: (row) => (row.leaderId ? `Node ${row.leaderId}` : row.leader ? "This node" : "None") },
+    { title: "Term", number: true, cell: (row) => count(row.term) },
+    { title: "Applied index", number: true, cell: (row) => count(row.applied) },
+    { title: "State", cell: (row) => row.reason ?? (row.placed ? "Ready" : "Waiting for a change of tenant pins") },
+  ];
+  return table({ label: "Raft groups", columns, rows, key: (/** @type {any} */ row) => row.group, empty: "" });
+}
+
 function summary({ status, reason, version, raft }) {
+  const failure = applyFailure(raft);
   return [
     status !== "healthy" &&
       h("p", { class: "alarm", role: "alert" }, `This node is unavailable: ${reason ?? "no reason reported"}.`),
@@ -117,11 +135,11 @@ function summary({ status, reason, version, raft }) {
       figure("Uptime", span(node.series?.("queen_uptime_seconds") && Math.round(node.series("queen_uptime_seconds")))),
       figure("Version", version),
     ),
-    raft.apply?.failure &&
+    failure &&
       h(
         "p",
         { class: "alarm", role: "alert" },
-        `Entry ${count(raft.apply.failure.index)} cannot be applied: ${raft.apply.failure.error}. Its digest is ${raft.apply.failure.digest}.`,
+        `Entry ${count(failure.index)} cannot be applied: ${failure.error}. Its digest is ${failure.digest}.`,
       ),
   ];
 }
