@@ -22,6 +22,7 @@ use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
 use crate::args::Args;
+use crate::cluster::RAFT_PORTS;
 use crate::node::{self, Node, NodeOptions};
 use crate::rng::Rng;
 use crate::shell::{self, Scratch};
@@ -46,6 +47,8 @@ pub(crate) struct ChaosOptions {
     pub(crate) seed: u64,
     /// One, or three that are one broker.
     pub(crate) nodes: u32,
+    /// With three nodes: Raft groups, each with one tenant that runs the whole load.
+    pub(crate) groups: u16,
     /// With three nodes: only faults of these names.
     pub(crate) only: Vec<String>,
 }
@@ -58,6 +61,7 @@ impl Default for ChaosOptions {
             seconds: 60,
             seed: Rng::fresh_seed(),
             nodes: 1,
+            groups: 1,
             only: Vec::new(),
         }
     }
@@ -70,12 +74,15 @@ pub(crate) fn chaos(mut args: Args) -> anyhow::Result<()> {
     options.seconds = args.value("--seconds")?.unwrap_or(options.seconds);
     options.seed = args.value("--seed")?.unwrap_or(options.seed);
     options.nodes = args.value("--nodes")?.unwrap_or(options.nodes);
+    options.groups = args.value("--groups")?.unwrap_or(options.groups);
     let only: Option<String> = args.value("--only")?;
     options.only = only.iter().flat_map(|names| names.split(',').map(str::to_owned)).collect();
     let other: Option<std::path::PathBuf> = args.value("--binary")?;
     args.end()?;
     ensure!(matches!(options.nodes, 1 | 3), "--nodes is 1 or 3");
+    ensure!((1..=RAFT_PORTS).contains(&options.groups), "--groups is 1 to {RAFT_PORTS}");
     if options.nodes == 1 {
+        ensure!(options.groups == 1, "--groups goes with --nodes 3");
         (options.has_kills, options.has_power_cuts) = (has_kills, has_power_cuts);
         ensure!(has_kills || has_power_cuts, "say --kill, --power or both");
         ensure!(options.only.is_empty(), "--only goes with --nodes 3");

@@ -24,6 +24,8 @@ const ASK_LIMIT: Duration = Duration::from_secs(3);
 const CHANGE_LIMIT: Duration = Duration::from_secs(20);
 const HTTP_PORT: u16 = 17_001;
 const RAFT_PORT: u16 = 17_101;
+/// Consecutive Raft ports of each member, one for each group.
+pub(crate) const RAFT_PORTS: u16 = 16;
 /// What a node ends with when it has to load the snapshot that it was sent.
 const RESTART_CODE: i32 = 75;
 const MEMBERSHIP: &str = "/api/v1/system/raft/membership";
@@ -56,8 +58,10 @@ impl Cluster {
             None => network::own_loopback(),
         });
         // On one address ports tell members apart.
-        let ports = |first: u16| (first..).zip(ips).map(|(port, ip)| SocketAddr::from((ip, port)));
-        Self::of(base, binary, (ports(HTTP_PORT), ports(RAFT_PORT)), network)
+        let ports = |first: u16, step: u16| {
+            (first..).step_by(step.into()).zip(ips).map(|(port, ip)| SocketAddr::from((ip, port)))
+        };
+        Self::of(base, binary, (ports(HTTP_PORT, 1), ports(RAFT_PORT, RAFT_PORTS)), network)
     }
 
     /// The same on three addresses of loopback, with the ports that members have when nobody says otherwise.
@@ -238,12 +242,17 @@ impl Cluster {
         let text = answer.json();
         let raft = text.get("raft").unwrap_or(&Value::Null);
         let number = |name: &str| raft.get(name).and_then(Value::as_u64).unwrap_or_default();
+        // With several Raft groups, the entries of all of them count.
+        let total = |name: &str| match raft.get("groups").and_then(Value::as_array) {
+            Some(groups) => groups.iter().filter_map(|group| group.get(name)?.as_u64()).sum(),
+            None => number(name),
+        };
         Ok(Health {
             is_serving: answer.status == 200,
             is_leader: raft.get("role").and_then(Value::as_str) == Some("leader"),
             term: number("term"),
-            applied: number("applied"),
-            commit: number("commit"),
+            applied: total("applied"),
+            commit: total("commit"),
         })
     }
 
@@ -288,6 +297,16 @@ impl Cluster {
         let compared = self.ask(leader, "POST", path, &Value::Null, WAIT_MAX)?.json();
         ensure!(compared.get("ok") == Some(&json!(true)), "the digests do not agree: {compared}");
         Ok(())
+    }
+
+    /// Makes a member the leader of every Raft group.
+    pub(crate) fn transfer_leader(&mut self, at: usize) -> anyhow::Result<()> {
+        let (path, body) = ("/api/v1/system/raft/transfer-leader", json!({"id": at + 1}));
+        self.wait("the leadership transfer", |cluster| {
+            cluster
+                .ask(at, "POST", path, &body, CHANGE_LIMIT)
+                .is_ok_and(|answer| answer.status == 200)
+        })
     }
 
     /// Waits until something holds.

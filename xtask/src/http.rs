@@ -29,6 +29,7 @@ impl Answer {
 pub(crate) struct Client {
     address: SocketAddr,
     agent: Agent,
+    tenant: Option<String>,
 }
 
 impl Client {
@@ -43,7 +44,12 @@ impl Client {
             .timeout_send_body(timeout)
             .timeout_recv_response(timeout)
             .timeout_recv_body(timeout);
-        Self { address, agent: config.build().into() }
+        Self { address, agent: config.build().into(), tenant: None }
+    }
+
+    /// Sends `x-queen-tenant` with every request.
+    pub(crate) fn with_tenant(self, tenant: Option<String>) -> Self {
+        Self { tenant, ..self }
     }
 
     /// Sends a GET.
@@ -60,6 +66,8 @@ impl Client {
     pub(crate) fn call(&mut self, method: &str, path: &str, body: &[u8]) -> io::Result<Answer> {
         let request =
             Request::builder().method(method).uri(format!("http://{}{path}", self.address));
+        let request =
+            self.tenant.iter().fold(request, |request, id| request.header("x-queen-tenant", id));
         let request = request
             .header("content-type", "application/json")
             .body(body)

@@ -23,6 +23,7 @@ mod monitoring;
 mod network;
 mod node;
 mod npm;
+mod operator;
 mod panics;
 mod procedures;
 mod python;
@@ -32,6 +33,7 @@ mod schema;
 mod scripts;
 mod shell;
 mod sim;
+mod standby;
 mod suite;
 mod test;
 mod tidy;
@@ -58,7 +60,7 @@ cargo xtask COMMAND
   chaos [--kill] [--power] [--seconds N] [--seed N] [--binary PATH]
                    kill a node under load and cut its power at random; --binary tests another build, for example
                    one without fsync to confirm that the checks detect data loss
-  chaos --nodes 3 [--power] [--only FAULT,..] [--seconds N] [--seed N] [--binary PATH]
+  chaos --nodes 3 [--groups N] [--power] [--only FAULT,..] [--seconds N] [--seed N] [--binary PATH]
                    run three nodes in network namespaces, and kill, stop, pause, partition, slow or replace them
   upgrade [--baseline PATH] [--binary PATH] [--seed N]
                    test a rolling upgrade under load from the released commit, which is built unless --baseline is given
@@ -68,6 +70,8 @@ cargo xtask COMMAND
                    regenerate those fixtures
   clients [--seconds N] [--every N] [--seed N]
                    run two workloads through the published client, killing the leader of three nodes every 20 s
+  operator [--groups N] [--binary PATH]
+                   test the Kubernetes operator under load against a real control plane, with processes as pods
   schema [--seconds N]
                    send requests generated from the OpenAPI document to a real node
   crash [--long] [--seed N] [--drop-sync N|all]
@@ -87,6 +91,8 @@ cargo xtask COMMAND
   soak [--seconds N] [--seed N] [--series FILE]
                    run one node under mixed load for 30 minutes, and check that memory, open files, threads and disk
                    usage stay flat, that background work does not stall pushes, and that no message is lost
+  standby [--nodes N] [--seconds N] [--rtt-ms MS] [--binary PATH]
+                   measure a standby's lag and a switchover's write pause, with two clusters of 3 nodes and a 50 ms link
   panics [--dev]   check in the shipped profile that a panic fails one request in a handler, and aborts the node elsewhere
   dist             build the release archive with manual pages, completions, docs, checksum and SBOM
   release VERSION [--dry-run]
@@ -140,6 +146,7 @@ fn run() -> anyhow::Result<()> {
         Some("upgrade") => chaos::upgrade::upgrade(args),
         Some("fixtures") => fixtures::fixtures(args),
         Some("clients") => clients::clients(args),
+        Some("operator") => operator::operator(args),
         Some("schema") => schema::schema(args),
         Some("crash") => sim::run("crash", &args.rest()),
         Some("age") => sim::run("age", &args.rest()),
@@ -149,6 +156,7 @@ fn run() -> anyhow::Result<()> {
         Some("bench") => bench::run(&args.rest()),
         Some("profile") => bench::profile(args.rest()),
         Some("soak") => bench::soak(args.rest()),
+        Some("standby") => standby::standby(args),
         Some("dist") => dist::dist(args),
         Some("release") => dist::release(args),
         None | Some("help" | "--help" | "-h") => {

@@ -24,6 +24,8 @@ pub(crate) struct Client {
     port: u16,
     credentials: Option<Arc<Credentials>>,
     stream: Stream,
+    /// The header line of the tenant that pushes, if any.
+    tenant: String,
     is_ended: bool,
     out: Vec<u8>,
     input: Vec<u8>,
@@ -66,7 +68,13 @@ impl Client {
         credentials: Option<Arc<Credentials>>,
     ) -> anyhow::Result<Self> {
         let stream = Stream::open(port, credentials.as_deref()).await?;
-        Ok(Self { port, credentials, stream, is_ended: false, out: Vec::new(), input: Vec::new() })
+        let (tenant, out, input) = Default::default();
+        Ok(Self { port, credentials, stream, tenant, is_ended: false, out, input })
+    }
+
+    /// Sends its `POST` requests as a tenant.
+    pub(crate) fn with_tenant(self, tenant: &str) -> Self {
+        Self { tenant: format!("x-queen-tenant: {tenant}\r\n"), ..self }
     }
 
     /// Opens many connections; each has had an answer of this status to a `GET path`.
@@ -130,11 +138,11 @@ impl Client {
         body: &[u8],
     ) -> anyhow::Result<Answer<'_>> {
         self.out.clear();
-        let length = body.len();
+        let (length, tenant) = (body.len(), &self.tenant);
         let token = self.credentials.as_ref().map_or("", |credentials| &credentials.header);
         write!(
             self.out,
-            "POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{token}content-type: {content_type}\r\n\
+            "POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{token}{tenant}content-type: {content_type}\r\n\
              content-length: {length}\r\n\r\n"
         )?;
         self.out.extend_from_slice(body);

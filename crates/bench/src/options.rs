@@ -42,6 +42,8 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "timers-1m",
     "ephemeral",
     "backoff-100k",
+    "groups-idle",
+    "groups-neighbor",
     "ladder",
     "memory",
     "starts",
@@ -61,6 +63,7 @@ scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 dedup 
            checkpoint-1m restart-1m reads-1m cold-read reclaim-load memory-limit
            kv-put kv-incr-hot locks timers-1m ephemeral backoff-100k
            push-100-tls: push-100 with TLS and a token against plain HTTP, in alternating pairs
+           groups-idle groups-neighbor: memory of an idle Raft group; a quiet tenant beside a busy one
            ladder memory starts: curves, a line for each point
   --nodes 3       push-1 push-100 push-pop-ack txn-3q kv-put failover: on one node, then through the leader and through a
                   follower of three; and network: slow links, lost leaders and full volumes, each with its requirement

@@ -11,6 +11,7 @@ mod curves;
 mod ephemeral;
 mod failover;
 mod fanout;
+mod groups;
 mod lanes;
 pub(crate) mod network;
 mod overload;
@@ -84,6 +85,8 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
         }
         "backoff-100k" => backoff::backoff(bed, bed.partitions(100_000)).await?,
         "paced" => consume::paced(bed).await?,
+        "groups-idle" => return groups::idle(bed).await,
+        "groups-neighbor" => return groups::neighbor(bed).await,
         "ladder" => return curves::ladder(bed).await,
         "memory" => return curves::memory(bed).await,
         "starts" => return curves::starts(bed).await,

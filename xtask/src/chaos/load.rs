@@ -42,6 +42,7 @@ const EMPTY_FOR: Duration = Duration::from_secs(5);
 pub(super) struct Shared {
     /// Where the nodes answer.
     addresses: Vec<SocketAddr>,
+    tenant: Option<String>,
     started: Instant,
     /// Nobody disturbs any more: pushers end, consumers drain.
     pub(super) is_calm: AtomicBool,
@@ -59,6 +60,7 @@ impl Shared {
     pub(super) fn new(addresses: Vec<SocketAddr>) -> Self {
         Self {
             addresses,
+            tenant: None,
             started: Instant::now(),
             is_calm: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
@@ -66,6 +68,11 @@ impl Shared {
             heard: AtomicU64::new(0),
             delivered_at: AtomicU64::new(0),
         }
+    }
+
+    /// The same nodes and clock, for the load of a tenant.
+    pub(super) fn for_tenant(&self, tenant: String) -> Self {
+        Self { tenant: Some(tenant), started: self.started, ..Self::new(self.addresses.clone()) }
     }
 
     /// Whether all pushes are answered, every consumer is heard, and no group has had anything for longer than a lease.
@@ -92,7 +99,10 @@ impl Shared {
     }
 
     pub(super) fn caller(&self) -> Caller {
-        let clients = self.addresses.iter().map(|address| Client::new(*address, REQUEST_LIMIT));
+        let clients = self
+            .addresses
+            .iter()
+            .map(|address| Client::new(*address, REQUEST_LIMIT).with_tenant(self.tenant.clone()));
         Caller { clients: clients.collect(), at: 0 }
     }
 

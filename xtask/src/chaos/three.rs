@@ -58,6 +58,7 @@ fn run_in(
     let mut rng = Rng::new(options.seed);
     let mut cluster = Cluster::new(scratch.path(), binary, network)?;
     tune(&mut cluster, &mut rng);
+    let tenants = place_tenants(&mut cluster, options.groups);
     let kinds = kinds(options, network)?;
     let needs_power =
         kinds.iter().any(|kind| matches!(kind, Kind::Power | Kind::PowerAll | Kind::Behind));
@@ -71,8 +72,13 @@ fn run_in(
     cluster.launch_all()?;
     cluster.wait_equal()?;
     let shared = Arc::new(Shared::new(cluster.addresses()));
-    load::configure(&shared)?;
-    let load = Load::start(&shared, options.seed);
+    let mut each: Vec<_> = tenants.into_iter().map(|id| Arc::new(shared.for_tenant(id))).collect();
+    if each.is_empty() {
+        each.push(Arc::clone(&shared));
+    }
+    each.iter().try_for_each(|shared| load::configure(shared))?;
+    let loads: Vec<Load> =
+        each.iter().zip(0..).map(|(shared, at)| Load::start(shared, options.seed ^ at)).collect();
     let mut nemesis = Nemesis {
         cluster: &mut cluster,
         network,
@@ -85,19 +91,34 @@ fn run_in(
     let until = Instant::now() + Duration::from_secs(options.seconds);
     let disturbed = disturb(&mut nemesis, &kinds, until);
     let calm_at = shared.now();
-    shared.is_calm.store(true, Ordering::SeqCst);
-    let settled = disturbed.and_then(|()| settle(&mut nemesis, &shared));
-    shared.is_over.store(true, Ordering::SeqCst);
-    let (histories, seen) = load.join()?;
+    for shared in &each {
+        shared.is_calm.store(true, Ordering::SeqCst);
+    }
+    let settled =
+        disturbed.and_then(|()| each.iter().try_for_each(|shared| settle(&mut nemesis, shared)));
+    for shared in &each {
+        shared.is_over.store(true, Ordering::SeqCst);
+    }
+    let results = loads.into_iter().map(Load::join).collect::<anyhow::Result<Vec<_>>>()?;
     let Nemesis { faults, snapshots, disks, .. } = nemesis;
     let judged = settled.and_then(|()| {
-        let log = read_everywhere(&mut cluster, &shared)?;
-        let mut verdict = oracle::judge(&histories, &log.first);
-        let rest = state::read(&shared, &seen)?;
-        verdict.violations.extend(state::judge(&seen, &rest, &load::ids_of(&log.first)));
-        println!("{}", seen.summary());
+        let mut all = Verdict::default();
+        for (shared, (histories, seen)) in each.iter().zip(&results) {
+            let read = if options.groups > 1 { read_after_transfers } else { read_everywhere };
+            let log = read(&mut cluster, shared)?;
+            let verdict = oracle::judge(histories, &log.first);
+            let rest = state::read(shared, seen)?;
+            all.violations.extend(verdict.violations);
+            all.violations.extend(state::judge(seen, &rest, &load::ids_of(&log.first)));
+            all.violations.extend(log.differences);
+            all.acknowledged += verdict.acknowledged;
+            all.given_up += verdict.given_up;
+            all.duplicates += verdict.duplicates;
+            all.deliveries += verdict.deliveries;
+            println!("{}", seen.summary());
+        }
         compare_rows(cluster, binary)?;
-        Ok((verdict, log.differences))
+        Ok(all)
     });
     let counts = faults.iter().fold(BTreeMap::<_, u64>::new(), |mut counts, fault| {
         *counts.entry(fault.name).or_default() += 1;
@@ -106,7 +127,7 @@ fn run_in(
     let counts: Vec<String> =
         counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
     println!("faults: {}, snapshots loaded {snapshots}", counts.join(", "));
-    let (mut verdict, differences) = match judged {
+    let verdict = match judged {
         Ok(judged) => judged,
         Err(reason) => {
             scratch.keep();
@@ -115,8 +136,10 @@ fn run_in(
             return Ok(Tally::one(false));
         }
     };
-    verdict.violations.extend(differences);
-    let stalls = stalls::find(&histories, &faults, calm_at);
+    let stalls: Vec<_> = results
+        .iter()
+        .flat_map(|(histories, _)| stalls::find(histories, &faults, calm_at))
+        .collect();
     for stall in &stalls {
         println!("stall: {stall}");
     }
@@ -135,6 +158,21 @@ fn run_in(
     let mut tally = Tally::one(verdict.violations.is_empty());
     tally.add(Tally::one(unexplained == 0));
     Ok(tally)
+}
+
+/// Pins one tenant to each of several groups. All use the same queue names and IDs.
+fn place_tenants(cluster: &mut Cluster, groups: u16) -> Vec<String> {
+    if groups == 1 {
+        return Vec::new();
+    }
+    let tenants: Vec<_> =
+        (0..groups).map(|at| format!("aaaaaaaa-0000-4000-8000-{at:012}")).collect();
+    let pins: Vec<_> = tenants.iter().zip(0..groups).map(|(id, at)| format!("{id}={at}")).collect();
+    cluster.set("QUEEN_RAFT_GROUPS", &groups.to_string());
+    cluster.set("QUEEN_TENANT_GROUPS", &pins.join(","));
+    cluster.set("QUEEN_TENANCY_HEADER", "true");
+    cluster.set("QUEEN_KV_TRUSTED_PROXY", "true");
+    tenants
 }
 
 fn report(verdict: &Verdict, stalls: usize, unexplained: usize, options: &ChaosOptions) {
@@ -256,6 +294,23 @@ pub(super) fn read_everywhere(cluster: &mut Cluster, shared: &Shared) -> anyhow:
         cluster.signal(other, Signal::CONT)?;
         cluster.launch(leader)?;
     }
+    compare_logs(logs)
+}
+
+/// The same with several Raft groups, whose leaders a restart would not bring to one member.
+fn read_after_transfers(cluster: &mut Cluster, shared: &Shared) -> anyhow::Result<Logs> {
+    let mut logs = Vec::new();
+    for at in 0..MEMBERS {
+        cluster.transfer_leader(at)?;
+        cluster.wait_equal()?;
+        let mut log = load::read_all(shared, &format!("audit-{at}"))?;
+        log.sort_by_key(|(partition, message)| (*partition, message.offset));
+        logs.push(Some(log));
+    }
+    compare_logs(logs)
+}
+
+fn compare_logs(logs: Vec<Option<Vec<(u64, Delivered)>>>) -> anyhow::Result<Logs> {
     let mut logs = logs.into_iter().enumerate();
     let (_, first) = logs.next().context("no members")?;
     let first = first.context("node 1 never led")?;
@@ -279,10 +334,17 @@ pub(super) fn compare_rows(mut cluster: Cluster, binary: &Path) -> anyhow::Resul
     for at in 0..MEMBERS {
         let directory = cluster.options(at)?.directory.clone();
         shell::must(Command::new(binary).arg("doctor").arg(&directory), DUMP_LIMIT)?;
-        let mut dump = Command::new(binary);
-        dump.args(["store", "dump"]).arg(&directory);
-        let mut rows = shell::must(&mut dump, DUMP_LIMIT)?;
-        ensure!(rows.contains(ROWS_END), "node {}: the dump has no end", at + 1);
+        let groups = (1..).map(|group| directory.join(format!("groups/g{group}")));
+        let mut rows = String::new();
+        for directory in [directory.clone()].into_iter().chain(groups.take_while(|it| it.exists()))
+        {
+            let dump = shell::must(
+                Command::new(binary).args(["store", "dump"]).arg(&directory),
+                DUMP_LIMIT,
+            )?;
+            ensure!(dump.contains(ROWS_END), "{}: the dump has no end", directory.display());
+            rows.push_str(&dump);
+        }
         rows = rows.lines().filter(|row| !row.starts_with(OWN_ROW)).collect::<Vec<_>>().join("\n");
         match &first {
             None => first = Some(rows),

@@ -17,6 +17,8 @@ const LINES_SHOWN: usize = 60;
 pub(crate) struct Trio {
     home: Option<TempDir>,
     ip: String,
+    /// Consecutive Raft ports of each node.
+    raft_ports: usize,
     settings: Vec<(String, String)>,
     nodes: [Option<Program>; 3],
 }
@@ -59,9 +61,16 @@ impl Trio {
         Self {
             home: Some(tempfile::tempdir().unwrap()),
             ip: own_ip(),
+            raft_ports: 1,
             settings: settings.collect(),
             nodes: [None, None, None],
         }
+    }
+
+    /// Leaves room for Raft groups.
+    pub(crate) fn with_raft_ports(mut self, count: usize) -> Self {
+        self.raft_ports = count;
+        self
     }
 
     /// A new cluster of three, with a leader.
@@ -81,7 +90,7 @@ impl Trio {
     }
 
     pub(crate) fn raft(&self, node: usize) -> String {
-        format!("{}:{}", self.ip, 17_101 + node)
+        format!("{}:{}", self.ip, 17_101 + node * self.raft_ports)
     }
 
     fn is_running(&self, node: usize) -> bool {

@@ -1,0 +1,121 @@
+//! `groups-idle` and `groups-neighbor`: what a Raft group costs, and how well it isolates tenants.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use super::{Bed, REST};
+use crate::http::Client;
+use crate::measure::Line;
+use crate::node::{Node, Program, Scratch};
+use crate::usage;
+
+const IDLE_GROUPS: u32 = 64;
+const IDLE_MIB_MAX: f64 = 10.0;
+const QUIET: &str = "aaaaaaaa-0000-4000-8000-000000000000";
+const BUSY: &str = "bbbbbbbb-0000-4000-8000-000000000000";
+const BUSY_CONNECTIONS: usize = 32;
+const BUSY_BATCH: u64 = 1000;
+const QUIET_PAUSE: Duration = Duration::from_millis(5);
+
+async fn start(bed: &Bed<'_>, scratch: &Scratch, own: &[(&str, &str)]) -> anyhow::Result<Node> {
+    let settings = bed.settings(own);
+    Node::start(
+        &Program::Broker { binary: &bed.options.binary, settings: &settings },
+        scratch.path(),
+    )
+    .await
+}
+
+/// Resident memory with 1 group and with 64, for each replicator.
+pub(super) async fn idle(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
+    let mut lines = Vec::new();
+    for replicator in ["local", "openraft"] {
+        let mut resident = Vec::new();
+        for groups in [1, IDLE_GROUPS] {
+            let (scratch, groups) = (bed.scratch()?, groups.to_string());
+            let own = [
+                ("QUEEN_RAFT_GROUPS", &*groups),
+                ("QUEEN_RAFT_REPLICATOR", replicator),
+                ("QUEEN_RAFT_NODE_ID", "1"),
+            ];
+            let node = start(bed, &scratch, &own).await?;
+            tokio::time::sleep(REST.max(bed.options.time)).await;
+            resident.push(usage::memory(node.pid()).rss_bytes as f64 / f64::from(1 << 20));
+            node.stop()?;
+        }
+        let per_group = (resident[1] - resident[0]) / f64::from(IDLE_GROUPS - 1);
+        let mut line = Line::default();
+        line.case(replicator, &format!("{per_group:.1} MiB per idle group"));
+        line.number("one_group_rss_mib", resident[0]);
+        line.number("idle_group_rss_mib", per_group);
+        line.require("at most 10 MiB per idle group", per_group <= IDLE_MIB_MAX);
+        lines.push(line);
+    }
+    Ok(lines)
+}
+
+/// A quiet tenant's push latency, alone and beside a tenant that saturates its group, with one group and with two.
+pub(super) async fn neighbor(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
+    let mut lines = Vec::new();
+    for groups in [1, 2] {
+        let (scratch, count) = (bed.scratch()?, groups.to_string());
+        let pins = format!("{QUIET}=0,{BUSY}={}", groups - 1);
+        let own = [
+            ("QUEEN_RAFT_GROUPS", &*count),
+            ("QUEEN_TENANT_GROUPS", &*pins),
+            ("QUEEN_TENANCY_HEADER", "true"),
+            ("QUEEN_KV_TRUSTED_PROXY", "true"),
+        ];
+        let node = start(bed, &scratch, &own).await?;
+        let (mut line, time) = (Line::default(), bed.options.time);
+        line.add("groups", groups);
+        let mut quiet = node.connect().await?.with_tenant(QUIET);
+        line.latency("alone", paced(&mut quiet, Instant::now() + time).await?);
+        let (mut busy, started) = (JoinSet::new(), Instant::now());
+        for _ in 0..BUSY_CONNECTIONS {
+            busy.spawn(saturate(node.connect().await?.with_tenant(BUSY), started + time));
+        }
+        line.latency("beside", paced(&mut quiet, started + time).await?);
+        let pushed = busy.join_all().await.into_iter().sum::<anyhow::Result<u64>>()?;
+        line.number("busy_msg_s", (pushed as f64 / started.elapsed().as_secs_f64()).round());
+        node.stop()?;
+        lines.push(line);
+    }
+    Ok(lines)
+}
+
+/// Pushes single messages with pauses, and returns their latencies in microseconds.
+async fn paced(client: &mut Client, until: Instant) -> anyhow::Result<Vec<u32>> {
+    let body = json!({"items": [{"queue": "orders", "payload": 1}]}).to_string();
+    let mut latencies = Vec::new();
+    while Instant::now() < until {
+        let sent = Instant::now();
+        let answer = client.post("/api/v1/push", body.as_bytes()).await?;
+        ensure!(answer.status == 201, "the quiet tenant: {} {}", answer.status, answer.excerpt());
+        latencies.push(sent.elapsed().as_micros() as u32);
+        tokio::time::sleep(QUIET_PAUSE).await;
+    }
+    Ok(latencies)
+}
+
+/// Pushes one message to each of many partitions, which is the most work for the planner. Returns the accepted messages.
+async fn saturate(mut client: Client, until: Instant) -> anyhow::Result<u64> {
+    let item = |at: u64| json!({"queue": "orders", "partition": at.to_string(), "payload": at});
+    let body = json!({"items": (0..BUSY_BATCH).map(item).collect::<Vec<_>>()}).to_string();
+    let mut pushed = 0;
+    while Instant::now() < until {
+        let answer = client.post("/api/v1/push", body.as_bytes()).await?;
+        match answer.status {
+            201 => pushed += BUSY_BATCH,
+            status => ensure!(
+                matches!(status, 429 | 503),
+                "the busy tenant: {status} {}",
+                answer.excerpt()
+            ),
+        }
+    }
+    Ok(pushed)
+}

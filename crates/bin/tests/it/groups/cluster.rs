@@ -1,0 +1,172 @@
+//! Raft groups on three nodes.
+
+use std::net::TcpListener;
+
+use serde_json::{Value, json};
+
+use super::{TENANTS, THREE, assert_holds_its_message, call, get, push, succeeds};
+use crate::cluster::trio::{Trio, wait, wait_healthy};
+
+const MEMBERSHIP: &str = "/api/v1/system/raft/membership";
+
+fn is_slow_tier() -> bool {
+    std::env::var_os("QUEEN_TEST_SLOW").is_some()
+}
+
+fn start(settings: &[(&str, &str)]) -> Trio {
+    let mut trio = Trio::new(&[&THREE[..], settings].concat()).with_raft_ports(10);
+    trio.restart_stopped();
+    (0..3).for_each(|node| wait_healthy(&trio.http(node)));
+    trio
+}
+
+fn push_until_taken(address: &str, tenant: &str) {
+    wait(|| push(address, tenant).0 == 201, || push(address, tenant).1.to_string());
+}
+
+/// One field of every group's membership.
+fn of_groups(trio: &Trio, node: usize, field: &str) -> Value {
+    let body = get(&trio.http(node), MEMBERSHIP);
+    body["groups"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["body"]["membership"][field].clone())
+        .collect()
+}
+
+/// Repeats a request about the cluster until it succeeds.
+fn change(trio: &Trio, node: usize, headers: &str, request: (&str, &str, &str)) -> Value {
+    let (address, mut body) = (trio.http(node), Value::Null);
+    let is_done = || {
+        let (status, found) = call(&address, headers, request);
+        body = found;
+        status == 200
+    };
+    wait(is_done, || call(&address, headers, request).1.to_string());
+    body
+}
+
+#[test]
+fn requests_reach_the_leader_of_each_group() {
+    let mut trio = start(&[]);
+    for group in 0..3 {
+        let (header, body) =
+            (format!("x-queen-group: {group}\r\n"), json!({"id": group + 1}).to_string());
+        change(&trio, 0, &header, ("POST", "/api/v1/system/raft/transfer-leader", &body));
+    }
+    for (node, tenant) in TENANTS.into_iter().enumerate() {
+        push_until_taken(&trio.http((node + 1) % 3), tenant);
+        assert_holds_its_message(&trio.http((node + 2) % 3), tenant, "a");
+    }
+    assert_eq!(of_groups(&trio, 1, "leader"), json!([1, 2, 3]));
+    assert_eq!(get(&trio.http(1), "/health")["raft"]["role"], "follower+leader");
+    let digest = change(&trio, 1, "", ("POST", "/api/v1/system/raft/digest", ""));
+    assert_eq!((&digest["ok"], &digest["groups"][2]["body"]["ok"]), (&json!(true), &json!(true)));
+    let url = format!("http://{}", trio.http(0));
+    let status = succeeds(&["cluster", "--url", &url, "status"]);
+    assert!(status.contains("GROUP") && status.matches(" leader ").count() == 3, "{status}");
+
+    // A removal that was interrupted after group 0.
+    trio.terminate(2);
+    change(&trio, 0, "x-queen-group: 0\r\n", ("DELETE", &format!("{MEMBERSHIP}/members/3"), ""));
+    assert_eq!(of_groups(&trio, 0, "voters"), json!([[1, 2], [1, 2, 3], [1, 2, 3]]));
+    succeeds(&["cluster", "--url", &url, "remove", "3", "--yes"]);
+    assert_eq!(of_groups(&trio, 0, "voters"), json!([[1, 2], [1, 2], [1, 2]]));
+    for tenant in TENANTS {
+        assert_holds_its_message(&trio.http(1), tenant, "b");
+    }
+}
+
+#[test]
+fn a_taken_port_and_another_group_count_are_refused() {
+    let mut trio = Trio::new(&THREE).with_raft_ports(10);
+    let taken = TcpListener::bind(queen_groups::raft_address(&trio.raft(0), 2).unwrap()).unwrap();
+    let log = trio.try_start(0, &[]).unwrap_err();
+    assert!(
+        log.contains("FATAL: Raft group 2")
+            && log.contains(&taken.local_addr().unwrap().to_string()),
+        "{log}"
+    );
+    drop(taken);
+    trio.restart(0);
+    trio.restart_with(1, &[("QUEEN_RAFT_GROUPS", "4")]);
+    trio.wait_for_line(1, "QUEEN_RAFT_GROUPS=3, but the node that it called has 4");
+}
+
+#[test]
+fn a_new_pin_takes_effect_when_all_nodes_have_it() {
+    if !is_slow_tier() {
+        return;
+    }
+    let mut trio = start(&[]);
+    let (moved, busy) = (TENANTS[1], TENANTS[2]);
+    push_until_taken(&trio.http(0), TENANTS[0]);
+    let pins = THREE[3].1.replace(&format!("{moved}=1"), &format!("{moved}=0"));
+    let too_many = pins.replace(&format!("{busy}=2"), &format!("{busy}=0"));
+    let restart = |trio: &mut Trio, node: usize, pins: &str| {
+        trio.terminate(node);
+        trio.restart_with(node, &[("QUEEN_TENANT_GROUPS", pins)]);
+        wait_healthy(&trio.http(node));
+    };
+
+    // A tenant writes during the rollout of its pin. It stays in its old group, and the rollout cannot finish.
+    restart(&mut trio, 0, &too_many);
+    let (status, body) = push(&trio.http(0), busy);
+    assert_eq!((status, &body["code"]), (503, &json!("retry")), "{body}");
+    push_until_taken(&trio.http(1), busy);
+    assert_holds_its_message(&trio.http(1), busy, "a");
+    trio.terminate(1);
+    let log = trio.try_start(1, &[("QUEEN_TENANT_GROUPS", &too_many)]).unwrap_err();
+    assert!(log.contains(&format!("same tenants: {busy}=2")), "{log}");
+    trio.restart_with(1, &[("QUEEN_TENANT_GROUPS", &pins)]);
+    wait_healthy(&trio.http(1));
+
+    restart(&mut trio, 0, &pins);
+    assert_eq!(push(&trio.http(0), moved).0, 503);
+    restart(&mut trio, 2, &pins);
+    for node in 0..3 {
+        push_until_taken(&trio.http(node), moved);
+        assert_holds_its_message(&trio.http(node), moved, &format!("n{node}"));
+    }
+}
+
+#[test]
+fn leaders_spread_and_a_replaced_node_loads_every_group() {
+    if !is_slow_tier() {
+        return;
+    }
+    let mut trio = start(&[("QUEEN_RAFT_LOG_KEEP", "1"), ("QUEEN_RAFT_DURABLE_EVERY_MS", "20")]);
+    for tenant in TENANTS {
+        push_until_taken(&trio.http(0), tenant);
+    }
+    wait(
+        || of_groups(&trio, 0, "leader") == json!([1, 2, 3]),
+        || of_groups(&trio, 0, "leader").to_string(),
+    );
+
+    trio.kill(2);
+    std::fs::remove_dir_all(trio.dir(2)).unwrap();
+    change(&trio, 0, "", ("DELETE", &format!("{MEMBERSHIP}/members/3"), ""));
+    let join = [("QUEEN_RAFT_JOIN", "true")];
+    trio.restart_with(2, &join);
+    let learner = json!({"id": 3, "raft": trio.raft(2), "http": trio.http(2)}).to_string();
+    change(&trio, 0, "", ("POST", &format!("{MEMBERSHIP}/learners"), &learner));
+    let (leader, promote) = (trio.http(0), format!("{MEMBERSHIP}/promote?timeoutMs=1000"));
+    let is_promoted = || {
+        if trio.logged(2).contains("stopped took_ms") {
+            assert_eq!(trio.wait_for_end(2).0, Some(75));
+            trio.restart_with(2, &join);
+        }
+        call(&leader, "", ("POST", &promote, r#"{"id":3}"#)).0 == 200
+    };
+    wait(is_promoted, || get(&leader, MEMBERSHIP).to_string());
+
+    // Node 3 alone has everything.
+    (0..3).for_each(|node| trio.kill(node));
+    trio.restart_with(2, &[("QUEEN_RAFT_FORCE_RECOVER", "3")]);
+    for tenant in TENANTS {
+        assert_holds_its_message(&trio.http(2), tenant, "a");
+    }
+    assert_eq!(of_groups(&trio, 2, "voters"), json!([[3], [3], [3]]));
+}
