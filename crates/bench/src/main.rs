@@ -31,6 +31,7 @@ mod rng;
 mod scenarios;
 mod site;
 mod soak;
+mod standby;
 mod table;
 mod usage;
 mod wire;
@@ -60,6 +61,12 @@ fn main() -> anyhow::Result<ExitCode> {
         let is_right = !line.is_wrong;
         println!("{}", with_head("soak", &[], line).text());
         return Ok(if is_right { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+    }
+    if args.peek().is_some_and(|word| word == "standby") {
+        let line = runtime.block_on(standby::run(args.skip(1)))?;
+        let code = if line.is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+        println!("{}", with_head("standby", &[], line).text());
+        return Ok(code);
     }
     if args.peek().is_some_and(|word| word == "profile") {
         runtime.block_on(profile::run(args.skip(1)))?;
