@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::args::Args;
-use crate::{node, scripts, shell, test, tidy};
+use crate::{node, operator, scripts, shell, test, tidy};
 
 const STEP_LIMIT: Duration = Duration::from_hours(1);
 
@@ -15,6 +15,11 @@ pub(crate) fn ci(mut args: Args) -> anyhow::Result<()> {
     step("format", || cargo(&["fmt", "--all", "--check"]))?;
     let lints = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
     step("lints", || cargo(&lints))?;
+    step("operator", || {
+        must(operator::cargo()?.args(["fmt", "--check"]))?;
+        let lints = ["clippy", "--locked", "--all-targets", "--quiet", "--", "-D", "warnings"];
+        must(operator::cargo()?.args(lints))
+    })?;
     step("scripts", scripts::check)?;
     step("tidy", tidy::check)?;
     step("documents", || {
@@ -34,6 +39,7 @@ pub(crate) fn fix(args: Args) -> anyhow::Result<()> {
     let lints = ["clippy", "--fix", "--workspace", "--all-targets", "--allow-dirty", "--quiet"];
     step("lints", || cargo(&lints))?;
     step("format", || cargo(&["fmt", "--all"]))?;
+    step("operator", || must(operator::cargo()?.arg("fmt")))?;
     step("generated documents", || tidy::write_generated(&node::tested("queen")?))
 }
 

@@ -79,6 +79,7 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
             parts.run("demo", || demo::run(&binary, &python, lines));
             if is_slow {
                 parts.run("monitoring", || monitoring::run(&binary));
+                parts.run("operator", || crate::operator::run(&binary, 1));
                 parts.run("generated calls", || schema::run(&binary, 60));
                 let options = ChaosOptions { seconds: 120, ..ChaosOptions::default() };
                 parts.run("chaos", || chaos::run(&binary, &options));

@@ -10,8 +10,8 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     for (manifest, directory) in manifests() {
         for (line, name) in dependencies(manifest) {
             let is_used = if directory.is_empty() {
-                let mut members =
-                    manifests().filter(|(_, directory)| !["", "fuzz/"].contains(directory));
+                let mut members = manifests()
+                    .filter(|(_, directory)| !["", "fuzz/", "operator/"].contains(directory));
                 members.any(|(member, _)| dependencies(member).any(|(_, other)| other == name))
             } else {
                 let mut sources =

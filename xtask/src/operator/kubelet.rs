@@ -1,0 +1,192 @@
+//! Stands in for the scheduler, the kubelet and a storage driver. A pod is a `queen` process on a loopback address of its own,
+//! and a volume is a directory named after its claim's UID.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::control_plane::{Api, items, text};
+use crate::http::Client;
+use crate::node::{Node, NodeOptions};
+use crate::shell;
+
+pub(super) const PODS: &str = "/api/v1/namespaces/queen/pods";
+pub(super) const CLAIMS: &str = "/api/v1/namespaces/queen/persistentvolumeclaims";
+/// The address of a pod is this prefix and its node id.
+pub(super) const NETWORK: &str = "127.0.33.";
+/// The only key of the test's Secret has this value.
+pub(super) const RAFT_TOKEN: &str = "test-token";
+/// An image with this tag cannot be pulled.
+pub(super) const BAD_TAG: &str = "missing";
+
+/// A pod stays ready for this long after its last successful readiness probe.
+const READY_FOR: Duration = Duration::from_secs(2);
+
+pub(super) fn address(node: u64, port: u16) -> anyhow::Result<SocketAddr> {
+    Ok(format!("{NETWORK}{node}:{port}").parse()?)
+}
+
+struct Container {
+    options: NodeOptions,
+    node: Node,
+    healthy_at: Option<Instant>,
+    is_stopping: bool,
+}
+
+pub(super) struct Kubelet {
+    api: Api,
+    base: PathBuf,
+    binary: PathBuf,
+    /// By the pod's UID.
+    containers: BTreeMap<String, Container>,
+}
+
+impl Kubelet {
+    pub(super) fn new(api: Api, base: &Path, binary: &Path) -> Self {
+        Self { api, base: base.into(), binary: binary.into(), containers: BTreeMap::new() }
+    }
+
+    /// Brings every claim and pod one step further.
+    pub(super) fn sync(&mut self) -> anyhow::Result<()> {
+        let (pods, claims) = (self.api.list(PODS)?, self.api.list(CLAIMS)?);
+        self.containers.retain(|uid, _| pods.iter().any(|pod| text(pod, "/metadata/uid") == uid));
+        for claim in &claims {
+            self.provision(claim)?;
+        }
+        for pod in &pods {
+            let name = format!("data-{}", text(pod, "/metadata/name"));
+            let claim = claims.iter().find(|claim| text(claim, "/metadata/name") == name);
+            if is_terminating(pod) {
+                self.stop(pod)?;
+            } else if self.containers.contains_key(text(pod, "/metadata/uid")) {
+                self.supervise(pod)?;
+            } else if let Some(claim) = claim.filter(|claim| !is_terminating(claim)) {
+                self.start(pod, claim)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn set_status(
+        &mut self,
+        collection: &str,
+        object: &Value,
+        status: Value,
+    ) -> anyhow::Result<bool> {
+        let path = format!("{collection}/{}/status", text(object, "/metadata/name"));
+        let mut object = object.clone();
+        *object.get_mut("status").context("an object without a status")? = status;
+        self.api.send("PUT", &path, &object)
+    }
+
+    /// Binds a new claim. A volume grows at once, but its file system only at the next mount.
+    fn provision(&mut self, claim: &Value) -> anyhow::Result<()> {
+        let capacity = text(claim, "/status/capacity/storage");
+        if capacity.is_empty() {
+            self.set_status(CLAIMS, claim, bound(requested(claim), &[]))?;
+        } else if capacity != requested(claim) && items(claim, "/status/conditions").is_empty() {
+            let pending = condition("FileSystemResizePending", true)?;
+            self.set_status(CLAIMS, claim, bound(capacity, &[pending]))?;
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, pod: &Value, claim: &Value) -> anyhow::Result<()> {
+        let name = text(pod, "/metadata/name");
+        if text(pod, "/spec/nodeName").is_empty() {
+            let binding = json!({"metadata": {"name": name}, "target": {"name": "host"}});
+            return self.api.send("POST", &format!("{PODS}/{name}/binding"), &binding).map(drop);
+        }
+        if text(pod, "/spec/containers/0/image").ends_with(BAD_TAG) {
+            return Ok(());
+        }
+        if !items(claim, "/status/conditions").is_empty() {
+            return self.set_status(CLAIMS, claim, bound(requested(claim), &[])).map(drop);
+        }
+        let mut env = BTreeMap::from([("HOSTNAME", name)]);
+        for variable in items(pod, "/spec/containers/0/env") {
+            match text(variable, "/valueFrom/secretKeyRef/key") {
+                "" => env.insert(text(variable, "/name"), text(variable, "/value")),
+                "QUEEN_RAFT_TOKEN" => env.insert(text(variable, "/name"), RAFT_TOKEN),
+                _ => None,
+            };
+        }
+        env.remove("QUEEN_RAFT_DIR").context("the pod has no QUEEN_RAFT_DIR")?;
+        let port = env.get("PORT").context("the pod has no PORT")?.parse()?;
+        let ordinal: u64 = name.rsplit('-').next().unwrap_or_default().parse()?;
+        let mut options = NodeOptions::at(address(ordinal + 1, port)?, &self.base, &self.binary);
+        options.directory = self.base.join("volumes").join(text(claim, "/metadata/uid"));
+        options.log = self.base.join(format!("{name}.log"));
+        let options =
+            env.into_iter().fold(options, |options, (name, value)| options.set(name, value));
+        let node = Node::launch(&options)?;
+        let container = Container { options, node, healthy_at: None, is_stopping: false };
+        self.containers.insert(text(pod, "/metadata/uid").into(), container);
+        Ok(())
+    }
+
+    /// Restarts a process that has ended, and reports its readiness.
+    fn supervise(&mut self, pod: &Value) -> anyhow::Result<()> {
+        let container =
+            self.containers.get_mut(text(pod, "/metadata/uid")).context("no container")?;
+        if container.node.ended()?.is_some() {
+            (container.node, container.healthy_at) = (Node::launch(&container.options)?, None);
+        }
+        let address = container.options.address;
+        if Client::new(address, READY_FOR).get("/health").is_ok_and(|it| it.status == 200) {
+            container.healthy_at = Some(Instant::now());
+        }
+        let is_ready = container.healthy_at.is_some_and(|time| time.elapsed() < READY_FOR);
+        if pod.pointer("/status/containerStatuses/0/ready") != Some(&json!(is_ready)) {
+            let status = json!({
+                "phase": "Running",
+                "podIP": address.ip().to_string(),
+                "conditions": [condition("Ready", is_ready)?],
+                "containerStatuses": [{"name": "queen", "ready": is_ready, "state": {"running": {}}}],
+            });
+            self.set_status(PODS, pod, status)?;
+        }
+        Ok(())
+    }
+
+    /// Sends SIGTERM, and completes the pod's deletion once its process has ended.
+    fn stop(&mut self, pod: &Value) -> anyhow::Result<()> {
+        let uid = text(pod, "/metadata/uid");
+        if let Some(container) = self.containers.get_mut(uid)
+            && container.node.ended()?.is_none()
+        {
+            if !std::mem::replace(&mut container.is_stopping, true) {
+                container.node.signal(Signal::TERM)?;
+            }
+            return Ok(());
+        }
+        let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
+        self.api
+            .send("DELETE", &format!("{PODS}/{}", text(pod, "/metadata/name")), &options)
+            .map(drop)
+    }
+}
+
+fn is_terminating(object: &Value) -> bool {
+    !text(object, "/metadata/deletionTimestamp").is_empty()
+}
+
+fn requested(claim: &Value) -> &str {
+    text(claim, "/spec/resources/requests/storage")
+}
+
+fn bound(capacity: &str, conditions: &[Value]) -> Value {
+    json!({"phase": "Bound", "capacity": {"storage": capacity}, "conditions": conditions})
+}
+
+fn condition(kind: &str, holds: bool) -> anyhow::Result<Value> {
+    let now = shell::must(Command::new("date").args(["-u", "+%FT%TZ"]), Duration::from_mins(1))?;
+    let status = if holds { "True" } else { "False" };
+    Ok(json!({"type": kind, "status": status, "lastTransitionTime": now.trim()}))
+}
