@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn only_a_leader_that_heard_from_the_source_reports_a_lag() {
         let mut status = LinkStatus::default();
-        assert!(!text(&status).contains("queen_link"));
+        assert!(!text(&status).contains("_link_"));
         status.role = ClusterRole::Standby;
         let mut follower = FollowerStatus::default();
         follower.lag_ms = 1500;
