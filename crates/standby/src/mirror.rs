@@ -255,7 +255,7 @@ fn mirrored(Fetched { index, term, mut entry, .. }: Fetched) -> Entry {
 }
 
 /// An entry that changes the role.
-fn own(state: &State, now: Micros, effects: Vec<LinkEffect>) -> Entry {
+pub(crate) fn own(state: &State, now: Micros, effects: Vec<LinkEffect>) -> Entry {
     let now = match effects.last() {
         Some(LinkEffect::Follow { .. }) => state.last_now(),
         _ => now.max(Micros(state.last_time().0 + 1)),

@@ -66,6 +66,10 @@ pub(crate) fn effects(
                     link.position.index, token.position.index
                 ),
             )),
+            LinkRole::Demoted => refuse(
+                "behind",
+                "this cluster is demoted and does not follow the other one yet: retry, or check QUEEN_LINK_SOURCE",
+            ),
             _ => refuse("bad_token", "the token is from another cluster or an earlier demotion"),
         },
         (Order::Resume { demotion, source, position }, role) => {
@@ -81,4 +85,43 @@ pub(crate) fn effects(
 /// Whether a cluster in this role plans its own entries.
 pub(crate) fn accepts_writes(role: ClusterRole) -> bool {
     matches!(role, ClusterRole::Primary | ClusterRole::Promoted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn apply(state: &mut State, effects: Vec<LinkEffect>) {
+        let entry = crate::mirror::own(state, Micros(1), effects);
+        state.apply(state.applied().next(), 1, &entry).unwrap();
+    }
+
+    #[test]
+    fn a_promotion_with_a_token_needs_exactly_the_demotion() {
+        let at = |index| LogPosition { index, term: 1, now: Micros(0) };
+        let code = |state: &State, id, index| {
+            let order = Order::Promote(Some(DemotionToken { id, position: at(index) }));
+            effects(&order, (state, &LinkOptions::default()), (Micros(1), 1))
+                .err()
+                .map(|error| error.code)
+        };
+        let mut state = State::new();
+        assert_eq!(code(&state, 2, 5).unwrap(), "not_standby");
+        apply(&mut state, vec![LinkEffect::Demote { id: 1 }]);
+        assert_eq!(code(&state, 1, 5).unwrap(), "bad_token");
+        // A failback can begin before the former source has started to follow.
+        assert_eq!(code(&state, 2, 5).unwrap(), "behind");
+        apply(
+            &mut state,
+            vec![LinkEffect::Follow {
+                id: 1,
+                source: String::new(),
+                since: Micros(1),
+                position: at(5),
+            }],
+        );
+        assert_eq!(code(&state, 2, 6).unwrap(), "behind");
+        assert_eq!(code(&state, 2, 4).unwrap(), "bad_token");
+        assert_eq!(code(&state, 2, 5), None);
+    }
 }
