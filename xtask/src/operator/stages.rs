@@ -19,7 +19,7 @@ use crate::shell;
 const LIMIT: Duration = Duration::from_mins(1);
 const SET: &str = "/apis/apps/v1/namespaces/queen/statefulsets/queen";
 /// The node that is made the leader and then replaced.
-const REPLACED_LEADER: u64 = 2;
+const REPLACED_LEADER: u64 = 1;
 
 type Stage = fn(&mut Rig<'_>) -> anyhow::Result<()>;
 

@@ -8,6 +8,8 @@
 //! - V2: a member grants a vote or pre-vote only if it finds the leader gone or silent itself. So one follower with a bad link
 //!   cannot depose a leader that a majority hears.
 //! - V3: voters take turns in the order of their ids, which avoids split votes. openraft's randomized timeout is the fallback.
+//! - V4: a node that replaces another one under the same id does not campaign while it receives the log's old memberships. One
+//!   of them may have that id as its only voter, which would elect itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +23,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::identity::DiskId;
 use super::network::Caller;
 use super::store::Shared;
-use super::types::{Raft, Types, Vote};
+use super::types::{Membership, Raft, Types, Vote};
 
 /// A voter's turn lasts this long plus two round trips.
 const TURN_MIN: Duration = Duration::from_millis(40);
@@ -69,8 +72,29 @@ type Stopped = Box<Fatal<Types>>;
 impl Failover {
     /// Runs until openraft stops.
     pub(crate) async fn run(self) {
-        if let Err(stopped) = self.watch().await {
-            tracing::debug!("failover detection has ended: {stopped}");
+        tokio::select! {
+            biased;
+            () = self.enable_elections() => {}
+            Err(stopped) = self.watch() => tracing::debug!("failover detection has ended: {stopped}"),
+        }
+    }
+
+    /// Applies V4 to openraft's own election timer, which starts disabled.
+    async fn enable_elections(&self) {
+        let mut metrics = self.raft.server_metrics();
+        loop {
+            let is_enabled = {
+                let now = metrics.borrow_watched();
+                may_campaign(
+                    (self.node, self.store.disk),
+                    now.vote,
+                    now.membership_config.membership(),
+                )
+            };
+            self.raft.runtime_config().elect(is_enabled);
+            if metrics.changed().await.is_err() {
+                return;
+            }
         }
     }
 
@@ -158,10 +182,25 @@ impl Failover {
             .await?)
     }
 
+    /// The voters, or none if this node must not campaign.
     async fn voters(&self) -> Result<Vec<u64>, Stopped> {
-        let voters = self
-            .raft
-            .with_raft_state(|state| state.membership_state.effective().voter_ids().collect());
+        let own = (self.node, self.store.disk);
+        let voters = self.raft.with_raft_state(move |state| {
+            let membership = state.membership_state.effective().membership();
+            let is_allowed = may_campaign(own, *state.vote_ref(), membership);
+            membership.voter_ids().filter(|_| is_allowed).collect()
+        });
         Ok(voters.await?)
+    }
+}
+
+/// V4. A membership names no directories while its cluster is being founded.
+fn may_campaign((node, disk): (u64, DiskId), vote: Vote, membership: &Membership) -> bool {
+    let voters = membership.voter_ids().count();
+    let has_other_leader = vote.leader_id.term > 0 && vote.leader_id.voted_for != node;
+    match membership.get_node(&node).map(|member| member.disk) {
+        None => voters > 0,
+        Some(None) => voters > 1 || !has_other_leader,
+        Some(Some(named)) => named == disk || !has_other_leader,
     }
 }

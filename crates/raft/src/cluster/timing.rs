@@ -68,6 +68,8 @@ impl Timing {
             max_in_snapshot_log_to_keep: u64::MAX,
             // A restarted leader that leads again without an election would propose other entries under the same ids.
             enable_leader_restore: Some(false),
+            // `failover.rs` enables them (V4).
+            enable_elect: false,
             enable_pre_vote: Some(true),
             quorum_loss_probe_interval: Some(2 * millis(self.lease())),
             ..Config::default()

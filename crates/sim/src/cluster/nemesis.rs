@@ -98,7 +98,7 @@ const NOBODY: u64 = 99;
 const ADMITTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Whether whoever leads carries a change of the membership out, and says so.
-async fn change(world: &World, change: Change, limit: Duration) -> bool {
+pub(crate) async fn change(world: &World, change: Change, limit: Duration) -> bool {
     let Some(leader) = world.leader() else { return false };
     world.watchers.trace.note(format_args!("node {} is asked for {change:?}", leader.node));
     let cluster = leader.cluster.clone();

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use queen_broker::api::{KvAction, KvOp};
+use queen_raft::Change;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::judge::Judge;
 use super::liveness::{BadLink, serves, settled_leader, survives, write};
+use super::nemesis::{admit, change};
 use super::net::{Delays, Net};
-use super::node::{LiveNode, Sizes, Watchers};
+use super::node::{LiveNode, Sizes, Watchers, member_of};
 use super::trace::Trace;
 use super::world::{End, World};
 use super::{live, sizes, within};
@@ -22,6 +24,14 @@ const ZONES: Delays = Delays { latency_ms: 9, ..Delays::LOCAL };
 const REGIONS: Delays = Delays { latency_ms: 99, connect_ms: 120, ..Delays::LOCAL };
 
 fn start(seed: u64, delays: Delays, election: Duration) -> World {
+    let world = stopped(seed, delays, election);
+    for node in world.nodes() {
+        world.begin(node);
+    }
+    world
+}
+
+fn stopped(seed: u64, delays: Delays, election: Duration) -> World {
     let trace = Trace::new(false);
     let (judge, net) = (Judge::new(trace.clone()), Net::new(seed, delays, trace.clone()));
     let sizes = Sizes {
@@ -31,11 +41,7 @@ fn start(seed: u64, delays: Delays, election: Duration) -> World {
         cache_bytes: 64 << 20,
         ..sizes(&mut Rng::new(seed))
     };
-    let world = World::new(Watchers { trace, judge, net }, sizes, 3, seed, &[]);
-    for node in world.nodes() {
-        world.begin(node);
-    }
-    world
+    World::new(Watchers { trace, judge, net }, sizes, 3, seed, &[])
 }
 
 /// The cluster, its leader and the followers' ids.
@@ -228,4 +234,48 @@ async fn a_connect_that_uses_up_the_election_timeout_is_not_repeated() {
         let (_world, leader, _) = cluster(14, Delays { connect_ms, ..REGIONS }).await;
         serves(&leader, leader.cluster.view().term, 3 * SECOND).await.unwrap();
     }
+}
+
+/// The log begins with a membership whose only voter is node 1.
+#[tokio::test(start_paused = true)]
+async fn the_replacement_of_a_founder_does_not_elect_itself_while_it_catches_up() {
+    let mut world = stopped(16, Delays { bytes_per_ms: 500, ..ZONES }, SECOND);
+    (world.sizes.segment_bytes, world.sizes.purge_hold) = (1 << 20, 60 * SECOND);
+    world.found_alone(1);
+    world.nodes().into_iter().for_each(|node| world.begin(node));
+    assert!(within(5 * SECOND, || world.node(1).is_some_and(|node| node.leads())).await);
+    latency(&world.node(1).unwrap(), 2000).await;
+    for node in [2, 3] {
+        assert!(admit(&world, node, Instant::now() + 30 * SECOND).await);
+    }
+    world.node(1).unwrap().cluster.give_lead(2).await;
+    assert!(within(5 * SECOND, || world.node(2).unwrap().leads()).await);
+    assert!(change(&world, Change::Remove { id: 1 }, 5 * SECOND).await);
+    world.end(1, &End::Kill);
+    world.wipe(1);
+    world.begin(1);
+    let added = world.clone();
+    tokio::spawn(async move {
+        let learner = || Change::AddLearner { id: 1, at: member_of(1) };
+        while !change(&added, learner(), 5 * SECOND).await {
+            sleep(SECOND).await;
+        }
+    });
+    let is_alone =
+        || world.node(1).is_some_and(|node| node.cluster.view().voters.iter().flatten().eq(&[1]));
+    assert!(within(10 * SECOND, is_alone).await);
+    let term = world.node(2).unwrap().cluster.view().term;
+    world.watchers.net.reject(2, 1);
+    for restarts in [false, true] {
+        if restarts {
+            world.end(1, &End::Kill);
+            world.begin(1);
+        }
+        sleep(10 * SECOND).await;
+        assert!(is_alone());
+        assert_eq!(world.node(1).unwrap().cluster.view().term, term);
+    }
+    world.watchers.net.heal(|_, _| true);
+    assert!(admit(&world, 1, Instant::now() + 30 * SECOND).await);
+    assert_eq!(world.watchers.judge.violations(), Vec::<String>::new());
 }
