@@ -13,6 +13,9 @@ use crate::test::Tally;
 /// Clusters that the gate runs, and their simulated time.
 const GATE_SEEDS: u64 = 20;
 const GATE_SECONDS: u64 = 60;
+/// The same for pairs of linked clusters.
+const LINKED_SEEDS: u64 = 6;
+const LINKED_SECONDS: u64 = 30;
 /// How long that may take.
 const GATE_LIMIT: Duration = Duration::from_mins(30);
 
@@ -26,13 +29,18 @@ pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
 
 /// Runs the clusters of the gate: each counts as one.
 pub(crate) fn clusters() -> anyhow::Result<Tally> {
-    let (seeds, seconds) = (GATE_SEEDS.to_string(), GATE_SECONDS.to_string());
-    let mut command = Command::new(node::tested("simulate")?);
-    command.args(["--seeds", &seeds, "--seconds", &seconds, "--gate", "yes"]);
-    let done = capture(&mut command, GATE_LIMIT)?;
-    if !done.status.success() {
-        println!("{}", tail(&done.text, 300));
-        return Ok(Tally::one(false));
+    let linked: &[&str] = &["--linked", "yes"];
+    for (seeds, seconds, more) in
+        [(GATE_SEEDS, GATE_SECONDS, &[][..]), (LINKED_SEEDS, LINKED_SECONDS, linked)]
+    {
+        let (seeds, seconds) = (seeds.to_string(), seconds.to_string());
+        let mut command = Command::new(node::tested("simulate")?);
+        command.args(["--seeds", &seeds, "--seconds", &seconds, "--gate", "yes"]).args(more);
+        let done = capture(&mut command, GATE_LIMIT)?;
+        if !done.status.success() {
+            println!("{}", tail(&done.text, 300));
+            return Ok(Tally::one(false));
+        }
     }
-    Ok(Tally { passed: GATE_SEEDS, failed: 0 })
+    Ok(Tally { passed: GATE_SEEDS + LINKED_SEEDS, failed: 0 })
 }

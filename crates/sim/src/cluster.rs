@@ -18,6 +18,7 @@
 mod client;
 mod clock;
 mod judge;
+mod linked;
 mod liveness;
 mod nemesis;
 mod net;
@@ -44,6 +45,7 @@ use crate::oracle::messages_of;
 use crate::rng::Rng;
 use client::{Client, Work};
 use judge::{Content, Judge, Message};
+pub use linked::{linked_happenings, run_linked};
 use nemesis::{Nemesis, admit};
 use net::{Delays, Net};
 use node::{LiveNode, Sizes, Watchers};
@@ -149,22 +151,19 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
 /// # Panics
 /// When the runtime cannot be made.
 pub fn run(plan: &Plan) -> Report {
+    in_simulated_time(simulate(plan))
+}
+
+fn in_simulated_time(run: impl Future<Output = Report>) -> Report {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.unwrap_or_else(|error| panic!("no runtime: {error}"));
-    runtime.block_on(simulate(plan))
+    runtime.block_on(run)
 }
 
 async fn simulate(plan: &Plan) -> Report {
     let mut rng = Rng::new(plan.seed);
-    let trace = Trace::new(plan.keeps_trace);
-    let judge = Judge::new(trace.clone());
-    let delays = Delays::draw(&mut rng);
-    let net = Net::new(rng.draw(), delays, trace.clone());
-    let watchers = Watchers { trace: trace.clone(), judge: judge.clone(), net };
-    let mut sizes = sizes(&mut rng);
-    sizes.election = sizes.election.max(delays.election_min());
-    trace.note(format_args!("{sizes:?} {delays:?}"));
+    let (watchers, sizes) = set_up(plan, &mut rng);
     let world = World::new(watchers, sizes, plan.nodes, rng.draw(), &plan.dropped);
     for node in world.nodes() {
         world.begin(node);
@@ -177,9 +176,25 @@ async fn simulate(plan: &Plan) -> Report {
     }
     world.end_clients();
     finish(&world, clients, &mut rng).await;
-    if judge.violations().is_empty() {
+    if world.watchers.judge.violations().is_empty() {
         liveness::check(&world, &mut rng).await;
     }
+    report(plan, &world.watchers)
+}
+
+fn set_up(plan: &Plan, rng: &mut Rng) -> (Watchers, Sizes) {
+    let trace = Trace::new(plan.keeps_trace);
+    let judge = Judge::new(trace.clone());
+    let delays = Delays::draw(rng);
+    let net = Net::new(rng.draw(), delays, trace.clone());
+    let watchers = Watchers { trace: trace.clone(), judge, net };
+    let mut sizes = sizes(rng);
+    sizes.election = sizes.election.max(delays.election_min());
+    trace.note(format_args!("{sizes:?} {delays:?}"));
+    (watchers, sizes)
+}
+
+fn report(plan: &Plan, Watchers { trace, judge, .. }: &Watchers) -> Report {
     Report {
         seed: plan.seed,
         digest: trace.digest(),
@@ -274,6 +289,12 @@ async fn finish(world: &World, clients: Vec<tokio::task::JoinHandle<()>>, rng: &
     if !within(LEVEL_WITHIN, || !has_timers()).await {
         judge.violated("J11 timers are never pushed".to_owned());
     }
+    judge_nodes(world).await;
+}
+
+/// Checks what each node holds against the responses that clients got.
+async fn judge_nodes(world: &World) {
+    let judge = &world.watchers.judge;
     if !within(LEVEL_WITHIN, || is_level(world)).await {
         let applied: Vec<String> = live(world)
             .iter()

@@ -5,6 +5,7 @@
 //! simulate --seed X --trace FILE                               one seed again, with every line of what happened
 //! simulate --only WORD                                         faults of the classes whose names hold the word
 //! simulate --drop-sync SITE                                    syncs of a site do nothing: violations must show it
+//! simulate --linked yes                                        two linked clusters, with switchovers and a promotion
 //! simulate --gate yes                                          as the first; every class of faults must have come
 //! ```
 #![expect(clippy::print_stdout, reason = "this program talks to the person who called it")]
@@ -15,7 +16,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use queen_sim::cluster::{Faults, Plan, Report, happenings, run};
+use queen_sim::cluster::{Faults, Plan, Report, happenings, linked_happenings, run, run_linked};
 
 /// A run is thousands of small allocations.
 #[global_allocator]
@@ -31,6 +32,7 @@ struct Options {
     nodes: u64,
     trace: Option<String>,
     is_gate: bool,
+    is_linked: bool,
     only: Option<String>,
     dropped: Vec<String>,
 }
@@ -43,6 +45,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
         nodes: 3,
         trace: None,
         is_gate: false,
+        is_linked: false,
         only: None,
         dropped: Vec::new(),
     };
@@ -58,6 +61,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
             "--only" => options.only = Some(value),
             "--drop-sync" => options.dropped.push(value),
             "--gate" => options.is_gate = true,
+            "--linked" => options.is_linked = true,
             _ => return Err(format!("not understood: {word}")),
         }
     }
@@ -89,6 +93,7 @@ fn simulate(options: &Options) -> Result<bool, String> {
                     if at >= options.seeds {
                         return;
                     }
+                    let run = if options.is_linked { run_linked } else { run };
                     let report = run(&plan(options, options.seed + at));
                     if let Ok(mut sum) = sum.lock() {
                         sum.add(options, report);
@@ -102,7 +107,7 @@ fn simulate(options: &Options) -> Result<bool, String> {
         std::fs::write(path, trace).map_err(|error| format!("{path}: {error}"))?;
     }
     sum.print(started.elapsed().as_secs_f64());
-    let missing = if options.is_gate { sum.missing() } else { Vec::new() };
+    let missing = if options.is_gate { sum.missing(options.is_linked) } else { Vec::new() };
     for what in &missing {
         println!("never: {what}");
     }
@@ -148,6 +153,7 @@ impl Sum {
         if !report.violations.is_empty() {
             let (seed, mut others) = (report.seed, String::new());
             let words = |name, of: &str| format!(" {name} '{of}'");
+            others.extend(options.is_linked.then(|| words("--linked", "yes")));
             others.extend(options.only.iter().map(|word| words("--only", word)));
             others.extend(options.dropped.iter().map(|site| words("--drop-sync", site)));
             println!(
@@ -166,11 +172,15 @@ impl Sum {
     }
 
     /// What must have happened, so that the runs show something, and did not; half of all operations must be answered.
-    fn missing(&self) -> Vec<String> {
+    fn missing(&self, is_linked: bool) -> Vec<String> {
         let count = |what: &str| self.counts.get(what).copied().unwrap_or_default();
-        let mut missing: Vec<String> =
-            happenings().filter(|what| count(what) == 0).map(str::to_owned).collect();
-        if count("answered") * 2 < count("operations") {
+        let mut missing: Vec<String> = if is_linked {
+            linked_happenings().filter(|what| count(what) == 0).map(str::to_owned).collect()
+        } else {
+            happenings().filter(|what| count(what) == 0).map(str::to_owned).collect()
+        };
+        // Clients of linked clusters also call the standby, and wait during switchovers.
+        if !is_linked && count("answered") * 2 < count("operations") {
             missing.push("half of the operations answered".to_owned());
         }
         missing

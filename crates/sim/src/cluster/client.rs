@@ -465,7 +465,7 @@ impl Client {
         };
         let mut by = (0, 0);
         let made = |node: &LiveNode, reply| {
-            by = (node.node, node.cluster.view().term);
+            by = (node.node, node.tenure());
             Ok(Input::Pop(PopCommand { token, request, reply }))
         };
         let Outcome::Done(granted) = self.call("a pop", made).await else { return None };

@@ -34,6 +34,7 @@ use parking_lot::Mutex;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, Uuid};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::linked::SECOND_CLUSTER;
 use super::trace::Trace;
 use crate::history::Digest;
 pub(crate) use batches::{Batches, Seen};
@@ -58,7 +59,8 @@ pub(crate) struct Judge {
 struct Inner {
     violations: Vec<String>,
     counts: BTreeMap<&'static str, u64>,
-    digests: BTreeMap<EntryIndex, (u64, Digest)>,
+    /// By cluster and entry.
+    digests: BTreeMap<(u64, EntryIndex), (u64, Digest)>,
     lanes: BTreeMap<Lane, BTreeMap<String, Pushed>>,
     names: BTreeMap<PartitionId, Lane>,
     /// What pops delivered at an offset.
@@ -183,11 +185,17 @@ impl Judge {
 
     /// A node has these rows as of an entry.
     pub(crate) fn compare(&self, node: u64, at: EntryIndex, digest: Digest) {
-        let known = *self.inner.lock().digests.entry(at).or_insert((node, digest));
+        let known =
+            *self.inner.lock().digests.entry((node / SECOND_CLUSTER, at)).or_insert((node, digest));
         self.count("digests compared");
         if known.1 != digest {
             self.violated(format!("J9 nodes {} and {node} differ at entry {at}", known.0));
         }
+    }
+
+    /// A cluster is wiped, so its entry indexes will be used again.
+    pub(crate) fn forget_digests(&self) {
+        self.inner.lock().digests.clear();
     }
 
     /// A client begins to push a message; the time it began first counts.

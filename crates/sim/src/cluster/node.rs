@@ -18,6 +18,7 @@ use queen_broker::lookup::Reader;
 use queen_broker::machine::{Machine, Round};
 use queen_broker::prepare::ClockIds;
 use queen_broker::recover::{self, Kind};
+use queen_broker::standby::{ClusterRole, Mirror, Standby};
 use queen_broker::{LeaderClock, StateOwners};
 use queen_io::{Clock, Disk};
 use queen_qlog::Qlog;
@@ -34,6 +35,7 @@ use tokio::time::sleep;
 
 use super::clock::NodeClock;
 use super::judge::Judge;
+use super::linked::{LinkRequests, Linking};
 use super::net::{Life, Net, address_of};
 use super::power::{Power, PoweredDisk};
 use super::snapshots::Copies;
@@ -88,6 +90,8 @@ pub(crate) struct Birth {
     pub slow_ms: Arc<AtomicU64>,
     /// What its build reads.
     pub catalogue: u32,
+    /// Its link to another cluster.
+    pub link: Linking,
 }
 
 /// What all nodes report to.
@@ -117,6 +121,8 @@ pub(crate) struct LiveNode {
     pub qlog: Qlog,
     /// Its message ids.
     pub ids: ClockIds,
+    /// Its end of the link.
+    pub standby: Arc<Standby>,
     /// Why it stopped, once it has.
     pub stopped: Arc<Stopped>,
     inbox: Arc<Inbox>,
@@ -165,7 +171,23 @@ impl LiveNode {
         self.inbox.put(input);
     }
 
-    /// Whether it plans.
+    /// Whether it leads a cluster that accepts writes.
+    pub(crate) fn plans(&self) -> bool {
+        self.leads() && !self.standby.refuses_writes()
+    }
+
+    /// Whether its cluster accepts writes, as far as it has applied the log.
+    pub(crate) fn is_primary(&self) -> bool {
+        matches!(self.standby.status().role, ClusterRole::Primary | ClusterRole::Promoted)
+    }
+
+    /// Changes with the term and with the cluster's role. A switchover is a change of leader, even if the term stays.
+    pub(crate) fn tenure(&self) -> u64 {
+        let since = self.state.read().link().map_or(0, |link| link.since.0.unsigned_abs());
+        self.cluster.view().term + since
+    }
+
+    /// Whether it leads.
     pub(crate) fn leads(&self) -> bool {
         self.leads.load(Ordering::SeqCst)
     }
@@ -250,6 +272,7 @@ fn pace(birth: &Birth) -> Arc<dyn Fn() -> Duration + Send + Sync> {
 ///
 /// # Errors
 /// Why it refuses.
+#[expect(clippy::too_many_lines, reason = "the start of a node is one sequence")]
 pub(crate) async fn start(
     birth: Birth,
     tasks: Tasks,
@@ -260,6 +283,8 @@ pub(crate) async fn start(
     let node = birth.node;
     let disk: Arc<dyn Disk> = Arc::new(birth.disk.clone());
     let dir = Path::new(DATA);
+    let network = Arc::new(watchers.net.of(node, life.clone()));
+    let link = birth.link.prepare(network.clone(), &disk, node).await?;
     let loaded = load_staged(&disk, dir, node).map_err(|error| told(&error))?;
     if let Some(index) = loaded {
         watchers.trace.note(format_args!("node {node} loads a snapshot of entry {index}"));
@@ -286,6 +311,11 @@ pub(crate) async fn start(
     let state = Arc::new(RwLock::new(opened.state));
     let (inbox, stopped) = (Arc::<Inbox>::default(), Arc::<Stopped>::default());
     let copies = Arc::new(Copies::default());
+    let wake = {
+        let inbox = inbox.clone();
+        move || inbox.put(Input::Progress)
+    };
+    let standby = Standby::new(link, state.clone(), wake.clone());
     let parts = ClusterParts {
         disk: disk.clone(),
         qlog: opened.qlog.clone(),
@@ -293,10 +323,7 @@ pub(crate) async fn start(
         durable: (opened.durable, term),
         owners: Box::new(StateOwners(state.clone())),
         made: opened.made,
-        wake: {
-            let inbox = inbox.clone();
-            Arc::new(move || inbox.put(Input::Progress))
-        },
+        wake: Arc::new(wake),
         failed: {
             let stopped = stopped.clone();
             Arc::new(move |reason| stopped.tell(reason))
@@ -311,9 +338,8 @@ pub(crate) async fn start(
         draw: draw(birth.seed),
         now_ms: clock.now().0 / 1000,
         snapshots: copies.clone(),
-        errands: Arc::new(()),
+        errands: Arc::new(LinkRequests(Arc::downgrade(&standby))),
     };
-    let network = Arc::new(watchers.net.of(node, life.clone()));
     let pace = pace(&birth);
     let (cluster, replicator) = queen_raft::start_here(&options(&birth), parts, network, pace)
         .await
@@ -321,9 +347,11 @@ pub(crate) async fn start(
     cluster.set_log_retention(log_retention(&birth));
     let leads = Arc::new(AtomicBool::new(false));
     let reader = Reader::new(opened.qlog.clone(), Arc::new(Vault::without_key()));
+    standby.start(&cluster);
+    let machine = Machine::new(state.clone(), reader, cycle, Box::new(replicator));
     let core = Core {
         node,
-        machine: Machine::new(state.clone(), reader, cycle, Box::new(replicator)),
+        machine: birth.link.observe(node, machine.with_mirror(Mirror::new(standby.clone()))),
         inbox: inbox.clone(),
         clock: clock.clone(),
         system_clock: birth.clock.clone(),
@@ -345,6 +373,7 @@ pub(crate) async fn start(
         state,
         qlog: opened.qlog,
         ids,
+        standby,
         stopped,
         inbox,
         leads,
@@ -496,12 +525,20 @@ impl Core {
     fn check_window(&mut self, round: &Round) {
         let (judge, in_flight) = (&self.watchers.judge, self.machine.in_flight());
         let before = std::mem::replace(&mut self.in_flight, in_flight);
+        if self.machine.is_leading() && !self.machine.is_planning() {
+            // A standby has its own window, and keeps the times of its source.
+            return;
+        }
         if in_flight > WINDOW_ENTRIES_MAX {
             judge.violated(format!("J17 node {} has {in_flight} entries in flight", self.node));
         }
         if in_flight > before {
-            let entry_time = self.machine.cycle().last_time(&self.machine.state().read());
-            judge.entry_stamped(self.node, self.system_clock.wall_us() - entry_time.0);
+            let state = self.machine.state().read();
+            let entry_time = self.machine.cycle().last_time(&state);
+            // The cycle does not know the time of a demotion.
+            if entry_time > state.last_time() {
+                judge.entry_stamped(self.node, self.system_clock.wall_us() - entry_time.0);
+            }
         }
         if in_flight > before.max(1) {
             judge.count("planned on entries in flight");

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::clock::NodeClock;
+use super::linked::Linking;
 use super::net::Life;
 use super::node::{Birth, LiveNode, Sizes, Watchers, start};
 use super::power::{Power, PoweredDisk};
@@ -29,6 +30,8 @@ pub(crate) struct World {
     pub sizes: Sizes,
     inner: Arc<Mutex<Inner>>,
     is_over: Arc<AtomicBool>,
+    /// A second cluster that the clients of this handle also call.
+    other: Option<Box<Self>>,
 }
 
 struct Inner {
@@ -63,6 +66,8 @@ struct Seat {
     joins: bool,
     /// What the build that runs there reads.
     catalogue: u32,
+    /// Its link to another cluster.
+    link: Linking,
 }
 
 struct Running {
@@ -92,9 +97,19 @@ impl World {
         seed: u64,
         dropped: &[String],
     ) -> Self {
+        Self::of(watchers, sizes, (1..=count).collect(), seed, dropped)
+    }
+
+    /// Nodes with these IDs, none of which runs.
+    pub(crate) fn of(
+        watchers: Watchers,
+        sizes: Sizes,
+        founders: Vec<u64>,
+        seed: u64,
+        dropped: &[String],
+    ) -> Self {
         let begin = Instant::now();
         let mut rng = Rng::new(seed);
-        let founders: Vec<u64> = (1..=count).collect();
         let seat = |rng: &mut Rng| {
             let skew_us = i64::try_from(rng.below(20_000)).unwrap_or(0) - 10_000;
             Seat {
@@ -106,6 +121,7 @@ impl World {
                 is_excused: false,
                 joins: false,
                 catalogue: KINDS_VERSION,
+                link: Linking::default(),
             }
         };
         let seats = founders.iter().map(|node| (*node, seat(&mut rng))).collect();
@@ -116,7 +132,26 @@ impl World {
             skew_us: 10_000,
             dropped: dropped.to_vec(),
         }));
-        Self { watchers, sizes, inner, is_over: Arc::default() }
+        Self { watchers, sizes, inner, is_over: Arc::default(), other: None }
+    }
+
+    /// A handle for clients that know the addresses of both clusters.
+    pub(crate) fn with_other(&self, other: &Self) -> Self {
+        Self { other: Some(Box::new(other.clone())), is_over: Arc::default(), ..self.clone() }
+    }
+
+    /// The cluster that a request goes to: usually the one that accepts writes.
+    fn reached(&self) -> &Self {
+        let Some(other) = &self.other else { return self };
+        let plans = |node| other.node(node).is_some_and(|node| node.plans());
+        if other.nodes().into_iter().any(plans) == (self.draw(8) > 0) { other } else { self }
+    }
+
+    /// Sets the link of every node from its next start on. `seed` is the node that loads a snapshot of the source.
+    pub(crate) fn link(&self, link: &Linking, seed: Option<u64>) {
+        for (node, seat) in &mut self.inner.lock().seats {
+            seat.link = Linking { seeds: seed == Some(*node), ..link.clone() };
+        }
     }
 
     /// Whether clients are to end.
@@ -143,6 +178,10 @@ impl World {
 
     /// A random node, if it runs.
     pub(crate) fn any(&self) -> Option<Arc<LiveNode>> {
+        self.reached().any_own()
+    }
+
+    fn any_own(&self) -> Option<Arc<LiveNode>> {
         let nodes = self.nodes();
         let drawn = self.inner.lock().rng.below(nodes.len() as u64);
         self.node(*nodes.get(usize::try_from(drawn).unwrap_or(0))?)
@@ -150,12 +189,13 @@ impl World {
 
     /// The node that a call reaches: a random one hands it on to the one that it knows to lead.
     pub(crate) fn leader(&self) -> Option<Arc<LiveNode>> {
-        let asked = self.any()?;
+        let cluster = self.reached();
+        let asked = cluster.any_own()?;
         if asked.leads() {
             return Some(asked);
         }
         let leader = asked.cluster.view().leader?;
-        self.node(leader).filter(|node| node.leads())
+        cluster.node(leader).filter(|node| node.leads())
     }
 
     /// A number below `bound`, from the chance of what is done to nodes.
@@ -181,7 +221,8 @@ impl World {
 
     /// The most that two clocks ever differed.
     pub(crate) fn clocks_apart(&self) -> Duration {
-        Duration::from_micros(2 * self.inner.lock().skew_us)
+        let others = self.other.as_ref().map(|other| other.clocks_apart());
+        Duration::from_micros(2 * self.inner.lock().skew_us).max(others.unwrap_or_default())
     }
 
     /// Makes the disk of a node slower by this much.
@@ -197,6 +238,14 @@ impl World {
         if let Some(seat) = self.inner.lock().seats.get_mut(&node) {
             seat.catalogue = catalogue;
         }
+    }
+
+    /// Makes one node found the cluster, and the others wait to be added.
+    #[cfg(test)]
+    pub(crate) fn found_alone(&self, founder: u64) {
+        let inner = &mut *self.inner.lock();
+        inner.founders = vec![founder];
+        inner.seats.iter_mut().for_each(|(node, seat)| seat.joins = *node != founder);
     }
 
     /// Lets a node stand still, or go on.
@@ -215,6 +264,7 @@ impl World {
             seat.disk = fitted(new_disk(), &inner.dropped);
             seat.is_excused = false;
             seat.joins = true;
+            seat.link.seeds = false;
         }
     }
 
@@ -267,6 +317,7 @@ impl World {
     fn birth(&self, node: u64, ended: Arc<Notify>) -> Option<(Birth, Tasks, Life)> {
         let inner = &mut *self.inner.lock();
         let seed = inner.rng.draw();
+        let all = inner.seats.keys().copied().collect();
         let seat = inner.seats.get_mut(&node)?;
         if seat.now.is_some() {
             return None;
@@ -277,7 +328,7 @@ impl World {
         let birth = Birth {
             node,
             life: seat.lives,
-            peers: inner.founders.clone(),
+            peers: if seat.joins { all } else { inner.founders.clone() },
             join: seat.joins,
             disk: PoweredDisk::new(seat.disk.clone(), power.clone()),
             power: power.clone(),
@@ -286,6 +337,7 @@ impl World {
             sizes: self.sizes.clone(),
             slow_ms: seat.slow_ms.clone(),
             catalogue: seat.catalogue,
+            link: seat.link.clone(),
         };
         seat.now =
             Some(Running { tasks: tasks.clone(), life: life.clone(), power, node: None, ended });

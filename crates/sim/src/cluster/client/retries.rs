@@ -109,7 +109,7 @@ impl Client {
     }
 
     fn on_leader<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
-        self.world.leader().map(|leader| read(&leader.state.read()))
+        self.world.leader().filter(|leader| leader.plans()).map(|leader| read(&leader.state.read()))
     }
 
     async fn configure_retries(&self) -> bool {

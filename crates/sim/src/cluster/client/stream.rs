@@ -94,7 +94,8 @@ impl Client {
     async fn read_count(&self, query: Uuid, partition: PartitionId) -> Option<u64> {
         let node = self.world.any()?;
         tokio::time::timeout(super::CALL_MAX, node.cluster.ready_to_read()).await.ok()?.ok()?;
-        Some(count_of(&node.state.read(), query, partition))
+        // A standby may be behind.
+        node.is_primary().then(|| count_of(&node.state.read(), query, partition))
     }
 
     /// Adds a batch to what was counted and is done with it, all or nothing.
