@@ -64,7 +64,7 @@ pub use groups::{
     SubscriptionView,
 };
 pub use health::{Health, MemoryPressure, Place};
-pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};
+pub use kv::{INTERNAL_TENANT, KvNamespace, KvPage, KvQuery, KvRow};
 pub use letters::{LetterRef, LetterSelect, Replay, ReplayEnd, ReplayTo, Seek, SeekTo};
 pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
 pub use messages::{

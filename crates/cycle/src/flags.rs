@@ -3,11 +3,12 @@
 //! W1. What is there can be removed whatever is off: keys deleted, timers taken back.
 //! W2. A call whose outcome is known is answered with it, also when it would be refused by now.
 
-use queen_api::CallError;
+use queen_api::{CallError, INTERNAL_TENANT};
 use queen_model::{Effect, Flag, Flags};
 use queen_planner::draft::{Draft, Route};
 use queen_planner::kv::{KvAction, KvOp};
 use queen_planner::timer::{TimerAction, TimerOp};
+use queen_record::ids::Tenant;
 
 use super::{Cycle, Ready, Reply};
 
@@ -37,9 +38,9 @@ impl Cycle {
     }
 
     /// Refuses operations on keys that are switched off.
-    pub(super) fn check_keys(&self, ops: &[KvOp]) -> Result<(), CallError> {
+    pub(super) fn check_keys(&self, tenant: Tenant, ops: &[KvOp]) -> Result<(), CallError> {
         let removes = |op: &KvOp| matches!(op.action, KvAction::Delete { .. });
-        self.check_flag(Flag::Kv, ops.iter().all(removes))
+        self.check_flag(Flag::Kv, tenant == INTERNAL_TENANT || ops.iter().all(removes))
     }
 
     /// Refuses timers that are switched off.
@@ -48,7 +49,7 @@ impl Cycle {
         self.check_flag(Flag::TimersSchedule, ops.iter().all(cancels))
     }
 
-    fn check_flag(&self, flag: Flag, only_removes: bool) -> Result<(), CallError> {
-        if only_removes || self.flags.is_on(flag) { Ok(()) } else { Err(CallError::Disabled(flag)) }
+    fn check_flag(&self, flag: Flag, is_exempt: bool) -> Result<(), CallError> {
+        if is_exempt || self.flags.is_on(flag) { Ok(()) } else { Err(CallError::Disabled(flag)) }
     }
 }

@@ -29,7 +29,7 @@ pub struct KvCommand {
 impl Cycle {
     pub(super) fn kv(&mut self, state: &State, draft: &mut Draft<'_>, command: KvCommand) {
         let KvCommand { tenant, ops, request, reply } = command;
-        let outcome = match (self.requests.arrives(request), self.check_keys(&ops)) {
+        let outcome = match (self.requests.arrives(request), self.check_keys(tenant, &ops)) {
             (Arrival::New, Ok(())) => Ok(self.carry_out_keys(state, draft, tenant, &ops, request)),
             (Arrival::New, Err(disabled)) => {
                 self.requests.ended(request);

@@ -191,7 +191,8 @@ impl Cycle {
         mut pending: PendingTransaction,
     ) {
         // Here, as something may be switched off while the log is asked.
-        let allowed = self.check_keys(&pending.kv).and(self.check_timers(&pending.timers));
+        let allowed =
+            self.check_keys(pending.tenant, &pending.kv).and(self.check_timers(&pending.timers));
         if let Err(disabled) = allowed
             && !pending.is_own
         {

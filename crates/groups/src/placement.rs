@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use queen_record::ids::{Tenant, Uuid};
+use queen_record::ids::Tenant;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The largest number of groups.
 pub const GROUPS_MAX: usize = 64;
 
 /// The reserved tenant under which each group stores the placement that it enforces.
-pub const RECORD_TENANT: Tenant = Tenant(Uuid(*b"queen placement\0"));
+pub const RECORD_TENANT: Tenant = queen_api::INTERNAL_TENANT;
 
 /// Why a group count or a list of pins is invalid.
 #[derive(Debug, thiserror::Error)]

@@ -169,7 +169,9 @@ impl Reads for Broker {
     }
 
     async fn kv_page(&self, query: KvQuery) -> Result<KvPage, CallError> {
-        self.shared.check_flag(Flag::Kv)?;
+        if query.tenant != queen_api::INTERNAL_TENANT {
+            self.shared.check_flag(Flag::Kv)?;
+        }
         self.read(move |shared| Ok(views::kv_page(&shared.views, &query))).await
     }
 
