@@ -124,6 +124,8 @@ impl Manifests<'_> {
         let peers = (1..=layout.replicas).map(peer).collect::<Vec<_>>().join(",");
         let mut unhashed = vec![json!({"name": "QUEEN_RAFT_PEERS", "value": peers})];
         unhashed.extend(layout.joins.then(|| json!({"name": JOIN, "value": "true"})));
+        let manager = format!("QueenCluster {}", self.cluster.name_any());
+        unhashed.push(json!({"name": "QUEEN_MANAGED_BY", "value": manager}));
         let spec = json!({
             "serviceName": self.headless_name(),
             "replicas": layout.replicas,

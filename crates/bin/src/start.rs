@@ -156,6 +156,7 @@ impl Node<'_> {
         let app = App::new(Arc::clone(&gate), app)
             .with_tls(tls)
             .with_access(access)
+            .managed_by(&self.settings.managed_by)
             .with_limits(load_limits(self.settings), &*metrics.recorder());
         let app = Arc::new(app);
         let (stop, mut stopping) = watch::channel(false);

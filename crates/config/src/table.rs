@@ -301,6 +301,8 @@ settings! {
             "Number of independent Raft groups; the same on every node. Group N uses the Raft port plus N. See docs/raft-groups.md";
         tenant_groups: String = ["QUEEN_TENANT_GROUPS"], "", ANY, "",
             "Tenants that are pinned to a group, as comma-separated `tenant=group` pairs; other tenants are placed by hash";
+        managed_by: String = ["QUEEN_MANAGED_BY"], "", ANY, "",
+            "Name of the system that changes this cluster's membership, shown in the dashboard. The Kubernetes operator sets it";
         raft_join: bool = ["QUEEN_RAFT_JOIN"], "false", ANY, "",
             "Start an empty node without creating a cluster, and wait to be added to an existing one";
         force_recover: OwnNumber = ["QUEEN_RAFT_FORCE_RECOVER"], "", ANY, "",

@@ -68,6 +68,7 @@ const HELD: Duration = Duration::from_millis(250);
 pub struct App<A> {
     pub(crate) gate: Arc<Gate<A>>,
     pub(crate) access: AccessOptions,
+    managed_by: Option<String>,
     pub(crate) options: AppOptions,
     bodies: BodyBudget,
     answers: AnswerBudget,
@@ -105,6 +106,7 @@ impl<A: Api> App<A> {
         Self {
             gate,
             access: AccessOptions::default(),
+            managed_by: None,
             options,
             bodies,
             answers,
@@ -113,6 +115,13 @@ impl<A: Api> App<A> {
             warnings: warning::Publisher::default(),
             guard: Guard::default(),
         }
+    }
+
+    /// Names the system that changes the cluster's membership, unless `name` is empty.
+    #[must_use]
+    pub fn managed_by(mut self, name: &str) -> Self {
+        self.managed_by = (!name.is_empty()).then(|| name.to_owned());
+        self
     }
 
     /// Applies load limits, and registers their metrics.
@@ -318,6 +327,7 @@ impl<A: Api> App<A> {
                 may_wait: parts.extensions.get::<Overflowed>().is_none(),
                 gate: &self.gate,
                 options: &self.options,
+                managed_by: self.managed_by.as_deref(),
                 query: Query::new(parts.uri.query()),
                 tenant: caller.tenant,
                 group,

@@ -19,6 +19,7 @@ export function open(root, _, life) {
   const numbers = h("div");
   const alarm = h("div");
   const nodes = h("div");
+  const manager = h("div");
   const inner = h("div");
   const groups = h("div");
   const standby = h("div");
@@ -42,7 +43,7 @@ export function open(root, _, life) {
     head("System", "Status of this node and its cluster."),
     alarm,
     numbers,
-    section("Nodes", nodes, h("div", { class: "actions" }, changes, probing())),
+    section("Nodes", manager, nodes, h("div", { class: "actions" }, changes, probing())),
     groups,
     standby,
     h("section", { class: "charts" }, log.element, memory.element),
@@ -72,6 +73,8 @@ export function open(root, _, life) {
 
   function draw(state) {
     changes.hidden = Boolean(state.failure);
+    const name = state.data?.managedBy;
+    show(manager, name ? h("p", null, `Managed by ${name}. Add, replace and remove nodes there.`) : null);
     part(nodes, state, (data) => members(data, look));
   }
 }

@@ -84,6 +84,7 @@ pub(super) async fn members<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErr
         cluster_identity: head(&members),
         leader_id: members.leader,
         term: members.term,
+        managed_by: call.managed_by,
         members: blocks.into_values().map(Value::Object).collect(),
     };
     call.respond(&response).await
@@ -97,6 +98,9 @@ pub(crate) struct RaftMembersResponse<'a> {
     #[schema(required)]
     leader_id: Option<u64>,
     term: u64,
+    /// The value of `QUEEN_MANAGED_BY`, if it is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    managed_by: Option<&'a str>,
     /// The status reported by each member, plus `matchIndex`, `heartbeatAgeMs` and `lagEntries`. An unreachable member has `error`.
     members: Vec<Value>,
 }

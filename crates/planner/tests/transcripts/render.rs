@@ -108,6 +108,7 @@ impl World {
             Effect::Noop
             | Effect::Delivery(_)
             | Effect::FlagSet { .. }
+            | Effect::Link(_)
             | Effect::LocksExtend { .. } => {
                 panic!("nobody plans {effect:?}")
             }

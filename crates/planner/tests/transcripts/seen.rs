@@ -54,6 +54,7 @@ impl Seen {
             Effect::Noop
             | Effect::Delivery(_)
             | Effect::FlagSet { .. }
+            | Effect::Link(_)
             | Effect::LocksExtend { .. }
             | Effect::KvPut(_)
             | Effect::KvDelete { .. }

@@ -170,3 +170,15 @@ fn leaders_spread_and_a_replaced_node_loads_every_group() {
     }
     assert_eq!(of_groups(&trio, 2, "voters"), json!([[3], [3], [3]]));
 }
+
+#[test]
+fn the_kv_switch_does_not_hide_the_placement() {
+    let mut trio = start(&[("QUEEN_MANAGED_BY", "QueenCluster a/b")]);
+    push_until_taken(&trio.http(0), TENANTS[1]);
+    change(&trio, 0, "", ("POST", "/api/v1/system/kv-timers", r#"{"kv":false}"#));
+    trio.terminate(2);
+    trio.restart(2);
+    wait_healthy(&trio.http(2));
+    push_until_taken(&trio.http(2), TENANTS[1]);
+    assert_eq!(get(&trio.http(2), "/api/v1/raft/members")["managedBy"], "QueenCluster a/b");
+}
