@@ -14,6 +14,7 @@ use anyhow::Context;
 use futures_util::future::select_all;
 use metrics::{NoopRecorder, Recorder};
 use metrics_exporter_prometheus::PrometheusBuilder;
+use queen_api::Api;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::{
     Broker, BrokerOptions, End, Node, NodeOptions, NodeParts, PageLimits, Readiness,
@@ -84,6 +85,7 @@ fn open_group(
     dir: &Path,
     (placement, group): (&Placement, usize),
     security: &SecurityOptions,
+    first: Option<&Node>,
 ) -> anyhow::Result<Node> {
     let (settings, count) = (boot.settings, placement.count());
     let (mut options, mut storage) = (options(settings, dir.to_owned())?, storage(settings));
@@ -95,8 +97,9 @@ fn open_group(
     options.skips = boot.environment.skips_in(group)?;
     options.damage_accepted = settings.damage_accepted_in(group);
     groups::fit(settings, (&mut options, &mut storage), (group, count))?;
-    let link =
-        crate::standby::prepare(boot, group as u64, &placement.text_of(group), &mut options)?;
+    let first = first.map(|node| node.api().link_status()).filter(|status| status.link.is_some());
+    let place = (group as u64, &*placement.text_of(group));
+    let link = crate::standby::prepare(boot, place, first.map(|status| status.role), &mut options)?;
     if settings.replicator != Replicator::Local {
         let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
         queen_raft::load_staged(&disk, dir, settings.node_number()?)?;
@@ -147,7 +150,7 @@ pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Resul
     };
     let (dir, _lock) = queen_offline::directory::acquire(dir)?;
     let group = (&Placement::default(), queen_groups::layout::number(&dir)?);
-    let node = open_group(&boot, &dir, group, &SecurityOptions::default())?;
+    let node = open_group(&boot, &dir, group, &SecurityOptions::default(), None)?;
     node.stop().map_err(|reason| anyhow::anyhow!(reason))
 }
 

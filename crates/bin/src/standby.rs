@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use queen_broker::NodeOptions;
-use queen_broker::standby::{Dialer, LinkOptions, Seed};
+use queen_broker::standby::{ClusterRole, Dialer, LinkOptions, Seed};
 use queen_config::{Replicator, Settings};
 use queen_io::{Disk, RealDisk};
 use queen_raft::Member;
@@ -67,21 +67,26 @@ fn sources(settings: &Settings, group: u64) -> anyhow::Result<Vec<String>> {
 }
 
 /// The link of one group. On the seed node of an empty cluster, this blocks until a snapshot is staged.
+///
+/// `first` is the role of group 0, if that group is open and has a link.
 pub(crate) fn prepare(
     boot: &Boot<'_>,
-    group: u64,
-    placement: &str,
+    (group, placement): (u64, &str),
+    first: Option<ClusterRole>,
     node: &mut NodeOptions,
 ) -> anyhow::Result<LinkOptions> {
     let (settings, mut link) = (boot.settings, LinkOptions::default());
     let Some(cluster) = &mut node.cluster else { return Ok(link) };
     let percent = Some(settings.link_hold_disk_pct).filter(|percent| *percent > 0);
-    link.token = settings.link_token.text().unwrap_or_default().to_owned();
+    settings.link_token.text().unwrap_or_default().clone_into(&mut link.token);
     link.hold = Duration::from_secs(settings.link_hold_s);
     link.hold_disk_percent = u32::try_from(percent.unwrap_or(settings.disk_low_pct))?;
     link.sources = sources(settings, group)?;
-    link.source_token = settings.link_source_token.text().unwrap_or_default().to_owned();
-    link.is_standby = settings.link_standby && settings.link_seed.0.is_none();
+    settings.link_source_token.text().unwrap_or_default().clone_into(&mut link.source_token);
+    // After a switchover, the settings no longer tell the role that an added group must have.
+    let is_promoted = first.is_some_and(|role| role == ClusterRole::Promoted);
+    let seed = settings.link_seed.0.filter(|_| !is_promoted);
+    link.is_standby = seed.is_none() && first.map_or(settings.link_standby, |_| !is_promoted);
     link.name.clone_from(&settings.link_name);
     link.pipeline = usize::try_from(settings.link_pipeline)?;
     placement.clone_into(&mut link.placement);
@@ -89,8 +94,8 @@ pub(crate) fn prepare(
         node.encryption_key.as_ref().map(queen_broker::cipher::EncryptionKey::fingerprint_text);
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     // No node of a cluster that is to be seeded may form an empty one.
-    cluster.join |= settings.link_seed.0.is_some();
-    if settings.link_seed.0 == Some(cluster.node)
+    cluster.join |= seed.is_some();
+    if seed == Some(cluster.node)
         && Seed::is_possible(&*disk, &node.dir)?
         && are_peers_empty(settings, cluster.node)?
     {
@@ -105,7 +110,7 @@ pub(crate) fn prepare(
         ));
     }
     link.seed = Seed::of(&*disk, &node.dir)?;
-    if settings.link_seed.0 == Some(cluster.node) && link.seed.is_none() {
+    if seed == Some(cluster.node) && link.seed.is_none() {
         warn!(
             "QUEEN_LINK_SEED has no effect, because this node or its peers were started before: to seed, wipe all of them"
         );

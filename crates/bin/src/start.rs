@@ -135,6 +135,7 @@ struct Node<'a> {
 }
 
 impl Node<'_> {
+    #[expect(clippy::too_many_lines, reason = "the startup sequence")]
     fn run<B: Broker>(
         self,
         open: impl FnOnce(&Boot<'_>) -> anyhow::Result<B>,

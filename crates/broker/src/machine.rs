@@ -21,6 +21,7 @@ use queen_standby::{Conditions, Mirror};
 use queen_state::{ApplyError, State};
 
 /// A node's moving parts.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the node")]
 pub struct Machine {
     state: Arc<RwLock<State>>,
     reader: Reader,

@@ -102,7 +102,7 @@ fn risk(link: &Link) -> Option<String> {
         let standbys = link.groups.iter().filter(|group| group.role == Role::Standby);
         let lags: Vec<_> = standbys.map(|group| group.labelled(&lag(group))).collect();
         return Some(format!(
-            "writes that this standby has not copied will be lost ({}), and the source is not stopped",
+            "writes that this standby has not copied will be lost ({}), and this command does not stop the source",
             lags.join("; ")
         ));
     }

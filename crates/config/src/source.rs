@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn unknown_settings_are_listed_by_name() {
         let pairs = [
-            "QUEEN_RAFT_GROUPS",
+            "QUEEN_RAFT_GRUOPS",
             "METRICS_FLUSH_MS",
             "RETENTION_INTERVAL",
             "PORT",
@@ -265,7 +265,7 @@ mod tests {
         ];
         let pairs = pairs.map(|name| (name.to_owned(), "1".to_owned()));
         let environment = Environment::new(pairs).unwrap();
-        assert_eq!(environment.unknown, ["QUEEN_RAFT_GROUPS", "QUEEN_TYPO"]);
+        assert_eq!(environment.unknown, ["QUEEN_RAFT_GRUOPS", "QUEEN_TYPO"]);
         assert!(environment.is_filled("PORT"));
     }
 

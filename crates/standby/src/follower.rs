@@ -96,9 +96,10 @@ impl Follower<'_> {
         // The text changes with the indexes, so only another kind of problem is logged again.
         let kind = std::mem::discriminant;
         if progress.problem.as_ref().map(kind) != Some(kind(&problem)) {
-            match problem {
-                Problem::Halted(_) => tracing::error!("the standby is halted: {problem}"),
-                _ => tracing::warn!("the standby is waiting: {problem}"),
+            if let Problem::Halted(_) = problem {
+                tracing::error!("the standby is halted: {problem}");
+            } else {
+                tracing::warn!("the standby is waiting: {problem}");
             }
         }
         progress.problem = Some(problem);

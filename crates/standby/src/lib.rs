@@ -77,7 +77,14 @@ impl Standby {
         };
         if options.is_standby && has_own_data {
             tracing::warn!(
-                "QUEEN_LINK_STANDBY has no effect, because this cluster has data of its own"
+                "QUEEN_LINK_STANDBY has no effect, because this cluster has already run as a primary: to make it a standby, empty the directories of all its nodes"
+            );
+        }
+        let is_empty = self.state.read().last_now().0 == 0;
+        if is_empty && !options.is_standby && options.seed.is_none() && !options.sources.is_empty()
+        {
+            tracing::info!(
+                "unless it joins a standby, this empty node starts as a primary: a standby needs QUEEN_LINK_STANDBY=true or QUEEN_LINK_SEED"
             );
         }
         cluster.enter(|| {

@@ -193,7 +193,7 @@ impl Frontier {
         for effect in &entry.effects {
             match effect {
                 Effect::PartitionCreate(create) => {
-                    self.next_partition = PartitionId(create.id.0 + 1)
+                    self.next_partition = PartitionId(create.id.0 + 1);
                 }
                 Effect::KvPut(put) => self.next_key_version = put.version + 1,
                 Effect::Link(LinkEffect::SkipKeyVersions { count }) => {

@@ -11,7 +11,9 @@ use queen_state::Keyspace;
 use tokio::time::sleep;
 
 use crate::Standby;
-use crate::protocol::{self, HEARTBEAT, NodeStatus, Problem, Request, Response, SILENCE_MAX};
+use crate::protocol::{
+    self, HEARTBEAT, NodeStatus, Position, Problem, Request, Response, SILENCE_MAX,
+};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
@@ -57,10 +59,10 @@ pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) 
 }
 
 /// The link ID and the position in the source's log, while this cluster accepts no writes.
-fn position(standby: &Standby) -> Option<(u32, Option<u64>)> {
+fn position(standby: &Standby) -> Option<(u32, Option<Position>)> {
     let state = standby.state.read();
     let link = standby.options.link(&state).filter(|link| link.refuses_writes())?;
-    Some((link.id, (link.role == LinkRole::Standby).then_some(link.position.index)))
+    Some((link.id, (link.role == LinkRole::Standby).then_some(link.position.into())))
 }
 
 async fn report(

@@ -52,7 +52,9 @@ impl From<Position> for LogPosition {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Holds the log from the standby's committed position, if it has one. The response is `Node`.
-    Report(Option<u64>),
+    Report(Option<Position>),
+    /// Holds the log from the node's last applied entry, for a standby that will be seeded. The response is `Node`.
+    Hold,
     /// Asks a promoted cluster where it has a demotion in its own log. The response is `Resume`.
     Resume(Position),
     /// The response is batches of the entries after this position, until the connection ends.

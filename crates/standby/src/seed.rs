@@ -53,11 +53,10 @@ async fn choose(
     let visit = async |address: &str| {
         let mut channel = protocol::connect(dialer, options, (id, address)).await?;
         let Response::Node(status) =
-            protocol::ask(&mut channel, &Request::Report(None), SILENCE_MAX).await?
+            protocol::ask(&mut channel, &Request::Hold, SILENCE_MAX).await?
         else {
             return Err(Problem::unexpected());
         };
-        protocol::ask(&mut channel, &Request::Report(Some(status.applied)), SILENCE_MAX).await?;
         Ok(((status.applied, status.is_leader), channel))
     };
     let visits =

@@ -36,8 +36,13 @@ pub(crate) async fn serve(
             );
             continue;
         };
-        let session =
-            Session { standby: standby.clone(), remote: remote.clone(), greeting, channel };
+        let session = Session {
+            standby: standby.clone(),
+            remote: remote.clone(),
+            greeting,
+            channel,
+            is_verified: false,
+        };
         remote.spawn(async move {
             session.run().await;
             drop(slot);
@@ -73,6 +78,8 @@ struct Session {
     remote: Remote,
     greeting: Greeting,
     channel: Channel,
+    /// Whether the standby has reported a position that is in this log.
+    is_verified: bool,
 }
 
 impl Session {
@@ -103,7 +110,17 @@ impl Session {
         })?;
         self.check_greeting()?;
         Ok(Some(match request {
-            Request::Report(after) => self.report(after).await?,
+            Request::Report(after) => {
+                if let Some(after) = after {
+                    self.report(after.into()).await?;
+                }
+                self.node_status()
+            }
+            Request::Hold => {
+                let applied = self.remote.applied().borrow().0;
+                self.hold(applied).await?;
+                self.node_status()
+            }
             Request::Resume(demotion) => Response::Resume(self.resume(demotion.into())?),
             Request::Digest(index) => {
                 let digest = self.remote.digest(EntryIndex(index));
@@ -138,18 +155,29 @@ impl Session {
         self.remote.holds().report(*id, name, after).await.map_err(Problem::Waiting)
     }
 
-    async fn report(&mut self, after: Option<u64>) -> Result<Response, Problem> {
-        // A hold below the purge point would keep the log for a standby that needs a seed anyway.
-        if let Some(after) = after.filter(|after| *after >= self.remote.log().purged()) {
-            self.hold(after).await?;
+    /// Holds the log only for a standby that can continue from it, because a demotion relies on the holds.
+    async fn report(&mut self, after: LogPosition) -> Result<(), Problem> {
+        let mut log = self.remote.log();
+        if after.index < log.purged() {
+            return Ok(());
         }
+        // A follower cannot verify a position that it has not reached, and must keep its log from there.
+        let is_behind =
+            after.index > self.remote.applied().borrow().0 && !self.standby.queue.is_leading();
+        if !is_behind && !self.is_verified {
+            self.is_verified = self.check_position(&mut log, after).await.is_ok();
+        }
+        if is_behind || self.is_verified { self.hold(after.index).await } else { Ok(()) }
+    }
+
+    fn node_status(&self) -> Response {
         let state = self.standby.state.read();
         let link = self.standby.options.link(&state).filter(|link| !link.refuses_writes());
-        Ok(Response::Node(NodeStatus {
+        Response::Node(NodeStatus {
             applied: state.applied().0,
             is_leader: self.standby.queue.is_leading(),
             promoted_id: link.map(|link| link.id),
-        }))
+        })
     }
 
     /// Where this cluster has the entry that demoted the other one.

@@ -49,6 +49,7 @@ pub(super) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "the phases of one run")]
 fn run_in(
     binary: &Path,
     options: &ChaosOptions,

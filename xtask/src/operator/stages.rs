@@ -44,7 +44,10 @@ pub(super) const STAGES: [(&str, Stage); 13] = [
 
 fn ready(rig: &mut Rig<'_>, voters: u64) -> anyhow::Result<Value> {
     let cluster = rig.wait_phase("Ready", "")?;
-    ensure!(items(&cluster, "/status/voters").iter().eq(&Vec::from_iter(1..=voters)), "{cluster}");
+    ensure!(
+        items(&cluster, "/status/voters").iter().eq(&(1..=voters).collect::<Vec<_>>()),
+        "{cluster}"
+    );
     let confirmed = || rig.shared.confirmed.load(Ordering::Relaxed);
     let before = confirmed();
     until("a confirmed push", || Ok(confirmed() > before))?;

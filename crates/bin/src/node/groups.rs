@@ -22,7 +22,7 @@ pub(super) fn open(
     ensure!(
         count >= recorded,
         "QUEEN_RAFT_GROUPS is {count}, but {} has {recorded} groups, and their number cannot be lowered: set \
-         QUEEN_RAFT_GROUPS={recorded}",
+         QUEEN_RAFT_GROUPS={recorded}, or empty the directory if this node has never held data",
         root.display()
     );
     boot.environment.check_skips(count)?;
@@ -30,14 +30,22 @@ pub(super) fn open(
     if is_new {
         layout::record(root, count)?;
     }
-    let open = |group| {
+    let open = |group, first: Option<&Node>| {
         let _span = (count > 1).then(|| tracing::info_span!("open", group).entered());
-        let opened =
-            super::open_group(boot, &layout::group_dir(root, group), (placement, group), security);
+        let opened = super::open_group(
+            boot,
+            &layout::group_dir(root, group),
+            (placement, group),
+            security,
+            first,
+        );
         if count == 1 { opened } else { opened.with_context(|| format!("Raft group {group}")) }
     };
     let existing = if is_new { count } else { recorded };
-    let mut nodes = (0..existing).map(open).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut nodes = Vec::new();
+    for group in 0..existing {
+        nodes.push(open(group, nodes.first())?);
+    }
     if count > 1 {
         placement.check_holders(nodes.iter().enumerate().flat_map(|(group, node)| {
             node.api().tenants().into_iter().map(move |tenant| (tenant, group))
@@ -48,7 +56,7 @@ pub(super) fn open(
         layout::record(root, count)?;
         tracing::info!(from = existing, to = count, "adding Raft groups");
         for group in existing..count {
-            nodes.push(open(group)?);
+            nodes.push(open(group, nodes.first())?);
         }
     }
     Ok(nodes)

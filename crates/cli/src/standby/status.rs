@@ -1,6 +1,6 @@
 //! `queen standby status`.
 
-use super::link::{Group, Link, status_call};
+use super::link::{Group, Link, Role, status_call};
 use crate::failure::Failure;
 use crate::node::Node;
 use crate::output::Output;
@@ -36,7 +36,10 @@ pub(super) fn print(node: &Node, json: bool) -> Result<(), Failure> {
     }
     output.flush()?;
     let of_group = |group: &Group| problem(group).map(|text| group.labelled(&text));
+    let is_mixed = !link.is(Role::accepts_writes) && !link.is(|role| !role.accepts_writes());
+    let mixed = "only some Raft groups accept writes: repeat the promotion or demotion";
     no_leader
+        .or_else(|| is_mixed.then(|| mixed.to_owned()))
         .or_else(|| link.groups.iter().find_map(of_group))
         .map_or(Ok(()), |text| Err(Failure::said(text)))
 }

@@ -401,7 +401,7 @@ impl<'a> Opened<'a> {
             durable.map_or(0, |id| id.leader_id.term),
             turn.clone(),
         );
-        let handles = Handles { raft, caller, naming, turn, holds };
+        let handles = Handles { holds, raft, caller, naming, turn };
         Ok((Cluster::new(options, handles, core, shared), replicator))
     }
 }

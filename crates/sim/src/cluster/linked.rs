@@ -199,9 +199,13 @@ impl Pair {
         let nodes = self.standby.nodes();
         let first = nodes.first().copied().unwrap_or_default();
         self.judge().forget_digests();
-        nodes.iter().for_each(|node| self.standby.wipe(*node));
+        for node in &nodes {
+            self.standby.wipe(*node);
+        }
         self.standby.link(&Linking::to(&self.primary, &self.history), Some(first));
-        nodes.iter().for_each(|node| self.standby.begin(*node));
+        for node in &nodes {
+            self.standby.begin(*node);
+        }
         if let Some(power) = self.standby.power(first) {
             power.cut_behind(self.rng.below(400));
         }

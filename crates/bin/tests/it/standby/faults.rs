@@ -64,6 +64,8 @@ fn a_restored_source_halts_the_standby() {
     standby.wait_state("halted");
     standby.wait_messages(6);
     assert!(standby.metrics().contains("queen_link_follower_state{state=\"halted\"} 1\n"));
+    let (status, refused) = source.call(0, "POST", super::DEMOTE, "");
+    assert_eq!((status, &refused["code"]), (409, &serde_json::json!("no_standby")), "{refused}");
 }
 
 #[test]

@@ -46,3 +46,25 @@ fn a_standby_with_fewer_groups_copies_nothing() {
     assert_eq!(standby.wait_error("QUEEN_RAFT_GROUPS"), "waiting");
     assert_eq!(standby.wait_state("waiting")["follower"]["entries"], 0);
 }
+
+#[test]
+fn added_groups_take_the_role_of_the_cluster() {
+    let (mut source, mut standby) = linked(1, &[]);
+    switch(&source, &standby);
+    source.wait_state("following");
+    for site in [&mut source, &mut standby] {
+        // A backup writes a checkpoint, as a clean stop does.
+        let backup = site.dir(0).with_extension("tar");
+        assert_eq!(site.queen(&format!("backup --to {}", backup.display())).code, Some(0));
+        site.kill();
+        site.set("QUEEN_RAFT_GROUPS", "2");
+        site.start();
+    }
+    standby.push(0..3);
+    source.wait_messages(3);
+    assert_eq!(source.ok("GET", LINK, "")["role"], "standby");
+    assert_eq!(standby.ok("GET", "/health", "")["raft"]["link"]["role"], "promoted");
+    for site in [&source, &standby] {
+        site.wait_link(|_| site.queen("standby status").code == Some(0));
+    }
+}

@@ -24,9 +24,13 @@ impl LinkResponse {
             Ok(failed) => failed.into(),
             Err(several) => several,
         };
-        let mut roles = outcomes.iter().flatten().map(|view| view.role);
-        let role =
-            roles.next().map(|first| if roles.all(|role| role == first) { first } else { "mixed" });
+        // A group that was added to a promoted cluster is a primary.
+        let common = |one, other| match (one, other) {
+            _ if one == other => one,
+            ("promoted", "primary") | ("primary", "promoted") => "promoted",
+            _ => "mixed",
+        };
+        let role = outcomes.iter().flatten().map(|view| view.role).reduce(common);
         let tokens: Option<Vec<&str>> =
             outcomes.iter().map(|outcome| outcome.as_ref().ok()?.token.as_deref()).collect();
         let token = tokens.map(|tokens| tokens.join(SEPARATOR));

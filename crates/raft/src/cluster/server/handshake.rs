@@ -31,6 +31,7 @@ pub(super) struct Verified {
 }
 
 /// Who has proved a token.
+#[expect(clippy::large_enum_variant, reason = "one value per connection")]
 pub(super) enum Admitted {
     Member(Verified),
     /// With its greeting.
