@@ -106,13 +106,20 @@ const SHOWN: &[Shown] = &[
     shown("timers-1m", &["set_s", "all_pushed_after_s", "spread_late_max_s"], &[]),
     shown("ephemeral", &["msg_s", "push_p50_ms", "pop_p50_ms"], &[]),
     shown("backoff-100k", &["over_without"], &[]),
+    shown("groups-idle", &["idle_group_rss_mib"], &[]),
+    shown(
+        "groups-neighbor",
+        &["alone_p99_ms", "beside_p50_ms", "beside_p99_ms", "busy_msg_s"],
+        &[],
+    ),
     shown("ladder", &["offered_msg_s", "push_p50_ms", "push_p99_ms", "p99_over_quiet"], &[]),
     shown("memory", &["push_msg_s", "anon_mib"], &[]),
     shown("starts", &["first_push_s"], &[]),
 ];
 
 /// Fields that tell the lines of one scenario apart.
-const APART: [&str; 6] = ["batch", "workers", "partitions", "messages", "share_of_ceiling", "rows"];
+const APART: [&str; 7] =
+    ["batch", "workers", "partitions", "messages", "share_of_ceiling", "rows", "groups"];
 
 /// The table of what one or more runs printed.
 ///
