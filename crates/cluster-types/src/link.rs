@@ -78,6 +78,8 @@ pub struct LinkStatus {
     pub is_leader: bool,
     /// `QUEEN_LINK_SOURCE`.
     pub configured_source: Vec<String>,
+    /// On the leader of a cluster that accepts writes: why it could not follow `configured_source` after a switchover.
+    pub failback_error: Option<String>,
     /// The standbys that read from this cluster.
     pub readers: Vec<ReaderStatus>,
     /// Whether this node keeps its log for them.

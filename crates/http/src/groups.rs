@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
-use queen_api::Api;
+use queen_api::{Api, CallError, ClusterRole};
 use queen_groups::{Placement, RECORD_TENANT};
 use queen_record::ids::Tenant;
 use serde_json::Value;
@@ -102,18 +102,35 @@ impl<A: Api> App<A> {
             ))
         };
         let record = &self.gate.state(group).ok_or_else(unknown)?.record;
+        let is_owned = || record.borrow().as_ref().is_some_and(|record| record.owns(tenant, group));
+        if is_owned() {
+            return Ok(Some(group));
+        }
+        let until = Instant::now() + RECORD_WAIT;
+        // A standby gets its record from its source, so it never gets one that matches if their pins differ.
+        if route.is_change() && Box::pin(self.refuses_writes(group)).await {
+            return Err(CallError::standby().into());
+        }
         if record.borrow().is_none() {
             let mut record = record.subscribe();
             let read = async { record.wait_for(Option::is_some).await.is_ok() };
-            Box::pin(tokio::time::timeout(RECORD_WAIT, read)).await.map_err(|_| unknown())?;
+            Box::pin(tokio::time::timeout_at(until, read)).await.map_err(|_| unknown())?;
         }
-        if record.borrow().as_ref().is_some_and(|record| record.owns(tenant, group)) {
+        if is_owned() {
             return Ok(Some(group));
         }
         Err(retry(format!(
             "this node places the tenant in Raft group {group}, which does not own it yet: a pin takes effect when \
              all nodes run with the same QUEEN_TENANT_GROUPS and the tenant has no data in another group"
         )))
+    }
+
+    /// Whether a group is a standby or demoted. Its leader must confirm that, because this node may not have applied a promotion.
+    async fn refuses_writes(&self, group: usize) -> bool {
+        let Ok(api) = self.gate.group(group) else { return false };
+        let refuses = |role| matches!(role, ClusterRole::Standby | ClusterRole::Demoted);
+        refuses(api.link_status().role)
+            && api.leader_link_status(RECORD_WAIT).await.is_ok_and(|status| refuses(status.role))
     }
 
     /// Keeps the placement in each group's log and spreads the leaders. Call it once the gate is open.

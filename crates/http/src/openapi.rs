@@ -38,7 +38,10 @@ const FAILURES: &[(u16, &str)] = &[
         "The node is overloaded by pending writes or unread responses. Retry after `Retry-After` seconds",
     ),
     (500, "Internal error"),
-    (503, "The node is not ready, or the request timed out"),
+    (
+        503,
+        "The node is not ready, or the request timed out. With the code `standby`, the cluster is a standby or demoted and rejected a write: send it to the other cluster",
+    ),
     (507, "The disk is full, so writes that need more storage are rejected"),
 ];
 

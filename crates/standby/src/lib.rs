@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod control;
+mod failback;
 mod follower;
 mod mirror;
 mod options;
@@ -48,6 +49,7 @@ pub struct Standby {
     remote: OnceLock<Remote>,
     progress: Mutex<follower::Progress>,
     probes: Mutex<probe::Probes>,
+    failback: Mutex<failback::Checks>,
 }
 
 impl Standby {
@@ -64,6 +66,7 @@ impl Standby {
             remote: OnceLock::new(),
             progress: Mutex::default(),
             probes: Mutex::default(),
+            failback: Mutex::default(),
         })
     }
 
@@ -98,6 +101,7 @@ impl Standby {
             }
             for address in &options.sources {
                 remote.spawn(probe::run(self.clone(), remote.clone(), address.clone()));
+                remote.spawn(failback::run(self.clone(), remote.clone(), address.clone()));
             }
             if !options.sources.is_empty() {
                 remote.spawn(follower::run(self.clone(), remote.clone()));

@@ -24,6 +24,9 @@ impl Standby {
         let mut status = LinkStatus::default();
         (status.role, status.is_leader) = (role, self.queue.is_leading());
         status.configured_source.clone_from(&self.options.sources);
+        if status.is_leader && accepts_writes(role) && !self.options.sources.is_empty() {
+            status.failback_error = self.failback.lock().error();
+        }
         if let Some(holds) = self.remote.get().map(queen_raft::remote::Remote::holds) {
             for (hold, idle) in holds.list() {
                 let mut reader = ReaderStatus::default();

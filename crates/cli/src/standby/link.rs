@@ -43,21 +43,23 @@ impl Role {
 #[derive(Debug, Deserialize)]
 #[serde(from = "Shape")]
 pub(super) struct Link {
+    /// With several groups, their common role or `mixed`.
+    pub(super) role: Option<String>,
     pub(super) groups: Vec<Group>,
 }
 
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Shape {
-    Several { groups: Vec<Group> },
+    Several { role: Option<String>, groups: Vec<Group> },
     One(Box<Group>),
 }
 
 impl From<Shape> for Link {
     fn from(shape: Shape) -> Self {
         match shape {
-            Shape::Several { groups } => Self { groups },
-            Shape::One(group) => Self { groups: vec![*group] },
+            Shape::Several { role, groups } => Self { role, groups },
+            Shape::One(group) => Self { role: None, groups: vec![*group] },
         }
     }
 }
@@ -72,6 +74,7 @@ pub(super) struct Group {
     pub(super) role: Role,
     #[serde(default)]
     pub(super) configured_source: Vec<String>,
+    pub(super) failback_error: Option<String>,
     #[serde(default)]
     pub(super) readers: Vec<Reader>,
     pub(super) holding: Option<bool>,

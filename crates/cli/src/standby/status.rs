@@ -29,6 +29,9 @@ pub(super) fn print(node: &Node, json: bool) -> Result<(), Failure> {
         output.json(reply.read()?)?;
     } else {
         let mut table = Table::new(COLUMNS);
+        if let Some(role) = &link.role {
+            table.row(&[&"cluster role", role]);
+        }
         for (name, value) in link.groups.iter().flat_map(properties) {
             table.row(&[&name, &value]);
         }
@@ -60,6 +63,7 @@ fn properties(group: &Group) -> Vec<(&'static str, String)> {
         ("lag", answered.map(|(follower, _)| follower.lag())),
         ("last response", answered.map(|(_, age_ms)| format!("{age_ms} ms ago"))),
         ("state comparison", digest),
+        ("failback error", group.failback_error.clone()),
         (
             "log held for standbys",
             group.holding.map(|is_held| if is_held { "yes" } else { "no" }.to_owned()),

@@ -28,7 +28,7 @@ pub(super) struct Args {
     /// Do not start if the standby is further behind.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = time::millis)]
     max_lag: u64,
-    /// Start even if the source is not configured to follow the standby afterwards.
+    /// Start even if the source could not follow the standby afterwards.
     #[arg(long)]
     no_failback: bool,
     #[command(flatten)]
@@ -141,6 +141,11 @@ fn check_group(old: &Group, new: &Group, args: &Args) -> Result<(), Obstacle> {
     if reader.is_none_or(|reader| reader.idle_ms > READER_IDLE_MS_MAX) {
         return temporary("the standby does not follow this source: check its QUEEN_LINK_SOURCE");
     }
+    if let Some(error) = old.failback_error.as_ref().filter(|_| !args.no_failback) {
+        return temporary(&format!(
+            "the source could not follow the standby afterwards ({error}): check the source's QUEEN_LINK_SOURCE, and that its QUEEN_LINK_SOURCE_TOKEN is the standby's QUEEN_LINK_TOKEN, or use --no-failback"
+        ));
+    }
     if follower.lag_ms > args.max_lag {
         return temporary(&format!(
             "the standby is {} behind: wait, or raise --max-lag",
@@ -150,7 +155,7 @@ fn check_group(old: &Group, new: &Group, args: &Args) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// Only the link itself can show whether its token and addresses are right. The switchover has succeeded either way.
+/// The link was checked before, but may have failed since. The switchover has succeeded either way.
 fn report_failback(source: &Node) {
     let started = Instant::now();
     let problem = loop {

@@ -60,6 +60,17 @@ impl Group {
             )
         })
     }
+
+    /// Why this member refuses a standby that belongs to `theirs`. One that names no group is checked by its greeting.
+    pub(crate) fn link_mismatch(self, theirs: Self) -> Option<String> {
+        (!theirs.is_only() && theirs != self).then(|| {
+            format!(
+                "the standby's group {} of {} reached the Raft port of group {} of {}: use the same QUEEN_RAFT_GROUPS \
+                 on both clusters, and list the addresses of group 0 in QUEEN_LINK_SOURCE",
+                theirs.number, theirs.count, self.number, self.count
+            )
+        })
+    }
 }
 
 #[cfg(test)]

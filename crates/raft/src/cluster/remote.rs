@@ -73,7 +73,7 @@ impl Remote {
 
     /// Connects as this member does: over its network, and with its certificate.
     pub fn dialer(&self) -> Dialer {
-        Dialer(self.caller.transport.clone())
+        Dialer(self.caller.transport.clone(), self.caller.group)
     }
 
     /// The log positions that are kept for standbys.

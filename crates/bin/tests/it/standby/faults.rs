@@ -10,7 +10,7 @@ fn a_wrong_token_or_key_waits_until_it_is_corrected() {
     source.start();
     source.push(0..2);
     for (name, wrong, cause) in [
-        ("QUEEN_LINK_SOURCE_TOKEN", "raft token 0", "TOKEN"),
+        ("QUEEN_LINK_SOURCE_TOKEN", "raft token 0", "the standby's QUEEN_LINK_SOURCE_TOKEN"),
         ("QUEEN_ENCRYPTION_KEY", &"cd".repeat(32), "QUEEN_ENCRYPTION_KEY"),
     ] {
         standby.set(name, wrong);

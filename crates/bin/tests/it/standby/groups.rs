@@ -1,6 +1,6 @@
 //! Clusters with several Raft groups.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::site::item;
 use super::switchover::switch;
@@ -27,6 +27,11 @@ fn a_switchover_covers_every_group() {
     assert_eq!(call_at(&standby.http(0), TENANT, ("POST", PROMOTE, "")).0, 403);
     let link = standby.ok("GET", LINK, "");
     assert_eq!((&link["role"], &link["groups"][1]["group"]), (&json!("standby"), &json!(1)));
+    let shown = standby.queen("standby status").out;
+    assert!(
+        shown.lines().any(|line| line.split_whitespace().eq(["cluster", "role", "standby"])),
+        "{shown}"
+    );
     let (status, refused) = source.call(0, "POST", PROMOTE, "");
     assert_eq!((status, &refused["groups"][1]["code"]), (409, &json!("not_standby")), "{refused}");
 
@@ -45,6 +50,41 @@ fn a_standby_with_fewer_groups_copies_nothing() {
     standby.start();
     assert_eq!(standby.wait_error("QUEEN_RAFT_GROUPS"), "waiting");
     assert_eq!(standby.wait_state("waiting")["follower"]["entries"], 0);
+}
+
+#[test]
+fn a_standby_with_more_groups_names_the_count() {
+    let (mut source, mut standby) = configured(1, &[]);
+    // With adjacent ports, the standby's group 1 dials its own group 0, which has another link token.
+    let below = standby.raft(0).replace(":19100", ":19099");
+    source.set("QUEEN_RAFT_LISTEN", &below);
+    standby.set("QUEEN_LINK_SOURCE", &below);
+    standby.set("QUEEN_RAFT_GROUPS", "2");
+    source.start();
+    standby.start();
+    for group in 0..2 {
+        let error = |link: &Value| link["groups"][group]["follower"]["error"].to_string();
+        let error =
+            error(&standby.wait_link(|link| error(link).contains("refused the connection")));
+        assert!(
+            error.contains(&format!("group {group} of 2"))
+                && error.contains("same QUEEN_RAFT_GROUPS"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn a_standby_with_other_pins_refuses_writes_as_a_standby() {
+    let (mut source, mut standby) = configured(1, &TWO_GROUPS);
+    standby.set("QUEEN_TENANT_GROUPS", "7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21=1");
+    source.start();
+    standby.start();
+    standby.wait_link(|link| {
+        link["groups"][1]["follower"]["error"].to_string().contains("QUEEN_TENANT_GROUPS")
+    });
+    let (status, refused) = standby.call(0, "POST", "/api/v1/push", &item(0));
+    assert_eq!((status, &refused["code"]), (503, &json!("standby")), "{refused}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use serde_json::json;
 
 use super::site::{Site, item};
-use super::{DEMOTE, PROMOTE, configured, is_slow, linked, voters};
+use super::{DEMOTE, LINK, PROMOTE, configured, is_slow, linked, voters};
 use crate::cluster::trio::wait;
 use crate::program::call_at;
 
@@ -61,6 +61,26 @@ fn switchover_and_failback_lose_no_write() {
     second.wait_link(|link| link["follower"]["digest"] == json!({"index": index, "equal": true}));
     let again = second.queen(&format!("standby switchover --yes --to {}", first.url()));
     assert!(again.code == Some(0) && again.out.contains("nothing was changed"), "{again:?}");
+}
+
+#[test]
+fn a_wrong_failback_token_is_found_before_the_demotion() {
+    let (mut source, mut standby) = configured(1, &[]);
+    source.set("QUEEN_LINK_SOURCE_TOKEN", "mistyped");
+    standby.start();
+    source.start();
+    standby.wait_state("following");
+    source.wait_link(|link| {
+        link["readers"].is_array() && link["failbackError"].to_string().contains("TOKEN")
+    });
+    let command = format!("standby switchover --yes --to {}", standby.url());
+    let refused = source.queen(&format!("{command} --timeout 1s"));
+    for part in ["QUEEN_LINK_SOURCE_TOKEN", "--no-failback", "nothing was changed"] {
+        assert!(refused.failed().contains(part), "{refused:?}");
+    }
+    assert_eq!(source.ok("GET", LINK, "")["role"], "primary");
+    let done = source.queen(&format!("{command} --no-failback"));
+    assert!(done.code == Some(0) && done.out.contains("is promoted"), "{done:?}");
 }
 
 #[test]

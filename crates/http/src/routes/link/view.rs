@@ -99,6 +99,9 @@ pub(crate) struct LinkView {
     /// `QUEEN_LINK_SOURCE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     configured_source: Option<Vec<String>>,
+    /// In the leader's view of a cluster that accepts writes: why it could not follow `configuredSource` after a switchover.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failback_error: Option<String>,
     /// The standbys that read from this cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     readers: Option<Vec<LinkReader>>,
@@ -140,6 +143,7 @@ impl LinkView {
             role: status.role.name(),
             leader: status.is_leader,
             configured_source: Some(status.configured_source).filter(|list| !list.is_empty()),
+            failback_error: status.failback_error,
             readers: has_readers.then(|| readers.collect()),
             holding: has_readers.then_some(status.is_holding),
             follower: status.follower.map(LinkFollower::of),

@@ -8,6 +8,8 @@
 //!                             <-   ANSWER     signed()
 //! ```
 //!
+//! With several Raft groups, `LINK_OPEN` starts with the dialer's group, as a member's first frame does.
+//!
 //! Both node IDs of the transcript are 0, which no member has, so a proof is not valid between members.
 
 use std::io;
@@ -18,6 +20,7 @@ use bytes::Bytes;
 use queen_tls::PeerTls;
 
 use super::{Channel, Port, Visitor, invalid};
+use crate::cluster::Group;
 use crate::cluster::auth::{Nonce, Role, Tokens, Transcript, nonce};
 use crate::cluster::link::{Link, Network};
 use crate::cluster::network::{MAGIC, frame, kind, read_frame, write_frame};
@@ -33,17 +36,17 @@ fn transcript(nonce: Nonce, binding: Option<Nonce>, challenge: Nonce) -> Transcr
 
 /// Connects to the nodes of another cluster.
 #[derive(Clone)]
-pub struct Dialer(pub(super) Transport);
+pub struct Dialer(pub(super) Transport, pub(super) Group);
 
 impl Dialer {
     /// Over TCP, with TLS if `tls` says so.
     pub fn tcp(tls: Option<Arc<PeerTls>>) -> Self {
-        Self(Transport::Tcp(tls))
+        Self(Transport::Tcp(tls), Group::default())
     }
 
     /// Over another network.
     pub fn over(network: Arc<dyn Network>) -> Self {
-        Self(Transport::Custom(network))
+        Self(Transport::Custom(network), Group::default())
     }
 
     /// Connects to a node's Raft port, and sends `greeting`.
@@ -54,7 +57,10 @@ impl Dialer {
         let handshake = async {
             let Opened { mut link, binding, .. } = self.0.connect(address).await?.await?;
             let (token, nonce) = (Tokens::new(token, "").current(), nonce());
-            let open = frame(kind::LINK_OPEN, |out| out.extend(MAGIC.iter().chain(&nonce)));
+            let open = frame(kind::LINK_OPEN, |out| {
+                self.1.put(out);
+                out.extend(MAGIC.iter().chain(&nonce));
+            });
             let challenge = exchange(&mut link, &open, kind::CHALLENGE).await?;
             let transcript =
                 transcript(nonce, binding, Nonce::try_from(&*challenge).map_err(invalid)?);
@@ -77,10 +83,7 @@ async fn exchange(link: &mut Box<dyn Link>, request: &[u8], expected: u8) -> io:
         Ok((kind, body)) if kind == expected => Ok(body),
         Ok((_, reason)) => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
-            format!(
-                "it refused the connection: {}",
-                String::from_utf8_lossy(&reason).escape_debug()
-            ),
+            format!("it refused the connection: {}", printable(&reason)),
         )),
         Err(error)
             if matches!(
@@ -92,6 +95,19 @@ async fn exchange(link: &mut Box<dyn Link>, request: &[u8], expected: u8) -> io:
         }
         Err(error) => Err(error),
     }
+}
+
+/// Text from an unauthenticated peer, with the characters escaped that could forge a log line or control a terminal.
+fn printable(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for letter in String::from_utf8_lossy(bytes).chars() {
+        if letter.is_ascii_graphic() {
+            text.push(letter);
+        } else {
+            text.extend(letter.escape_debug());
+        }
+    }
+    text
 }
 
 /// The source's side, after `LINK_OPEN` with `body`. Returns the greeting, or the reason for a refusal.
@@ -131,5 +147,15 @@ impl Port {
         } else {
             Err(io::Error::other("too many standbys are connecting"))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_keeps_its_quotes_and_stays_on_one_line() {
+        assert_eq!(printable(b"the standby's \"a\"\n\x1b"), r#"the standby's "a"\n\u{1b}"#);
     }
 }

@@ -121,13 +121,17 @@ impl Server {
         binding: Option<Nonce>,
     ) -> Result<Admitted, Failure> {
         let (first, mut body) = read_frame(link, HELLO_BYTES_MAX).await?;
+        let group = Group::take(&mut body);
         if first == kind::LINK_OPEN {
+            // Before the token: a group that the source lacks dials a port that may belong to another cluster.
+            if let Some(reason) = self.group.link_mismatch(group) {
+                return Err(Failure::Refused(reason));
+            }
             let admitted = remote::admit(&self.store.port, link, binding, &body).await?;
             return admitted
                 .map(Admitted::Standby)
                 .map_err(|reason| Failure::Refused(reason.into()));
         }
-        let group = Group::take(&mut body);
         if !matches!(first, kind::OPEN | kind::HELLO) || !body.starts_with(&MAGIC) {
             return Err(Failure::Refused("unsupported handshake or protocol version".to_owned()));
         }
