@@ -30,6 +30,16 @@ const SHELLS: [(&str, &str); 3] =
     [("bash", "queen.bash"), ("zsh", "_queen"), ("fish", "queen.fish")];
 /// Where the program's version stands.
 const MANIFEST: &str = "Cargo.toml";
+/// The other files that state the version, each with the text before it. The operator is a workspace of its own.
+const VERSIONED: [(&str, &[&str]); 7] = [
+    ("operator/Cargo.toml", &["name = \"queen-operator\"\nversion = \""]),
+    ("operator/Cargo.lock", &["name = \"queen-operator\"\nversion = \""]),
+    ("deploy/operator/install.yaml", &["queen-operator:"]),
+    ("deploy/operator/Dockerfile", &["queen-operator:"]),
+    ("deploy/operator/example.yaml", &["  version: "]),
+    ("deploy/kubernetes/queen.yaml", &["queen:"]),
+    ("docs/operator.md", &["queen:", "queen-operator:"]),
+];
 /// The heading of what no version has yet.
 const UNRELEASED: &str = "## Unreleased";
 
@@ -153,7 +163,7 @@ fn bill_of_materials(version: &str) -> anyhow::Result<Value> {
     }))
 }
 
-/// Gives what is unreleased a version: changelog, manifest, commit and tag. With `--dry-run` it makes the packages and says the rest.
+/// Gives what is unreleased a version: changelog, manifests, image tags, commit and tag. With `--dry-run` it makes the packages and says the rest.
 pub(crate) fn release(mut args: Args) -> anyhow::Result<()> {
     let version = args.word().context("which version?")?;
     let is_dry = args.flag("--dry-run");
@@ -172,6 +182,7 @@ pub(crate) fn release(mut args: Args) -> anyhow::Result<()> {
     let date = git(&["log", "-1", "--format=%cs"])?;
     let heading = format!("## {version}, {}", date.trim());
     let released = named(&changes, &heading)?;
+    let versioned = versioned(&self::version()?, &version)?;
     if is_dry {
         dist(Args::new(std::iter::empty()))?;
         println!(
@@ -186,6 +197,9 @@ pub(crate) fn release(mut args: Args) -> anyhow::Result<()> {
         "there are changes without a commit"
     );
     fs::write(&path, released)?;
+    for (file, text) in versioned {
+        fs::write(shell::root().join(file), text)?;
+    }
     let manifest = shell::root().join(MANIFEST);
     let text = fs::read_to_string(&manifest)?;
     let before = format!("version = \"{}\"", self::version()?);
@@ -197,6 +211,21 @@ pub(crate) fn release(mut args: Args) -> anyhow::Result<()> {
         "{tag} is made. `git push --follow-tags` publishes it, `cargo xtask dist` makes its packages"
     );
     Ok(())
+}
+
+/// The files of [`VERSIONED`], with the version `new` in place of `old`.
+fn versioned(old: &str, new: &str) -> anyhow::Result<BTreeMap<&'static str, String>> {
+    let mut files = BTreeMap::new();
+    for (file, prefixes) in VERSIONED {
+        let mut text = fs::read_to_string(shell::root().join(file)).context(file)?;
+        for prefix in prefixes {
+            let before = format!("{prefix}{old}");
+            ensure!(text.contains(&before), "{file} does not contain {before:?}");
+            text = text.replace(&before, &format!("{prefix}{new}"));
+        }
+        files.insert(file, text);
+    }
+    Ok(files)
 }
 
 /// The changelog with a name for what is unreleased, and room above it.
@@ -222,6 +251,18 @@ mod tests {
         let packages = shell::metadata().unwrap()["packages"].as_array().unwrap();
         let program = packages.iter().find(|package| package["name"] == "queen").unwrap();
         assert_eq!(program["version"], version().unwrap());
+    }
+
+    #[test]
+    fn a_release_sets_the_version_of_the_operator() {
+        let files = versioned(&version().unwrap(), "98.7.6").unwrap();
+        assert!(files["operator/Cargo.toml"].contains("\nversion = \"98.7.6\"\n"));
+        assert!(files["deploy/operator/install.yaml"].contains("image: queen-operator:98.7.6\n"));
+        // Dependencies that happen to have the same version keep it.
+        assert_eq!(files["operator/Cargo.lock"].matches("98.7.6").count(), 1);
+        assert!(
+            versioned("98.7.6", "99.0.0").unwrap_err().to_string().contains("operator/Cargo.toml")
+        );
     }
 
     #[test]

@@ -96,7 +96,7 @@ cargo xtask COMMAND
   panics [--dev]   check in the shipped profile that a panic fails one request in a handler, and aborts the node elsewhere
   dist             build the release archive with manual pages, completions, docs, checksum and SBOM
   release VERSION [--dry-run]
-                   update the changelog and version, commit and tag; --dry-run builds the packages and changes nothing
+                   update the changelog and the versions of the broker and operator, commit and tag; --dry-run builds the packages and changes nothing
 ";
 
 fn main() -> ExitCode {
