@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 
+use queen_groups::layout::group_dir;
 use serde_json::{Value, json};
 
 use super::{TENANTS, THREE, assert_holds_its_message, call, get, push, succeeds};
@@ -181,4 +182,74 @@ fn the_kv_switch_does_not_hide_the_placement() {
     wait_healthy(&trio.http(2));
     push_until_taken(&trio.http(2), TENANTS[1]);
     assert_eq!(get(&trio.http(2), "/api/v1/raft/members")["managedBy"], "QueenCluster a/b");
+}
+
+#[test]
+fn a_group_without_a_majority_does_not_stop_the_others() {
+    if !is_slow_tier() {
+        return;
+    }
+    let mut trio = start(&[]);
+    let (address, transfer) = (trio.http(0), "/api/v1/system/raft/transfer-leader");
+    change(&trio, 0, "", ("POST", transfer, r#"{"id":1}"#));
+    // Without node 2, group 1 then has one of two voters, and the others have two of three.
+    change(&trio, 0, "x-queen-group: 1\r\n", ("DELETE", &format!("{MEMBERSHIP}/members/3"), ""));
+    trio.kill(1);
+    std::thread::scope(|scope| {
+        let stuck = scope.spawn(|| push(&address, TENANTS[1]));
+        let mut round = 0;
+        let serve_others = || {
+            round += 1;
+            let is_last = stuck.is_finished();
+            for (node, tenant) in [(0, TENANTS[0]), (2, TENANTS[2])] {
+                assert_eq!(push(&trio.http(node), tenant).0, 201);
+                assert_holds_its_message(&trio.http(node), tenant, &format!("r{round}"));
+            }
+            is_last
+        };
+        wait(serve_others, || "the push to group 1 gets no response".to_owned());
+        let (status, body) = stuck.join().unwrap();
+        assert_eq!(status, 503, "{body}");
+    });
+    trio.wait_for_health(0, 503);
+    let groups = &trio.health(0).1["raft"]["groups"];
+    assert_eq!(
+        [0, 1, 2].map(|group| groups[group]["ready"] == true),
+        [true, false, true],
+        "{groups}"
+    );
+
+    trio.restart(1);
+    push_until_taken(&address, TENANTS[1]);
+    assert_holds_its_message(&address, TENANTS[1], "a");
+}
+
+#[test]
+fn a_forced_recovery_that_ends_between_groups_is_completed_by_the_next_start() {
+    let mut trio = start(&[]);
+    for tenant in TENANTS {
+        push_until_taken(&trio.http(0), tenant);
+    }
+    // As the leader of every group, node 1 has all entries.
+    change(&trio, 0, "", ("POST", "/api/v1/system/raft/transfer-leader", r#"{"id":1}"#));
+    (0..3).for_each(|node| trio.kill(node));
+    let dirs = [0, 1, 2].map(|group| group_dir(&trio.dir(0), group).join("raft"));
+    let recovered = || dirs.each_ref().map(|dir| dir.join("force_recovered.json").exists());
+    let (force, state) = ([("QUEEN_RAFT_FORCE_RECOVER", "1")], dirs[1].join("state.json"));
+
+    // An unreadable file ends the process after group 0.
+    let intact = std::fs::read(&state).unwrap();
+    std::fs::write(&state, "damaged").unwrap();
+    let log = trio.try_start(0, &force).unwrap_err();
+    assert!(log.contains("FATAL: Raft group 1"), "{log}");
+    assert_eq!(recovered(), [true, false, false]);
+    std::fs::write(&state, intact).unwrap();
+
+    trio.restart_with(0, &force);
+    wait_healthy(&trio.http(0));
+    assert_eq!(recovered(), [true; 3]);
+    assert_eq!(of_groups(&trio, 0, "voters"), json!([[1], [1], [1]]));
+    for tenant in TENANTS {
+        assert_holds_its_message(&trio.http(0), tenant, "a");
+    }
 }
