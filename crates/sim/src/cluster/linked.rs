@@ -267,10 +267,10 @@ async fn admit_all(cluster: &World) -> Result<(), String> {
 /// Sends a request to random nodes until it succeeds. Only errors that tell a user to wait or retry are expected.
 async fn repeat<T: Send + 'static, F: Future<Output = Result<T, LinkError>> + Send + 'static>(
     cluster: &World,
-    until: Instant,
+    mut until: Instant,
     request: impl Fn(Arc<Standby>) -> F,
 ) -> Result<T, String> {
-    let mut last = "no node runs".to_owned();
+    let (mut last, mut position) = ("no node runs".to_owned(), String::new());
     while Instant::now() < until {
         if let Some(node) = cluster.any() {
             // A node that is paused or ends gives no response.
@@ -284,6 +284,11 @@ async fn repeat<T: Send + 'static, F: Future<Output = Result<T, LinkError>> + Se
                 Ok(Ok(Err(error))) => {
                     last = format!("node {}: {error:?}", node.node);
                     cluster.watchers.trace.note(format_args!("{last}"));
+                    // With a pipeline of 1 on a slow network, catching up takes minutes. The text names the position.
+                    if error.code == "behind" && error.text != position {
+                        position.clone_from(&error.text);
+                        until = until.max(Instant::now() + STEP_MAX);
+                    }
                     if !["no_leader", "timeout", "behind", "no_standby", "upgrading"]
                         .contains(&&*error.code)
                     {
