@@ -9,16 +9,22 @@ use queen_record::hash::checksum;
 use queen_record::header::HEADER_LEN;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash};
 use queen_record::qhsh::QhshRecord;
+use queen_record::qidx::QidxRecord;
 use queen_record::record::{HASH_LEN, Record};
 
 use crate::error::ReadError;
 use crate::file::{FileIndex, LogFile};
 use crate::log::Log;
 use crate::names::Ext;
-use crate::read::{LOOK_UP, SIDE_ROT, SeqRange, Wait, damage, seq_range, unreadable, verify};
+use crate::read::{
+    LOOK_UP, SIDE_ROT, SeqRange, Wait, are_close, damage, seq_range, unreadable, verify,
+};
 use crate::scan::{CHUNK_MERGE, FileScan, Step};
 use crate::shared::{Qlog, Shared};
 use crate::side::{SideIndex, WINDOW};
+
+/// Only records up to this size are read together, which bounds the buffer.
+const SMALL_RECORD_BYTES: u32 = 16 * 1024;
 
 /// A message whose transactionId has the hash that was looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -185,36 +191,57 @@ impl Shared {
     ) -> Result<(), ReadError> {
         let mut next = offsets.start;
         while next < offsets.end {
-            let (records, _) =
+            let (mut records, _) =
                 self.records(file, partition, next, LOOK_UP, Wait::Yes)?.unwrap_or_default();
             let Some(last) = records.last() else { break };
             next = last.end;
-            let wanted = records.iter().take_while(|record| record.base < offsets.end);
-            for wanted in wanted.filter(|record| record.at >= from) {
-                let len = u64::from(wanted.len);
-                let read = self.pread(file, Ext::Log, wanted.at, len, Wait::Yes);
-                let (bytes, failed) = match read {
-                    Ok(bytes) => (bytes.unwrap_or_default(), None),
-                    Err(error) => (Vec::new(), Some(error)),
-                };
-                let record = match failed.map_or_else(|| verify(file, wanted, &bytes), Err) {
-                    Ok(record) => record,
-                    Err(error) => {
-                        let now = self.truncations.load(Ordering::SeqCst);
-                        if now != truncations || now % 2 == 1 {
-                            return Err(error);
-                        }
-                        if self.note_damage(file) {
-                            self.damage.lock().push(error.into());
-                        }
-                        continue;
+            records.retain(|record| record.base < offsets.end && record.at >= from);
+            let is_small = |record: &QidxRecord| record.len <= SMALL_RECORD_BYTES;
+            for run in records.chunk_by(|a, b| are_close(a, b) && is_small(a) && is_small(b)) {
+                self.read_sound(file, run, truncations, &mut |Record { head, hashes, .. }| {
+                    if within.has(head.seq) {
+                        collect(hashes, (head.base, head.created), is_wanted, offsets, found);
                     }
-                };
-                if within.has(record.head.seq) {
-                    let head = record.head;
-                    collect(record.hashes, (head.base, head.created), is_wanted, offsets, found);
-                }
+                })?;
             }
+        }
+        Ok(())
+    }
+
+    /// Reads neighboring records with one call, and passes on those that are not damaged.
+    fn read_sound(
+        &self,
+        file: &LogFile,
+        run: &[QidxRecord],
+        truncations: u64,
+        take: &mut dyn FnMut(Record<'_>),
+    ) -> Result<(), ReadError> {
+        let (Some(first), Some(last)) = (run.first(), run.last()) else { return Ok(()) };
+        let report = |error: ReadError| {
+            let now = self.truncations.load(Ordering::SeqCst);
+            if now != truncations || now % 2 == 1 {
+                return Err(error);
+            }
+            if self.note_damage(file) {
+                self.damage.lock().push(error.into());
+            }
+            Ok(())
+        };
+        let len = last.at + u64::from(last.len) - first.at;
+        let bytes = match self.pread(file, Ext::Log, first.at, len, Wait::Yes) {
+            Ok(bytes) => bytes.unwrap_or_default(),
+            Err(error) if run.len() == 1 => return report(error),
+            // A bad sector must not hide its neighbors.
+            Err(_) => {
+                return run
+                    .chunks(1)
+                    .try_for_each(|one| self.read_sound(file, one, truncations, take));
+            }
+        };
+        for wanted in run {
+            let from = usize::try_from(wanted.at - first.at).unwrap_or(usize::MAX);
+            let bytes = bytes.get(from..from + wanted.len as usize).unwrap_or_default();
+            verify(file, wanted, bytes).map(&mut *take).or_else(report)?;
         }
         Ok(())
     }

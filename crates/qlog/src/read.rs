@@ -373,11 +373,7 @@ impl Shared {
         wait: Wait,
         out: &mut Vec<StoredRecord>,
     ) -> Maybe<()> {
-        let close = |a: &QidxRecord, b: &QidxRecord| {
-            let end = a.at + u64::from(a.len);
-            b.at >= end && b.at - end <= GAP_MAX
-        };
-        for run in records.chunk_by(close) {
+        for run in records.chunk_by(are_close) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
             let len = last.at + u64::from(last.len) - first.at;
             let bytes = self.pread(file, Ext::Log, first.at, len, wait);
@@ -512,6 +508,12 @@ impl Shared {
             Err(error) => Err(unreadable(&path(), at, &error)),
         }
     }
+}
+
+/// Whether `b` follows `a` closely enough for one read.
+pub(crate) fn are_close(a: &QidxRecord, b: &QidxRecord) -> bool {
+    let end = a.at + u64::from(a.len);
+    b.at >= end && b.at - end <= GAP_MAX
 }
 
 fn side_path(file: &LogFile, ext: Ext) -> PathBuf {
