@@ -314,7 +314,11 @@ impl State {
             row.cursor.replace(cursor)
         } else {
             self.touch(&RowKey::Cursor(set.id, group));
-            self.cursors.insert((set.id, group), cursor)
+            let before = self.cursors.insert((set.id, group), cursor);
+            if before.is_none() {
+                self.cursor_keys.insert((set.id, group));
+            }
+            before
         };
         if let Some(queue) = self.queue_mut(queue) {
             let consumed = before.as_ref().map_or(0, |before| before.consumed);
@@ -352,6 +356,7 @@ impl State {
         } else if self.cursors.contains_key(&(id, group)) {
             self.touch(&RowKey::Cursor(id, group));
             self.cursors.remove(&(id, group));
+            self.cursor_keys.remove(&(id, group));
         } else {
             return false;
         }

@@ -1,8 +1,11 @@
 //! Message counts of one partition, as listings show them.
 
+use std::num::NonZeroU32;
+
 use queen_model::{Lease, SubscriptionMode};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
+use crate::cursor::GroupNumber;
 use crate::partition::Partition;
 use crate::queue::{Group, Queue};
 use crate::tables::State;
@@ -143,9 +146,38 @@ impl State {
         now: Micros,
         done_by: impl Fn(&Group) -> Option<i64>,
     ) -> (PartitionCounts, Offset) {
+        self.counts_among(queue.groups(), (id, row), now, done_by)
+    }
+
+    /// The live groups of a queue that have a cursor in one of its partitions.
+    pub fn groups_with_cursor<'s>(
+        &'s self,
+        queue: &'s Queue,
+        id: PartitionId,
+    ) -> impl Iterator<Item = &'s Group> {
+        let first =
+            self.partition(id).and_then(|row| row.cursor.as_ref()).map(|cursor| cursor.group);
+        let others = self
+            .cursor_keys
+            .range((id, GroupNumber(NonZeroU32::MIN))..)
+            .take_while(move |(of, _)| *of == id);
+        let numbers = first.into_iter().chain(others.map(|(_, group)| *group));
+        numbers
+            .filter_map(|number| queue.group_by_number(number))
+            .filter(|group| group.sweep_from.is_none())
+    }
+
+    /// Like [`State::counts_with`], for some of the groups.
+    pub fn counts_among<'g>(
+        &self,
+        groups: impl Iterator<Item = &'g Group>,
+        (id, row): (PartitionId, &Partition),
+        now: Micros,
+        done_by: impl Fn(&Group) -> Option<i64>,
+    ) -> (PartitionCounts, Offset) {
         let (mut named, mut unnamed): (Option<GroupBacklog>, _) = (None, None);
         let (mut leased, mut consumed) = (0, 0);
-        for group in queue.groups() {
+        for group in groups {
             let Some(done) = done_by(group) else { continue };
             let cursor = self.cursor(id, group.number);
             let lease = cursor.and_then(|cursor| cursor.live_lease(now));

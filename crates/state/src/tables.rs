@@ -41,6 +41,8 @@ pub struct State {
     pub(crate) names: BTreeMap<Tenant, BTreeMap<Arc<str>, QueueNumber>>,
     pub(crate) partitions: PartitionTable,
     pub(crate) cursors: HashMap<(PartitionId, GroupNumber), Cursor, FixedState>,
+    /// The keys of `cursors`, in order.
+    pub(crate) cursor_keys: BTreeSet<(PartitionId, GroupNumber)>,
     /// Cursors whose retry state is stuck.
     pub(crate) stuck: BTreeSet<(PartitionId, GroupNumber)>,
     /// The group of each message that only one group receives.
@@ -87,6 +89,7 @@ impl State {
             names: BTreeMap::new(),
             partitions: PartitionTable::default(),
             cursors: HashMap::with_hasher(FixedState::with_seed(0x6375_7273)),
+            cursor_keys: BTreeSet::new(),
             stuck: BTreeSet::new(),
             addressed: BTreeMap::new(),
             garbage: BTreeSet::new(),
@@ -554,6 +557,7 @@ impl State {
             group.cursor_count += 1;
         }
         self.index_if_stuck(id, &cursor);
+        self.cursor_keys.insert((id, cursor.group));
         self.cursors.insert((id, cursor.group), cursor);
         Ok(())
     }

@@ -6,6 +6,7 @@ use queen_api::CallError;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Group, GroupBacklog, PartitionCounts, Queue};
 
+use super::focus::{Focus, Groups};
 use super::starts::{Starts, with_starts};
 use super::walk::{self, At, Target, Walked};
 use crate::Views;
@@ -14,6 +15,7 @@ use crate::Views;
 #[derive(Clone, Copy)]
 pub(crate) struct Backlogs<'s> {
     pub(super) at: At<'s>,
+    groups: &'s Groups<'s>,
     starts: &'s Starts,
 }
 
@@ -39,7 +41,9 @@ impl Backlogs<'_> {
     /// The partition's counts and its oldest pending offset.
     pub(super) fn counts(self, now: Micros) -> (PartitionCounts, Offset) {
         let At { state, queue, id, row } = self.at;
-        state.counts_with(queue, (id, row), now, |group| self.done(group))
+        state.counts_among(self.groups.of(state, queue, id), (id, row), now, |group| {
+            self.done(group)
+        })
     }
 }
 
@@ -51,17 +55,21 @@ pub(super) fn hold(
     max: usize,
     visit: &mut impl FnMut(Backlogs<'_>) -> ControlFlow<()>,
 ) -> Result<Walked, CallError> {
-    let select = |queue: &Queue| {
-        queue.partitions_from(from).take(walk::partitions_per_hold(queue).min(max)).collect()
+    let select = |queue: &Queue, groups: &Groups<'_>| {
+        let most = walk::partitions_per_hold(groups.per_partition(queue)).min(max);
+        queue.partitions_from(from).take(most).collect()
     };
-    let walked = with_starts(views, target, select, |state, queue, ids, starts| {
+    let walked = with_starts(views, target, select, |state, (queue, groups), ids, starts| {
         let first_from = |id: PartitionId| queue.partitions_from(id).next();
         let next = first_from(ids.last().map_or(from, |last| PartitionId(last.0 + 1)));
-        let covered = from..next.unwrap_or(PartitionId(u64::MAX));
+        // Only a walk over all groups can tell which offsets are no longer needed.
+        let end =
+            if target.focus == Focus::All { next.unwrap_or(PartitionId(u64::MAX)) } else { from };
+        let covered = from..end;
         views.sampled.starts.replace(queue.number, covered, starts);
         for &id in ids {
             let Some(row) = state.partition(id) else { continue };
-            if visit(Backlogs { at: At { state, queue, id, row }, starts }).is_break() {
+            if visit(Backlogs { at: At { state, queue, id, row }, groups, starts }).is_break() {
                 return first_from(PartitionId(id.0 + 1)).map_or(Walked::Ended, Walked::Stopped);
             }
         }
@@ -105,11 +113,11 @@ pub(super) fn some(
     with_starts(
         views,
         target,
-        |_| ids.to_vec(),
-        |state, queue, ids, starts| {
+        |_, _| ids.to_vec(),
+        |state, (queue, groups), ids, starts| {
             for &id in ids {
                 if let Some(row) = state.partition(id) {
-                    visit(Backlogs { at: At { state, queue, id, row }, starts });
+                    visit(Backlogs { at: At { state, queue, id, row }, groups, starts });
                 }
             }
         },

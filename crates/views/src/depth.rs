@@ -9,6 +9,7 @@ use queen_api::{Backlog, BusyPartition, BusyPartitions, CallError, QueueDepth, e
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
 use super::backlog::{self, Backlogs};
+use super::focus::Focus;
 use super::oldest::{ask, known_time, seconds_since};
 use super::sampled::EXACT_PARTITIONS;
 use super::walk::{self, At, Target, Walked};
@@ -28,6 +29,7 @@ pub fn depth(
     partitions_max: usize,
 ) -> Result<Option<QueueDepth>, CallError> {
     let Some(target) = Target::find(views, tenant, queue) else { return Ok(None) };
+    let target = target.focused(group.map_or(Focus::Counts, |group| Focus::One(group.into())));
     let now = views.clock.now();
     let mut depth = QueueDepth {
         total: Backlog::default(),
@@ -110,7 +112,7 @@ pub fn busy(
     let mut answer = BusyPartitions::default();
     let mut top: BTreeSet<Busy> = BTreeSet::new();
     for (at, target) in targets.iter().enumerate() {
-        let mut from = PartitionId(0);
+        let (target, mut from) = (&target.focused(Focus::Counts), PartitionId(0));
         loop {
             let room = EXACT_PARTITIONS.saturating_sub(answer.walked);
             let most = usize::try_from(room).unwrap_or(usize::MAX);

@@ -13,6 +13,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{Group, GroupBacklog, GroupNumber, QUEUE_MODE};
 
 use super::backlog::{self, Backlogs};
+use super::focus::Focus;
 use super::oldest::{ask, known_time, seconds_since};
 use super::sampled::{self, Figured};
 use super::walk::{self, Target};
@@ -106,7 +107,7 @@ pub fn group(
         let mut partitions = Vec::new();
         let mut unknown = BinaryHeap::new();
         let mut truncated = false;
-        backlog::until(views, &target, |backlogs| {
+        backlog::until(views, &target.focused(Focus::One(group.into())), |backlogs| {
             let row = group_partition(backlogs, number, now, partitions.len(), &mut unknown);
             let Some(row) = row else { return ControlFlow::Continue(()) };
             truncated = partitions.len() >= room || bytes >= GROUP_BYTES_MAX;

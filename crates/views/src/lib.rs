@@ -15,6 +15,7 @@ mod dead_letters;
 mod depth;
 mod fetch;
 mod figures;
+mod focus;
 mod groups;
 mod kv;
 mod lag_report;

@@ -12,6 +12,7 @@ use queen_api::CallError;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Group, Queue, QueueNumber, State};
 
+use super::focus::Groups;
 use super::stored::damaged;
 use super::walk::Target;
 use crate::Views;
@@ -28,7 +29,7 @@ pub(super) type Starts = BTreeMap<Key, Offset>;
 pub(super) struct StartCache(Mutex<BTreeMap<QueueNumber, Starts>>);
 
 impl StartCache {
-    /// Replaces what is cached for a range of partitions.
+    /// Replaces what is cached for a range of partitions. With an empty range, it only adds.
     pub(super) fn replace(&self, queue: QueueNumber, ids: Range<PartitionId>, used: &Starts) {
         let _fatal = queen_api::panic::fatal();
         let mut queues = self.0.lock();
@@ -53,8 +54,8 @@ impl StartCache {
 pub(super) fn with_starts<T>(
     views: &Views,
     target: &Target,
-    select: impl Fn(&Queue) -> Vec<PartitionId>,
-    read: impl FnOnce(&State, &Queue, &[PartitionId], &Starts) -> T,
+    select: impl Fn(&Queue, &Groups<'_>) -> Vec<PartitionId>,
+    read: impl for<'s> FnOnce(&'s State, (&'s Queue, &Groups<'s>), &[PartitionId], &Starts) -> T,
 ) -> Result<Option<T>, CallError> {
     let _fatal = queen_api::panic::fatal();
     let mut looked_up = Starts::new();
@@ -62,8 +63,9 @@ pub(super) fn with_starts<T>(
     loop {
         let state = views.state.read();
         let Some(queue) = target.queue(&state) else { return Ok(None) };
-        let ids = select(queue);
-        let keys = needed(&state, queue, &ids);
+        let groups = Groups::new(&target.focus, queue);
+        let ids = select(queue, &groups);
+        let keys = needed(&state, (queue, &groups), &ids);
         let starts: Starts = {
             let queues = views.sampled.starts.0.lock();
             let cached = queues.get(&queue.number);
@@ -71,10 +73,11 @@ pub(super) fn with_starts<T>(
             keys.iter().filter_map(known).collect()
         };
         if starts.len() == keys.len() {
-            return Ok(Some(read(&state, queue, &ids, &starts)));
+            return Ok(Some(read(&state, (queue, &groups), &ids, &starts)));
         }
         let route = queue.route;
         views.sampled.starts.forget_deleted(&state);
+        drop(groups);
         drop(state);
         let qlog = views.reader.qlog();
         for (id, time) in keys.into_iter().filter(|key| !starts.contains_key(key)) {
@@ -87,14 +90,23 @@ pub(super) fn with_starts<T>(
 }
 
 /// Sorted and without duplicates.
-fn needed(state: &State, queue: &Queue, ids: &[PartitionId]) -> Vec<Key> {
+fn needed<'s>(
+    state: &'s State,
+    (queue, groups): (&'s Queue, &Groups<'s>),
+    ids: &[PartitionId],
+) -> Vec<Key> {
     let partitions = queue.partition_count();
     let may_need = |group: &&Group| group.cursor_count < partitions && group.start_time().is_some();
     let mut keys = Vec::new();
-    for group in queue.groups().filter(may_need) {
-        keys.extend(ids.iter().filter_map(|id| {
-            Some((*id, state.unresolved_start(group, (*id, state.partition(*id)?))?))
-        }));
+    if !queue.groups().any(|group| may_need(&group)) {
+        return keys;
+    }
+    for &id in ids {
+        let Some(row) = state.partition(id) else { continue };
+        let groups = groups.of(state, queue, id).filter(may_need);
+        keys.extend(
+            groups.filter_map(|group| Some((id, state.unresolved_start(group, (id, row))?))),
+        );
     }
     keys.sort();
     keys.dedup();

@@ -8,6 +8,7 @@ use queen_record::ids::{PartitionId, QueueId, Tenant};
 use queen_state::{Partition, Queue, QueueNumber, State};
 
 use crate::Views;
+use crate::focus::Focus;
 
 /// Rows looked at under one hold of the state's lock, cursors included: a fraction of a millisecond.
 const ROWS_PER_HOLD: usize = 2048;
@@ -20,11 +21,22 @@ pub(crate) struct Target {
     pub(crate) tenant: Tenant,
     pub(crate) name: Arc<str>,
     number: QueueNumber,
+    pub(super) focus: Focus,
 }
 
 impl Target {
     pub(crate) fn of(queue: &Queue) -> Self {
-        Self { tenant: queue.tenant, name: queue.name.clone(), number: queue.number }
+        Self {
+            tenant: queue.tenant,
+            name: queue.name.clone(),
+            number: queue.number,
+            focus: Focus::All,
+        }
+    }
+
+    /// The same queue, for a walk that needs only some of its groups.
+    pub(crate) fn focused(&self, focus: Focus) -> Self {
+        Self { focus, ..self.clone() }
     }
 
     /// The queue of this name, as it is now.
@@ -74,8 +86,8 @@ pub(crate) enum Walked {
     Stopped(PartitionId),
 }
 
-pub(super) fn partitions_per_hold(queue: &Queue) -> usize {
-    (ROWS_PER_HOLD / (1 + queue.groups().count())).max(PARTITIONS_PER_HOLD_MIN)
+pub(super) fn partitions_per_hold(groups: usize) -> usize {
+    (ROWS_PER_HOLD / (1 + groups)).max(PARTITIONS_PER_HOLD_MIN)
 }
 
 /// Visits partitions from `from` on under one hold of the lock, at most `max`.
@@ -88,7 +100,7 @@ pub(crate) fn hold(
 ) -> Walked {
     let state = views.state.read();
     let Some(queue) = target.queue(&state) else { return Walked::Ended };
-    let most = partitions_per_hold(queue).min(max);
+    let most = partitions_per_hold(queue.groups().count()).min(max);
     let mut ids = queue.partitions_from(from);
     let mut stopped = false;
     for id in ids.by_ref().take(most) {
