@@ -162,7 +162,7 @@ fn tell_of_room(told: &mut Option<Instant>, no_room: NoRoom) {
 /// What a start after a crash would have to do again, counted from the start of the node.
 fn replay_load(handles: &Handles) -> ReplayLoad {
     ReplayLoad {
-        log_bytes: handles.qlog.stats().appended_bytes,
+        log_bytes: handles.qlog.counters().appended_bytes,
         apply: Duration::from_micros(handles.apply_us.load(Ordering::Relaxed)),
         dirty_rows: handles.state.read().dirty_rows(),
     }

@@ -24,6 +24,9 @@ const CHECKPOINT_LETTER_BYTES: u64 = 8 << 20;
 /// An idle core wakes this often to notice a step of the clock.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 
+/// The sizes of so many logs are reported after every round.
+const FEW_LOGS: u64 = 16;
+
 #[derive(Debug, thiserror::Error)]
 enum RoundError {
     #[error(transparent)]
@@ -50,6 +53,9 @@ pub(crate) struct Seen {
     syncs: u64,
     appended: u64,
     checkpoint_at: u64,
+    /// Whether a round has run since the sizes of the logs were reported.
+    are_sizes_stale: bool,
+    sizes_due: Option<Instant>,
 }
 
 impl Core {
@@ -74,6 +80,7 @@ impl Core {
                 return;
             }
             if idle {
+                self.report_sizes();
                 let wait = due.map_or(SLEEP_MAX, |due| {
                     Duration::from_micros(u64::try_from(due.0 - now.0).unwrap_or(0).max(1))
                 });
@@ -160,6 +167,8 @@ impl Core {
             self.shared.metrics.retained(&round.retention);
         }
         self.report();
+        self.seen.are_sizes_stale = true;
+        self.report_sizes();
         Ok(round.answered)
     }
 
@@ -188,10 +197,25 @@ impl Core {
         tracing::info!(leads, applied = self.shared.applied.load(Ordering::Relaxed), "role");
     }
 
+    /// This visits every log, so it gets at most a hundredth of the thread's time.
+    #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
+    fn report_sizes(&mut self) {
+        let started = Instant::now();
+        if !self.seen.are_sizes_stale || self.seen.sizes_due.is_some_and(|due| started < due) {
+            return;
+        }
+        let stats = self.shared.reader.qlog().stats();
+        let [files, bytes] = &self.shared.metrics.log_storage;
+        files.set(stats.files as f64);
+        bytes.set(stats.bytes as f64);
+        self.seen.are_sizes_stale = false;
+        self.seen.sizes_due = (stats.logs > FEW_LOGS).then(|| started + started.elapsed() * 100);
+    }
+
     #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
     fn report(&mut self) {
         let metrics = &self.shared.metrics;
-        let stats = self.shared.reader.qlog().stats();
+        let stats = self.shared.reader.qlog().counters();
         metrics.syncs.increment(stats.syncs - self.seen.syncs);
         metrics.appended_bytes.increment(stats.appended_bytes - self.seen.appended);
         (self.seen.syncs, self.seen.appended) = (stats.syncs, stats.appended_bytes);
@@ -209,9 +233,6 @@ impl Core {
         groups.set(engine.groups as f64);
         parts.set(engine.parts as f64);
         metrics.filter_bytes.set(self.machine.cycle().filter_bytes() as f64);
-        let [files, bytes] = &metrics.log_storage;
-        files.set(stats.files as f64);
-        bytes.set(stats.bytes as f64);
         let parked = self.machine.cycle().parked() + self.shared.arrivals.waiting();
         metrics.parked.set(parked as f64);
         metrics.group_logs.set(stats.logs_touched as f64 / stats.groups.max(1) as f64);

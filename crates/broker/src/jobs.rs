@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 use metrics::Recorder;
@@ -195,8 +195,13 @@ fn background(
     stopped: &Receiver<()>,
 ) {
     const EVERY: Duration = Duration::from_millis(20);
+    /// A pass visits every log, which takes milliseconds with thousands of queues.
+    const REST_TIMES: u32 = 100;
+    const PAUSE_MAX: Duration = Duration::from_millis(250);
     loop {
+        let started = Instant::now();
         let did = qlog.background();
+        let pause = (started.elapsed() * REST_TIMES).clamp(EVERY, PAUSE_MAX);
         for damage in qlog.damage_met() {
             drop(reporter.report(damage));
         }
@@ -212,7 +217,7 @@ fn background(
                 return;
             }
         }
-        match stopped.recv_timeout(EVERY) {
+        match stopped.recv_timeout(pause) {
             Err(crossbeam_channel::RecvTimeoutError::Timeout) => {}
             _ => return,
         }

@@ -83,6 +83,21 @@ pub trait Disk: Send + Sync + 'static {
     fn space(&self, _path: &Path) -> io::Result<Option<Space>> {
         Ok(None)
     }
+    /// The volume that holds a directory, if it can be synced as a whole.
+    fn volume(&self, _dir: &Path) -> io::Result<Option<Arc<dyn Volume>>> {
+        Ok(None)
+    }
+}
+
+/// A file system that can make all of its files and names durable at once.
+pub trait Volume: Send + Sync {
+    /// Whether [`Volume::sync`] is now expected to take less time than syncing so many files one by one.
+    fn is_faster_than(&self, files: usize) -> bool;
+    /// Has the effect of `sync_data` on every file and `sync_dir` on every directory.
+    ///
+    /// # Errors
+    /// Any write to the volume has failed since it was opened. Nothing may then be assumed about what is durable.
+    fn sync(&self) -> io::Result<()>;
 }
 
 /// One open file. All calls may run at the same time from several threads.

@@ -15,8 +15,8 @@ mod site;
 pub mod suite;
 
 pub use clock::{Clock, ManualClock, SystemClock};
-pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
-pub use pool::SyncPool;
+pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space, Volume};
+pub use pool::{SyncJob, SyncPool};
 pub use real::{RealDisk, is_inaccessible};
 pub use scratch::{Change, ChangeKind, ScratchDisk};
 pub use sim::SimDisk;

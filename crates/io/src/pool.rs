@@ -8,9 +8,12 @@ use crossbeam_channel::{Sender, bounded};
 
 use crate::disk::DiskFile;
 
+/// Calls that wait for the disk.
+pub type SyncJob = Box<dyn FnOnce() -> io::Result<()> + Send>;
+
 struct Job {
     slot: usize,
-    file: Arc<dyn DiskFile>,
+    run: SyncJob,
     done: Sender<(usize, io::Result<()>)>,
 }
 
@@ -36,7 +39,7 @@ impl SyncPool {
             let queue = queue.clone();
             let body = move || {
                 for job in queue {
-                    let result = job.file.sync_data();
+                    let result = (job.run)();
                     // A caller that has gone needs no answer.
                     drop(job.done.send((job.slot, result)));
                 }
@@ -48,23 +51,26 @@ impl SyncPool {
 
     /// Syncs every file, the first one on the calling thread; results in the order of `files`.
     pub fn sync(&self, files: &[Arc<dyn DiskFile>]) -> Vec<io::Result<()>> {
-        let Some((first, others)) = files.split_first() else { return Vec::new() };
-        let Some(jobs) = self.jobs.as_ref().filter(|_| !others.is_empty()) else {
-            return files.iter().map(|file| file.sync_data()).collect();
+        let job = |file: Arc<dyn DiskFile>| -> SyncJob { Box::new(move || file.sync_data()) };
+        self.run(files.iter().cloned().map(job).collect())
+    }
+
+    /// Runs every job, the first one on the calling thread, and returns the results in their order.
+    pub fn run(&self, work: Vec<SyncJob>) -> Vec<io::Result<()>> {
+        let Some(jobs) = self.jobs.as_ref().filter(|_| work.len() > 1) else {
+            return work.into_iter().map(|job| job()).collect();
         };
-        let mut results: Vec<io::Result<()>> = files.iter().map(|_| Err(lost())).collect();
-        let (done, answers) = bounded(others.len());
-        for (slot, file) in others.iter().enumerate() {
-            let job = Job { slot: slot + 1, file: file.clone(), done: done.clone() };
-            if jobs.send(job).is_err() {
+        let mut results: Vec<io::Result<()>> = work.iter().map(|_| Err(lost())).collect();
+        let (done, answers) = bounded(work.len());
+        let mut work = work.into_iter().enumerate();
+        let first = work.next();
+        for (slot, run) in work {
+            if jobs.send(Job { slot, run, done: done.clone() }).is_err() {
                 return results;
             }
         }
         drop(done);
-        if let Some(result) = results.first_mut() {
-            *result = first.sync_data();
-        }
-        for (slot, answer) in answers {
+        for (slot, answer) in first.map(|(slot, run)| (slot, run())).into_iter().chain(answers) {
             if let Some(result) = results.get_mut(slot) {
                 *result = answer;
             }

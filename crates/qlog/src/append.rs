@@ -65,6 +65,11 @@ impl Qlog {
         let shares = encode_group(group, last)?;
         let mut touched = Vec::with_capacity(shares.len());
         let now = group.first().map_or(Micros(0), |entry| entry.now);
+        if shares.len() > 1 {
+            let firsts =
+                shares.iter().filter_map(|(id, share)| Some((*id, share.marks.first()?.0)));
+            shared.create_logs(firsts).map_err(|fault| shared.poisoned(fault))?;
+        }
         for (id, share) in shares {
             shared.write_share(id, share, now).map_err(|fault| shared.poisoned(fault))?;
             touched.push(id);
@@ -333,14 +338,25 @@ impl Shared {
         number: u64,
         first: EntryIndex,
     ) -> Result<(), Fault> {
+        let file = self.write_header(log, number, first)?;
+        self.sync_file(&*file, &file_path(&log.dir, number, Ext::Log))?;
+        self.sync_dir(&log.dir)?;
+        self.handles.insert(log.key(number), file, true);
+        Ok(())
+    }
+
+    /// Creates a file with its header. Neither is durable yet.
+    pub(crate) fn write_header(
+        &self,
+        log: &Log,
+        number: u64,
+        first: EntryIndex,
+    ) -> Result<Arc<dyn DiskFile>, Fault> {
         let path = file_path(&log.dir, number, Ext::Log);
         let file = self.disk.open(&path, OpenMode::Truncate).map_err(Fault::io(&path, "create"))?;
         let header = FileHeader { number, first_seq: first }.encode();
         file.write_all_at(&header, 0).map_err(Fault::io(&path, "write header"))?;
-        self.sync_file(&*file, &path)?;
-        self.sync_dir(&log.dir)?;
-        self.handles.insert(log.key(number), file, true);
-        Ok(())
+        Ok(file)
     }
 
     /// Seals the active file and makes the next one current. The old file is durable, without its zeros, before the
@@ -423,6 +439,9 @@ impl Shared {
             }
         }
         let _site = queen_io::site("group");
+        if self.sync_volume_for(files.len())? {
+            return jobs.iter().try_for_each(|unsynced| self.synced(unsynced, Ok(())));
+        }
         let results = self.pool.sync(&files);
         add(&self.counters.syncs, results.len() as u64);
         jobs.iter().zip(results).try_for_each(|(unsynced, result)| self.synced(unsynced, result))
@@ -470,7 +489,7 @@ impl Shared {
 
 /// Adds a file that was just made, as the active one behind the one that is sealed with it; `durable` says whether its
 /// header is.
-fn make_current(
+pub(crate) fn make_current(
     log: &Log,
     number: u64,
     first: EntryIndex,

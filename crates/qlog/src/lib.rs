@@ -28,6 +28,7 @@ mod appends;
 mod background;
 mod cold;
 pub mod copied;
+mod create;
 mod cut;
 mod durable;
 mod entries;

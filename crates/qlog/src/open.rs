@@ -80,6 +80,7 @@ pub(crate) fn open(
     }
     let pool = SyncPool::new(options.fsync_threads)
         .map_err(Fault::io(&options.dir, "start sync threads for"))?;
+    let volume = disk.volume(&options.dir).map_err(Fault::io(&options.dir, "open"))?;
     let logs = opened.iter().map(|log| (log.log.id, log.log.clone())).collect();
     let handles = Arc::new(Handles::new(options.fd_cache));
     let disk = Arc::new(SparingDisk::new(disk, handles.clone()));
@@ -98,6 +99,7 @@ pub(crate) fn open(
         handles,
         recent: RecentBlocks::default(),
         pool,
+        volume,
         // Files of this opening have epoch 0.
         epochs: AtomicU64::new(1),
         written: AtomicU64::new(durable.index.0),

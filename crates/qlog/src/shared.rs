@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use queen_io::{Disk, SyncPool};
+use queen_io::{Disk, SyncPool, Volume};
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, QueueId, TxHash};
 use queen_record::layout::Layout;
 
@@ -86,6 +86,7 @@ pub(crate) struct Shared {
     pub(crate) handles: Arc<Handles>,
     pub(crate) recent: RecentBlocks,
     pub(crate) pool: SyncPool,
+    pub(crate) volume: Option<Arc<dyn Volume>>,
     /// Counts logs and files that took the place of others.
     pub(crate) epochs: AtomicU64,
     /// The index of the last durable point that the store has.
@@ -171,10 +172,10 @@ impl Qlog {
         self.shared.poison.lock().is_some()
     }
 
-    /// Counters and sizes.
-    pub fn stats(&self) -> Stats {
+    /// The counters of [`Qlog::stats`] without the sizes, which take a visit to every log.
+    pub fn counters(&self) -> Stats {
         let shared = &self.shared;
-        let mut stats = Stats {
+        Stats {
             syncs: value(&shared.counters.syncs),
             dir_syncs: value(&shared.counters.dir_syncs),
             appended_bytes: value(&shared.counters.appended_bytes),
@@ -184,8 +185,13 @@ impl Qlog {
             rolls: value(&shared.counters.rolls),
             records_read: value(&shared.counters.records_read),
             ..Stats::default()
-        };
-        for log in shared.all_logs() {
+        }
+    }
+
+    /// Counters and sizes.
+    pub fn stats(&self) -> Stats {
+        let mut stats = self.counters();
+        for log in self.shared.all_logs() {
             let tail = log.tail.lock();
             stats.logs += 1;
             stats.files += tail.sealed.len() as u64 + u64::from(tail.number > 0);
@@ -220,6 +226,17 @@ impl Shared {
     pub(crate) fn poisoned(&self, fault: Fault) -> Fault {
         self.poison.lock().get_or_insert_with(|| fault.to_string());
         fault
+    }
+
+    /// Syncs the whole volume if that is faster than syncing so many files. Returns whether it did.
+    pub(crate) fn sync_volume_for(&self, files: usize) -> Result<bool, Fault> {
+        let Some(volume) = self.volume.as_ref().filter(|volume| volume.is_faster_than(files))
+        else {
+            return Ok(false);
+        };
+        add(&self.counters.syncs, 1);
+        volume.sync().map_err(Fault::io(&self.options.dir, "sync the volume of"))?;
+        Ok(true)
     }
 
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), Fault> {
