@@ -214,7 +214,8 @@ impl<A: Api> App<A> {
             timeout: self.options.body_timeout,
         };
         let mut stopping = pin!(stopping);
-        let is_write = matches!(route.spec.op, Op::Push | Op::Transaction | Op::Cycle);
+        let is_write =
+            matches!(route.spec.op, Op::Push | Op::Transaction | Op::TransactionAndPop | Op::Cycle);
         let is_admitted = is_write && leader.is_none();
         let mut admission = None;
         // Taken before the body is read: what has to wait, or is refused, waits in the socket and costs no memory.

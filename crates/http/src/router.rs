@@ -73,11 +73,17 @@ fn select(routes: &[Route], request: &Request, names: Option<RawPathParams>) -> 
     Ok(Route { spec: route.spec, names: names.collect() })
 }
 
-/// Recognizes a push, an ack, or a pop whose names need no decoding.
+/// Recognizes a push, an ack, a transaction or a pop whose names need no decoding.
 pub(crate) fn hot_route(method: &Method, path: &str) -> Option<Route> {
     let (op, names) = match (method.as_str(), path.strip_prefix("/api/v1/")?) {
         ("POST", "push") => (Op::Push, Vec::new()),
         ("POST", "ack" | "ack/batch") => (Op::Ack, Vec::new()),
+        ("POST", "transaction") => (Op::Transaction, Vec::new()),
+        ("POST", rest) => match rest.split_once("/pop/")? {
+            ("ack", queue) => (Op::AckAndPop, vec![queue.to_owned()]),
+            ("transaction", queue) => (Op::TransactionAndPop, vec![queue.to_owned()]),
+            _ => return None,
+        },
         ("GET", rest) => {
             let rest = rest.strip_prefix("pop/queue/")?;
             match rest.split_once("/partition/") {

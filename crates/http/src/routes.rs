@@ -29,6 +29,7 @@ mod locks;
 pub(crate) mod members;
 mod messages;
 mod metrics;
+mod next;
 mod overview;
 mod page;
 pub(crate) mod pop;
@@ -109,6 +110,7 @@ impl Route {
             self.spec.op,
             Op::Push
                 | Op::Ack
+                | Op::AckAndPop
                 | Op::Extend
                 | Op::Configure
                 | Op::Register
@@ -120,6 +122,7 @@ impl Route {
         let is_remembered = matches!(
             self.spec.op,
             Op::Transaction
+                | Op::TransactionAndPop
                 | Op::Cycle
                 | Op::Kv
                 | Op::KvPut
@@ -155,7 +158,8 @@ pub(crate) async fn dispatch<A: Api>(
     let mut name = || names.next().unwrap_or_default();
     let target = match route.spec.op {
         Op::Push => return push::push(call, &body).await,
-        Op::Ack => return ack::ack(call, &body).await,
+        Op::Ack => return ack::ack(call, &body, None).await,
+        Op::AckAndPop => return Box::pin(next::ack_and_pop(call, name(), &body)).await,
         Op::PopQueue => PopTarget::Queue(name()),
         Op::PopPartition => PopTarget::Partition { queue: name(), partition: name() },
         // Boxed: their futures are larger than those of the calls that most of the work is.
@@ -172,12 +176,16 @@ async fn dispatch_other<A: Api>(
     body: Bytes,
 ) -> Result<Answer, ApiError> {
     match op {
-        Op::Push | Op::Ack | Op::PopQueue | Op::PopPartition => {
+        Op::Push | Op::Ack | Op::AckAndPop | Op::PopQueue | Op::PopPartition => {
             unreachable!("carried out before the others")
         }
         Op::PopLabels => pop::pop_labels(call).await,
         Op::Transaction => {
-            transaction::transaction(call, &body).await.map_err(ApiError::with_reason_as_code)
+            transaction::transaction(call, &body, None).await.map_err(ApiError::with_reason_as_code)
+        }
+        Op::TransactionAndPop => {
+            let done = Box::pin(next::transaction_and_pop(call, name(), &body)).await;
+            done.map_err(ApiError::with_reason_as_code)
         }
         Op::Kv => kv::call(call, &body).await,
         Op::Timers => timers::call(call, &body).await,

@@ -10,6 +10,7 @@ use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
+use crate::routes::next;
 use crate::routes::schemas::{AckRequest, AckResponse};
 use crate::routes::shared::{self, ITEMS_MAX, wide};
 use crate::warning::{quoted, warn};
@@ -47,12 +48,17 @@ const STATUS_CHARS_MAX: usize = 32;
     request_body = AckRequest<'static>,
     responses((status = 200, body = AckResponse, description = "The result of each ack in request order, or counts")),
 )]
-pub(crate) async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn ack<A: Api>(
+    call: &Call<'_, A>,
+    body: &[u8],
+    pop_group: Option<&str>,
+) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.ack_requests, 1);
     let Request { group, items, delays, wants_counts } = offload(body.len(), || request(body))?;
     if items.is_empty() {
         return Ok(error::ok(if wants_counts { render_counts(&[]) } else { render(&[], &[]) }));
     }
+    next::check_group(pop_group, std::iter::once(&*group))?;
     let listed = if wants_counts { &[] } else { &*items };
     let room = call.mirror_room(listed.iter().map(json_len).sum()).await?;
     let ids: Vec<String> = listed.iter().map(|item| item.transaction_id.clone()).collect();

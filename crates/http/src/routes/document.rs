@@ -3,8 +3,8 @@
 use super::{
     ack, activity, analytics, backup, browse, changed, configure, dead_letters, depth, ephemeral,
     fetch, group_reads, groups, health, history, kv, lease, link, locks, members, messages,
-    metrics, overview, page, pop, positions, push, queues, raft, retries, search, status, streams,
-    switches, timers, traces, transaction,
+    metrics, next, overview, page, pop, positions, push, queues, raft, retries, search, status,
+    streams, switches, timers, traces, transaction,
 };
 
 #[derive(utoipa::OpenApi)]
@@ -82,6 +82,8 @@ use super::{
         overview::tasks,
         page::file,
         page::openapi,
+        next::ack_and_pop,
+        next::transaction_and_pop,
         pop::pop,
         pop::pop_labels,
         positions::positions,

@@ -69,8 +69,18 @@ pub(crate) fn nothing(op: Op, query: &Query<'_>) -> Result<Answer, ApiError> {
     ),
 )]
 pub(crate) async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Result<Answer, ApiError> {
+    let request = request(call, target).map_err(|error| {
+        call.count(|stats| &stats.pop_requests, 1);
+        ApiError::bad_pop(error.0)
+    })?;
+    deliver(call, request).await
+}
+
+pub(super) async fn deliver<A: Api>(
+    call: &Call<'_, A>,
+    request: PopRequest,
+) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.pop_requests, 1);
-    let request = request(call, target).map_err(|error| ApiError::bad_pop(error.0))?;
     let queue = match &request.target {
         PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } => queue.clone(),
         PopTarget::Labels { .. } => String::new(),
@@ -200,7 +210,7 @@ impl Policy {
     }
 }
 
-fn request<A>(call: &Call<'_, A>, target: PopTarget) -> Result<PopRequest, BadQuery> {
+pub(super) fn request<A>(call: &Call<'_, A>, target: PopTarget) -> Result<PopRequest, BadQuery> {
     let query = &call.query;
     let clamped = |name, value: i64, max: i64| {
         u32::try_from(warning::clamp(name, value, 1, max)).unwrap_or(u32::MAX)

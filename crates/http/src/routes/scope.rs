@@ -21,6 +21,7 @@ impl Scope {
         match op {
             Op::OpenApi | Op::Page | Op::PageFile | Op::Health | Op::Status => Self::Nothing,
             Op::Push | Op::PopQueue | Op::PopPartition | Op::PopLabels | Op::Ack | Op::Transaction
+            | Op::AckAndPop | Op::TransactionAndPop
             | Op::Extend | Op::Kv | Op::KvGet | Op::KvPut | Op::Locks | Op::Trace | Op::Traces
             | Op::NamedTraces | Op::TraceNames | Op::Register | Op::QueryState | Op::Cycle
             | Op::Claim | Op::StatePartitions | Op::Queries | Op::Timers | Op::TimerDelete

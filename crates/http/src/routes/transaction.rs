@@ -20,11 +20,11 @@ use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::kv::{self, KvOps};
+use crate::routes::next;
 use crate::routes::schemas::{ErrorResponse, TransactionResponse};
 use crate::routes::shared::wide;
 use crate::routes::timers::{self, read::TimerOps};
-use crate::routes::transaction::body::TransactionRequest;
-pub(crate) use body::{Bundle, Shape};
+pub(crate) use body::{Bundle, Shape, TransactionRequest};
 
 /// Bytes of an answer's element, names aside.
 const ELEMENT_BYTES: usize = 150;
@@ -59,10 +59,11 @@ const ELEMENT_JSON_MAX: u64 = 320;
 pub(crate) async fn transaction<A: Api>(
     call: &Call<'_, A>,
     body: &Bytes,
+    pop_group: Option<&str>,
 ) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.transaction_requests, 1);
     if BinaryTransaction::is(body) {
-        return framed::transaction(call, body).await;
+        return framed::transaction(call, body, pop_group).await;
     }
     let id = call_id();
     let limits = call.options.kv;
@@ -76,6 +77,7 @@ pub(crate) async fn transaction<A: Api>(
             return Ok(rolled_back(&id, &rollback));
         }
     };
+    next::check_group(pop_group, acks.iter().map(|ack| &*ack.group))?;
     for item in &mut items {
         item.producer_sub = call.sub;
     }
@@ -176,8 +178,19 @@ fn rolled_back(id: &Uuid, rollback: &Rollback) -> Answer {
     let mut json = Json::new();
     json.raw("{").field("transactionId").uuid(id).field("success").bool(false);
     json.field("reason").string(rollback.reason.code());
-    json.field("error").string(&rollback.error).field("results").raw("[]}");
-    error::json(StatusCode::OK, json)
+    json.field("error").string(&rollback.error);
+    without_results(json)
+}
+
+/// Marks the response to a transaction that changed nothing.
+#[derive(Clone, Copy)]
+pub(super) struct RolledBack;
+
+fn without_results(mut json: Json) -> Answer {
+    json.field("results").raw("[]}");
+    let mut response = error::json(StatusCode::OK, json);
+    response.extensions_mut().insert(RolledBack);
+    response
 }
 
 /// Nothing happened, for a condition on the key that is the `refused.at`th behind `before` other parts.
@@ -190,8 +203,8 @@ fn key_refused(id: &Uuid, refused: &KvRefused, before: usize) -> Answer {
         refused.at,
         refused.lost.code()
     );
-    json.field("error").string(&error).field("results").raw("[]}");
-    error::json(StatusCode::OK, json)
+    json.field("error").string(&error);
+    without_results(json)
 }
 
 /// What the results about keys are called: the name that each operation was sent under, and its key.

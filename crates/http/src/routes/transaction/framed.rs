@@ -16,12 +16,13 @@ use crate::binary::BinaryTransaction;
 use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::options::KvLimits;
-use crate::routes::{kv, timers};
+use crate::routes::{kv, next, timers};
 
 /// Carries a binary transaction out.
 pub(super) async fn transaction<A: Api>(
     call: &Call<'_, A>,
     body: &Bytes,
+    pop_group: Option<&str>,
 ) -> Result<Answer, ApiError> {
     let id = call_id();
     let mut limits = call.group_reader();
@@ -38,6 +39,7 @@ pub(super) async fn transaction<A: Api>(
             return Ok(rolled_back(&id, &rollback));
         }
     };
+    next::check_group(pop_group, acks.iter().map(|ack| &*ack.group))?;
     let position_count = positions.len();
     let named = || {
         groups.iter().flat_map(|group| {

@@ -1,0 +1,196 @@
+//! `POST /api/v1/ack/pop/:queue` and `POST /api/v1/transaction/pop/:queue`: a write that also pops the next batch.
+//!
+//! The write and the pop reach the core thread together, so they normally share one entry and one sync.
+#![expect(unused_qualifications, reason = "in the code that utoipa generates for `params`")]
+
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures_util::future::maybe_done;
+use http_body_util::BodyExt;
+use queen_api::{Api, PopRequest, PopTarget, QUEUE_MODE};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::call::Call;
+use crate::error::{self, Answer, ApiError};
+use crate::json::Json;
+use crate::routes::schemas::{AckRequest, AckResponse, ErrorResponse, Popped, TransactionResponse};
+use crate::routes::transaction::{self, RolledBack, TransactionRequest};
+use crate::routes::{ack, pop};
+use crate::warning::quoted;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(rename_all = "camelCase")]
+#[expect(dead_code, reason = "it only describes the parameters")]
+struct NextParameters {
+    /// Consumer group. It must be the group of the acks. Default: queue mode
+    consumer_group: Option<String>,
+    /// Pop only from this partition
+    partition: Option<String>,
+    /// Maximum number of messages, 1 to 10000. Default: 200
+    batch: Option<i64>,
+    /// Maximum number of partitions, 1 to 64. Default: 1
+    partitions: Option<i64>,
+    /// Lease duration in seconds. Default: the queue's `leaseTime`
+    lease_seconds: Option<i64>,
+    /// Start position for a new group, as for a pop
+    subscription_mode: Option<String>,
+    /// Start position for a new group, as for a pop
+    subscription_from: Option<String>,
+    /// Deliver only the newest message of each partition
+    conflation: Option<bool>,
+    /// Let the broker choose `batch` and `partitions` if they are omitted
+    autopilot: Option<bool>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[expect(dead_code, reason = "only its schema is used")]
+struct AckedAndPopped {
+    result: AckResponse,
+    #[schema(required)]
+    next: Option<Popped>,
+    next_error: Option<ErrorResponse>,
+}
+
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[expect(dead_code, reason = "only its schema is used")]
+struct CommittedAndPopped<'a> {
+    result: TransactionResponse<'a>,
+    #[schema(required)]
+    next: Option<Popped>,
+    next_error: Option<ErrorResponse>,
+}
+
+/// Acknowledge messages and pop the next batch.
+///
+/// Does the work of an ack and a pop in one request and one disk sync. The body is that of an ack, and the query is that of a pop.
+///
+/// - `result` is the response of the ack. **Check `success` in each of its items.**
+/// - `next` is the response of the pop, or `null` if no message is available. This route never waits: after `null`, use a long-polling pop.
+/// - If only the pop fails, the status is still 200, `next` is `null`, and `nextError` has the reason.
+/// - If the acks and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
+#[utoipa::path(
+    post, path = "/api/v1/ack/pop/{queue}", tag = "messages",
+    params(NextParameters),
+    request_body = AckRequest<'static>,
+    responses(
+        (status = 200, body = AckedAndPopped, description = "The results of the acks, and the next batch"),
+        (status = 400, body = ErrorResponse, description = "Invalid ack or parameter"),
+    ),
+)]
+pub(crate) async fn ack_and_pop<A: Api>(
+    call: &Call<'_, A>,
+    queue: String,
+    body: &[u8],
+) -> Result<Answer, ApiError> {
+    let request = request(call, queue)?;
+    let group = request.group.clone();
+    then_pop(call, ack::ack(call, body, Some(&group)), request).await
+}
+
+/// Commit a transaction and pop the next batch.
+///
+/// Does the work of a transaction and a pop in one request and one round of disk syncs. The body is that of a transaction, and the
+/// query is that of a pop. The pop is not part of the transaction, and does not return the messages that it pushes.
+///
+/// - `result` is the response of the transaction. **Check its `success`.** After a rollback, `next` is `null`.
+/// - `next` is the response of the pop, or `null` if no message is available. This route never waits: after `null`, use a long-polling pop.
+/// - If only the pop fails, the status is still 200, `next` is `null`, and `nextError` has the reason.
+/// - If an ack and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
+#[utoipa::path(
+    post, path = "/api/v1/transaction/pop/{queue}", tag = "transactions",
+    params(NextParameters),
+    request_body(content((TransactionRequest<'static> = "application/json"), ("application/x-queen-push"))),
+    responses(
+        (status = 200, body = CommittedAndPopped<'static>, description = "The result of the transaction, and the next batch"),
+        (status = 400, body = ErrorResponse, description = "Invalid operation or parameter"),
+        (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
+    ),
+)]
+pub(crate) async fn transaction_and_pop<A: Api>(
+    call: &Call<'_, A>,
+    queue: String,
+    body: &Bytes,
+) -> Result<Answer, ApiError> {
+    let request = request(call, queue)?;
+    let group = request.group.clone();
+    then_pop(call, transaction::transaction(call, body, Some(&group)), request).await
+}
+
+fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError> {
+    let partition = call.query.filled("partition").map_err(|error| ApiError::bad_pop(error.0))?;
+    let target = match partition {
+        Some(partition) => PopTarget::Partition { queue, partition: partition.into_owned() },
+        None => PopTarget::Queue(queue),
+    };
+    let request = pop::request(call, target).map_err(|error| ApiError::bad_pop(error.0))?;
+    if request.commit_on_delivery {
+        // A pop that completes its messages could not be taken back after a failed write.
+        return Err(ApiError::bad_pop("commitOnDelivery and autoAck cannot be used on this route"));
+    }
+    // The route does not declare these parameters, so a request that has them gets a warning.
+    let timeout = call.deadline();
+    Ok(PopRequest { wait: false, frames: false, timeout, ..request })
+}
+
+/// Refuses acks of another group than the pop's. A group that is named on one side only would start a second consumer of the queue.
+pub(super) fn check_group<'a>(
+    pop_group: Option<&str>,
+    mut ack_groups: impl Iterator<Item = &'a str>,
+) -> Result<(), ApiError> {
+    let Some(pop_group) = pop_group else { return Ok(()) };
+    let Some(ack_group) = ack_groups.find(|group| *group != pop_group) else { return Ok(()) };
+    let shown = |group: &str| {
+        if group == QUEUE_MODE { "none".to_owned() } else { quoted(group).to_string() }
+    };
+    Err(ApiError::bad_request(format!(
+        "consumerGroup is {} in the body and {} in the query: use the same group in both",
+        shown(ack_group),
+        shown(pop_group)
+    )))
+}
+
+async fn then_pop<A: Api>(
+    call: &Call<'_, A>,
+    write: impl Future<Output = Result<Answer, ApiError>>,
+    request: PopRequest,
+) -> Result<Answer, ApiError> {
+    let mut pop = pin!(maybe_done(pop::deliver(call, request)));
+    let (mut write, mut is_pop_started) = (pin!(write), false);
+    // The pop is polled once, which submits it behind the write. If it is dropped unfinished, its lease is returned.
+    let written = std::future::poll_fn(|context| {
+        let poll = write.as_mut().poll(context);
+        if poll.is_pending() && !std::mem::replace(&mut is_pop_started, true) {
+            let _is_done = pop.as_mut().poll(context);
+        }
+        poll
+    });
+    let written = written.await?;
+    let is_rolled_back = written.extensions().get::<RolledBack>().is_some();
+    let result = body_of(written).await?;
+    if !is_rolled_back {
+        pop.as_mut().await;
+    }
+    let (next, error) = match pop.take_output() {
+        Some(Ok(popped)) => (body_of(popped).await?, None),
+        Some(Err(error)) => (Bytes::new(), Some(body_of(error.into_answer()).await?)),
+        None => (Bytes::new(), None),
+    };
+    let mut json = Json::with_capacity(result.len() + next.len() + 32);
+    json.raw("{").field("result").verbatim(&result);
+    json.field("next").verbatim(if next.is_empty() { b"null" } else { &next });
+    if let Some(error) = error {
+        json.field("nextError").verbatim(&error);
+    }
+    json.raw("}");
+    Ok(error::ok(json))
+}
+
+async fn body_of(response: Answer) -> Result<Bytes, ApiError> {
+    let collected = response.into_body().collect().await;
+    Ok(collected.map_err(|error| queen_api::CallError::Internal(error.to_string()))?.to_bytes())
+}
