@@ -17,11 +17,16 @@ const LIMIT: Duration = Duration::from_hours(1);
 
 /// The path of the released binary: `given`, else the one in the environment, else a build cached in the target directory.
 pub(crate) fn binary(given: Option<PathBuf>) -> anyhow::Result<PathBuf> {
+    binary_in("release", given)
+}
+
+/// Like [`binary`], built with another Cargo profile.
+pub(crate) fn binary_in(profile: &str, given: Option<PathBuf>) -> anyhow::Result<PathBuf> {
     if let Some(path) = given.or_else(|| std::env::var_os(VARIABLE).map(PathBuf::from)) {
         return path.canonicalize().with_context(|| format!("baseline binary {}", path.display()));
     }
     let cache = shell::target()?.join("baseline");
-    let binary = cache.join(format!("queen-{COMMIT}"));
+    let binary = cache.join(format!("queen-{COMMIT}-{profile}"));
     if binary.is_file() {
         return Ok(binary);
     }
@@ -35,10 +40,12 @@ pub(crate) fn binary(given: Option<PathBuf>) -> anyhow::Result<PathBuf> {
     })?;
     shell::must(Command::new("tar").arg("-xf").arg(&archive).current_dir(source.path()), LIMIT)?;
     let (mut cargo, build) = (shell::cargo(), cache.join("build"));
-    cargo.args(["build", "--release", "--locked", "-p", "queen", "--target-dir"]).arg(&build);
+    cargo
+        .args(["build", "--profile", profile, "--locked", "-p", "queen", "--target-dir"])
+        .arg(&build);
     shell::must(cargo.current_dir(source.path()), LIMIT)?;
     // A rename, so that an interrupted build never looks like a cached one.
-    fs::rename(build.join("release/queen"), &binary)?;
+    fs::rename(build.join(profile).join("queen"), &binary)?;
     fs::remove_dir_all(&build)?;
     Ok(binary)
 }

@@ -1,27 +1,47 @@
-//! `cargo xtask bench [SCENARIO ...]`, `cargo xtask profile` and `cargo xtask soak`: builds the release broker and the workloads, and runs them.
+//! `cargo xtask bench`, `cargo xtask profile` and `cargo xtask soak`: builds the broker and the load driver, and runs them.
 
+use std::ffi::OsString;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::{node, shell};
+use crate::{baseline, node, shell};
 
 /// The soak; the arguments go to it, `--help` lists them.
 pub(crate) fn soak(args: Vec<String>) -> anyhow::Result<()> {
-    let words: Vec<String> = std::iter::once("soak".to_owned()).chain(args).collect();
-    run(&words)
+    drive(&node::released("queen-bench")?, std::iter::once("soak".to_owned()).chain(args))
 }
 
 /// What a message costs; the arguments go to it, `--help` lists them.
 pub(crate) fn profile(args: Vec<String>) -> anyhow::Result<()> {
-    let words: Vec<String> = std::iter::once("profile".to_owned()).chain(args).collect();
-    run(&words)
+    drive(&node::released("queen-bench")?, std::iter::once("profile".to_owned()).chain(args))
 }
 
-/// The command; the arguments go to the workloads, `--help` lists them.
+/// The benchmarks, with the broker as it is shipped. The arguments go to the driver; `--help` lists them.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let mut bench = Command::new(node::released("queen-bench")?);
-    let status = bench.current_dir(shell::root()).args(args).status();
-    ensure!(status.context("the workloads do not run")?.success(), "a workload failed");
+    let has = |word: &str| args.iter().any(|arg| arg == word);
+    let mut words: Vec<OsString> = args.iter().map(Into::into).collect();
+    if has("--help") || has("-h") || has("table") || has("plots") {
+        return drive(&node::tested("queen-bench")?, words);
+    }
+    if has("peers") && !has("--redis") {
+        let programs = shell::from_conda("redis", &["redis-server=8.8"], &["redis-server"]);
+        let programs = programs.context("cannot install Redis: name a server with --redis PATH")?;
+        words.extend(["--redis".into(), programs.join("redis-server").into()]);
+    }
+    if has("peers") && !has("--baseline") {
+        words.extend(["--baseline".into(), baseline::binary_in("dist", None)?.into()]);
+    }
+    let mut build = shell::cargo();
+    build.args(["build", "--profile", "dist", "-p", "queen", "-p", "queen-bench"]);
+    ensure!(build.status().context("cannot run cargo")?.success(), "the build failed");
+    drive(&shell::target()?.join("dist/queen-bench"), words)
+}
+
+fn drive(driver: &Path, args: impl IntoIterator<Item = impl Into<OsString>>) -> anyhow::Result<()> {
+    let mut command = Command::new(driver);
+    let status = command.current_dir(shell::root()).args(args.into_iter().map(Into::into)).status();
+    ensure!(status.context("cannot run the driver")?.success(), "a workload failed");
     Ok(())
 }

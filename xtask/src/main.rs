@@ -85,7 +85,8 @@ cargo xtask COMMAND
   fuzz [TARGET ...] [--seconds N] [--jobs N]
                    run the targets in `fuzz/` for 15 s each; a failure prints the path of its input
   bench [SCENARIO ...] [--full] [--nodes 3] [--rtt-ms MS] [--bandwidth-mbit N] [--baseline PATH]
-                   benchmark the release build; prints one JSON line per scenario, with the hardware baseline
+                   benchmark the shipped build; prints one JSON line per scenario, with the hardware baseline
+  bench peers      compare it with the released version, the hardware baseline and Redis; installs and builds them
   profile [push-1|push-100|push-pop-ack|txn-3q]
                    profile the instructions, allocations and system calls per message
   soak [--seconds N] [--seed N] [--series FILE]

@@ -167,6 +167,24 @@ pub(crate) fn need(programs: &[(&str, &str)]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Installs conda-forge packages into `target/<name>` unless their programs are there, and returns the programs' directory.
+pub(crate) fn from_conda(
+    name: &str,
+    packages: &[&str],
+    programs: &[&str],
+) -> anyhow::Result<PathBuf> {
+    let prefix = target()?.join(name);
+    let bin = prefix.join("bin");
+    if !programs.iter().all(|program| bin.join(program).is_file()) {
+        let mut create = Command::new("micromamba");
+        create.args(["create", "-y", "-q", "-c", "conda-forge", "-p"]).arg(&prefix).args(packages);
+        must(&mut create, Duration::from_mins(15)).with_context(|| {
+            format!("install micromamba, or put {programs:?} into {}", bin.display())
+        })?;
+    }
+    Ok(bin)
+}
+
 /// The last lines of a text.
 pub(crate) fn tail(text: &str, lines: usize) -> &str {
     let mut ends = text.trim_end().rmatch_indices('\n');

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use tokio::task::JoinSet;
 use zstd::bulk::Decompressor;
 
@@ -54,6 +54,8 @@ pub(crate) enum Work {
     PerMessage(Duration),
     /// Pops no more often than this.
     Paced(Duration),
+    /// Nothing, and each ack also pops the next batch.
+    AckAndPop,
 }
 
 impl Ask {
@@ -63,8 +65,9 @@ impl Ask {
         Self { group: None, sizes, is_framed: false }
     }
 
-    fn path(&self, queue: &str) -> String {
-        let mut path = format!("/api/v1/pop/queue/{queue}?wait=true&timeout=200");
+    /// The query parameters, each with a leading `&`.
+    fn parameters(&self) -> String {
+        let mut path = String::new();
         if let Some(group) = &self.group {
             write!(path, "&consumerGroup={group}&subscriptionMode=all").unwrap();
         }
@@ -149,6 +152,7 @@ struct Own {
 
 struct Common {
     path: String,
+    ack_and_pop_path: String,
     group: Option<String>,
     work: Work,
     limit: Duration,
@@ -172,8 +176,13 @@ impl Drain {
         goal: Arc<Goal>,
         check: Check,
     ) -> anyhow::Result<Drained> {
+        let (queue, parameters) = (&self.queue, self.ask.parameters());
         let common = Arc::new(Common {
-            path: self.ask.path(&self.queue),
+            path: format!("/api/v1/pop/queue/{queue}?wait=true&timeout=200{parameters}"),
+            ack_and_pop_path: format!(
+                "/api/v1/ack/pop/{queue}?{}",
+                parameters.trim_start_matches('&')
+            ),
             group: self.ask.group.clone(),
             work: self.work,
             limit: self.limit,
@@ -229,11 +238,11 @@ struct Consumer {
 
 impl Consumer {
     async fn run(mut self) -> anyhow::Result<Own> {
-        let common = self.common.clone();
+        let (common, mut next) = (self.common.clone(), 0);
         while common.started.elapsed() < common.limit && !common.goal.is_over.load(Ordering::SeqCst)
         {
             let began = Instant::now();
-            let count = self.pop(&common).await?;
+            let count = if next > 0 { next } else { self.pop(&common).await? };
             if count == 0 {
                 if common.goal.is_reached(common.done.load(Ordering::SeqCst)) {
                     break;
@@ -243,7 +252,11 @@ impl Consumer {
             if let Work::PerMessage(each) = common.work {
                 tokio::time::sleep(each * count).await;
             }
-            self.ack(count as usize).await?;
+            if matches!(common.work, Work::AckAndPop) {
+                next = self.ack_and_pop(&common, count as usize).await?;
+            } else {
+                self.ack(count as usize).await?;
+            }
             common.done.fetch_add(u64::from(count), Ordering::SeqCst);
             let at = u64::try_from(common.started.elapsed().as_micros()).unwrap_or(u64::MAX);
             common.last_us.fetch_max(at, Ordering::SeqCst);
@@ -281,6 +294,19 @@ impl Consumer {
             own.receive(&messages, &mut common.check.lock().unwrap());
             ack_body(body, &messages, common.group.as_deref());
         }
+        Ok(messages.len() as u32)
+    }
+
+    /// Acks `count` messages, and returns the size of the next batch.
+    async fn ack_and_pop(&mut self, common: &Common, count: usize) -> anyhow::Result<u32> {
+        let Self { client, own, body, .. } = self;
+        let asked = Instant::now();
+        let answer = client.post(&common.ack_and_pop_path, body).await?;
+        own.ack.push(micros(asked.elapsed()));
+        let (acks, messages) = wire::with_next(&answer)?;
+        ensure!(wire::count(acks, b"\"success\":true") == count, "ack: {}", answer.excerpt());
+        own.receive(&messages, &mut common.check.lock().unwrap());
+        ack_body(body, &messages, common.group.as_deref());
         Ok(messages.len() as u32)
     }
 

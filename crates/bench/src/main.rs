@@ -27,6 +27,7 @@ mod options;
 mod plot;
 mod profile;
 mod proxy;
+mod redis;
 mod rng;
 mod scenarios;
 mod site;

@@ -8,6 +8,9 @@ use crate::check::Verdict;
 use crate::node::{Metrics, Node};
 use crate::usage::{self, SyncCounter, Usage};
 
+/// The thread that plans and applies all writes.
+const CORE_THREAD: &str = "queen-core";
+
 /// One line of output.
 #[derive(Clone, Default)]
 pub(crate) struct Line {
@@ -105,6 +108,8 @@ pub(crate) struct Window {
     server: Usage,
     own: Usage,
     busy_s: f64,
+    core_s: f64,
+    block_bytes: Option<u64>,
     metrics: Metrics,
     syncs: Option<SyncCounter>,
 }
@@ -120,6 +125,8 @@ impl Window {
             server: usage::usage(node.pid()),
             own: usage::usage(std::process::id()),
             busy_s: usage::machine_busy_s(),
+            core_s: usage::thread_cpu_s(node.pid(), CORE_THREAD),
+            block_bytes: usage::block_write_bytes(node.scratch()),
             started: Instant::now(),
         })
     }
@@ -137,6 +144,8 @@ impl Window {
         let own = usage::usage(std::process::id()).cpu_s - self.own.cpu_s;
         let server = usage::usage(node.pid());
         let cpu = server.cpu_s - self.server.cpu_s;
+        let core = usage::thread_cpu_s(node.pid(), CORE_THREAD) - self.core_s;
+        let block_bytes = usage::block_write_bytes(node.scratch()).zip(self.block_bytes);
         let counted = self.syncs.and_then(SyncCounter::stop);
         let metrics = node.metrics().await?;
         let (messages, requests) = (messages.max(1) as f64, requests.max(1) as f64);
@@ -146,7 +155,11 @@ impl Window {
         line.number("driver_cores", own / elapsed);
         line.number("other_cores", ((busy - cpu - own) / elapsed).max(0.0));
         line.number("device_bytes_per_msg", written / messages);
+        if let Some((after, before)) = block_bytes {
+            line.number("block_bytes_per_msg", (after - before) as f64 / messages);
+        }
         if node.is_broker {
+            line.number("core_cpu_us_per_msg", core * 1e6 / messages);
             let since = |name: &str| metrics.value(name) - self.metrics.value(name);
             let per_request = |name: &str| since(name) / requests;
             line.number("syncs_per_request", per_request("queen_raft_log_syncs_total"));

@@ -56,6 +56,8 @@ pub(crate) enum Program<'a> {
     OnVolume { binary: &'a Path, settings: &'a [(String, String)], mib: u32 },
     /// This program's own floor.
     Floor,
+    /// `redis-server`, with an fsync before every response.
+    Redis { binary: &'a Path },
 }
 
 /// A running server, killed when dropped.
@@ -129,10 +131,20 @@ impl Node {
                 command.args(["floor", &port.to_string()]).arg(scratch.join("floor.log"));
                 command
             }
+            Program::Redis { binary } => {
+                let mut command = Command::new(binary);
+                command
+                    .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir"])
+                    .arg(scratch);
+                command.args(["--appendonly", "yes", "--appendfsync", "always"]);
+                // Its child process for log rewrites would outlive a kill, and its cost would not be counted.
+                command.args(["--auto-aof-rewrite-percentage", "0", "--save", ""]);
+                command
+            }
         };
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().with_context(|| command.get_program().display().to_string())?;
-        let is_broker = !matches!(program, Program::Floor);
+        let is_broker = !matches!(program, Program::Floor | Program::Redis { .. });
         Ok(Self { child, port, is_broker, scratch: scratch.to_owned(), credentials: None })
     }
 

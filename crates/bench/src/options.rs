@@ -16,15 +16,18 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "push-100",
     "push-100-tls",
     "push-pop-ack",
+    "ack-and-pop",
     "paced",
     "lanes",
     "lanes-wide",
     "queues-100",
+    "queues-10k",
     "dedup",
     "restart",
     "push-binary",
     "pop-framed",
     "txn-3q",
+    "txn-and-pop",
     "txn-full",
     "fanout-5g",
     "parked-10k",
@@ -50,18 +53,32 @@ pub(crate) const SCENARIOS: &[&str] = &[
 ];
 
 /// Scenarios that run with three nodes too, and those that need them.
-const CLUSTERED: &[&str] =
-    &["push-1", "push-100", "push-pop-ack", "txn-3q", "kv-put", "failover", "network"];
+const CLUSTERED: &[&str] = &[
+    "push-1",
+    "push-100",
+    "push-pop-ack",
+    "ack-and-pop",
+    "txn-3q",
+    "txn-and-pop",
+    "kv-put",
+    "failover",
+    "network",
+];
+
+/// The comparison with other servers. It needs Redis, so it runs only when it is named.
+pub(crate) const PEERS: &str = "peers";
 
 const HELP: &str = "\
 cargo xtask bench [SCENARIO ...] [OPTION ...]
+cargo xtask bench peers             this build against the released one, the floor and Redis, interleaved
 cargo xtask bench plots FILE DIR    plots of the curves in FILE, which has the lines of an earlier run
 cargo xtask bench table FILE        a table of the lines in FILE: median, least and most, and what was the limit
 
-scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 dedup restart
+scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 queues-10k dedup restart
            push-binary pop-framed txn-3q txn-full fanout-5g parked-10k overload autopilot
            checkpoint-1m restart-1m reads-1m cold-read reclaim-load memory-limit
            kv-put kv-incr-hot locks timers-1m ephemeral backoff-100k
+           ack-and-pop txn-and-pop: push-pop-ack and txn-3q with requests that also pop the next batch
            push-100-tls: push-100 with TLS and a token against plain HTTP, in alternating pairs
            groups-idle groups-neighbor: memory of an idle Raft group; a quiet tenant beside a busy one
            ladder memory starts: curves, a line for each point
@@ -74,10 +91,11 @@ scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 dedup 
   --rows A,B      rows of the network scenario (all): latency kill kill-proxied silent rtt-45 rtt-200 connect-120
                   large-push volumes work-2 work-20
   --baseline PATH compare the throughput with that of another broker binary: push-1 push-100 push-pop-ack txn-3q kv-put
-  --pairs N       runs of each side in a comparison (5)
+                  queues-10k
+  --redis PATH    the Redis server for peers (redis-server)
+  --pairs N       runs of each side in a comparison (7)
   --full          the large sizes too: lanes at 1,000,000, dedup of 1,000,000, backlogs five times as large,
                   an overload of 60 s in place of 6 s, 1,000,000 keys and timers in place of 100,000
-  --prealloc      preallocation as the broker has it by default; otherwise off
   --partitions N  partitions of checkpoint-1m, restart-1m and reads-1m, in place of 1,000,000
   --runs N        all of it so many times, for a table (1)
   --seconds S     time of one timed load (4)
@@ -101,6 +119,8 @@ pub(crate) struct Options {
     pub(crate) rows: Vec<String>,
     /// The broker binary to compare with.
     pub(crate) baseline: Option<PathBuf>,
+    /// The Redis server to compare with.
+    pub(crate) redis: PathBuf,
     /// Runs of each binary in a comparison.
     pub(crate) pairs: usize,
     /// How often all of it runs.
@@ -126,7 +146,8 @@ impl Options {
             link: None,
             rows: Vec::new(),
             baseline: None,
-            pairs: 5,
+            redis: "redis-server".into(),
+            pairs: 7,
             runs: 1,
             time: Duration::from_secs(4),
             partitions: None,
@@ -135,12 +156,12 @@ impl Options {
             plots: None,
             settings: Vec::new(),
         };
-        let mut prealloc = false;
         while let Some(arg) = args.next() {
             let mut value = || args.next().with_context(|| format!("{arg} needs a value"));
             match arg.as_str() {
                 "--full" => options.is_full = true,
-                "--prealloc" => prealloc = true,
+                // The broker's defaults apply without it.
+                "--prealloc" => {}
                 "--nodes" => match value()?.as_str() {
                     "1" => options.has_three = false,
                     "3" => options.has_three = true,
@@ -154,6 +175,7 @@ impl Options {
                 }
                 "--rows" => options.rows.extend(value()?.split(',').map(str::to_owned)),
                 "--baseline" => options.baseline = Some(value()?.into()),
+                "--redis" => options.redis = value()?.into(),
                 "--pairs" => options.pairs = number(&arg, &value()?, 1.0..=1000.0)? as usize,
                 "--runs" => options.runs = value()?.parse()?,
                 "--partitions" => options.partitions = Some(value()?.parse()?),
@@ -169,19 +191,23 @@ impl Options {
                     print!("{HELP}");
                     return Ok(None);
                 }
-                name if SCENARIOS.contains(&name) || CLUSTERED.contains(&name) => {
+                name if SCENARIOS.contains(&name) || CLUSTERED.contains(&name) || name == PEERS => {
                     options.scenarios.push(arg);
                 }
                 other => bail!("no scenario or option {other:?}\n{HELP}"),
             }
         }
-        if !prealloc {
-            options.settings.push(("QUEEN_RAFT_QLOG_PREALLOC_KB".to_owned(), "0".to_owned()));
-        }
         ensure!(
             options.has_three || options.link.is_none(),
             "--rtt-ms, --bandwidth-mbit and --connect-ms need --nodes 3"
         );
+        if options.scenarios.iter().any(|name| name == PEERS) {
+            ensure!(
+                options.scenarios.len() == 1 && !options.has_three,
+                "peers runs alone, on one node"
+            );
+            return Ok(Some(options));
+        }
         options.select_rows()?;
         options.select_compared()?;
         if options.scenarios.is_empty() {

@@ -16,7 +16,9 @@ mod lanes;
 pub(crate) mod network;
 mod overload;
 mod parked;
+mod peers;
 mod push;
+mod queues;
 mod reads;
 mod reclaim;
 mod restart;
@@ -32,7 +34,7 @@ use anyhow::bail;
 use crate::load::{End, Load, Pushed, Shape};
 use crate::measure::Line;
 use crate::node::{Node, Program, Scratch};
-use crate::options::Options;
+use crate::options::{Options, PEERS};
 use crate::proxy::Link;
 use crate::site::{Site, Through};
 use crate::wire::{Form, Lane, Pad};
@@ -47,6 +49,9 @@ const REST: Duration = Duration::from_millis(1500);
 /// # Errors
 /// The server does not start or refuses a request.
 pub(crate) async fn run(scenario: &str, options: &Options) -> anyhow::Result<Vec<Line>> {
+    if scenario == PEERS {
+        return peers::peers(options).await;
+    }
     if let Some(baseline) = &options.baseline {
         return compare::compare(scenario, options, baseline).await;
     }
@@ -78,9 +83,10 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
         "push-1" => push::push(bed, 64, Shape::OneLane(1)).await?,
         "push-100" => push::push(bed, 8, Shape::OneLane(100)).await?,
         "push-100-tls" => tls::against_plain(bed).await?,
-        "push-pop-ack" => {
-            let by_1 = consume::push_pop_ack(bed, 64, 1).await?;
-            let by_100 = consume::push_pop_ack(bed, 8, 100).await?;
+        "push-pop-ack" | "ack-and-pop" => {
+            let is_combined = scenario == "ack-and-pop";
+            let by_1 = consume::push_pop_ack(bed, (64, 1), is_combined).await?;
+            let by_100 = consume::push_pop_ack(bed, (8, 100), is_combined).await?;
             return Ok(vec![by_1, by_100]);
         }
         "backoff-100k" => backoff::backoff(bed, bed.partitions(100_000)).await?,
@@ -97,13 +103,17 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
         "lanes" => lanes::lanes(bed, 100_000).await?,
         "lanes-wide" => push::wide(bed, Lane::Partition).await?,
         "queues-100" => push::wide(bed, Lane::Queue).await?,
+        "queues-10k" => return queues::many(bed).await,
         "dedup" => push::dedup(bed, bed.sized(300_000, 1_000_000)).await?,
         "restart" => restart::restart(bed).await?,
         "push-binary" => binary::push(bed).await?,
         "pop-framed" => binary::pop(bed, bed.sized(200_000, 1_000_000)).await?,
-        "txn-3q" => {
-            let few = transactions::three_queues(bed, bed.sized(40_000, 200_000), 8).await?;
-            let many = transactions::three_queues(bed, bed.sized(100_000, 500_000), 64).await?;
+        "txn-3q" | "txn-and-pop" => {
+            let is_combined = scenario == "txn-and-pop";
+            let run =
+                |messages, workers| transactions::three_queues(bed, messages, workers, is_combined);
+            let few = run(bed.sized(40_000, 200_000), 8).await?;
+            let many = run(bed.sized(100_000, 500_000), 64).await?;
             return Ok(vec![few, many]);
         }
         "txn-full" => transactions::full(bed, bed.sized(20_000, 200_000)).await?,

@@ -32,16 +32,21 @@ const PUSH: &[&str] = &[
     "syncs_per_request",
     "device_bytes_per_msg",
     "server_cpu_us_per_msg",
+    "core_cpu_us_per_msg",
 ];
+const CONSUMED: &[&str] =
+    &["msg_s", "syncs_per_request", "server_cpu_us_per_msg", "core_cpu_us_per_msg"];
 const WIDE: &[&str] = &["push_msg_s", "push_p99_ms", "syncs_per_request"];
 const CALLS: &[&str] = &["calls_s", "call_p50_ms", "call_p99_ms", "syncs_per_request"];
-const TRANSACTIONS: &[&str] = &["txn_s", "txn_p50_ms", "txn_p99_ms", "syncs_per_txn"];
+const TRANSACTIONS: &[&str] =
+    &["txn_s", "txn_p50_ms", "txn_p99_ms", "syncs_per_txn", "core_cpu_us_per_txn"];
 
 const SHOWN: &[Shown] = &[
     shown("push-1", PUSH, &[""]),
     shown("push-100", PUSH, &[""]),
     shown("push-100-tls", &["over_baseline", "server_cpu_us_per_msg"], &[]),
-    shown("push-pop-ack", &["msg_s", "syncs_per_request", "server_cpu_us_per_msg"], &[""]),
+    shown("push-pop-ack", CONSUMED, &[""]),
+    shown("ack-and-pop", CONSUMED, &[""]),
     shown(
         "paced",
         &["e2e_p50_ms", "e2e_p99_ms", "syncs_per_request", "server_cpu_us_per_msg"],
@@ -54,6 +59,7 @@ const SHOWN: &[Shown] = &[
     ),
     shown("lanes-wide", WIDE, &[""]),
     shown("queues-100", WIDE, &[""]),
+    shown("queues-10k", WIDE, &[""]),
     shown("dedup", &["anon_bytes_per_push", "anon_bytes_per_push_slope"], &[]),
     shown("restart", &["first_push_s_per_million", "drain_msg_s"], &[]),
     shown(
@@ -63,6 +69,7 @@ const SHOWN: &[Shown] = &[
     ),
     shown("pop-framed", &["json_msg_s", "framed_over_json", "framed_cpu_over_json"], &["json_"]),
     shown("txn-3q", TRANSACTIONS, &[""]),
+    shown("txn-and-pop", TRANSACTIONS, &[""]),
     shown("txn-full", TRANSACTIONS, &[""]),
     shown("fanout-5g", &["msg_s", "e2e_p50_ms", "e2e_p99_ms", "syncs_per_request"], &[""]),
     shown(
@@ -118,8 +125,16 @@ const SHOWN: &[Shown] = &[
 ];
 
 /// Fields that tell the lines of one scenario apart.
-const APART: [&str; 7] =
-    ["batch", "workers", "partitions", "messages", "share_of_ceiling", "rows", "groups"];
+const APART: [&str; 8] = [
+    "batch",
+    "workers",
+    "partitions",
+    "messages",
+    "share_of_ceiling",
+    "rows",
+    "groups",
+    "new_queues",
+];
 
 /// The table of what one or more runs printed.
 ///

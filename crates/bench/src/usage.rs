@@ -56,11 +56,29 @@ pub(crate) fn usage(pid: u32) -> Usage {
 
 /// Bytes that one thread of a process sent to the block layer; the system keeps 15 letters of a thread's name.
 pub(crate) fn thread_write_bytes(pid: u32, name: &str) -> u64 {
+    field(&read_of_thread(pid, name, "io"), "write_bytes")
+}
+
+/// CPU time of one thread of a process; 0 if it has none of that name.
+pub(crate) fn thread_cpu_s(pid: u32, name: &str) -> f64 {
+    let text = read_of_thread(pid, name, "schedstat");
+    text.split_whitespace().next().and_then(|ns| ns.parse::<f64>().ok()).unwrap_or(0.0) / 1e9
+}
+
+/// Bytes written to the block device that holds `path`, by any process and by the file system itself.
+pub(crate) fn block_write_bytes(path: &Path) -> Option<u64> {
+    let device = rustix::fs::stat(path).ok()?.st_dev;
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let stat = read(&format!("/sys/dev/block/{major}:{minor}/stat"));
+    Some(stat.split_whitespace().nth(6)?.parse::<u64>().ok()? * 512)
+}
+
+fn read_of_thread(pid: u32, name: &str, file: &str) -> String {
     let known = name.get(..15).unwrap_or(name);
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let mut named = threads.map(|thread| thread.path().display().to_string());
     let found = named.find(|thread| read(&format!("{thread}/comm")).trim() == known);
-    found.map_or(0, |thread| field(&read(&format!("{thread}/io")), "write_bytes"))
+    found.map(|thread| read(&format!("{thread}/{file}"))).unwrap_or_default()
 }
 
 /// The memory of a process.

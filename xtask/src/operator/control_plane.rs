@@ -17,20 +17,6 @@ const PACKAGES: [&str; 3] = ["kubernetes-server=1.34", "kubernetes-client=1.34",
 const PROGRAMS: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"];
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// The directory with the programs. They are installed on first use.
-fn install() -> anyhow::Result<PathBuf> {
-    let prefix = shell::target()?.join("kubernetes");
-    let programs = prefix.join("bin");
-    if !PROGRAMS.iter().all(|name| programs.join(name).is_file()) {
-        let mut create = Command::new("micromamba");
-        create.args(["create", "-y", "-q", "-c", "conda-forge", "-p"]).arg(&prefix).args(PACKAGES);
-        shell::must(&mut create, Duration::from_mins(15)).with_context(|| {
-            format!("install micromamba, or put {PROGRAMS:?} into {}", programs.display())
-        })?;
-    }
-    Ok(programs)
-}
-
 /// Starts a process that appends its output to `log`.
 pub(super) fn start_logged(command: &mut Command, log: &Path) -> anyhow::Result<Running> {
     let log = File::options().create(true).append(true).open(log)?;
@@ -49,7 +35,11 @@ pub(super) struct ControlPlane {
 impl ControlPlane {
     /// Starts the programs with their files in `base`, and waits until the API is ready.
     pub(super) fn start(base: &Path) -> anyhow::Result<Self> {
-        let (programs, server, proxy) = (install()?, free_address()?, free_address()?);
+        let (programs, server, proxy) = (
+            shell::from_conda("kubernetes", &PACKAGES, &PROGRAMS)?,
+            free_address()?,
+            free_address()?,
+        );
         let mut plane = Self { programs, base: base.into(), server, proxy, processes: Vec::new() };
         let openssl = |line: &str| {
             shell::must(Command::new("openssl").args(line.split(' ')).current_dir(base), LIMIT)

@@ -11,10 +11,11 @@ use crate::site::Through;
 use crate::table::{median, requirement_row, sorted};
 
 /// The scenarios that can be compared, each with the field that holds its throughput.
-pub(crate) const RATES: [(&str, &str); 5] = [
+pub(crate) const RATES: [(&str, &str); 6] = [
     ("push-1", "push_msg_s"),
     ("push-100", "push_msg_s"),
     ("push-pop-ack", "msg_s"),
+    ("queues-10k", "push_msg_s"),
     ("txn-3q", "txn_s"),
     ("kv-put", "calls_s"),
 ];
@@ -44,7 +45,12 @@ pub(super) async fn compare(
         for load in 0..runs[0][0].len() {
             let [old, new] =
                 runs.each_ref().map(|runs| runs.iter().map(|run| &run[load]).collect::<Vec<_>>());
-            let mut line = summary(&format!("{scenario}, {nodes}"), (rate, RATIO_MIN), &old, &new);
+            let mut line = summary(
+                (&format!("{scenario}, {nodes}"), "the baseline"),
+                (rate, RATIO_MIN),
+                &old,
+                &new,
+            );
             if let Some(link) = through.and(options.link) {
                 link.report(&mut line);
             }
@@ -56,7 +62,7 @@ pub(super) async fn compare(
 }
 
 pub(super) fn summary(
-    name: &str,
+    (name, other): (&str, &str),
     (rate, ratio_min): (&str, f64),
     baseline: &[&Line],
     candidate: &[&Line],
@@ -64,12 +70,12 @@ pub(super) fn summary(
     let (old, new) = (sorted(baseline, rate), sorted(candidate, rate));
     let ratio = median(&new) / median(&old);
     let load = |field| Some(format!(", {field} {}", baseline[0].get(field)?));
-    let load = load("batch").or_else(|| load("workers")).unwrap_or_default();
+    let load = ["batch", "workers", "new_queues"].into_iter().find_map(load).unwrap_or_default();
     let mut line = Line::default();
     let measured =
         format!("{:.0} against {:.0} per second, {ratio:.2} x", median(&new), median(&old));
     line.case(&format!("{name}{load}"), &measured);
-    line.require(&format!("at least {ratio_min} x the baseline"), ratio >= ratio_min);
+    line.require(&format!("at least {ratio_min} x {other}"), ratio >= ratio_min);
     line.number("over_baseline", ratio);
     line.add("baseline_rates", old);
     line.add("rates", new);
@@ -90,7 +96,12 @@ mod tests {
         };
         let (old, new) = ([100.0, 1.0, 110.0].map(run), [900.0, 90.0, 80.0].map(run));
         assert_eq!(
-            requirement_row(&summary("a", ("msg_s", RATIO_MIN), &old.each_ref(), &new.each_ref())),
+            requirement_row(&summary(
+                ("a", "the baseline"),
+                ("msg_s", RATIO_MIN),
+                &old.each_ref(),
+                &new.each_ref()
+            )),
             "| a | 90 against 100 per second, 0.90 x | at least 0.95 x the baseline | NO |"
         );
     }

@@ -15,21 +15,28 @@ const PACED_CONSUMERS: u32 = 16;
 /// As many producers as consumers, as fast as they can, through to empty.
 pub(super) async fn push_pop_ack(
     bed: &Bed<'_>,
-    connections: u32,
-    batch: u32,
+    (connections, batch): (u32, u32),
+    is_combined: bool,
 ) -> anyhow::Result<Line> {
     let load = bed.load("work", connections, Shape::OneLane(batch));
-    through(bed, load, connections, batch).await
+    let work = if is_combined { Work::AckAndPop } else { Work::None };
+    through(bed, load, (connections, batch), work).await
 }
 
 /// Below saturation: a fixed rate, waiting consumers.
 pub(super) async fn paced(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let load = bed.load("paced", PACED_PRODUCERS, Shape::OneLane(1));
     let end = End::Paced(PACED_RATE, bed.options.time);
-    through(bed, Load { lanes: PACED_PRODUCERS, end, ..load }, PACED_CONSUMERS, 1).await
+    let load = Load { lanes: PACED_PRODUCERS, end, ..load };
+    through(bed, load, (PACED_CONSUMERS, 1), Work::None).await
 }
 
-async fn through(bed: &Bed<'_>, load: Load, consumers: u32, batch: u32) -> anyhow::Result<Line> {
+async fn through(
+    bed: &Bed<'_>,
+    load: Load,
+    (consumers, batch): (u32, u32),
+    work: Work,
+) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
     let node = bed.start(&scratch).await?;
     node.configure(&load.queue).await?;
@@ -39,7 +46,7 @@ async fn through(bed: &Bed<'_>, load: Load, consumers: u32, batch: u32) -> anyho
         connections: consumers,
         lanes: load.lanes,
         ask: Ask::fixed(batch, batch.min(10)),
-        work: Work::None,
+        work,
         limit: bed.options.time * 6 + Duration::from_secs(30),
     };
     let goal = Goal::open();
@@ -57,7 +64,7 @@ async fn through(bed: &Bed<'_>, load: Load, consumers: u32, batch: u32) -> anyho
     line.add("consumers", consumers);
     line.number("msg_s", (drained.messages as f64 / drained.seconds).round());
     line.verdict(drained.check.verdict(&pushed.confirmed));
-    let requests = pushed.requests + 2 * drained.pops;
+    let requests = pushed.requests + (drained.pop.len() + drained.ack.len()) as u64;
     line.add("requests", requests);
     report(&mut line, pushed);
     line.latency("pop", drained.pop);

@@ -144,9 +144,14 @@ async fn work(bed: &Bed<'_>, link: Link) -> anyhow::Result<Vec<Line>> {
         line
     };
     Ok(vec![
-        describe(consume::push_pop_ack(bed, 64, 1).await?, "push-pop-ack", "msg_s", "push"),
         describe(
-            transactions::three_queues(bed, 50_000, 64).await?,
+            consume::push_pop_ack(bed, (64, 1), false).await?,
+            "push-pop-ack",
+            "msg_s",
+            "push",
+        ),
+        describe(
+            transactions::three_queues(bed, 50_000, 64, false).await?,
             "transactions",
             "txn_s",
             "txn",

@@ -38,7 +38,11 @@ pub(super) async fn wide(bed: &Bed<'_>, lane: Lane) -> anyhow::Result<Line> {
     Ok(line)
 }
 
-async fn timed(bed: &Bed<'_>, program: &Program<'_>, load: &Load) -> anyhow::Result<Line> {
+pub(super) async fn timed(
+    bed: &Bed<'_>,
+    program: &Program<'_>,
+    load: &Load,
+) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
     let node = bed.start_program(program, &scratch).await?;
     node.configure(&load.queue).await?;

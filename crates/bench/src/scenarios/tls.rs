@@ -46,7 +46,8 @@ pub(super) async fn against_plain(bed: &Bed<'_>) -> anyhow::Result<Line> {
     }
     let [plain, secured] = runs.each_ref().map(|runs| runs.iter().collect::<Vec<_>>());
     let name = "push-100 with TLS and a token";
-    let mut line = compare::summary(name, ("push_msg_s", RATIO_MIN), &plain, &secured);
+    let mut line =
+        compare::summary((name, "plain HTTP"), ("push_msg_s", RATIO_MIN), &plain, &secured);
     for field in ["server_cpu_us_per_msg", "driver_cores", "other_cores"] {
         line.number(&format!("baseline_{field}"), median(&sorted(&plain, field)));
         line.number(field, median(&sorted(&secured, field)));

@@ -13,7 +13,7 @@ use crate::load::{End, Load, Shape, fill, micros};
 use crate::measure::{Line, Window};
 use crate::node::Node;
 use crate::scenarios::{Bed, drain_limit};
-use crate::wire::{self, Form, Item, Lane, Pad, Popped, Pusher, acks, now_us};
+use crate::wire::{self, Form, Item, Lane, Message, Pad, Popped, Pusher, acks, now_us};
 
 const LANES: usize = 256;
 const INPUT: &str = "in";
@@ -29,6 +29,8 @@ struct Plan {
     riders: fn(out: &mut Vec<u8>, items: &[Item]),
     /// Results beside those of acknowledgments and pushes, as they look when they are good.
     others: &'static [(&'static [u8], usize)],
+    /// Whether each transaction also pops the next batch.
+    is_combined: bool,
 }
 
 /// Workers lease 10 messages, and one transaction acknowledges them, pushes 10 to each of two queues and writes a key.
@@ -36,8 +38,9 @@ pub(super) async fn three_queues(
     bed: &Bed<'_>,
     messages: u64,
     workers: u32,
+    is_combined: bool,
 ) -> anyhow::Result<Line> {
-    transactions(bed, messages, three(workers)).await
+    transactions(bed, messages, Plan { is_combined, ..three(workers) }).await
 }
 
 /// The same by one worker, with messages of one partition; answers the number of requests.
@@ -60,7 +63,7 @@ fn three(workers: u32) -> Plan {
         out.extend_from_slice(text.as_bytes());
     };
     let others: &[(&[u8], usize)] = &[(b"\"applied\":true", 1)];
-    Plan { workers, batch: 10, outputs: &["left", "right"], riders, others }
+    Plan { workers, batch: 10, outputs: &["left", "right"], riders, others, is_combined: false }
 }
 
 /// Workers lease one message, and one transaction acknowledges it, pushes another one, writes two keys and sets a timer.
@@ -81,7 +84,8 @@ pub(super) async fn full(bed: &Bed<'_>, messages: u64) -> anyhow::Result<Line> {
         }
     };
     let others: &[(&[u8], usize)] = &[(b"\"applied\":true", 2), (b"\"status\":\"scheduled\"", 1)];
-    let plan = Plan { workers: 64, batch: 1, outputs: &["out"], riders, others };
+    let plan =
+        Plan { workers: 64, batch: 1, outputs: &["out"], riders, others, is_combined: false };
     transactions(bed, messages, plan).await
 }
 
@@ -103,11 +107,14 @@ async fn transactions(bed: &Bed<'_>, messages: u64, plan: Plan) -> anyhow::Resul
     line.add("messages", messages);
     line.add("transactions", transactions);
     line.number("txn_s", (transactions as f64 / done.seconds).round());
+    let requests = transactions + done.pop.len() as u64;
     line.latency("txn", done.transaction);
     line.latency("pop", done.pop);
-    window.close(&node, messages, 2 * transactions, &mut line).await?;
+    window.close(&node, messages, requests, &mut line).await?;
     node.report(watch, plan.outputs.len() as u64 * messages, &mut line).await?;
-    line.number("syncs_per_txn", 2.0 * line.value("syncs_per_request"));
+    let requests_per_txn = requests as f64 / transactions as f64;
+    line.number("syncs_per_txn", requests_per_txn * line.value("syncs_per_request"));
+    line.number("core_cpu_us_per_txn", f64::from(plan.batch) * line.value("core_cpu_us_per_msg"));
     for queue in plan.outputs {
         let drain = Drain {
             queue: (*queue).to_owned(),
@@ -192,48 +199,61 @@ impl Worker {
         let mut own = Own { pop, transaction, ended: Instant::now() };
         let (mut body, plan) = (Vec::new(), self.plan);
         let path = format!("/api/v1/pop/queue/{INPUT}?batch={}&wait=true&timeout=200", plan.batch);
+        let commit_path = if plan.is_combined {
+            format!("/api/v1/transaction/pop/{INPUT}?batch={}", plan.batch)
+        } else {
+            "/api/v1/transaction".to_owned()
+        };
+        // The size of the batch that `body` moves.
+        let mut count = 0;
         while self.moved.load(Ordering::SeqCst) < self.messages && Instant::now() < self.until {
             let asked = Instant::now();
-            let answer = self.client.get(&path).await?;
-            let took = micros(asked.elapsed());
-            let popped = match answer.status {
-                200 => serde_json::from_slice::<Popped<'_>>(answer.body)
-                    .with_context(|| answer.excerpt())?,
-                204 => continue,
-                status => bail!("pop: {status} {}", answer.excerpt()),
+            if count == 0 {
+                let answer = self.client.get(&path).await?;
+                let took = micros(asked.elapsed());
+                let popped = match answer.status {
+                    200 => serde_json::from_slice::<Popped<'_>>(answer.body)
+                        .with_context(|| answer.excerpt())?,
+                    204 => continue,
+                    status => bail!("pop: {status} {}", answer.excerpt()),
+                };
+                own.pop.push(took);
+                count = bundle(&mut body, &popped.messages, (&mut pusher, &plan));
+                continue;
+            }
+            let answer = self.client.post(&commit_path, &body).await?;
+            own.transaction.push(micros(asked.elapsed()));
+            let (result, next) = if plan.is_combined {
+                wire::with_next(&answer)?
+            } else {
+                (answer.body, Vec::new())
             };
-            own.pop.push(took);
-            let data = popped.messages.iter().map(|message| message.data);
-            let items: Vec<Item> =
-                data.map(|data| Item { lane: data.lane, seq: data.seq }).collect();
-            bundle(&mut body, &popped, &items, (&mut pusher, &plan));
-            let asked = Instant::now();
-            let answer = self.client.post("/api/v1/transaction", &body).await?;
             // One for the whole, one for each acknowledgment and each pushed message.
-            let results = wire::count(answer.body, b"\"success\":true");
-            let due = 1 + (1 + plan.outputs.len()) * items.len();
-            let is_good = |(text, count): &(&[u8], usize)| wire::count(answer.body, text) == *count;
+            let results = wire::count(result, b"\"success\":true");
+            let due = 1 + (1 + plan.outputs.len()) * count;
+            let is_good = |(text, count): &(&[u8], usize)| wire::count(result, text) == *count;
             if answer.status != 200 || results != due || !plan.others.iter().all(is_good) {
                 bail!("transaction: {} {}", answer.status, answer.excerpt());
             }
-            own.transaction.push(micros(asked.elapsed()));
-            self.moved.fetch_add(items.len() as u64, Ordering::SeqCst);
+            self.moved.fetch_add(count as u64, Ordering::SeqCst);
             own.ended = Instant::now();
+            count = bundle(&mut body, &next, (&mut pusher, &plan));
         }
         Ok(own)
     }
 }
 
-/// The body of the transaction that moves these messages.
+/// Writes the body of the transaction that moves these messages, and returns their number.
 fn bundle(
     out: &mut Vec<u8>,
-    popped: &Popped<'_>,
-    items: &[Item],
+    messages: &[Message<'_>],
     (pusher, plan): (&mut Pusher<'_>, &Plan),
-) {
+) -> usize {
+    let item = |message: &Message<'_>| Item { lane: message.data.lane, seq: message.data.seq };
+    let items: &[Item] = &messages.iter().map(item).collect::<Vec<_>>();
     out.clear();
     out.extend_from_slice(b"{\"operations\":[");
-    acks(out, &popped.messages, "\"type\":\"ack\",");
+    acks(out, messages, "\"type\":\"ack\",");
     for queue in plan.outputs {
         out.extend_from_slice(b",{\"type\":\"push\",\"items\":");
         pusher.items(out, queue, items);
@@ -242,4 +262,5 @@ fn bundle(
     out.push(b']');
     (plan.riders)(out, items);
     out.push(b'}');
+    items.len()
 }

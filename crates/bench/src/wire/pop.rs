@@ -2,7 +2,11 @@
 
 use std::io::Write;
 
+use anyhow::{Context, ensure};
 use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::http::Answer;
 
 /// A pop's answer.
 #[derive(Default, Deserialize)]
@@ -11,6 +15,20 @@ pub(crate) struct Popped<'a> {
     pub(crate) messages: Vec<Message<'a>>,
     #[serde(default)]
     pub(crate) autopilot: Option<Autopilot>,
+}
+
+/// Splits the response of an ack or transaction that also pops into its result and the next messages.
+pub(crate) fn with_next<'a>(answer: &Answer<'a>) -> anyhow::Result<(&'a [u8], Vec<Message<'a>>)> {
+    #[derive(Deserialize)]
+    struct Combined<'a> {
+        #[serde(borrow)]
+        result: &'a RawValue,
+        next: Option<Popped<'a>>,
+    }
+    ensure!(answer.status == 200, "{} {}", answer.status, answer.excerpt());
+    let Combined { result, next } =
+        serde_json::from_slice(answer.body).with_context(|| answer.excerpt())?;
+    Ok((result.get().as_bytes(), next.unwrap_or_default().messages))
 }
 
 /// What the broker chose for a pop.
