@@ -106,9 +106,12 @@ struct Delivery {
     consumer_group: String,
 }
 
+pub(crate) fn body(group: Option<&str>, acks: &[Ack<'_>]) -> serde_json::Value {
+    json!({"acknowledgments": acks, "consumerGroup": group})
+}
+
 pub(crate) fn request(group: Option<&str>, acks: &[Ack<'_>]) -> Result<Call, Failure> {
-    let body = json!({"acknowledgments": acks, "consumerGroup": group});
-    Call::post(&["api", "v1", "ack", "batch"], &body)
+    Call::post(&["api", "v1", "ack", "batch"], &body(group, acks))
 }
 
 impl Args {

@@ -99,17 +99,19 @@ pub(crate) fn fetch(node: &Node, call: &Call) -> Result<(Report, Table), Failure
 }
 
 /// Describes a partition with a backlog that no consumer has leased, if there is one.
-pub(crate) fn first_unleased(
+/// Leased partitions count only if `with_leased` is set.
+pub(crate) fn first_remaining(
     node: &Node,
     queue: &str,
     group: &str,
     partition: Option<&str>,
+    with_leased: bool,
 ) -> Result<Option<String>, Failure> {
     let call =
         request(Some(queue), Some(group), UNLEASED_SEARCH_ROWS).query_some("partition", partition);
     let reply = retry::patiently(|| node.call(&call))?;
     let rows: Vec<Row> = reply.part(&reply.read::<Report>()?.partitions)?;
-    let row = rows.into_iter().find(|row| row.reason != "leased");
+    let row = rows.into_iter().find(|row| with_leased || row.reason != "leased");
     Ok(row.map(|row| format!("partition {}: {}", row.partition, row.explanation)))
 }
 

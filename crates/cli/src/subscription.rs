@@ -4,6 +4,8 @@
 
 use std::time::Instant;
 
+use serde_json::Value;
+
 use crate::failure::Failure;
 use crate::names::{self, Subscription};
 use crate::node::{Call, Node};
@@ -27,6 +29,16 @@ impl Source<'_> {
             Some(name) => Call::get(&["api", "v1", "pop", "queue", queue, "partition", name]),
             None => Call::get(&["api", "v1", "pop", "queue", queue]),
         };
+        self.subscribed(call)
+    }
+
+    /// An ack request with this body that also pops, without its batch size.
+    pub(crate) fn ack_and_pop(&self, body: &Value) -> Result<Call, Failure> {
+        let call = Call::post(&["api", "v1", "ack", "pop", self.queue], body)?;
+        Ok(self.subscribed(call.query_some("partition", self.partition)))
+    }
+
+    fn subscribed(&self, call: Call) -> Call {
         let call = call.query_some("consumerGroup", self.group);
         match self.from {
             None => call,

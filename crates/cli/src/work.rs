@@ -3,6 +3,7 @@
 //! Each worker is a thread with its own connection. The broker leases a partition to one worker at a time, which keeps
 //! the order within it.
 
+mod acks;
 mod program;
 mod watchdog;
 mod worker;
@@ -22,6 +23,7 @@ use crate::node::{Connection, Node};
 use crate::subscription::Source;
 use crate::time::{self, Position};
 use crate::{names, note};
+use acks::Acks;
 use worker::Worker;
 
 /// The arguments of `queen work`.
@@ -117,7 +119,10 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let shared = Shared::default();
     let work = || {
         Node::new(&args.connection)
-            .and_then(|node| Worker { args, program, arguments, shared: &shared, node }.run())
+            .and_then(|node| {
+                let acks = Acks::default();
+                Worker { args, program, arguments, shared: &shared, node, acks }.run()
+            })
             .inspect_err(|_| shared.has_failed.store(true, SeqCst))
     };
     let results: Vec<Result<(), Failure>> = thread::scope(|scope| {

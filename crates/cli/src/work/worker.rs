@@ -1,5 +1,6 @@
 //! One worker of `queen work`: pops a message, runs the program, renews the lease and acknowledges.
 
+use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus};
@@ -11,6 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::acks::{Acked, Acks};
 use super::program::Process;
 use super::{Args, Shared};
 use crate::ack::{self, Ack, Outcome, Status};
@@ -43,6 +45,18 @@ struct Message {
     data: Box<RawValue>,
 }
 
+#[derive(Debug, Deserialize)]
+struct Popped {
+    messages: Vec<Message>,
+}
+
+/// `nextError` is not read: without a next message the worker sends a plain pop, which reports an error that persists.
+#[derive(Debug, Deserialize)]
+struct AckedAndPopped {
+    result: [Outcome; 1],
+    next: Option<Popped>,
+}
+
 /// Why the worker ended a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Abort {
@@ -70,18 +84,13 @@ pub(super) struct Worker<'a> {
     pub(super) arguments: &'a [OsString],
     pub(super) shared: &'a Shared,
     pub(super) node: Node,
+    pub(super) acks: Acks,
 }
 
 impl Worker<'_> {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        #[derive(Deserialize)]
-        struct Response {
-            messages: Vec<Message>,
-        }
         let wait = if self.args.drain { DRAIN_POLL } else { POLL };
-        // One message for each lease: the lease on its partition keeps the order, and each failure is counted alone.
-        let pop = (self.args.source().pop().query("batch", 1))
-            .query("leaseSeconds", self.args.lease)
+        let pop = (self.for_one_message(self.args.source().pop()))
             .query("wait", true)
             .query("timeout", wait.as_millis());
         let mut is_offline = false;
@@ -99,17 +108,30 @@ impl Worker<'_> {
             };
             is_offline = false;
             let messages =
-                if reply.is_empty() { Vec::new() } else { reply.read::<Response>()?.messages };
+                if reply.is_empty() { Vec::new() } else { reply.read::<Popped>()?.messages };
             if messages.is_empty() && self.args.drain && self.is_drained()? {
                 break;
             }
-            for message in &messages {
+            if !messages.is_empty() {
                 self.shared.busy.fetch_add(1, SeqCst);
-                let result =
-                    self.process(message).and_then(|verdict| self.settle(message, &verdict));
+                let result = self.work_through(messages.into());
                 self.shared.busy.fetch_sub(1, SeqCst);
                 result?;
             }
+        }
+        Ok(())
+    }
+
+    /// One message for each lease: the lease on its partition keeps the order, and each failure is counted alone.
+    fn for_one_message(&self, pop: Call) -> Call {
+        pop.query("batch", 1).query("leaseSeconds", self.args.lease)
+    }
+
+    /// Settles these messages and those that their acks return. One that arrives after a stop signal is released.
+    fn work_through(&self, mut messages: VecDeque<Message>) -> Result<(), Failure> {
+        while let Some(message) = messages.pop_front() {
+            let verdict = self.process(&message)?;
+            messages.extend(self.settle(&message, &verdict)?);
         }
         Ok(())
     }
@@ -120,7 +142,10 @@ impl Worker<'_> {
         if self.shared.busy.load(SeqCst) > 0 {
             return Ok(false);
         }
-        let Some(reason) = lag::first_unleased(&self.node, queue, group, partition.as_deref())?
+        // A lease from a lost response looks like another consumer's, but nobody processes its message.
+        let with_leased = self.acks.may_have_lost_lease(Duration::from_secs(self.args.lease));
+        let Some(reason) =
+            lag::first_remaining(&self.node, queue, group, partition.as_deref(), with_leased)?
         else {
             return Ok(self.shared.busy.load(SeqCst) == 0);
         };
@@ -227,7 +252,8 @@ impl Worker<'_> {
         }
     }
 
-    fn settle(&self, message: &Message, verdict: &Verdict) -> Result<(), Failure> {
+    /// Acknowledges a message, and returns the messages that the same request popped.
+    fn settle(&self, message: &Message, verdict: &Verdict) -> Result<Vec<Message>, Failure> {
         let Message { transaction_id, partition, partition_id, lease_id, offset, .. } = message;
         let subject = format!("message {transaction_id} (partition {partition}, offset {offset})");
         let (status, error) = match verdict {
@@ -243,16 +269,25 @@ impl Worker<'_> {
                 note(&format!(
                     "warning: the lease of {subject} was lost, so its command was ended"
                 ));
-                return Ok(());
+                return Ok(Vec::new());
             }
         };
         let lease_id = Some(&**lease_id);
         let ack = Ack { transaction_id, partition_id, lease_id, status, error, delay_ms: None };
-        let call = ack::request(Some(&self.args.group), &[ack])?;
-        let reply = retry::patiently(|| self.node.call(&call)).map_err(|error| {
+        let (group, acks) = (Some(&*self.args.group), [ack]);
+        let alone = ack::request(group, &acks)?;
+        let combined = if self.shared.is_stopping() {
+            None
+        } else {
+            Some(self.for_one_message(self.args.source().ack_and_pop(&ack::body(group, &acks))?))
+        };
+        let acked = self.acks.send(&self.node, &alone, combined.as_ref()).map_err(|error| {
             Failure::said(format!("{}: {subject} may be redelivered", error.text))
         })?;
-        let [outcome]: [Outcome; 1] = reply.read()?;
+        let AckedAndPopped { result: [outcome], next } = match acked {
+            Acked::Alone(reply) => AckedAndPopped { result: reply.read()?, next: None },
+            Acked::WithNext(reply) => reply.read()?,
+        };
         if !outcome.success {
             let reason = outcome.error.unwrap_or_default();
             note(&format!(
@@ -272,7 +307,7 @@ impl Worker<'_> {
                 "cannot start {}: {reason}; {subject} was released",
                 self.program.display()
             ))),
-            _ => Ok(()),
+            _ => Ok(next.map(|popped| popped.messages).unwrap_or_default()),
         }
     }
 }

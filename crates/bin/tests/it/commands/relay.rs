@@ -19,6 +19,8 @@ pub(super) enum Fate {
     Busy(u16),
     /// Not for a node: the answer is a page.
     Page(u16),
+    /// The node's response, but only after [`Relay::resume`].
+    Held,
 }
 
 /// A request as it came.
@@ -32,11 +34,18 @@ pub(super) struct Relay {
     address: String,
     to: Arc<Mutex<Option<String>>>,
     seen: Receiver<Seen>,
+    resume: Sender<()>,
 }
 
 impl Relay {
     /// Relays to a node; the requests meet these fates in order, and then pass.
     pub(super) fn new(to: &str, fates: &[Fate]) -> Self {
+        Self::only("", to, fates)
+    }
+
+    /// The same for the requests that start with `prefix`. All others pass.
+    pub(super) fn only(prefix: &'static str, to: &str, fates: &[Fate]) -> Self {
+        let (resume, resumed) = channel();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let to = Arc::new(Mutex::new(Some(to.to_owned())));
@@ -45,10 +54,14 @@ impl Relay {
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let target = target.lock().unwrap().clone();
-                serve(stream.unwrap(), target.as_deref(), &mut fates, &sender);
+                let fate = |request: &Seen| {
+                    let fate = request.head.starts_with(prefix).then(|| fates.pop_front());
+                    fate.flatten().unwrap_or(Fate::Pass)
+                };
+                serve(stream.unwrap(), target.as_deref(), fate, &sender, &resumed);
             }
         });
-        Self { address, to, seen }
+        Self { address, to, seen, resume }
     }
 
     pub(super) fn url(&self) -> String {
@@ -60,6 +73,11 @@ impl Relay {
         *self.to.lock().unwrap() = to.map(str::to_owned);
     }
 
+    /// Sends the response that is held.
+    pub(super) fn resume(&self) {
+        self.resume.send(()).unwrap();
+    }
+
     /// The next request that came.
     #[track_caller]
     pub(super) fn next(&self) -> Seen {
@@ -68,10 +86,16 @@ impl Relay {
 }
 
 /// One request, one connection.
-fn serve(mut stream: TcpStream, to: Option<&str>, fates: &mut VecDeque<Fate>, seen: &Sender<Seen>) {
+fn serve(
+    mut stream: TcpStream,
+    to: Option<&str>,
+    fate: impl FnOnce(&Seen) -> Fate,
+    seen: &Sender<Seen>,
+    resumed: &Receiver<()>,
+) {
     let Some(request) = read(&stream) else { return };
     let Some(to) = to else { return };
-    let fate = fates.pop_front().unwrap_or(Fate::Pass);
+    let fate = fate(&request);
     let answer = match fate {
         Fate::Page(_) => Vec::new(),
         _ => forward(to, &request),
@@ -85,6 +109,11 @@ fn serve(mut stream: TcpStream, to: Option<&str>, fates: &mut VecDeque<Fate>, se
     };
     let answer = match fate {
         Fate::Pass => answer,
+        Fate::Held => {
+            seen.send(request).unwrap_or_default();
+            resumed.recv_timeout(LIMIT).unwrap_or_default();
+            return stream.write_all(&answer).unwrap_or_default();
+        }
         Fate::Lost => Vec::new(),
         Fate::Busy(status) => made(status, r#"{"error":"timeout: busy","code":"retry"}"#),
         Fate::Page(status) => made(status, "<html>\u{1b}[2J</html>"),

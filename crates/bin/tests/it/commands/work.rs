@@ -2,8 +2,12 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::relay::{Fate, Relay};
 use super::{Fresh, Running, run};
 use crate::cluster::trio::wait;
+
+const ACK_AND_POP: &str = "POST /api/v1/ack/pop/q?";
+const ACK: &str = "POST /api/v1/ack/batch ";
 
 fn arguments<'a>(flags: &[&'a str], script: &'a str) -> Vec<&'a str> {
     [&["work", "q", "--group", "g", "--from", "start"], flags, &["--", "/bin/sh", "-c", script]]
@@ -97,4 +101,57 @@ fn a_drain_waits_for_retries() {
     fresh.push("q", "p", &["1"]);
     let done = fresh.run(&arguments(&["--drain"], "test $QUEEN_MESSAGE_ATTEMPT = 2"));
     done.warned("completed 1, failed 1");
+}
+
+/// The head of the next ack that passed the relay, on either route.
+fn next_ack(relay: &Relay) -> String {
+    let mut heads = std::iter::repeat_with(|| relay.next().head);
+    heads.find(|head| head.starts_with("POST /api/v1/ack")).unwrap()
+}
+
+#[test]
+fn an_ack_pops_the_next_message_unless_the_node_lacks_the_route() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("q", "other", &["9"]);
+    for (fates, expected) in [
+        (&[][..], [ACK_AND_POP; 3]),
+        (&[Fate::Page(404)], [ACK_AND_POP, ACK, ACK]),
+        (&[Fate::Page(405)], [ACK_AND_POP, ACK, ACK]),
+    ] {
+        fresh.push("q", "p/1", &["1", "2", "3"]);
+        let relay = Relay::only(ACK_AND_POP, fresh.node.address(), fates);
+        let done = run(&relay.url(), &arguments(&["--drain", "--partition", "p/1"], "cat"), b"");
+        assert_eq!(done.warned("completed 3, failed 0"), "1\n2\n3\n");
+        for prefix in expected {
+            let head = next_ack(&relay);
+            assert!(head.starts_with(prefix), "{fates:?}: {head}");
+        }
+    }
+}
+
+#[test]
+fn a_message_that_arrives_after_a_signal_is_released() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("q", "p", &["1", "2"]);
+    let relay = Relay::only(ACK_AND_POP, fresh.node.address(), &[Fate::Held]);
+    let work = Running::start(&relay.url(), &arguments(&[], "cat"));
+    assert!(next_ack(&relay).starts_with(ACK_AND_POP));
+    kill_process(Pid::from_child(&work.child), Signal::TERM).unwrap();
+    assert!(work.remark().contains("stopping"));
+    relay.resume();
+    let (status, lines) = work.end();
+    assert!(status.success() && lines == ["1"], "{status}: {lines:?}");
+    assert!(next_ack(&relay).starts_with(ACK));
+    assert_eq!(fresh.cli("pop q --group g --json").json()["data"], 2);
+}
+
+#[test]
+fn a_drain_waits_for_the_message_in_a_lost_response() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("q", "p", &["1", "2"]);
+    let relay = Relay::only(ACK_AND_POP, fresh.node.address(), &[Fate::Busy(503)]);
+    let done = run(&relay.url(), &arguments(&["--drain", "--lease", "2s"], "cat"), b"");
+    assert_eq!(done.warned("completed 2, failed 0"), "1\n2\n");
+    assert!(next_ack(&relay).starts_with(ACK_AND_POP));
+    assert!(next_ack(&relay).starts_with(ACK));
 }
