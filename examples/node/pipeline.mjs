@@ -8,13 +8,13 @@ const [orders, invoices] = ["example-sales", "example-invoices"];
 function invoice(order) {
   const { partition, data: { amount } } = order;
   const transactionId = `invoice-${order.transactionId}`;
-  return request("POST", "transaction", {
+  return {
     operations: [
       { type: "ack", ...delivery(order) },
       { type: "push", items: [{ queue: invoices, partition, transactionId, payload: { amount } }] },
     ],
     kv: [{ op: "incr", ns: "example", key: "revenue", delta: amount, forever: true }],
-  });
+  };
 }
 
 for (const queue of [orders, invoices]) await request("DELETE", `resources/queues/${queue}`);
@@ -23,14 +23,18 @@ await push(
   [1, 2, 3].map((n) => ({ queue: orders, partition: "customer-42", transactionId: `order-${n}`, payload: { amount: 10 * n } })),
 );
 
-const batch = await pop(orders, "invoicing");
-for (const order of batch) {
-  const result = await invoice(order);
+let [order] = await pop(orders, "invoicing", 1);
+const first = order;
+while (order) {
+  const path = `transaction/pop/${orders}?consumerGroup=invoicing&batch=1`;
+  const { result, next } = await request("POST", path, invoice(order));
   if (!result.success) throw new Error(result.error);
+  order = next?.messages[0];
 }
 
 // A client that lost the response sends the transaction again.
-console.log(`repeated transaction: ${(await invoice(batch[0])).success ? "committed" : "rolled back"}`);
+const repeated = await request("POST", "transaction", invoice(first));
+console.log(`repeated transaction: ${repeated.success ? "committed" : "rolled back"}`);
 
 for (const message of await pop(invoices, "mailer")) console.log(`${message.transactionId}: ${message.data.amount}`);
 console.log(`revenue: ${(await request("GET", "kv/example/revenue")).value}`);

@@ -42,13 +42,14 @@ export async function push(items) {
 }
 
 /**
- * Leases up to ten messages of one partition, waiting up to 30 seconds for the first.
+ * Leases up to `batch` messages of one partition, waiting up to 30 seconds for the first.
  * @param {string} queue
  * @param {string} consumerGroup
+ * @param {number} [batch]
  * @returns {Promise<Message[]>}
  */
-export async function pop(queue, consumerGroup) {
-  const query = new URLSearchParams({ consumerGroup, subscriptionMode: "all", batch: "10", wait: "true" });
+export async function pop(queue, consumerGroup, batch = 10) {
+  const query = new URLSearchParams({ consumerGroup, subscriptionMode: "all", batch: String(batch), wait: "true" });
   const response = await request("GET", `pop/queue/${encodeURIComponent(queue)}?${query}`);
   return response?.messages ?? [];
 }
@@ -62,23 +63,35 @@ export function delivery({ transactionId, partitionId, leaseId, consumerGroup })
 }
 
 /**
- * Pops one batch and runs the handler on each message. Returns how many it ran on.
+ * Waits for a batch, then runs the handler on each message until none is available. Returns how many it ran on.
+ * The last ack of each batch also pops the next one.
  * @param {string} queue
  * @param {string} group
  * @param {(message: Message) => Promise<void>} handle
  */
 export async function consume(queue, group, handle) {
   let count = 0;
-  for (const message of await pop(queue, group)) {
+  let batch = await pop(queue, group);
+  while (batch.length > 0) {
+    const [message, ...rest] = batch;
     const outcome = await handle(message).then(
       () => ({ status: "completed" }),
       (error) => ({ status: "failed", error: String(error?.message ?? error) }),
     );
-    const [ack] = await request("POST", "ack", { ...delivery(message), ...outcome });
+    const body = { ...delivery(message), ...outcome };
+    let ack;
+    // After a failure or a rejected ack, the lease has ended and the rest of the batch is redelivered.
+    if (rest.length > 0 && outcome.status === "completed") {
+      [ack] = await request("POST", "ack", body);
+      batch = ack.success ? rest : [];
+    } else {
+      const query = new URLSearchParams({ consumerGroup: group, batch: "10" });
+      const { result, next } = await request("POST", `ack/pop/${encodeURIComponent(queue)}?${query}`, body);
+      [ack] = result;
+      batch = next?.messages ?? [];
+    }
     count += 1;
     if (!ack.success) console.error(`ack of ${message.transactionId} rejected: ${ack.error}`);
-    // In both cases the lease has ended, and the rest of the batch is redelivered.
-    if (!ack.success || outcome.status === "failed") break;
   }
   return count;
 }
