@@ -38,10 +38,14 @@ impl Client {
 
     /// Sends a request and reads its answer; an empty body is `null`.
     pub(crate) fn send(&mut self, method: &str, path: &str, body: &str) -> (u16, Value) {
+        self.send_bytes(method, path, body.as_bytes())
+    }
+
+    pub(crate) fn send_bytes(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
         let length = body.len();
         let head =
             format!("{method} {path} HTTP/1.1\r\nHost: q\r\nContent-Length: {length}\r\n\r\n");
-        self.writer.write_all(format!("{head}{body}").as_bytes()).unwrap();
+        self.writer.write_all(&[head.as_bytes(), body].concat()).unwrap();
         let mut line = String::new();
         self.reader.read_line(&mut line).unwrap();
         let status = line.split(' ').nth(1).unwrap().parse().unwrap();

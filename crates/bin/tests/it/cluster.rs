@@ -70,6 +70,26 @@ fn a_message_goes_in_and_out_through_any_node() {
     let acked = trio.ask_until_taken(2, "POST", "/api/v1/ack", &ack);
     assert!(acked.contains("\"success\":true"), "{acked}");
     assert!(drain(&trio, &[0, 1, 2]).is_empty());
+
+    let follower = (trio.leader() + 1) % 3;
+    let send = |method, path, body: &str| -> Value {
+        serde_json::from_str(&trio.ask_until_taken(follower, method, path, body)).unwrap()
+    };
+    let ack_of = |popped: &Value, number: u64| {
+        let message = &popped["messages"][0];
+        assert_eq!(message["data"], number, "{popped}");
+        serde_json::json!({"type": "ack", "transactionId": message["transactionId"],
+            "partitionId": message["partitionId"], "leaseId": message["leaseId"]})
+    };
+    for number in 2..5 {
+        push(&trio, follower, number);
+    }
+    let popped = send("GET", "/api/v1/pop/queue/q?batch=1", "");
+    let acked = send("POST", "/api/v1/ack/pop/q?batch=1", &ack_of(&popped, 2).to_string());
+    let body = format!(r#"{{"operations":[{}]}}"#, ack_of(&acked["next"], 3));
+    let done = send("POST", "/api/v1/transaction/pop/q?batch=1", &body);
+    let last = send("POST", "/api/v1/ack/pop/q", &ack_of(&done["next"], 4).to_string());
+    assert!(last["result"][0]["success"] == true && last["next"].is_null(), "{last}");
     trio.stop();
 }
 

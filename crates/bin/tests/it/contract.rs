@@ -7,6 +7,7 @@ mod consume;
 mod dead_letters;
 mod input;
 mod messages;
+mod next;
 mod queues;
 mod retention;
 mod retries;

@@ -86,6 +86,33 @@ fn start(settings: &[(&str, &str)]) -> (tempfile::TempDir, Program) {
 const DEVICE: &str = "produce,consume,read queue=q partition={sub}; write kv=n key={sub}/*";
 
 #[test]
+fn a_forbidden_pop_does_not_undo_the_write_before_it() {
+    let (_dir, node) = start(&[]);
+    let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));
+    admin.ok(&push(&[("q", "d1"), ("q", "d1"), ("q", "d1"), ("q", "other"), ("secret", "d1")]));
+    let query = "consumerGroup=g&subscriptionMode=all&batch=1&partition=d1";
+    let ack = ack_of(&device.pop("q", "d1"));
+    let acked = device.ok(&format!("POST /api/v1/ack/pop/secret?{query} {ack}"));
+    assert_eq!(acked["result"][0]["success"], true, "{acked}");
+    let body = json!({"operations": [ack_of(&device.pop("q", "d1"))]});
+    let committed = device.ok(&format!("POST /api/v1/transaction/pop/secret?{query} {body}"));
+    assert_eq!(committed["result"]["success"], true, "{committed}");
+    for response in [acked, committed] {
+        assert_eq!(response["next"], Value::Null, "{response}");
+        assert_eq!(response["nextError"]["code"], "forbidden", "{response}");
+    }
+    assert_eq!(admin.pop("secret", "d1")["deliveryAttempt"], 1);
+
+    // A forbidden write leaves nothing leased.
+    let foreign = ack_of(&admin.pop("q", "other"));
+    device.refused(&format!("POST /api/v1/ack/pop/q?{query} {foreign}"));
+    let wait = "consumerGroup=g&wait=true&timeout=20000";
+    let path = format!("GET /api/v1/pop/queue/q/partition/d1?{wait}");
+    let message = &device.ok(&path)["messages"][0];
+    assert_eq!((&message["offset"], &message["deliveryAttempt"]), (&json!(2), &json!(1)));
+}
+
+#[test]
 fn a_device_reaches_only_its_own_partition() {
     let (_dir, node) = start(&[]);
     let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));
