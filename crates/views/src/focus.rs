@@ -74,3 +74,85 @@ impl<'s> Groups<'s> {
         listed.iter().copied().chain(deciding)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use queen_model::{
+        CursorSet, Effect, Entry, GroupUpsert, PartitionCreate, QueueOptions, SubscriptionMode,
+    };
+    use queen_record::ids::{Micros, Tenant, Uuid};
+
+    use super::*;
+
+    const GROUPS: i64 = 3000;
+
+    /// A queue with two partitions, in which the group `n` starts at the time `GROUPS - n`.
+    fn state(cursors: &[(u64, &str)]) -> State {
+        let (tenant, id, created) = (Tenant::DEFAULT, Uuid([1; 16]), Micros(1));
+        let options = QueueOptions::configured();
+        let mut effects =
+            vec![Effect::QueueUpsert { tenant, queue: "q".into(), id, options, created }];
+        effects.extend([1, 2].map(|number: u8| {
+            Effect::PartitionCreate(PartitionCreate {
+                id: PartitionId(number.into()),
+                uuid: Uuid([number; 16]),
+                tenant,
+                queue: "q".into(),
+                partition: number.to_string(),
+                created,
+            })
+        }));
+        effects.extend((0..GROUPS).map(|number| {
+            Effect::GroupUpsert(GroupUpsert {
+                tenant,
+                queue: "q".into(),
+                group: number.to_string(),
+                id,
+                mode: SubscriptionMode::Timestamp,
+                subscribe_at: Micros(GROUPS - number),
+                conflation: false,
+                registered: created,
+            })
+        }));
+        effects.extend(cursors.iter().map(|&(partition, group)| {
+            Effect::CursorSet(CursorSet {
+                id: PartitionId(partition),
+                group: group.into(),
+                committed: -1,
+                lease: None,
+                retries: 0,
+                attempt_offset: None,
+                attempts: 0,
+                consumed: 0,
+                created,
+                metadata: String::new(),
+                released: None,
+            })
+        }));
+        let (pid_base, commands) = (PartitionId(1), Vec::new());
+        let entry = Entry { now: created, pid_base, kv_version_base: 1, commands, effects };
+        let mut state = State::new();
+        state.apply(state.applied().next(), 1, &entry).unwrap();
+        state
+    }
+
+    #[test]
+    fn a_partition_yields_few_of_thousands_of_groups() {
+        let state = state(&[(1, "5"), (1, "7"), (1, "2999"), (2, "8"), (2, "9")]);
+        let queue = state.queue(Tenant::DEFAULT, "q").unwrap();
+        let names = |focus: Focus, partition| {
+            let groups = Groups::new(&focus, queue);
+            let found = groups.of(&state, queue, PartitionId(partition));
+            let mut names: Vec<String> = found.map(|group| group.name.to_string()).collect();
+            names.sort();
+            names
+        };
+        // Those with a cursor, and the earliest of the others.
+        assert_eq!(names(Focus::Counts, 1), ["2998", "2999", "5", "7"]);
+        assert_eq!(names(Focus::Counts, 2), ["2999", "8", "9"]);
+        assert_eq!(Groups::new(&Focus::Counts, queue).per_partition(queue), 3);
+        assert_eq!(names(Focus::One("42".into()), 1), ["42"]);
+        assert_eq!(names(Focus::One("missing".into()), 1), [""; 0]);
+        assert_eq!(names(Focus::All, 1).len(), 3000);
+    }
+}

@@ -306,3 +306,57 @@ async fn every_reported_backlog_equals_what_a_drain_delivers() {
         }
     }
 }
+
+/// Pushes to `p1`, and then subscribes a group that starts after these messages and has no cursor.
+async fn subscribe_after(rig: &mut Rig, ids: &[&str], group: &str) {
+    let items: Vec<_> = ids.iter().map(|id| ((*id).to_owned(), "1")).collect();
+    rig.push_payloads(QUEUE, "p1", &items).await;
+    rig.advance_seconds(1);
+    let request = PopRequest { subscribe: Subscribe::New, ..request(group, 1) };
+    assert!(rig.api().pop(request).await.unwrap().claims.is_empty());
+    rig.advance_seconds(1);
+}
+
+/// The seeded runs reach these cases only by chance: no group has a cursor, and each in turn is the slowest.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_slowest_of_several_groups_without_a_cursor_counts() {
+    let (rig, random) = (Rig::new(), StdRng::seed_from_u64(0));
+    let mut run = Run { rig, random, pushed: 0, leases: Vec::new() };
+    let options = OptionsPatch { namespace: set("ns".into()), ..OptionsPatch::default() };
+    run.rig.configure(QUEUE, options).await;
+    let beginning = run.rig.clock_now();
+    run.rig.advance_seconds(1);
+    let pending = |count| backlog([("p1".to_owned(), count)]);
+
+    // The group leaves two dead letters behind, and subscribes again below.
+    for id in ["a", "b"] {
+        run.rig.push_payloads(QUEUE, "p1", &[(id.to_owned(), "1")]).await;
+        let popped = run.rig.pop(QUEUE, "late", 1).await;
+        let partition = popped.claims[0].partition_id;
+        run.rig.ack("late", popped.lease, partition, &[(id, AckStatus::DeadLetter)]).await;
+    }
+    run.rig.api().delete_group(T, "late".into(), None, true, DEADLINE).await.unwrap();
+    subscribe_after(&mut run.rig, &["0", "1"], "early").await;
+    subscribe_after(&mut run.rig, &["2", "3", "4"], "middle").await;
+    subscribe_after(&mut run.rig, &["5"], "late").await;
+    assert_eq!(run.reported_for_queue().await, pending(4));
+
+    run.rig.api().delete_group(T, "early".into(), None, true, DEADLINE).await.unwrap();
+    run.rig.advance_seconds(1);
+    assert_eq!(run.reported_for_queue().await, pending(1));
+
+    let query = DeadLetterQuery { tenant: T, limit: 2, ..DeadLetterQuery::default() };
+    let letters = run.rig.api().dead_letters(query).await.unwrap().rows;
+    assert_eq!(letters.len(), 2);
+    for letter in letters {
+        let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());
+        run.rig.api().replay_to_group(T, id, to, DEADLINE).await.unwrap();
+    }
+    run.rig.advance_seconds(1);
+    assert_eq!(run.reported_for_queue().await, pending(2));
+
+    run.rig.api().resubscribe(T, "middle".into(), beginning, DEADLINE).await.unwrap();
+    run.rig.advance_seconds(1);
+    assert_eq!(run.reported_for_queue().await, pending(8));
+    run.check().await;
+}
