@@ -66,6 +66,12 @@ impl Json {
         self
     }
 
+    /// Appends a part of the text so far once more.
+    pub(crate) fn repeat(&mut self, part: std::ops::Range<usize>) -> &mut Self {
+        self.0.extend_from_within(part);
+        self
+    }
+
     /// Starts the next element of an array or the next field of an object.
     pub(crate) fn next(&mut self) -> &mut Self {
         if !matches!(self.0.last(), None | Some(b'{' | b'[' | b':')) {

@@ -309,7 +309,11 @@ impl Acknowledgment<'_> {
 
 /// The number in a string of digits, or in a bare number.
 pub(super) fn partition_id(raw: &str) -> Option<PartitionId> {
-    let text: Text<'_> = serde_json::from_str(raw).unwrap_or_else(|_| Text(raw.into()));
+    let text = if raw.contains('\\') {
+        serde_json::from_str(raw).ok()?
+    } else {
+        Text(raw.trim_matches('"').into())
+    };
     let is_number = !text.0.is_empty() && text.0.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { text.0.parse().ok().map(PartitionId) } else { None }
 }

@@ -1,5 +1,6 @@
 //! `GET /api/v1/pop/queue/:queue`, `…/partition/:partition`, and `GET /api/v1/pop` by labels.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use queen_api::offload::offload;
@@ -7,7 +8,7 @@ use queen_api::{
     Api, BATCH_MAX, Chosen, Claim, FramedClaim, MESSAGE_JSON_MAX, PopAnswer, PopRequest, PopTarget,
     QUEUE_MODE, Subscribe, escaped_len,
 };
-use queen_record::ids::Uuid;
+use queen_record::ids::{Micros, Uuid};
 
 use crate::binary::framed_answer;
 use crate::call::Call;
@@ -316,21 +317,27 @@ fn render(queue: &str, group: &str, answer: &PopAnswer, policy: Policy) -> Json 
 }
 
 fn render_claim(json: &mut Json, claim: &Claim, leased: Option<&Uuid>, group: &str) {
-    // The same for every message of the claim: written once, copied for each.
-    let mut common = Json::new();
-    common.raw("\"partitionId\":");
-    partition_id(&mut common, claim).field("partition").string(&claim.partition);
-    lease(common.field("leaseId"), leased);
-    common.field("consumerGroup").string(group);
-    common.field("deliveryAttempt").u64(claim.attempt.into());
+    // The fields that the messages of one push share are written once and then copied.
+    let mut common: Option<(Micros, Range<usize>)> = None;
     for message in &claim.messages {
         json.next().raw("{").field("id").uuid(&message.id);
         json.field("transactionId").text(&message.transaction_id);
         json.field("traceId").option(message.trace_id.as_ref(), Json::uuid);
         json.field("data").verbatim(&message.data);
         json.field("producerSub").option(message.producer_sub.as_deref(), Json::text);
-        json.field("createdAt").iso3(message.created);
-        json.next().verbatim(common.as_slice());
+        if let Some((_, fields)) = common.as_ref().filter(|(at, _)| *at == message.created) {
+            json.repeat(fields.clone());
+        } else {
+            let start = json.as_slice().len();
+            json.field("createdAt").iso3(message.created);
+            partition_id(json.field("partitionId"), claim)
+                .field("partition")
+                .string(&claim.partition);
+            lease(json.field("leaseId"), leased);
+            json.field("consumerGroup").string(group);
+            json.field("deliveryAttempt").u64(claim.attempt.into());
+            common = Some((message.created, start..json.as_slice().len()));
+        }
         json.field("offset").u64(message.offset.0).raw("}");
     }
 }
@@ -358,8 +365,6 @@ fn lease<'j>(json: &'j mut Json, lease: Option<&Uuid>) -> &'j mut Json {
 
 #[cfg(test)]
 mod tests {
-    use queen_record::ids::Micros;
-
     use super::*;
 
     fn check(query: &str, expected: Subscribe) {
