@@ -47,6 +47,7 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "backoff-100k",
     "groups-idle",
     "groups-neighbor",
+    "push-p99",
     "ladder",
     "memory",
     "starts",
@@ -81,6 +82,7 @@ scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 queues
            ack-and-pop txn-and-pop: push-pop-ack and txn-3q with requests that also pop the next batch
            push-100-tls: push-100 with TLS and a token against plain HTTP, in alternating pairs
            groups-idle groups-neighbor: memory of an idle Raft group; a quiet tenant beside a busy one
+           push-p99: p99 latency at 80% of the peak throughput, relative to that at 30%
            ladder memory starts: curves, a line for each point
   --nodes 3       push-1 push-100 push-pop-ack txn-3q kv-put failover: on one node, then through the leader and through a
                   follower of three; and network: slow links, lost leaders and full volumes, each with its requirement

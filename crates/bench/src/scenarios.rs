@@ -23,6 +23,7 @@ mod reads;
 mod reclaim;
 mod restart;
 mod state;
+mod tail;
 mod tls;
 pub(crate) mod transactions;
 
@@ -90,6 +91,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
             return Ok(vec![by_1, by_100]);
         }
         "backoff-100k" => backoff::backoff(bed, bed.partitions(100_000)).await?,
+        "push-p99" => tail::p99(bed).await?,
         "paced" => consume::paced(bed).await?,
         "groups-idle" => return groups::idle(bed).await,
         "groups-neighbor" => return groups::neighbor(bed).await,

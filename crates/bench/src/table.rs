@@ -119,6 +119,11 @@ const SHOWN: &[Shown] = &[
         &["alone_p99_ms", "beside_p50_ms", "beside_p99_ms", "busy_msg_s"],
         &[],
     ),
+    shown(
+        "push-p99",
+        &["quiet_p99_ms", "busy_p99_ms", "busy_over_quiet", "floor_busy_over_quiet"],
+        &[],
+    ),
     shown("ladder", &["offered_msg_s", "push_p50_ms", "push_p99_ms", "p99_over_quiet"], &[]),
     shown("memory", &["push_msg_s", "anon_mib"], &[]),
     shown("starts", &["first_push_s"], &[]),
