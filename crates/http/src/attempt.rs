@@ -55,10 +55,8 @@ pub(crate) struct Attempt {
 impl Attempt {
     /// A call that arrives with these headers.
     pub(crate) fn new(headers: &HeaderMap) -> Self {
-        let text = |name: HeaderName| {
-            let value = headers.get(name).filter(|_| is_forwarded(headers));
-            value.and_then(|value| value.to_str().ok())
-        };
+        let headers = is_forwarded(headers).then_some(headers);
+        let text = |name: HeaderName| headers?.get(name)?.to_str().ok();
         let id = text(REQUEST).and_then(Uuid::parse);
         let millis = text(WAITED_MS).and_then(|millis| millis.parse().ok());
         Self {

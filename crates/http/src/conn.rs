@@ -51,6 +51,8 @@ pub(crate) struct Activity {
     is_write_blocked: AtomicBool,
     /// The last answer left a part of its request unread.
     pub(crate) leaves_unread: AtomicBool,
+    /// Whether the wait for a signal has been polled since it was last woken.
+    pub(crate) is_armed: AtomicBool,
     /// What the client takes.
     pub(crate) taker: Arc<Taker>,
 }

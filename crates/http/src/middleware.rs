@@ -1,13 +1,14 @@
 //! The steps around every handler.
 
-use std::panic::AssertUnwindSafe;
-use std::pin::pin;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::{Pin, pin};
+use std::task::Poll;
 
 use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use futures_util::FutureExt;
 use queen_api::panic::recoverable_future;
 
 use crate::app::App;
@@ -19,15 +20,18 @@ use crate::{parameters, warning};
 pub(crate) async fn report<A>(
     app: &App<A>,
     spec: Option<&RouteSpec>,
-    response: impl Future<Output = Response>,
+    mut response: Pin<&mut impl Future<Output = Response>>,
 ) -> Response {
     // A future that panicked is never polled again, so no half-done state of it is used. The broker guards its own state
     // with fatal scopes, in which the panic hook aborts the process.
-    let response = pin!(response);
-    let caught = AssertUnwindSafe(recoverable_future(response)).catch_unwind();
-    let (response, warnings) =
-        warning::collect(spec.is_some_and(parameters::is_destructive), caught).await;
-    let mut response = response.unwrap_or_else(|_| {
+    // The steps are not nested futures, because each of those would add a cache miss to every poll.
+    let (is_destructive, mut warnings) = (spec.is_some_and(parameters::is_destructive), Vec::new());
+    let caught = poll_fn(|context| {
+        let poll = AssertUnwindSafe(|| pin!(recoverable_future(response.as_mut())).poll(context));
+        let caught = warning::collect(is_destructive, &mut warnings, || catch_unwind(poll));
+        caught.map_or_else(|panic| Poll::Ready(Err(panic)), |poll| poll.map(Ok))
+    });
+    let mut response = caught.await.unwrap_or_else(|_| {
         app.options.metrics.panics.increment(1);
         ApiError::panicked().into_answer().into_response()
     });

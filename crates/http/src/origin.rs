@@ -9,12 +9,15 @@
 //! browser has to show that its pop comes from this origin.
 
 use hyper::header::{
-    AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, ORIGIN, REFERER, USER_AGENT,
+    AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN, REFERER,
+    USER_AGENT,
 };
 use hyper::http::request::Parts;
 use hyper::{Method, Uri};
 
 use crate::attempt;
+
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Every browser names one of these in `User-Agent`. Tools that only start it with `Mozilla/5.0` do not.
 const ENGINES: [&str; 3] = ["AppleWebKit/", "Gecko/", "Trident/"];
@@ -35,7 +38,7 @@ fn may_be_forged(headers: &HeaderMap, uri: &Uri) -> bool {
         ENGINES.iter().any(|engine| agent.contains(engine))
     };
     let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
-    let site = text("sec-fetch-site");
+    let site = headers.get(FETCH_SITE).and_then(|value| value.to_str().ok());
     if site.is_none() && !(agent.starts_with(b"Mozilla/") && names_engine(agent)) {
         return false;
     }
@@ -70,7 +73,7 @@ fn needs_preflight(headers: &HeaderMap) -> bool {
 
 /// Whether neither `Sec-Fetch-Site` nor `Origin` names another origin.
 fn is_own(headers: &HeaderMap, uri: &Uri) -> bool {
-    if headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
+    if headers.get(FETCH_SITE).is_some_and(|site| site == "cross-site") {
         return false;
     }
     let mut origins = headers.get_all(ORIGIN).iter();

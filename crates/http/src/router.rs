@@ -79,15 +79,17 @@ pub(crate) fn hot_route(method: &Method, path: &str) -> Option<Route> {
         ("POST", "push") => (Op::Push, Vec::new()),
         ("POST", "ack" | "ack/batch") => (Op::Ack, Vec::new()),
         ("POST", "transaction") => (Op::Transaction, Vec::new()),
-        ("POST", rest) => match rest.split_once("/pop/")? {
-            ("ack", queue) => (Op::AckAndPop, vec![queue.to_owned()]),
-            ("transaction", queue) => (Op::TransactionAndPop, vec![queue.to_owned()]),
-            _ => return None,
+        ("POST", rest) => match rest.strip_prefix("ack/pop/") {
+            Some(queue) => (Op::AckAndPop, vec![queue.to_owned()]),
+            None => {
+                (Op::TransactionAndPop, vec![rest.strip_prefix("transaction/pop/")?.to_owned()])
+            }
         },
         ("GET", rest) => {
             let rest = rest.strip_prefix("pop/queue/")?;
-            match rest.split_once("/partition/") {
-                Some((queue, partition)) => {
+            match rest.split_once('/') {
+                Some((queue, rest)) => {
+                    let partition = rest.strip_prefix("partition/")?;
                     (Op::PopPartition, vec![queue.to_owned(), partition.to_owned()])
                 }
                 None => (Op::PopQueue, vec![rest.to_owned()]),

@@ -9,15 +9,14 @@ mod signal;
 pub(crate) mod tls;
 
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use hyper::body::Incoming;
 use hyper::header::CONNECTION;
 use hyper::service::service_fn;
@@ -181,7 +180,7 @@ struct Connection<A> {
 
 impl<A: Api> Connection<A> {
     async fn run(self, stream: TcpStream) {
-        let Self { service, builder, phase, options, permit, slot } = self;
+        let Self { service, builder, mut phase, options, permit, slot } = self;
         let app = &service.app;
         let open = app.guard.connections.clone();
         open.increment(1);
@@ -240,23 +239,18 @@ impl<A: Api> Connection<A> {
             }
         });
         let mut connection = pin!(builder.serve_connection(TokioIo::new(transport), service));
-        // Unlike `select!`, the set polls its future only after that was woken, not for every request.
-        let mut signals = FuturesUnordered::new();
-        signals.push(signal::next(&first_request, &activity, phase));
         loop {
-            tokio::select! {
-                biased;
-                Some((signal, phase)) = signals.next() => {
-                    match signal {
-                        Signal::Finish => connection.as_mut().graceful_shutdown(),
-                        Signal::Close => break,
-                    }
-                    signals.push(signal::next(&first_request, &activity, phase));
-                }
-                result = &mut connection => {
-                    if let Err(error) = result {
-                        debug!(error = %error, "connection closed");
-                    }
+            let mut next = pin!(signal::next(&first_request, &activity, &mut phase));
+            let event =
+                poll_fn(|context| match signal::poll_if_woken(next.as_mut(), &activity, context) {
+                    Poll::Ready(signal) => Poll::Ready(Ok(signal)),
+                    Poll::Pending => connection.as_mut().poll(context).map_ok(|()| Signal::Close),
+                });
+            match event.await {
+                Ok(Signal::Finish) => connection.as_mut().graceful_shutdown(),
+                Ok(Signal::Close) => break,
+                Err(error) => {
+                    debug!(%error, "connection closed");
                     break;
                 }
             }

@@ -58,7 +58,7 @@ async fn reported<A: Api>(
     request: Request,
     next: Next,
 ) -> Response {
-    report(&app, routed.ok().map(|route| route.spec), next.run(request)).await
+    report(&app, routed.ok().map(|route| route.spec), pin!(next.run(request))).await
 }
 
 async fn authorized<A: Api>(

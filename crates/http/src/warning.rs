@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::fmt::Display;
-use std::future::Future;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -30,13 +29,17 @@ tokio::task_local! {
     static COLLECTOR: Collector;
 }
 
-/// Runs a request and returns its warnings with its result.
-pub(crate) async fn collect<T>(
+/// Runs one step of a request, and adds its warnings to `texts`.
+pub(crate) fn collect<T>(
     is_destructive: bool,
-    request: impl Future<Output = T>,
-) -> (T, Vec<String>) {
-    let collecting = async { (request.await, COLLECTOR.with(|collector| collector.texts.take())) };
-    COLLECTOR.scope(Collector { is_destructive, texts: RefCell::default() }, collecting).await
+    texts: &mut Vec<String>,
+    step: impl FnOnce() -> T,
+) -> T {
+    COLLECTOR.sync_scope(Collector { is_destructive, texts: std::mem::take(texts).into() }, || {
+        let result = step();
+        *texts = COLLECTOR.with(|collector| collector.texts.take());
+        result
+    })
 }
 
 /// Parses stored data, whose problems are not those of the current request.
@@ -153,12 +156,12 @@ mod tests {
 
     #[tokio::test]
     async fn warnings_are_bounded_and_cannot_break_a_header() {
-        let ((), texts) = collect(false, async {
-            for n in 0..1000 {
+        let mut texts = Vec::new();
+        for n in 0..1000 {
+            collect(false, &mut texts, || {
                 warn(format!("{}\r\nSet-Cookie: {}", n / 2, "é".repeat(500)));
-            }
-        })
-        .await;
+            });
+        }
         let mut response = crate::error::no_content();
         Publisher::default().publish(&texts, "/", &mut response);
         let headers: Vec<_> = response

@@ -33,7 +33,7 @@ fn search(qlog: &Qlog) -> Vec<u64> {
 fn reads_of_search(records: u64, bytes: usize) -> u64 {
     let (sim, qlog) = filled(records, bytes);
     let before = sim.reads();
-    assert_eq!(search(&qlog), Vec::from_iter(0..records));
+    assert_eq!(search(&qlog), (0..records).collect::<Vec<_>>());
     sim.reads() - before
 }
 

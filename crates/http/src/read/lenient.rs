@@ -84,11 +84,13 @@ mod tests {
         limit: Option<u32>,
     }
 
-    #[tokio::test]
-    async fn the_last_field_counts_and_errors_name_theirs() {
+    #[test]
+    fn the_last_field_counts_and_errors_name_theirs() {
         let read = |text| serde_json::from_str::<Lenient<Body>>(text).map(|body| body.0.limit);
-        let (limit, warnings) =
-            crate::warning::collect(false, async { read(r#"{"limit":1,"x":0,"limit":2}"#) }).await;
+        let mut warnings = Vec::new();
+        let limit = crate::warning::collect(false, &mut warnings, || {
+            read(r#"{"limit":1,"x":0,"limit":2}"#)
+        });
         assert_eq!((limit.unwrap(), warnings.len()), (Some(2), 1));
         assert_eq!(read(r#"{"limit":null}"#).unwrap(), None);
         assert!(read("[1]").is_err());

@@ -70,7 +70,7 @@ struct CommittedAndPopped<'a> {
 /// Does the work of an ack and a pop in one request and one disk sync. The body is that of an ack, and the query is that of a pop.
 ///
 /// - `result` is the response of the ack. **Check `success` in each of its items.**
-/// - `next` is the response of the pop, or `null` if no message is available. This route never waits: after `null`, use a long-polling pop.
+/// - `next` is the response of the pop, or `null` where a pop would respond 204. This route never waits: after an empty batch, use a long-polling pop.
 /// - If only the pop fails, the status is still 200, `next` is `null`, and `nextError` has the reason.
 /// - If the acks and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
 #[utoipa::path(
@@ -98,7 +98,7 @@ pub(crate) async fn ack_and_pop<A: Api>(
 /// query is that of a pop. The pop is not part of the transaction, and does not return the messages that it pushes.
 ///
 /// - `result` is the response of the transaction. **Check its `success`.** After a rollback, `next` is `null`.
-/// - `next` is the response of the pop, or `null` if no message is available. This route never waits: after `null`, use a long-polling pop.
+/// - `next` is the response of the pop, or `null` where a pop would respond 204. This route never waits: after an empty batch, use a long-polling pop.
 /// - If only the pop fails, the status is still 200, `next` is `null`, and `nextError` has the reason.
 /// - If an ack and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
 #[utoipa::path(
@@ -145,7 +145,7 @@ pub(super) fn check_group<'a>(
     let Some(pop_group) = pop_group else { return Ok(()) };
     let Some(ack_group) = ack_groups.find(|group| *group != pop_group) else { return Ok(()) };
     let shown = |group: &str| {
-        if group == QUEUE_MODE { "none".to_owned() } else { quoted(group).to_string() }
+        if group == QUEUE_MODE { "none".to_owned() } else { quoted(group) }
     };
     Err(ApiError::bad_request(format!(
         "consumerGroup is {} in the body and {} in the query: use the same group in both",
