@@ -69,6 +69,11 @@ pub trait Reads: Send + Sync + 'static {
         None
     }
 
+    /// Whether the group has a subscription or a cursor on the queue, from memory only.
+    fn is_consumer(&self, _tenant: Tenant, _queue: &str, _group: &str) -> bool {
+        true
+    }
+
     /// The source queue of the stream query with this name, from memory only.
     fn query_source(&self, _tenant: Tenant, _name: &str) -> Option<String> {
         None

@@ -138,7 +138,7 @@ impl<A: Api> App<A> {
     pub(crate) async fn serve(
         &self,
         parts: &mut Parts,
-        body: axum::body::Body,
+        body: &mut axum::body::Body,
         (route, caller): (Route, Caller),
         link: Link,
     ) -> Result<Answer, ApiError> {

@@ -220,7 +220,15 @@ impl ApiError {
 
     /// 404 of a path that is no route.
     pub(crate) fn no_such_route(path: &str) -> Self {
-        Self::new(StatusCode::NOT_FOUND, Shape::NoRoute(path.to_owned()), "not found")
+        let pops_next = ["/api/v1/ack/pop", "/api/v1/transaction/pop"]
+            .iter()
+            .any(|start| path.starts_with(start));
+        let text = if pops_next {
+            "not found: the path ends with /pop/{queue}, and a partition is the query parameter `partition`"
+        } else {
+            "not found"
+        };
+        Self::new(StatusCode::NOT_FOUND, Shape::NoRoute(path.to_owned()), text)
     }
 
     /// 405 of a route that exists for these other methods.

@@ -5,16 +5,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::task::Poll;
 
-use axum::http::HeaderValue;
+use axum::body::Body;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::request::Parts;
+use axum::http::{HeaderValue, Version};
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
 use queen_api::panic::recoverable_future;
 
 use crate::app::App;
 use crate::error::ApiError;
 use crate::routes::{RouteSpec, ephemeral, kv, members, timers};
-use crate::{parameters, warning};
+use crate::{body, parameters, warning};
+
+/// The most that is discarded of the body of a refused request, to keep its connection.
+const DISCARDED_BYTES_MAX: usize = 256 << 10;
 
 /// Adds the request's warnings and `Cache-Control` to its response, and turns a panic into a 500.
 pub(crate) async fn report<A>(
@@ -44,10 +49,14 @@ pub(crate) async fn report<A>(
 /// Counts an error, and renders it in the form that the route's clients expect.
 pub(crate) fn refusal<A>(
     app: &App<A>,
-    parts: &Parts,
+    (parts, body): (&Parts, Body),
     spec: Option<&RouteSpec>,
     error: ApiError,
 ) -> Response {
+    // hyper closes an HTTP/1 connection whose request body has not arrived yet, without telling the client.
+    let is_reusable = parts.version == Version::HTTP_2
+        || body::discard(body, DISCARDED_BYTES_MAX).now_or_never() == Some(true);
+    let error = if is_reusable { error } else { error.closing() };
     let op = spec.map(|spec| spec.op);
     tracing::debug!(method = %parts.method, path = parts.uri.path(), ?error, "refused");
     if let Some(op) = op {

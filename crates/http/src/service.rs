@@ -40,13 +40,15 @@ impl<A: Api> Service<A> {
         };
         let (app, spec) = (&*self.app, Some(route.spec));
         let response = pin!(async {
-            let (mut parts, body) = request.into_parts();
+            let (mut parts, mut body) = request.into_parts();
             let result = match authorize(app, &parts, spec).await {
-                Ok(caller) => app.serve(&mut parts, body, (route, caller), link).await,
+                Ok(caller) => app.serve(&mut parts, &mut body, (route, caller), link).await,
                 Err(error) => Err(error),
             };
-            result
-                .map_or_else(|error| refusal(app, &parts, spec, error), IntoResponse::into_response)
+            result.map_or_else(
+                |error| refusal(app, (&parts, body), spec, error),
+                IntoResponse::into_response,
+            )
         });
         report(app, spec, response).await
     }
@@ -73,7 +75,7 @@ async fn authorized<A: Api>(
             parts.extensions.insert(caller);
             next.run(Request::from_parts(parts, body)).await
         }
-        Err(error) => refusal(&app, &parts, spec, error),
+        Err(error) => refusal(&app, (&parts, body), spec, error),
     }
 }
 
@@ -84,10 +86,15 @@ async fn handle<A: Api>(
     Extension(link): Extension<Link>,
     request: Request,
 ) -> Response {
-    let (mut parts, body) = request.into_parts();
+    let (mut parts, mut body) = request.into_parts();
     let (spec, result) = match routed {
-        Ok(route) => (Some(route.spec), app.serve(&mut parts, body, (route, caller), link).await),
+        Ok(route) => {
+            (Some(route.spec), app.serve(&mut parts, &mut body, (route, caller), link).await)
+        }
         Err(error) => (None, Err(error)),
     };
-    result.map_or_else(|error| refusal(&app, &parts, spec, error), IntoResponse::into_response)
+    result.map_or_else(
+        |error| refusal(&app, (&parts, body), spec, error),
+        IntoResponse::into_response,
+    )
 }

@@ -44,6 +44,21 @@ impl<A: Api> Scoped<'_, A> {
     /// queues that the caller may consume as a whole.
     pub async fn pop(self, request: PopRequest) -> Result<PopAnswer, Error> {
         let Some(grants) = self.grants else { return Ok(self.api.pop(request).await?) };
+        self.check_pop(&request)?;
+        Ok(Box::pin(self.api.pop_within(request, grants.clone())).await?)
+    }
+
+    /// Whether a pop's group already consumes the queue that the pop names. Needs the same as the pop.
+    pub fn is_consumer(self, request: &PopRequest) -> Result<bool, Error> {
+        self.check_pop(request)?;
+        let (PopTarget::Queue(queue) | PopTarget::Partition { queue, .. }) = &request.target else {
+            return Ok(false);
+        };
+        Ok(self.api.is_consumer(request.tenant, queue, &request.group))
+    }
+
+    fn check_pop(self, request: &PopRequest) -> Result<(), Forbidden> {
+        let Some(grants) = self.grants else { return Ok(()) };
         let resource = match &request.target {
             PopTarget::Queue(queue) => Resource::queue(queue),
             PopTarget::Partition { queue, partition } => Resource::partition(queue, partition),
@@ -51,8 +66,7 @@ impl<A: Api> Scoped<'_, A> {
                 Resource { queue: Names::Irrelevant, ..Resource::filtered(None, None) }
             }
         };
-        grants.require(Consume, resource.group(&request.group))?;
-        Ok(Box::pin(self.api.pop_within(request, grants.clone())).await?)
+        grants.require(Consume, resource.group(&request.group))
     }
 
     /// Needs `consume` for the group on the partition of each item.

@@ -210,6 +210,14 @@ impl Reads for Broker {
         found.map(|(_, queue, name)| (queue, name))
     }
 
+    fn is_consumer(&self, tenant: Tenant, queue: &str, group: &str) -> bool {
+        let state = self.shared.state.read();
+        state
+            .queue(tenant, queue)
+            .and_then(|queue| queue.group(group))
+            .is_some_and(queen_state::Group::is_consumer)
+    }
+
     fn query_source(&self, tenant: Tenant, name: &str) -> Option<String> {
         self.shared.state.read().query_named(tenant, name).map(|query| query.source.to_owned())
     }

@@ -65,11 +65,15 @@ pub(crate) async fn ack<A: Api>(
     let answers =
         call.api()?.ack_with_delays(call.tenant, group, (items, delays), call.deadline()).await?;
     count(call, &answers);
-    if wants_counts {
-        return Ok(error::ok(render_counts(&answers)));
+    let mut response = if wants_counts {
+        error::ok(render_counts(&answers))
+    } else {
+        error::ok_in(room, offload(answers.len() * ELEMENT_BYTES, || render(&ids, &answers)))
+    };
+    if answers.iter().any(|answer| answer.result.is_err()) {
+        response.extensions_mut().insert(next::Rejected);
     }
-    let json = offload(answers.len() * ELEMENT_BYTES, || render(&ids, &answers));
-    Ok(error::ok_in(room, json))
+    Ok(response)
 }
 
 /// Counts acknowledgments by what they came to.

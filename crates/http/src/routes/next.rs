@@ -16,9 +16,13 @@ use crate::call::Call;
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::schemas::{AckRequest, AckResponse, ErrorResponse, Popped, TransactionResponse};
-use crate::routes::transaction::{self, RolledBack, TransactionRequest};
+use crate::routes::transaction::{self, TransactionRequest};
 use crate::routes::{ack, pop};
-use crate::warning::quoted;
+use crate::warning::{quoted, warn};
+
+/// Marks the response to a rejected ack, or to a transaction that was rolled back.
+#[derive(Clone, Copy)]
+pub(super) struct Rejected;
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -35,9 +39,9 @@ struct NextParameters {
     partitions: Option<i64>,
     /// Lease duration in seconds. Default: the queue's `leaseTime`
     lease_seconds: Option<i64>,
-    /// Start position for a new group, as for a pop
+    /// As for a pop. It applies only to a group that has no subscription and pops partitions by name
     subscription_mode: Option<String>,
-    /// Start position for a new group, as for a pop
+    /// As `subscriptionMode`
     subscription_from: Option<String>,
     /// Deliver only the newest message of each partition
     conflation: Option<bool>,
@@ -69,9 +73,10 @@ struct CommittedAndPopped<'a> {
 ///
 /// Does the work of an ack and a pop in one request and one disk sync. The body is that of an ack, and the query is that of a pop.
 ///
-/// - `result` is the response of the ack. **Check `success` in each of its items.**
+/// - `result` is the response of the ack. **Check `success` in each of its items.** After a rejected ack, `next` is `null`.
 /// - `next` is the response of the pop, or `null` where a pop would respond 204. This route never waits: after an empty batch, use a long-polling pop.
 /// - If only the pop fails, the status is still 200, `next` is `null`, and `nextError` has the reason.
+/// - The group must have popped from the queue before. This route creates no queue and no subscription.
 /// - If the acks and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
 #[utoipa::path(
     post, path = "/api/v1/ack/pop/{queue}", tag = "messages",
@@ -95,11 +100,12 @@ pub(crate) async fn ack_and_pop<A: Api>(
 /// Commit a transaction and pop the next batch.
 ///
 /// Does the work of a transaction and a pop in one request and one round of disk syncs. The body is that of a transaction, and the
-/// query is that of a pop. The pop is not part of the transaction, and does not return the messages that it pushes.
+/// query is that of a pop. The pop is not part of the transaction.
 ///
 /// - `result` is the response of the transaction. **Check its `success`.** After a rollback, `next` is `null`.
 /// - `next` is the response of the pop, or `null` where a pop would respond 204. This route never waits: after an empty batch, use a long-polling pop.
 /// - If only the pop fails, the status is still 200, `next` is `null`, and `nextError` has the reason.
+/// - The group must have popped from the queue before. This route creates no queue and no subscription.
 /// - If an ack and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
 #[utoipa::path(
     post, path = "/api/v1/transaction/pop/{queue}", tag = "transactions",
@@ -132,6 +138,9 @@ fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError>
         // A pop that completes its messages could not be taken back after a failed write.
         return Err(ApiError::bad_pop("commitOnDelivery and autoAck cannot be used on this route"));
     }
+    if request.wait {
+        warn("this route never waits: after an empty batch, use a long-polling pop");
+    }
     // The route does not declare these parameters, so a request that has them gets a warning.
     let timeout = call.deadline();
     Ok(PopRequest { wait: false, frames: false, timeout, ..request })
@@ -159,7 +168,7 @@ async fn then_pop<A: Api>(
     write: impl Future<Output = Result<Answer, ApiError>>,
     request: PopRequest,
 ) -> Result<Answer, ApiError> {
-    let mut pop = pin!(maybe_done(pop::deliver(call, request)));
+    let mut pop = pin!(maybe_done(pop_as_consumer(call, request.clone())));
     let (mut write, mut is_pop_started) = (pin!(write), false);
     // The pop is polled once, which submits it behind the write. If it is dropped unfinished, its lease is returned.
     let written = std::future::poll_fn(|context| {
@@ -170,12 +179,18 @@ async fn then_pop<A: Api>(
         poll
     });
     let written = written.await?;
-    let is_rolled_back = written.extensions().get::<RolledBack>().is_some();
+    let is_rejected = written.extensions().get::<Rejected>().is_some();
     let result = body_of(written).await?;
-    if !is_rolled_back {
+    let mut popped = None;
+    if !is_rejected {
         pop.as_mut().await;
+        popped = pop.take_output();
     }
-    let (next, error) = match pop.take_output() {
+    // A write that has to read the log, such as an ack that files a dead letter, is overtaken by the pop.
+    if matches!(&popped, Some(Ok(response)) if pop::is_empty(response)) {
+        popped = Some(Box::pin(pop::deliver(call, request)).await);
+    }
+    let (next, error) = match popped {
         Some(Ok(popped)) => (body_of(popped).await?, None),
         Some(Err(error)) => (Bytes::new(), Some(body_of(error.into_answer()).await?)),
         None => (Bytes::new(), None),
@@ -188,6 +203,19 @@ async fn then_pop<A: Api>(
     }
     json.raw("}");
     Ok(error::ok(json))
+}
+
+/// Pops, unless that would create the queue or subscribe the group: here, a new name is a mistake.
+async fn pop_as_consumer<A: Api>(
+    call: &Call<'_, A>,
+    request: PopRequest,
+) -> Result<Answer, ApiError> {
+    if call.api()?.is_consumer(&request)? {
+        return pop::deliver(call, request).await;
+    }
+    Err(ApiError::not_found(
+        "this consumer group does not consume this queue: check both names, or start with a plain pop",
+    ))
 }
 
 async fn body_of(response: Answer) -> Result<Bytes, ApiError> {

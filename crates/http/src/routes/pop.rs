@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
     Api, BATCH_MAX, Chosen, Claim, FramedClaim, MESSAGE_JSON_MAX, PopAnswer, PopRequest, PopTarget,
@@ -119,7 +120,22 @@ pub(super) async fn deliver<A: Api>(
     call.options.stats.delivered((call.tenant, &queue), pushed);
     let bytes = json_len(&queue, &group, &answer);
     let room = call.room_for_done(bytes).await;
-    Ok(error::ok_in(room, offload(bytes, || render(&queue, &group, &answer, policy))))
+    let mut response =
+        error::ok_in(room, offload(bytes, || render(&queue, &group, &answer, policy)));
+    if answer.claims.is_empty() {
+        response.extensions_mut().insert(OnlyPolicy);
+    }
+    Ok(response)
+}
+
+/// Marks a response that has no message, and reports the group's conflation policy.
+#[derive(Clone, Copy)]
+struct OnlyPolicy;
+
+/// Whether the response to a pop has no message.
+pub(super) fn is_empty(response: &Answer) -> bool {
+    response.status() == StatusCode::NO_CONTENT
+        || response.extensions().get::<OnlyPolicy>().is_some()
 }
 
 /// Bytes of an answer at most.

@@ -182,14 +182,10 @@ fn rolled_back(id: &Uuid, rollback: &Rollback) -> Answer {
     without_results(json)
 }
 
-/// Marks the response to a transaction that changed nothing.
-#[derive(Clone, Copy)]
-pub(super) struct RolledBack;
-
 fn without_results(mut json: Json) -> Answer {
     json.field("results").raw("[]}");
     let mut response = error::json(StatusCode::OK, json);
-    response.extensions_mut().insert(RolledBack);
+    response.extensions_mut().insert(next::Rejected);
     response
 }
 

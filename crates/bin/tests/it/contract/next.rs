@@ -85,6 +85,45 @@ fn an_invalid_request_applies_nothing() {
 }
 
 #[test]
+fn the_batch_behind_a_dead_letter_is_returned() {
+    let mut rig = Rig::new();
+    rig.push("q", "p", 0..3);
+    let dead = |message: &Value| {
+        let mut ack = ack_of(message);
+        ack["status"] = json!("dlq");
+        ack
+    };
+    let first = rig.pop("q", FIRST).remove(0);
+    let acked = rig.client.post(ACK, &dead(&first));
+    assert_eq!((&acked["result"][0]["dlq"], numbers(next(&acked))), (&json!(true), vec![1]));
+    let done = rig.client.post(TRANSACTION, &json!({"operations": [dead(&next(&acked)[0])]}));
+    assert_eq!(numbers(next(&done)), [2]);
+}
+
+#[test]
+fn a_wrong_name_starts_no_consumer_and_a_rejected_ack_pops_nothing() {
+    let mut rig = Rig::new();
+    rig.push("q", "p", 0..2);
+    rig.push("q", "other", 0..1);
+    let ack = ack_of(&rig.pop("q", FIRST)[0]);
+    let (mut unnamed, mut expired) = (ack.clone(), ack.clone());
+    unnamed.as_object_mut().unwrap().remove("consumerGroup");
+    expired["leaseId"] = json!("01a2ae70-7c32-77cb-b8b8-6b737764557d");
+    for (path, body) in [("/api/v1/ack/pop/q", &unnamed), (ACK, &expired)] {
+        let response = rig.client.post(path, body);
+        assert_eq!(
+            (&response["result"][0]["success"], &response["next"]),
+            (&json!(false), &Value::Null)
+        );
+    }
+    let response = rig.client.post("/api/v1/ack/pop/typo?consumerGroup=g", &ack);
+    assert_eq!(response["result"][0]["success"], true, "{response}");
+    assert!(response["nextError"]["error"].as_str().unwrap().contains("check both names"));
+    assert_eq!(rig.client.send("GET", "/api/v1/resources/queues/typo", "").0, 404);
+    assert_eq!(rig.client.get("/api/v1/consumer-groups").as_array().unwrap().len(), 1);
+}
+
+#[test]
 fn a_rollback_returns_the_lease_without_charging_an_attempt() {
     let mut rig = Rig::new();
     rig.push("out", "p", 0..1);
