@@ -297,6 +297,7 @@ mod tests {
                     ("msg_s", rate),
                     ("syncs_per_request", 0.125),
                     ("server_cpu_us_per_msg", 9.0),
+                    ("core_cpu_us_per_msg", 2.0),
                     ("cpus", 2.0),
                     ("server_cores", batch.min(1.5)),
                     ("driver_cores", 0.4),
@@ -319,10 +320,12 @@ mod tests {
                 "| `push-pop-ack`, batch 1 | `msg_s` | 8,120 | 7,000 to 9,000 |",
                 "| | `syncs_per_request` | 0.12 | 0.12 to 0.12 |",
                 "| | `server_cpu_us_per_msg` | 9 | 9 to 9 |",
+                "| | `core_cpu_us_per_msg` | 2 | 2 to 2 |",
                 "| | limit | the disk: 45 of the core's 65 us a request | |",
                 "| `push-pop-ack`, batch 100 | `msg_s` | 150,000 | 150,000 to 150,000 |",
                 "| | `syncs_per_request` | 0.12 | 0.12 to 0.12 |",
                 "| | `server_cpu_us_per_msg` | 9 | 9 to 9 |",
+                "| | `core_cpu_us_per_msg` | 2 | 2 to 2 |",
                 "| | limit | the processors: 1.5 of 2 broker, 0.4 driver | |",
             ]
         );

@@ -1,6 +1,6 @@
 //! Sends each request through the router and its middleware.
 //!
-//! Push, pop and ack run the same steps without the router, whose boxed layers are a measurable share of such a small request.
+//! Push, pop, ack and transaction run the same steps without the router, whose boxed layers are a measurable share of such a small request.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -138,6 +138,20 @@ async fn a_stranger_is_refused_before_the_body_is_read() {
 }
 
 #[tokio::test]
+async fn a_refusal_that_leaves_the_body_unread_announces_the_close() {
+    for (has_auth, path, status) in [(true, "push", 401), (false, "nowhere", 404)] {
+        let node = start(has_auth, false).await;
+        let mut stream = node.connect().await;
+        let head = format!("POST /api/v1/{path} HTTP/1.1\r\nHost: q\r\nContent-Length: 9\r\n\r\n");
+        stream.write_all(head.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
+        assert!(response.contains("connection: close"), "{response}");
+    }
+}
+
+#[tokio::test]
 async fn a_token_longer_than_a_head_may_be_is_refused() {
     let node = start(true, false).await;
     let long = |bytes| format!("Authorization: Bearer a.{}.c\r\n", "b".repeat(bytes));
