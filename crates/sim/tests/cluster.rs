@@ -1,6 +1,6 @@
 //! Whole clusters under faults, a few seeds of them; `cargo xtask simulate` runs as many as one likes.
 
-use queen_sim::cluster::{Faults, Plan, Report, run};
+use queen_sim::cluster::{Faults, Plan, Report, run, run_linked};
 
 fn plan(seed: u64) -> Plan {
     let (faults, dropped) = (Faults::Drawn, Vec::new());
@@ -81,4 +81,10 @@ fn a_sync_that_is_left_out_is_noticed() {
         let is_noticed = (1..6).any(|seed| !run(&plan(site, seed)).violations.is_empty());
         assert!(is_noticed, "{site}");
     }
+}
+
+/// A cluster is demoted 0.3 s after its promotion, while a lagging node of the other cluster still reports itself as promoted.
+#[test]
+fn a_demoted_cluster_keeps_its_log_for_the_former_source() {
+    check(&run_linked(&Plan { seconds: 20, ..plan(141) }));
 }

@@ -80,13 +80,22 @@ async fn report(
         standby.probes.lock().0.insert(address.to_owned(), status);
         remote.set_reaches_source(true);
         if let Some(promoted) = status.promoted_id {
-            // It was this cluster's standby.
-            remote.holds().release(promoted);
+            release_former_standby(standby, remote, promoted);
         }
         compare_digests(standby, remote, &mut channel).await?;
         sleep(if after.is_some() { REPORT_EVERY } else { HEARTBEAT }).await;
     }
     Ok(())
+}
+
+/// Ends the hold for a cluster that this one now follows. A demoted cluster keeps the hold: the other one still needs the log,
+/// and the report of its promotion may come from a node that has not yet applied its later demotion.
+fn release_former_standby(standby: &Standby, remote: &Remote, id: u32) {
+    // Under the lock, so that no promotion is applied between the check and the release.
+    let state = standby.state.read();
+    if standby.options.link(&state).is_some_and(|link| link.role == LinkRole::Standby) {
+        remote.holds().release(id);
+    }
 }
 
 /// Compares the states after the last entry that asked for a digest. The `Meta` table has each cluster's own indexes.

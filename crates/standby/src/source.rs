@@ -56,9 +56,13 @@ pub(crate) async fn hold_for_former_source(standby: Arc<Standby>, remote: Remote
     loop {
         let due = {
             let state = standby.state.read();
-            let link = standby.options.link(&state).filter(|link| link.role == LinkRole::Promoted);
             let age = |since: i64| Duration::from_micros(state.last_now().0.abs_diff(since));
-            let link = link.filter(|link| age(link.since.0) < standby.options.hold);
+            let link = standby.options.link(&state).filter(|link| match link.role {
+                LinkRole::Promoted => age(link.since.0) < standby.options.hold,
+                // The promotion and this demotion may both have been applied since the last check.
+                LinkRole::Demoted => age(link.copy.now.0) < standby.options.hold,
+                LinkRole::Standby => false,
+            });
             link.and_then(|link| Some((link.former_source?, link.copy.index)))
         };
         if let Some((id, after)) = due.filter(|_| due != held) {
