@@ -106,7 +106,11 @@ impl Producer {
         };
         let (first_lane, end_lane) = (place(number), place(number + 1));
         let next = vec![load.first_seq; (end_lane - first_lane) as usize];
-        let client = node.connect().await?;
+        let mut client = node.connect().await?;
+        if matches!(load.end, End::Paced(..)) {
+            // Otherwise the first requests would include the server's work of accepting every connection.
+            client.get("/health").await?;
+        }
         let strict = node.is_broker;
         let (at, messages, latency) = (0, 0, Vec::new());
         Ok(Self { load, number, client, strict, first_lane, next, at, messages, latency })
