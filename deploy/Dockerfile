@@ -2,7 +2,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --profile dist --locked -p queen
+RUN rustup component add llvm-tools && cargo xtask pgo
 
 FROM debian:bookworm-slim
 # curl runs the health check.
@@ -11,7 +11,7 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --system --uid 10001 --home-dir /var/lib/queen --create-home queen \
  && install -d -o queen -g queen -m 0700 /var/lib/queen/raft
-COPY --from=build /src/target/dist/queen /usr/local/bin/queen
+COPY --from=build /src/target/pgo/queen /usr/local/bin/queen
 USER queen
 ENV QUEEN_RAFT_DIR=/var/lib/queen/raft
 VOLUME /var/lib/queen/raft

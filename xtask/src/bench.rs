@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::{baseline, node, shell};
+use crate::{baseline, node, pgo, shell};
 
 /// The soak; the arguments go to it, `--help` lists them.
 pub(crate) fn soak(args: Vec<String>) -> anyhow::Result<()> {
@@ -33,10 +33,10 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     if has("peers") && !has("--baseline") {
         words.extend(["--baseline".into(), baseline::binary_in("dist", None)?.into()]);
     }
-    let mut build = shell::cargo();
-    build.args(["build", "--profile", "dist", "-p", "queen", "-p", "queen-bench"]);
-    ensure!(build.status().context("cannot run cargo")?.success(), "the build failed");
-    drive(&shell::target()?.join("dist/queen-bench"), words)
+    if !has("--bin") {
+        words.extend(["--bin".into(), pgo::build(None)?.binary.into()]);
+    }
+    drive(&pgo::driver()?, words)
 }
 
 fn drive(driver: &Path, args: impl IntoIterator<Item = impl Into<OsString>>) -> anyhow::Result<()> {

@@ -11,9 +11,8 @@ use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::args::Args;
-use crate::shell;
+use crate::{pgo, shell};
 
-const BUILD_LIMIT: Duration = Duration::from_hours(1);
 const LIMIT: Duration = Duration::from_mins(5);
 /// Files and directories beside the program.
 const BESIDE: [&str; 8] = [
@@ -44,21 +43,19 @@ const VERSIONED: [(&str, &[&str]); 7] = [
 const UNRELEASED: &str = "## Unreleased";
 
 /// The command.
-pub(crate) fn dist(args: Args) -> anyhow::Result<()> {
+pub(crate) fn dist(mut args: Args) -> anyhow::Result<()> {
+    let profile = args.value("--profile-data")?;
     args.end()?;
-    for file in make()? {
+    for file in make(profile)? {
         println!("{} {}", fs::metadata(&file)?.len(), file.display());
     }
     Ok(())
 }
 
 /// Makes all files; where they are.
-fn make() -> anyhow::Result<Vec<PathBuf>> {
-    let (version, triple) = (version()?, triple()?);
-    let mut build = shell::cargo();
-    build.args(["build", "--quiet", "--locked", "--profile", "dist", "--package", "queen"]);
-    shell::must(&mut build, BUILD_LIMIT)?;
-    let program = shell::target()?.join("dist").join("queen");
+fn make(profile: Option<PathBuf>) -> anyhow::Result<Vec<PathBuf>> {
+    let (version, triple) = (version()?, pgo::rustc_field("host")?);
+    let pgo::Built { binary: program, profile } = pgo::build(profile)?;
     let told = shell::must(Command::new(&program).arg("--version"), LIMIT)?;
     ensure!(told.trim().ends_with(&format!(" {version}")), "the program is {told}, not {version}");
     let name = format!("queen-{version}-{triple}");
@@ -84,7 +81,10 @@ fn make() -> anyhow::Result<Vec<PathBuf>> {
     sum.current_dir(&out).arg(format!("{name}.tar.gz")).arg(format!("{name}.cdx.json"));
     let sums = out.join(format!("{name}.sha256"));
     fs::write(&sums, shell::must(&mut sum, LIMIT)?)?;
-    Ok(vec![archive, bill, sums])
+    // Two training runs give different profiles, so only this file lets others build the same binary.
+    let kept = out.join(format!("{name}.profdata"));
+    fs::write(&kept, fs::read(profile)?)?;
+    Ok(vec![archive, bill, sums, kept])
 }
 
 /// The same files in the same order, at the time of the commit and of nobody: so the same bytes.
@@ -103,16 +103,10 @@ fn version() -> anyhow::Result<String> {
     Ok(version.to_owned())
 }
 
-fn triple() -> anyhow::Result<String> {
-    let told = shell::must(Command::new("rustc").arg("-vV"), LIMIT)?;
-    let triple = told.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(triple.context("rustc names no host")?.to_owned())
-}
-
 /// Every crate that the program is made of, in the words of `CycloneDX`.
 fn bill_of_materials(version: &str) -> anyhow::Result<Value> {
     let mut asked = shell::cargo();
-    let platform = triple()?;
+    let platform = pgo::rustc_field("host")?;
     asked.args(["metadata", "--format-version", "1", "--locked", "--filter-platform", &platform]);
     let told: Value = serde_json::from_str(&shell::must(&mut asked, LIMIT)?)?;
     let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();

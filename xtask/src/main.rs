@@ -25,6 +25,7 @@ mod node;
 mod npm;
 mod operator;
 mod panics;
+mod pgo;
 mod procedures;
 mod python;
 mod readme;
@@ -95,7 +96,10 @@ cargo xtask COMMAND
   standby [--nodes N] [--seconds N] [--rtt-ms MS] [--binary PATH]
                    measure a standby's lag and a switchover's write pause, with two clusters of 3 nodes and a 50 ms link
   panics [--dev]   check in the shipped profile that a panic fails one request in a handler, and aborts the node elsewhere
-  dist             build the release archive with manual pages, completions, docs, checksum and SBOM
+  pgo [--profile-data FILE]
+                   build the shipped binary, `target/pgo/queen`, with a profile from the benchmarks or from FILE
+  dist [--profile-data FILE]
+                   build the release archive with that binary, manual pages, completions, docs, checksum and SBOM
   release VERSION [--dry-run]
                    update the changelog and the versions of the broker and operator, commit and tag; --dry-run builds the packages and changes nothing
 ";
@@ -158,6 +162,7 @@ fn run() -> anyhow::Result<()> {
         Some("profile") => bench::profile(args.rest()),
         Some("soak") => bench::soak(args.rest()),
         Some("standby") => standby::standby(args),
+        Some("pgo") => pgo::run(args),
         Some("dist") => dist::dist(args),
         Some("release") => dist::release(args),
         None | Some("help" | "--help" | "-h") => {
