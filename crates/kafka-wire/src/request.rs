@@ -1,0 +1,253 @@
+//! The request types that are served, their versions, and the request header.
+#![expect(missing_docs, reason = "the Kafka protocol defines the requests and their fields")]
+
+mod admin;
+mod data;
+mod groups;
+mod transactions;
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+
+use crate::reader::{Malformed, Read, Reader};
+pub use admin::{
+    AlterConfigs, ConfigChange, CreatePartitions, CreateTopics, DescribeConfigs, NewTopic, Resource,
+};
+pub use data::{Fetch, FetchPartition, Metadata, Produce};
+pub use groups::{
+    Commit, CommittedOffset, Identity, Join, Member, OffsetFetch, Sync, subscribed_topics,
+};
+pub use transactions::{InitProducerId, Producer};
+
+/// A request type.
+#[derive(Debug)]
+pub struct Api {
+    pub key: i16,
+    pub name: &'static str,
+    /// The versions that are served.
+    pub versions: RangeInclusive<i16>,
+    /// The first version with the flexible encoding.
+    flexible: i16,
+    decode: fn(&mut Reader) -> Read<Request>,
+}
+
+pub const PRODUCE: i16 = 0;
+pub const SASL_HANDSHAKE: i16 = 17;
+pub const API_VERSIONS: i16 = 18;
+
+impl Api {
+    /// The versions that clients are told. Old librdkafka versions use compression only if Produce 0 is among them, and
+    /// SASL/PLAIN only if `SaslHandshake` 0 is.
+    pub fn advertised(&self) -> RangeInclusive<i16> {
+        let min =
+            if matches!(self.key, PRODUCE | SASL_HANDSHAKE) { 0 } else { *self.versions.start() };
+        min..=*self.versions.end()
+    }
+}
+
+const NEVER: i16 = i16::MAX;
+
+const fn api(
+    key: i16,
+    name: &'static str,
+    versions: RangeInclusive<i16>,
+    flexible: i16,
+    decode: fn(&mut Reader) -> Read<Request>,
+) -> Api {
+    Api { key, name, versions, flexible, decode }
+}
+
+/// Every request type that is served.
+pub static APIS: [Api; 28] = [
+    api(PRODUCE, "Produce", 3..=9, 9, data::produce),
+    api(1, "Fetch", 4..=11, NEVER, data::fetch),
+    api(2, "ListOffsets", 1..=5, NEVER, data::list_offsets),
+    api(3, "Metadata", 0..=9, 9, data::metadata),
+    api(8, "OffsetCommit", 2..=7, NEVER, groups::commit),
+    api(9, "OffsetFetch", 1..=7, 6, groups::offset_fetch),
+    api(10, "FindCoordinator", 0..=3, 3, groups::find_coordinator),
+    api(11, "JoinGroup", 0..=5, NEVER, groups::join),
+    api(12, "Heartbeat", 0..=3, NEVER, groups::heartbeat),
+    api(13, "LeaveGroup", 0..=3, NEVER, groups::leave),
+    api(14, "SyncGroup", 0..=3, NEVER, groups::sync),
+    api(15, "DescribeGroups", 0..=3, NEVER, admin::describe_groups),
+    api(16, "ListGroups", 0..=4, 3, admin::list_groups),
+    api(SASL_HANDSHAKE, "SaslHandshake", 1..=1, NEVER, |from| {
+        from.string().map(Request::SaslHandshake)
+    }),
+    api(API_VERSIONS, "ApiVersions", 0..=3, 3, |_| Ok(Request::ApiVersions)),
+    api(19, "CreateTopics", 2..=6, 5, admin::create_topics),
+    api(20, "DeleteTopics", 1..=5, 4, admin::delete_topics),
+    api(22, "InitProducerId", 0..=4, 2, transactions::init),
+    api(24, "AddPartitionsToTxn", 0..=3, 3, transactions::add_partitions),
+    api(25, "AddOffsetsToTxn", 0..=3, 3, transactions::add_offsets),
+    api(26, "EndTxn", 0..=3, 3, transactions::end),
+    api(28, "TxnOffsetCommit", 0..=3, 3, transactions::commit),
+    api(32, "DescribeConfigs", 1..=4, 4, admin::describe_configs),
+    api(36, "SaslAuthenticate", 0..=1, NEVER, |from| from.slice().map(Request::SaslAuthenticate)),
+    api(37, "CreatePartitions", 0..=3, 2, admin::create_partitions),
+    api(42, "DeleteGroups", 0..=2, 2, admin::delete_groups),
+    api(44, "IncrementalAlterConfigs", 0..=1, 1, admin::alter_configs),
+    api(47, "OffsetDelete", 0..=0, NEVER, groups::offset_delete),
+];
+
+/// The partitions of one topic in a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic<P> {
+    pub name: String,
+    pub partitions: Vec<P>,
+}
+
+/// Topics whose partitions are structures.
+fn topics<P>(
+    from: &mut Reader,
+    mut partition: impl FnMut(&mut Reader) -> Read<P>,
+) -> Read<Vec<Topic<P>>> {
+    from.structs(|from| {
+        Ok(Topic { name: from.string()?, partitions: from.structs(&mut partition)? })
+    })
+}
+
+fn numbered_topic(from: &mut Reader) -> Read<Topic<i32>> {
+    Ok(Topic { name: from.string()?, partitions: from.array(Reader::i32)? })
+}
+
+/// The fields of a request that the broker uses.
+#[derive(Debug)]
+pub enum Request {
+    Produce(Produce),
+    Fetch(Fetch),
+    /// Each partition with its timestamp.
+    ListOffsets(Vec<Topic<(i32, i64)>>),
+    Metadata(Metadata),
+    OffsetCommit(Commit),
+    OffsetFetch(OffsetFetch),
+    OffsetDelete {
+        group: String,
+        topics: Vec<Topic<i32>>,
+    },
+    FindCoordinator {
+        key: String,
+        key_type: i8,
+    },
+    JoinGroup(Join),
+    Heartbeat(Member),
+    LeaveGroup {
+        group: String,
+        members: Vec<Identity>,
+    },
+    SyncGroup(Sync),
+    DescribeGroups(Vec<String>),
+    ListGroups {
+        states: Vec<String>,
+    },
+    DeleteGroups(Vec<String>),
+    SaslHandshake(String),
+    SaslAuthenticate(Bytes),
+    ApiVersions,
+    /// `ApiVersions` in a newer version. The client retries with one from the response.
+    NewerApiVersions,
+    CreateTopics(CreateTopics),
+    DeleteTopics(Vec<String>),
+    CreatePartitions(CreatePartitions),
+    DescribeConfigs(DescribeConfigs),
+    AlterConfigs(AlterConfigs),
+    InitProducerId(InitProducerId),
+    AddPartitionsToTxn(Producer, Vec<Topic<i32>>),
+    AddOffsetsToTxn(Producer, String),
+    /// With `true` for a commit.
+    EndTxn(Producer, bool),
+    TxnOffsetCommit(Producer, Commit),
+}
+
+#[derive(Clone, Debug)]
+pub struct Header {
+    pub api: &'static Api,
+    /// The version of the response.
+    pub version: i16,
+    pub correlation_id: i32,
+    pub client_id: String,
+}
+
+impl Header {
+    /// Whether the response header ends with tagged fields.
+    pub fn has_response_tags(&self) -> bool {
+        self.version >= self.api.flexible && self.api.key != API_VERSIONS
+    }
+}
+
+/// Decodes a frame without its length prefix. Like Kafka, it ignores bytes after the last known field.
+///
+/// # Errors
+/// [`Malformed`].
+pub fn decode(frame: Bytes) -> Result<(Header, Request), Malformed> {
+    let mut from = Reader::new(frame);
+    let (key, version, correlation_id) = (from.i16()?, from.i16()?, from.i32()?);
+    let unsupported = Malformed::Unsupported { key, version };
+    let api = APIS.iter().find(|api| api.key == key).ok_or(unsupported)?;
+    if key == API_VERSIONS && version > *api.versions.end() {
+        let header = Header { api, version: 0, correlation_id, client_id: String::new() };
+        return Ok((header, Request::NewerApiVersions));
+    }
+    if !api.versions.contains(&version) {
+        return Err(unsupported);
+    }
+    // The client ID has the classic encoding in every version.
+    let client_id = from.nullable_string()?.unwrap_or_default();
+    (from.version, from.is_flexible) = (version, version >= api.flexible);
+    from.tags()?;
+    Ok((Header { api, version, correlation_id, client_id }, (api.decode)(&mut from)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ITEMS_MAX;
+
+    fn frame(key: i16, version: i16, body: &[u8]) -> Bytes {
+        [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 7, 0, 1, b'c'], body]
+            .concat()
+            .into()
+    }
+
+    #[test]
+    fn both_encodings_decode_and_every_prefix_is_an_error() {
+        let classic = frame(3, 4, &[0, 0, 0, 1, 0, 1, b't', 0]);
+        let flexible = frame(3, 9, &[1, 5, 2, 9, 9, 2, 2, b't', 0, 0]);
+        for whole in [classic, flexible] {
+            let (header, Request::Metadata(request)) = decode(whole.clone()).unwrap() else {
+                panic!()
+            };
+            assert_eq!((header.correlation_id, &*header.client_id), (7, "c"));
+            assert_eq!(
+                (request.topics.unwrap(), request.allow_creation),
+                (vec!["t".into()], false)
+            );
+            assert!((0..whole.len()).all(|length| decode(whole.slice(..length)).is_err()));
+        }
+    }
+
+    #[test]
+    fn counts_are_checked_before_they_are_used() {
+        let error = |body: &[u8]| decode(frame(3, 1, body)).unwrap_err();
+        assert_eq!(error(&i32::MAX.to_be_bytes()), Malformed::Truncated);
+        assert_eq!(error(&(-2_i32).to_be_bytes()), Malformed::Length);
+        assert_eq!(error(&[0, 0, 0, 1, 0, 1, 0xff]), Malformed::Text);
+        let names = |count: usize| {
+            [&i32::try_from(count).unwrap().to_be_bytes()[..], &vec![0; 2 * count]].concat()
+        };
+        assert!(decode(frame(3, 1, &names(ITEMS_MAX))).is_ok());
+        assert_eq!(error(&names(ITEMS_MAX + 1)), Malformed::TooManyItems(ITEMS_MAX));
+    }
+
+    #[test]
+    fn only_api_versions_may_be_newer() {
+        let (header, request) = decode(frame(API_VERSIONS, 99, &[])).unwrap();
+        assert!(matches!(request, Request::NewerApiVersions) && header.version == 0);
+        for (key, version) in [(PRODUCE, 2), (PRODUCE, 10), (21, 0), (-1, 0)] {
+            let error = decode(frame(key, version, &[])).unwrap_err();
+            assert_eq!(error, Malformed::Unsupported { key, version });
+        }
+    }
+}
