@@ -1,0 +1,159 @@
+//! All groups of a coordinator, and the limits on their number and memory.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError as Code;
+use queen_kafka_wire::request::{Identity, Join, Member, Sync};
+
+use crate::{Client, Group, Joined, Reply};
+
+const SESSION_TIMEOUTS_MS: RangeInclusive<i32> = 6000..=300_000;
+/// The protocols that one member may offer. Comparing them is quadratic.
+const PROTOCOLS_MAX: usize = 32;
+/// An empty group is forgotten after this time.
+const IDLE_MAX: Duration = Duration::from_mins(10);
+
+/// The settings of a coordinator.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupLimits {
+    /// How long a new group waits for further members.
+    pub join_delay: Duration,
+    /// Members of one group.
+    pub members: usize,
+    /// The metadata of one member, and its assignment.
+    pub member_bytes: usize,
+    /// The memory of all groups.
+    pub bytes: usize,
+    /// Groups in memory.
+    pub groups: usize,
+}
+
+impl Default for GroupLimits {
+    fn default() -> Self {
+        let join_delay = Duration::from_secs(3);
+        Self { join_delay, members: 1000, member_bytes: 1 << 20, bytes: 256 << 20, groups: 10_000 }
+    }
+}
+
+/// The groups by key, which is a tenant and a name.
+#[derive(Debug)]
+pub struct Groups<K> {
+    limits: GroupLimits,
+    groups: BTreeMap<K, Group>,
+    /// The memory of all groups. What is freed between two ticks may still be counted.
+    bytes: usize,
+}
+
+#[expect(clippy::missing_errors_doc, reason = "each error is the code of the response")]
+impl<K: Ord + Clone> Groups<K> {
+    /// No groups.
+    pub fn new(limits: GroupLimits) -> Self {
+        Self { limits, groups: BTreeMap::new(), bytes: 0 }
+    }
+
+    /// One group.
+    pub fn get(&self, key: &K) -> Option<&Group> {
+        self.groups.get(key)
+    }
+
+    /// All groups.
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &Group)> {
+        self.groups.iter()
+    }
+
+    /// Runs a change that may use memory.
+    fn change<T>(
+        &mut self,
+        key: &K,
+        change: impl FnOnce(&mut Group, (&GroupLimits, usize)) -> Result<T, Code>,
+    ) -> Result<T, Code> {
+        let group = self.groups.get_mut(key).ok_or(Code::UnknownMemberId)?;
+        let before = group.size();
+        let result = change(group, (&self.limits, self.limits.bytes.saturating_sub(self.bytes)));
+        self.bytes = (self.bytes + group.size()).saturating_sub(before);
+        result
+    }
+
+    /// Handles `JoinGroup`. `new_id` is used if the client has no member ID yet.
+    pub fn join(
+        &mut self,
+        key: &K,
+        (join, client, new_id): (&Join, Client, String),
+        now: Instant,
+    ) -> Result<Reply<Joined>, Code> {
+        if !SESSION_TIMEOUTS_MS.contains(&join.session_timeout_ms) {
+            return Err(Code::InvalidSessionTimeout);
+        }
+        if join.protocol_type.is_empty() || !(1..=PROTOCOLS_MAX).contains(&join.protocols.len()) {
+            return Err(Code::InconsistentGroupProtocol);
+        }
+        if join.identity.member_id.is_empty() {
+            self.open(key, now)?;
+        }
+        self.change(key, |group, limits| group.join((join, client, new_id), limits, now))
+    }
+
+    fn open(&mut self, key: &K, now: Instant) -> Result<&mut Group, Code> {
+        if self.groups.len() >= self.limits.groups && !self.groups.contains_key(key) {
+            let unused = self.groups.iter().filter(|(_, group)| group.is_unused());
+            let oldest = unused.min_by_key(|(_, group)| group.used).map(|(key, _)| key.clone());
+            self.groups.remove(&oldest.ok_or(Code::CoordinatorNotAvailable)?);
+        }
+        let group = self.groups.entry(key.clone()).or_insert_with(|| Group::new(now));
+        group.used = now;
+        Ok(group)
+    }
+
+    /// Handles `SyncGroup`.
+    pub fn sync(&mut self, key: &K, sync: Sync, now: Instant) -> Result<Reply<Bytes>, Code> {
+        self.change(key, |group, limits| group.sync(sync, limits, now))
+    }
+
+    /// Handles `Heartbeat`.
+    pub fn heartbeat(&mut self, key: &K, member: &Member, now: Instant) -> Result<(), Code> {
+        self.groups.get_mut(key).ok_or(Code::UnknownMemberId)?.heartbeat(member, now)
+    }
+
+    /// Handles one member of a `LeaveGroup`.
+    pub fn leave(&mut self, key: &K, identity: &Identity, now: Instant) -> Result<(), Code> {
+        self.groups.get_mut(key).ok_or(Code::UnknownMemberId)?.leave(identity, now)
+    }
+
+    /// Checks that a client may commit offsets for the group.
+    pub fn check_commit(
+        &mut self,
+        key: &K,
+        member: &Member,
+        is_transactional: bool,
+        now: Instant,
+    ) -> Result<(), Code> {
+        match self.groups.get_mut(key) {
+            Some(group) => group.check_commit(member, is_transactional, now),
+            None if member.generation < 0 => Ok(()),
+            None => Err(Code::UnknownMemberId),
+        }
+    }
+
+    /// Forgets a group that has no members; returns whether it was known.
+    pub fn remove(&mut self, key: &K) -> Result<bool, Code> {
+        if self.groups.get(key).is_some_and(|group| !group.members().is_empty()) {
+            return Err(Code::NonEmptyGroup);
+        }
+        Ok(self.groups.remove(key).is_some())
+    }
+
+    /// Applies the timeouts.
+    pub fn tick(&mut self, now: Instant) {
+        self.groups.retain(|_, group| {
+            group.tick(now);
+            !group.is_unused() || now < group.used + IDLE_MAX
+        });
+        self.bytes = self.groups.values().map(Group::size).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests;
