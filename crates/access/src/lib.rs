@@ -3,6 +3,8 @@
 //! A front end wraps the broker in a [`Scoped`] for each request, and calls only that. `Scoped` does not implement or
 //! dereference to the broker's traits, so a new operation cannot be used until it has a rule here.
 //!
+//! The Kafka protocol reports an error for each partition, so that listener asks [`Permissions`] about each one instead.
+//!
 //! Invariants:
 //! - G1: a request that is refused changes nothing. One forbidden item refuses the whole batch or transaction.
 //! - G2: a listing is either filtered to what the caller may read, or refused.
@@ -10,15 +12,20 @@
 //! - G4: the subject is always matched literally, whatever characters it has.
 #![forbid(unsafe_code)]
 
+mod caller;
 mod error;
 mod grant;
 mod grants;
 mod pattern;
+mod permissions;
 mod policy;
 mod scoped;
 
+pub use caller::{AccessOptions, NotAllowed, check_cluster_version};
 pub use error::{Error, Forbidden, InvalidGrant};
 pub use grant::{Action, GrantSpec};
 pub use grants::Grants;
+pub use permissions::{Need, Permissions};
 pub use policy::{ALL_TENANTS, RoleGrants, tenant_of};
 pub use scoped::Scoped;
+pub use scoped::kafka::KafkaGroup;

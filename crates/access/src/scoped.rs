@@ -5,6 +5,7 @@
 )]
 
 mod ephemeral;
+pub(crate) mod kafka;
 mod listings;
 mod manage;
 mod messages;

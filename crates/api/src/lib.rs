@@ -79,6 +79,7 @@ pub use queen_cluster_types::{
     LinkError, LinkStatus, PeerStats, ReaderStatus, Refused, Skipped, Traffic,
 };
 pub use queen_planner::consume::{BatchSettled, BatchStep};
+pub use queen_planner::kafka;
 pub use queen_planner::kv::{
     Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvRefused, KvResult, Number,
     READ_BYTES_MAX as KV_READ_BYTES_MAX,

@@ -74,6 +74,26 @@ pub trait Reads: Send + Sync + 'static {
         true
     }
 
+    /// A queue's options, from memory only.
+    fn queue_options(&self, _tenant: Tenant, _queue: &str) -> Option<queen_model::QueueOptions> {
+        None
+    }
+
+    /// The bounds of the partitions whose names are these numbers, from memory only.
+    fn numbered_bounds(
+        &self,
+        _tenant: Tenant,
+        _queue: &str,
+        numbers: &[i32],
+    ) -> Vec<super::Bounds> {
+        vec![super::Bounds::default(); numbers.len()]
+    }
+
+    /// An unexpired row in [`kafka::NAMESPACE`](super::kafka::NAMESPACE), from memory only.
+    fn kafka_row(&self, _tenant: Tenant, _key: &str) -> Option<super::KvRead> {
+        None
+    }
+
     /// The source queue of the stream query with this name, from memory only.
     fn query_source(&self, _tenant: Tenant, _name: &str) -> Option<String> {
         None

@@ -147,7 +147,18 @@ impl Authenticator {
         headers: &HeaderMap,
         now: SystemTime,
     ) -> Result<Arc<Principal>, Rejected> {
-        let text = token::of_request(headers)?;
+        self.authenticate_token(token::of_request(headers)?, now).await
+    }
+
+    /// Authenticates the holder of a token.
+    ///
+    /// # Errors
+    /// The token is invalid, or the published keys that it needs could not be loaded.
+    pub async fn authenticate_token(
+        &self,
+        text: &str,
+        now: SystemTime,
+    ) -> Result<Arc<Principal>, Rejected> {
         if text.len() > TOKEN_BYTES_MAX {
             return Err(Denied::Header.into());
         }

@@ -4,6 +4,7 @@
 
 mod auth;
 mod cli;
+mod kafka;
 mod node;
 mod runtime;
 mod standby;

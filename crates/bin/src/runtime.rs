@@ -35,6 +35,11 @@ impl Hooks {
 /// # Errors
 /// The system gives no threads.
 pub(crate) fn build(threads: u64, hooks: &Hooks) -> std::io::Result<Runtime> {
+    build_named("queen-http", threads, hooks)
+}
+
+/// Like [`build`], for another listener.
+pub(crate) fn build_named(name: &str, threads: u64, hooks: &Hooks) -> std::io::Result<Runtime> {
     let call = |cell: &Arc<OnceLock<Hook>>| {
         let cell = Arc::clone(cell);
         move || {
@@ -45,7 +50,7 @@ pub(crate) fn build(threads: u64, hooks: &Hooks) -> std::io::Result<Runtime> {
     };
     Builder::new_multi_thread()
         .worker_threads(usize::try_from(threads).unwrap_or(1).max(1))
-        .thread_name("queen-http")
+        .thread_name(name)
         .enable_all()
         .event_interval(TASKS_PER_IO_POLL)
         .on_thread_park(call(&hooks.park))

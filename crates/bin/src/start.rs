@@ -40,6 +40,7 @@ use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
 use crate::auth::Auth;
+use crate::kafka::{self, Kafka};
 use crate::runtime::{self, Hooks};
 
 /// How long a request body may take to arrive.
@@ -152,6 +153,22 @@ impl Node<'_> {
 
         let gate = Arc::new(Gate::new());
         let auth = self.auth.start(&self.runtime);
+        let (serving, kafka_connections_max) = serve_options(self.settings);
+        let kafka = self.settings.kafka_embedded.then(|| {
+            let mut security = queen_kafka::Security::default();
+            (security.authenticator, security.access) = (auth.clone(), access.clone());
+            (security.tls, security.allow_plaintext) = (tls.clients.clone(), tls.allow_plaintext);
+            let (gate, hooks, recorder) = (Arc::clone(&gate), &self.hooks, &*metrics.recorder());
+            let parts = kafka::Parts {
+                gate,
+                security,
+                connections_max: kafka_connections_max,
+                hooks,
+                recorder,
+            };
+            Kafka::bind(self.settings, self.environment, parts)
+        });
+        let mut kafka = kafka.transpose()?;
         let app = AppOptions { auth, ..app_options(self.settings, Arc::clone(&stats), &metrics) };
         let history = Arc::clone(&app.history);
         let app = App::new(Arc::clone(&gate), app)
@@ -165,7 +182,6 @@ impl Node<'_> {
             // The sender outlives the server; without it the server stops too.
             drop(stopping.wait_for(|is_stopping| *is_stopping).await);
         });
-        let serving = serve_options(self.settings);
         let served = self.runtime.spawn(serve(listener, Arc::clone(&app), serving, until));
         self.runtime.spawn(upkeep(Arc::clone(&metrics)));
 
@@ -205,6 +221,7 @@ impl Node<'_> {
             sampled = Some(self.runtime.spawn(sampler.run(queue_sampler, sampling)));
         }
         broker.open(&gate);
+        kafka.iter_mut().for_each(Kafka::serve);
         let maintenance = self.runtime.spawn(queen_front::maintain_groups(app));
         self.is_open.store(true, Ordering::SeqCst);
         let took_ms = millis(started.elapsed());
@@ -236,6 +253,7 @@ impl Node<'_> {
         info!("stopping");
         let stopping = Instant::now();
         stop.send_replace(true);
+        kafka.into_iter().for_each(Kafka::stop);
         broker.begin_stop();
         if let Err(error) = self.runtime.block_on(served) {
             warn!(%error, "the HTTP listener stopped unexpectedly");
@@ -276,15 +294,19 @@ async fn bind(settings: &Settings) -> anyhow::Result<TcpListener> {
     let (host, port) = (&*settings.bind_addr.0, settings.port);
     let port_number = u16::try_from(port).context("PORT is above 65535")?;
     let refused = || format!("cannot listen on QUEEN_BIND_ADDR={host} PORT={port}");
+    bind_to(host, port_number).await.with_context(refused)
+}
+
+/// Listens on the first address of `host` that can be bound.
+pub(crate) async fn bind_to(host: &str, port: u16) -> std::io::Result<TcpListener> {
     let mut last = None;
-    for address in tokio::net::lookup_host((host, port_number)).await.with_context(refused)? {
+    for address in tokio::net::lookup_host((host, port)).await? {
         match listen(address) {
             Ok(listener) => return Ok(listener),
             Err(error) => last = Some(error),
         }
     }
-    let error = last.unwrap_or_else(|| std::io::ErrorKind::AddrNotAvailable.into());
-    Err(error).with_context(refused)
+    Err(last.unwrap_or_else(|| std::io::ErrorKind::AddrNotAvailable.into()))
 }
 
 /// Connections that may wait to be taken. Beyond it a burst of clients waits seconds for the system's retries.
@@ -298,11 +320,14 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Limits of the listener that leave the logs their file descriptors.
-fn serve_options(settings: &Settings) -> ServeOptions {
-    let wanted = u32::try_from(settings.connections_max).unwrap_or(u32::MAX);
+/// Limits of the listener that leave the logs their file descriptors, and the Kafka listener's share of the connections.
+fn serve_options(settings: &Settings) -> (ServeOptions, u32) {
+    let for_kafka = if settings.kafka_embedded { settings.kafka_connections_max } else { 0 };
+    let wanted = u32::try_from(settings.connections_max + for_kafka).unwrap_or(u32::MAX);
     let is_member = settings.replicator != Replicator::Local;
-    let connections_max = descriptors::connections_max(wanted, settings.fd_cache, is_member);
+    let all = descriptors::connections_max(wanted, settings.fd_cache, is_member);
+    let for_kafka = u32::try_from(u64::from(all) * for_kafka / u64::from(wanted)).unwrap_or(0);
+    let connections_max = all - for_kafka;
     let mut options = ServeOptions { connections_max, ..ServeOptions::default() };
     if settings.header_timeout_ms > 0 {
         options.head_timeout = Duration::from_millis(settings.header_timeout_ms);
@@ -311,7 +336,7 @@ fn serve_options(settings: &Settings) -> ServeOptions {
     if settings.idle_timeout_ms > 0 {
         options.idle_timeout = Duration::from_millis(settings.idle_timeout_ms);
     }
-    options
+    (options, for_kafka)
 }
 
 fn load_limits(settings: &Settings) -> LoadLimits {

@@ -22,6 +22,11 @@ pub(crate) fn ineffective(settings: &Settings, environment: &Environment) -> Vec
             "QUEEN_RAFT_DISK_LOW_PCT is above QUEEN_RAFT_DISK_HIGH_PCT: using {high} %"
         ));
     }
+    if !settings.kafka_embedded && !settings.kafka_advertised_addr.is_empty() {
+        warnings.push(
+            "QUEEN_KAFKA_ADVERTISED_ADDR has no effect without QUEEN_KAFKA_EMBEDDED=true".into(),
+        );
+    }
     warnings.extend(authentication(settings));
     warnings
 }

@@ -273,7 +273,9 @@ impl Api for Broker {
         let request = self.shared_request(request);
         self.check_growth(sum_of(kv.iter().map(growth)))?;
         self.check_growth(sum_of(
-            positions.iter().map(|set| set.note.as_ref().map(|note| ROW_COPIES * note.len())),
+            positions
+                .iter()
+                .map(|set| Some(ROW_COPIES * set.note.as_ref()?.len()).filter(|n| *n > 0)),
         ))?;
         self.prepare_timers(tenant, &mut timers)?;
         let prepared = self.prepare(tenant, pushes)?;

@@ -55,3 +55,15 @@ choice! {
         Require = "require",
     }
 }
+
+choice! {
+    /// Whether Kafka clients must log in. `JWT_ENABLED` requires that in any case.
+    KafkaSasl, "`off`, `plain`, `required`" {
+        /// As `JWT_ENABLED` says.
+        Off = "off",
+        /// SASL/PLAIN with a token.
+        Plain = "plain",
+        /// The same as `Plain`.
+        Required = "required",
+    }
+}

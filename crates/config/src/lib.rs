@@ -8,6 +8,7 @@ pub mod auth;
 mod choices;
 mod file;
 mod groups;
+pub mod kafka;
 mod names;
 mod normalize;
 mod secret_file;
@@ -18,7 +19,7 @@ pub mod tls;
 mod units;
 mod values;
 
-pub use choices::{ClientAuth, RaftTls};
+pub use choices::{ClientAuth, KafkaSasl, RaftTls};
 pub use source::{Environment, Flags};
 pub use values::{
     Algorithm, ByteBudget, Filter, Host, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,
@@ -81,6 +82,7 @@ impl Settings {
         self.check_cluster(environment)?;
         groups::check(self)?;
         tls::check(self)?;
+        kafka::check(self, environment)?;
         if self.dir.is_empty() {
             bail!("QUEEN_RAFT_DIR is empty: set it to the data directory");
         }

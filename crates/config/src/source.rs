@@ -155,21 +155,19 @@ impl Environment {
     /// Everything that is ignored, clamped or suspicious, one message each.
     pub fn warnings(&self) -> Vec<String> {
         let clamped = TABLE.iter().filter_map(|row| {
-            let asked: u128 =
-                units::convert(&self.text(row.name()), row.unit).ok()?.parse().ok()?;
-            let (min, max) = row.range;
-            let used = asked.clamp(min.into(), max.into());
-            (row.is_number() && used != asked).then(|| {
-                format!(
-                    "{} is outside the range {min} to {max}: using {used} {}",
-                    self.describe(row),
-                    row.unit
-                )
-                .trim_end()
-                .to_owned()
-            })
+            let (problem, used) = self.out_of_range(row)?;
+            Some(format!("{problem}: using {used} {}", row.unit).trim_end().to_owned())
         });
         self.unknown().into_iter().chain(self.warnings.iter().cloned()).chain(clamped).collect()
+    }
+
+    /// Says that a number is outside its range, and gives the nearest one within it.
+    pub(crate) fn out_of_range(&self, row: &Setting) -> Option<(String, u128)> {
+        let asked: u128 = units::convert(&self.text(row.name()), row.unit).ok()?.parse().ok()?;
+        let (min, max) = row.range;
+        let used = asked.clamp(min.into(), max.into());
+        (row.is_number() && used != asked)
+            .then(|| (format!("{} is outside the range {min} to {max}", self.describe(row)), used))
     }
 
     /// Says which settings are set that this build does not know, and what may be meant by each.

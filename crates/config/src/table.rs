@@ -1,6 +1,6 @@
 //! The table of settings: names, defaults, ranges and meaning.
 
-use crate::choices::{ClientAuth, RaftTls};
+use crate::choices::{ClientAuth, KafkaSasl, RaftTls};
 use crate::source::Environment;
 use crate::values::{
     self, Algorithm, ByteBudget, Filter, Host, LogFiles, NodeId, OwnNumber, Parse, Peers, Percent,
@@ -418,6 +418,44 @@ settings! {
             "Minimum interval between sweeps of expired keys. A key counts as absent as soon as it expires";
         kv_sweep_limit: u64 = ["QUEEN_RAFT_KV_SWEEP_LIMIT"], "512", (1, 65_536), "keys",
             "Maximum expired keys removed in one sweep";
+    }
+    "kafka" {
+        kafka_embedded: bool = ["QUEEN_KAFKA_EMBEDDED"], "false", ANY, "",
+            "Serve the Kafka protocol; see docs/kafka.md. A number outside its range then refuses the start";
+        kafka_addr: String = ["QUEEN_KAFKA_ADDR"], "", ANY, "",
+            "Host and port to listen on for Kafka clients; empty is `QUEEN_BIND_ADDR` with port 9092";
+        kafka_advertised_addr: String = ["QUEEN_KAFKA_ADVERTISED_ADDR"], "", ANY, "",
+            "Host and port at which Kafka clients reach this node; required";
+        kafka_peers: String = ["QUEEN_KAFKA_PEERS"], "", ANY, "",
+            "The members' advertised addresses as `id=host:port`, comma-separated. The default is a member's HTTP host with this node's advertised port";
+        kafka_default_partitions: u64 = ["QUEEN_KAFKA_DEFAULT_PARTITIONS"], "1024", (1, 100_000), "partitions",
+            "Partitions of a topic that declares no number";
+        kafka_auto_create: bool = ["QUEEN_KAFKA_AUTO_CREATE"], "true", ANY, "",
+            "Create a topic when a client that may produce to it asks for that";
+        kafka_join_delay_ms: u64 = ["QUEEN_KAFKA_GROUP_JOIN_DELAY_MS"], "3000", (0, 300_000), "ms",
+            "How long an empty group waits for further members before its first rebalance";
+        kafka_group_members_max: u64 = ["QUEEN_KAFKA_GROUP_MAX_MEMBERS"], "1000", (1, 10_000), "members",
+            "Maximum members of one group";
+        kafka_dedup_window_s: u64 = ["QUEEN_KAFKA_DEDUP_WINDOW_SECONDS"], "900", (0, 31_536_000), "s",
+            "Deduplication window of new topics, and of a queue without one at its first idempotent write; 0 changes no queue";
+        kafka_sasl: KafkaSasl = ["QUEEN_KAFKA_SASL"], "off", ANY, "",
+            "`plain` and `required` refuse the start unless `JWT_ENABLED` is true. With that, Kafka clients must log in whatever this says";
+        kafka_threads: values::Override = ["QUEEN_KAFKA_THREADS"], "", (1, 1024), "threads",
+            "Threads of the Kafka listener; empty is half the CPU cores, from 1 to 4";
+        kafka_connections_max: u64 = ["QUEEN_KAFKA_MAX_CONNECTIONS"], "10000", (1, 1 << 24), "connections",
+            "Maximum open Kafka connections, subject to the open-file limit";
+        kafka_request_bytes_max: u64 = ["QUEEN_KAFKA_MAX_REQUEST_BYTES"], "104857600", (1024, 1 << 30), "bytes",
+            "Maximum size of a Kafka request; a larger one closes the connection";
+        kafka_inflight_bytes: u64 = ["QUEEN_KAFKA_INFLIGHT_BYTES"], "268435456", (1 << 20, 1 << 36), "bytes",
+            "Memory for the requests of all Kafka connections, and as much for their decoded records and for fetch responses. The default is at most a sixteenth of the memory limit";
+        kafka_fetch_bytes_max: u64 = ["QUEEN_KAFKA_FETCH_MAX_BYTES"], "52428800", (1024, 1 << 30), "bytes",
+            "Maximum size of the records in one fetch response; more than 24 MiB is never sent";
+        kafka_metadata_partitions_max: u64 = ["QUEEN_KAFKA_METADATA_MAX_PARTITIONS"], "100000", (1, 1_000_000), "partitions",
+            "Maximum partitions in one metadata response; further topics get an error";
+        kafka_frame_timeout_ms: u64 = ["QUEEN_KAFKA_FRAME_READ_TIMEOUT_MS"], "30000", (1, 86_400_000), "ms",
+            "Time in which a client must finish a request, or read part of a response";
+        kafka_idle_timeout_ms: u64 = ["QUEEN_KAFKA_IDLE_TIMEOUT_MS"], "600000", (1, 86_400_000), "ms",
+            "Close a Kafka connection after this long without a request";
     }
     "consumption" {
         idle_unload_s: u64 = ["QUEEN_CONSUME_IDLE_UNLOAD_S"], "600", (0, 31_536_000), "s",

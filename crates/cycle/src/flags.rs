@@ -39,8 +39,11 @@ impl Cycle {
 
     /// Refuses operations on keys that are switched off.
     pub(super) fn check_keys(&self, tenant: Tenant, ops: &[KvOp]) -> Result<(), CallError> {
-        let removes = |op: &KvOp| matches!(op.action, KvAction::Delete { .. });
-        self.check_flag(Flag::Kv, tenant == INTERNAL_TENANT || ops.iter().all(removes))
+        let is_exempt = |op: &KvOp| {
+            matches!(op.action, KvAction::Delete { .. })
+                || op.namespace == queen_api::kafka::NAMESPACE
+        };
+        self.check_flag(Flag::Kv, tenant == INTERNAL_TENANT || ops.iter().all(is_exempt))
     }
 
     /// Refuses timers that are switched off.

@@ -27,3 +27,13 @@ pub fn serve(
 pub fn maintain_groups(app: Arc<App<Broker>>) -> BoxFuture<'static, ()> {
     Box::pin(async move { app.maintain_groups(Broker::tenants).await })
 }
+
+/// [`queen_kafka::Server::serve`] for the real broker.
+#[must_use]
+pub fn serve_kafka(
+    listener: TcpListener,
+    server: queen_kafka::Server<Broker>,
+    shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(server.serve(listener, shutdown))
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use queen_api::{Api, CallError, Health};
 use queen_groups::Placement;
+use queen_record::ids::Tenant;
 
 use crate::groups::GroupState;
 
@@ -53,6 +54,23 @@ impl<A> Gate<A> {
     /// [`CallError::NotServing`] while the gate is closed.
     pub fn all(&self) -> Result<&[Arc<A>], CallError> {
         self.0.get().map(|open| &*open.apis).ok_or_else(closed)
+    }
+
+    /// The Raft group that serves a tenant, and its broker.
+    ///
+    /// # Errors
+    /// [`CallError::NotServing`] while the gate is closed, or the group has not confirmed that it owns the tenant.
+    pub fn serving(&self, tenant: Tenant) -> Result<(usize, Arc<A>), CallError> {
+        let group = self.placement().map_or(0, |placement| placement.group_of(tenant));
+        let api = self.all()?.get(group).ok_or_else(closed)?;
+        if self.placement().is_some()
+            && !self.state(group).is_some_and(|state| state.owns(tenant, group))
+        {
+            return Err(CallError::NotServing(format!(
+                "Raft group {group} does not own the tenant yet"
+            )));
+        }
+        Ok((group, Arc::clone(api)))
     }
 
     pub(crate) fn group(&self, group: usize) -> Result<&A, CallError> {

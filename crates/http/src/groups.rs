@@ -48,6 +48,11 @@ impl GroupState {
         self.record.borrow().as_ref().is_some_and(|record| record.is_only(placement))
     }
 
+    /// Whether this group, which has the number `group`, may serve a tenant.
+    pub(crate) fn owns(&self, tenant: Tenant, group: usize) -> bool {
+        self.record.borrow().as_ref().is_some_and(|record| record.owns(tenant, group))
+    }
+
     /// Keeps the balancer from undoing an operator's leadership transfer.
     pub(crate) fn keep_leadership(&self) {
         self.chosen.send_replace(Some(Instant::now()));
@@ -101,8 +106,8 @@ impl<A: Api> App<A> {
                  the group is new"
             ))
         };
-        let record = &self.gate.state(group).ok_or_else(unknown)?.record;
-        let is_owned = || record.borrow().as_ref().is_some_and(|record| record.owns(tenant, group));
+        let state = self.gate.state(group).ok_or_else(unknown)?;
+        let (record, is_owned) = (&state.record, || state.owns(tenant, group));
         if is_owned() {
             return Ok(Some(group));
         }

@@ -12,6 +12,7 @@ pub mod consume;
 pub mod draft;
 pub mod ephemeral;
 pub mod filter;
+pub mod kafka;
 pub mod kv;
 pub mod limits;
 pub mod overlay;

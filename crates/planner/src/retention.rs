@@ -16,6 +16,7 @@ use queen_state::{Partition, Queue, State};
 
 use crate::consume::Engine;
 use crate::draft::{Draft, Route};
+use crate::kafka;
 use crate::overlay::Overlay;
 
 /// What applies to all queues.
@@ -363,7 +364,7 @@ pub fn holds(
     holds
 }
 
-/// Whether nothing is in a partition and nobody has used it since `cutoff`.
+/// Whether nothing is in a partition and nobody has used it since `cutoff`. A Kafka topic's partitions always count as used.
 pub fn is_disused(
     state: &State,
     (queue, id): (&Queue, PartitionId),
@@ -378,6 +379,7 @@ pub fn is_disused(
         && queue.groups().filter_map(|group| state.cursor(id, group.number)).all(|cursor| {
             cursor.created < cutoff && cursor.lease().is_none_or(|lease| lease.expires < cutoff)
         })
+        && state.kv(queue.tenant, kafka::NAMESPACE, &kafka::topic_key(&queue.name)).is_none()
 }
 
 #[cfg(test)]

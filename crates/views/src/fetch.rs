@@ -264,6 +264,19 @@ fn bounds(row: &queen_state::Partition) -> Bounds {
     Bounds { log_start: row.log_start().0, high_watermark: row.next_offset().0 }
 }
 
+/// The bounds of the partitions whose names are these numbers.
+pub fn numbered_bounds(views: &Views, tenant: Tenant, queue: &str, numbers: &[i32]) -> Vec<Bounds> {
+    let mut all = Vec::with_capacity(numbers.len());
+    for numbers in numbers.chunks(ENTRIES_PER_HOLD) {
+        let state = views.state.read();
+        let queue = state.queue(tenant, queue);
+        let row =
+            |number: &i32| state.partition(state.partition_named(queue?, &number.to_string())?);
+        all.extend(numbers.iter().map(|number| row(number).map(bounds).unwrap_or_default()));
+    }
+    all
+}
+
 /// The first offset at or after a time, one answer per question.
 pub fn offsets(
     views: &Views,

@@ -45,7 +45,7 @@ pub use changed::changed;
 pub use context::{Storage, Views};
 pub use dead_letters::{dead_letters, listed_letters, oldest_letters};
 pub use depth::{busy, depth};
-pub use fetch::{Fetch, offsets};
+pub use fetch::{Fetch, numbered_bounds, offsets};
 pub use groups::{group, groups, positions, positions_in};
 pub use kv::{kv_namespaces, kv_page};
 pub use lag_report::lag_report;

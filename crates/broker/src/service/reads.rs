@@ -218,6 +218,31 @@ impl Reads for Broker {
             .is_some_and(queen_state::Group::is_consumer)
     }
 
+    fn queue_options(&self, tenant: Tenant, queue: &str) -> Option<queen_model::QueueOptions> {
+        self.shared.state.read().queue(tenant, queue).map(|queue| queue.options.clone())
+    }
+
+    fn numbered_bounds(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        numbers: &[i32],
+    ) -> Vec<queen_api::Bounds> {
+        views::numbered_bounds(&self.shared.views, tenant, queue, numbers)
+    }
+
+    fn kafka_row(&self, tenant: Tenant, key: &str) -> Option<queen_api::KvRead> {
+        let (now, state) = (self.shared.clock.now(), self.shared.state.read());
+        let row = state.kv(tenant, queen_api::kafka::NAMESPACE, key)?;
+        row.expires().is_none_or(|at| at > now).then(|| queen_api::KvRead {
+            key: key.to_owned(),
+            value: Some(row.value().to_vec().into()),
+            version: row.version(),
+            expires: row.expires(),
+            updated: row.updated(),
+        })
+    }
+
     fn query_source(&self, tenant: Tenant, name: &str) -> Option<String> {
         self.shared.state.read().query_named(tenant, name).map(|query| query.source.to_owned())
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Not;
 
+use queen_access::KafkaGroup;
 use queen_api::{Api, GroupSummary, LAGGING_DEFAULT, Limited};
 use queen_model::SubscriptionMode;
 use serde::Serialize;
@@ -19,7 +20,10 @@ use crate::wire::{self, Decimal, Id, Null, TimeMicros};
 const LAGGING_SECONDS: u64 = 300;
 /// The bound of the lagging list when the request names none.
 const LAG_SECONDS_DEFAULT: i64 = 3600;
-const KIND: &str = "queen";
+
+fn kind(kafka: Option<&KafkaGroup>) -> &'static str {
+    if kafka.is_some() { "kafka" } else { "queen" }
+}
 
 /// List consumer groups.
 ///
@@ -27,19 +31,22 @@ const KIND: &str = "queen";
 /// group consumes, and `totalLag` and `partitionsWithLag` cover those. `partitionCursors` counts the partitions where it has a cursor.
 ///
 /// The state is `Lagging` if the group is more than 300 seconds behind, `Stable` if it has consumed messages, and `Dead` if it has
-/// not consumed any yet.
+/// not consumed any yet. A Kafka group is never `Dead`.
 #[utoipa::path(
     get, path = "/api/v1/consumer-groups", tag = "consumer groups",
     responses((status = 200, body = Vec<GroupRow<'static>>, description = "One row per group and queue")),
 )]
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let groups = call.api()?.groups(call.tenant).await?;
-    let bytes = 2 + groups.len() * 512;
+    let bytes = 2 + groups.len() * 608;
     let room = call.room(shared::wide(bytes)).await?;
-    wire::ok_in(room, &groups.iter().map(row).collect::<Vec<_>>())
+    let api = call.api()?;
+    let rows =
+        groups.iter().map(|group| row(group, api.kafka_group(call.tenant, &group.group).as_ref()));
+    wire::ok_in(room, &rows.collect::<Vec<_>>())
 }
 
-fn row(group: &GroupSummary) -> GroupRow<'_> {
+fn row<'a>(group: &'a GroupSummary, kafka: Option<&KafkaGroup>) -> GroupRow<'a> {
     let stored = group.subscription.as_ref();
     let starts_all = |mode| mode == SubscriptionMode::All;
     GroupRow {
@@ -54,13 +61,17 @@ fn row(group: &GroupSummary) -> GroupRow<'_> {
         max_time_lag: group.lag_seconds,
         state: if group.lag_seconds > LAGGING_SECONDS {
             GroupState::Lagging
-        } else if group.consumed > 0 {
+        } else if group.consumed > 0 || kafka.is_some() {
             GroupState::Stable
         } else {
             GroupState::Dead
         },
         storage: "segments",
-        kind: KIND,
+        kind: kind(kafka),
+        live_members: kafka.map(|kafka| kafka.live_members),
+        last_seen_at: kafka.map(|kafka| TimeMicros(kafka.last_seen)),
+        inactive_seconds: kafka
+            .map(|kafka| if kafka.live_members > 0 { 0 } else { kafka.inactive.as_secs() }),
         subscription_mode: stored.map(|stored| if starts_all(stored.mode) { "all" } else { "new" }),
         subscription_timestamp: stored
             .filter(|stored| !starts_all(stored.mode))
@@ -85,7 +96,17 @@ pub(crate) struct GroupRow<'a> {
     max_time_lag: u64,
     state: GroupState,
     storage: &'static str,
+    /// `kafka` if Kafka clients have used the group in the last 30 days, and otherwise `queen`.
     kind: &'static str,
+    /// The members of a Kafka group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    live_members: Option<usize>,
+    /// When a Kafka group last had members or committed, to within 15 seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_seen_at: Option<TimeMicros>,
+    /// The time since then; 0 while it has members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    inactive_seconds: Option<u64>,
     #[schema(required)]
     subscription_mode: Option<&'static str>,
     #[schema(required)]
@@ -111,6 +132,7 @@ pub(crate) enum GroupState {
     ),
 )]
 pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Result<Answer, ApiError> {
+    let kind = kind(call.api()?.kafka_group(call.tenant, &group).as_ref());
     let queues = call.api()?.group_limited(call.tenant, group, call.options.partitions_max).await?;
     if queues.is_empty() {
         return Err(ApiError::not_found("Consumer group not found"));
@@ -121,7 +143,7 @@ pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Result<
     let by_queue = queues.iter().map(|Limited { value: queue, truncated }| {
         let cursors = GroupCursors {
             conflation: queue.conflation,
-            kind: KIND,
+            kind,
             partitions: queue
                 .partitions
                 .iter()
@@ -181,13 +203,14 @@ pub(crate) async fn lagging<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErr
         call.api()?.lagging_limited(call.tenant, seconds, limit).await?;
     let bytes = 2 + rows.len() * 384;
     let room = call.room(shared::wide(bytes)).await?;
+    let api = call.api()?;
     let rows = rows.iter().map(|row| LaggingRow {
         consumer_group: &row.group,
         queue_name: &row.queue,
         partition_name: &row.partition,
         partition_id: Id(row.partition_uuid),
         worker_id: row.lease.map(Id),
-        kind: KIND,
+        kind: kind(api.kafka_group(call.tenant, &row.group).as_ref()),
         offset_lag: row.lag,
         time_lag_seconds: row.lag_seconds,
         lag_hours: hours(row.lag_seconds),

@@ -47,7 +47,10 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError>
     let list = QueueList {
         queues: queues
             .iter()
-            .map(|queue| row(queue, api.retry_policy(call.tenant, &queue.name)))
+            .map(|queue| QueueListRow {
+                kafka_topic: api.is_kafka_topic(call.tenant, &queue.name),
+                ..row(queue, api.retry_policy(call.tenant, &queue.name))
+            })
             .collect(),
         kv_rows: stored.keys,
         kv_bytes: stored.key_bytes,
@@ -99,6 +102,7 @@ fn row(queue: &QueueSummary, policy: Option<RetryPolicy>) -> QueueListRow<'_> {
         retained_bytes: queue.retained_bytes,
         queue_config: option_fields(&queue.options, policy),
         created_at: TimeMicros(queue.created),
+        kafka_topic: false,
     }
 }
 
@@ -118,6 +122,9 @@ pub(crate) struct QueueListRow<'a> {
     #[serde(flatten)]
     queue_config: QueueConfig<'a>,
     created_at: TimeMicros,
+    /// Present if Kafka clients use the queue as a topic.
+    #[serde(skip_serializing_if = "Not::not")]
+    kafka_topic: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -145,6 +152,7 @@ pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<
     let room = call.room(shared::wide(bytes)).await?;
     let policy = call.api()?.retry_policy(call.tenant, &queue.name);
     let response = QueueResponse {
+        kafka_topic: call.api()?.is_kafka_topic(call.tenant, &queue.name),
         id: Id(queue.id),
         name: &queue.name,
         namespace: &queue.options.namespace,
@@ -163,6 +171,9 @@ pub(crate) async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct QueueResponse<'a> {
+    /// Present if Kafka clients use the queue as a topic.
+    #[serde(skip_serializing_if = "Not::not")]
+    kafka_topic: bool,
     id: Id,
     name: &'a str,
     namespace: &'a str,

@@ -1,0 +1,106 @@
+//! The context of a request.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use queen_access::Need;
+use queen_api::{Api, Place, QUEUE_MODE};
+use queen_record::ids::Tenant;
+
+use crate::Server;
+use crate::error::{Closed, Code, Failure};
+use crate::lead::{Key, Lead};
+use crate::login::Caller;
+use crate::rows::Rows;
+
+/// How long a read waits until this node is known to be current.
+const CURRENT_WAIT: Duration = Duration::from_secs(2);
+/// The bytes of a topic's and a group's name together.
+pub(crate) const NAMES_BYTES_MAX: usize =
+    queen_model::NAMES_BYTES_MAX - queen_record::ids::UUID_TEXT_LEN;
+
+pub(crate) struct Call<'a, A> {
+    pub(crate) server: &'a Server<A>,
+    pub(crate) caller: &'a Caller,
+    pub(crate) tenant: Tenant,
+    pub(crate) peer: SocketAddr,
+    pub(crate) api: Arc<A>,
+    raft_group: usize,
+}
+
+impl<'a, A: Api> Call<'a, A> {
+    pub(crate) fn new(
+        server: &'a Server<A>,
+        caller: &'a Caller,
+        peer: SocketAddr,
+    ) -> Result<Self, Closed> {
+        let (raft_group, api) = (server.brokers)(caller.tenant).map_err(Closed::because)?;
+        Ok(Self { server, caller, tenant: caller.tenant, peer, api, raft_group })
+    }
+
+    pub(crate) fn may(&self, need: Need<'_>) -> bool {
+        self.caller.permissions.allows(need)
+    }
+
+    pub(crate) fn require(&self, need: Need<'_>, otherwise: Code) -> Result<(), Code> {
+        self.may(need).then_some(()).ok_or(otherwise)
+    }
+
+    pub(crate) fn rows(&self) -> Rows<'_, A> {
+        Rows { api: &self.api, tenant: self.tenant, timeout: self.server.options.write_timeout }
+    }
+
+    pub(crate) fn key(&self, name: &str) -> Key {
+        (self.tenant, name.to_owned())
+    }
+
+    pub(crate) async fn is_leader(&self) -> bool {
+        self.api.place(Duration::ZERO).await == Place::Here
+    }
+
+    /// Whether this node has applied everything that was committed before now.
+    pub(crate) async fn is_current(&self) -> bool {
+        self.api.may_read(CURRENT_WAIT).await
+    }
+
+    /// The leader's memory for this term.
+    pub(crate) async fn lead(&self) -> Result<Arc<Lead<A>>, Failure> {
+        if !self.is_leader().await {
+            return Err(Code::NotLeaderOrFollower.into());
+        }
+        Ok(self.server.leads.current(self.raft_group, &self.api, &self.server.options))
+    }
+
+    /// The coordinator of a group, for a caller that has `need`.
+    pub(crate) async fn coordinator(
+        &self,
+        group: &str,
+        need: Need<'_>,
+    ) -> Result<Arc<Lead<A>>, Code> {
+        self.require(need, Code::GroupAuthorizationFailed)?;
+        if !is_group_name(group) {
+            return Err(Code::InvalidGroupId);
+        }
+        self.lead().await.map_err(|failure| failure.of_coordinator())
+    }
+
+    /// Logs a change like the audit of the HTTP API.
+    pub(crate) fn audit<T>(&self, request: &'static str, name: &str, result: &Result<T, Failure>) {
+        tracing::info!(
+            target: "audit",
+            subject = self.caller.subject.as_deref().unwrap_or_default(),
+            tenant = (self.tenant != Tenant::DEFAULT).then(|| tracing::field::display(self.tenant)),
+            kafka = request,
+            name = name.get(..name.floor_char_boundary(NAMES_BYTES_MAX)),
+            error = result.as_ref().err().map_or(0, |failure| failure.code.code()),
+            "audit"
+        );
+    }
+}
+
+pub(crate) fn is_group_name(name: &str) -> bool {
+    (1..NAMES_BYTES_MAX).contains(&name.len())
+        && name != QUEUE_MODE
+        && !name.contains(char::is_control)
+}

@@ -1,0 +1,164 @@
+//! One connection: reads requests ahead, and handles them in order (K2).
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+
+use queen_api::Api;
+use queen_kafka_wire::request::Request;
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use crate::call::Call;
+use crate::error::Closed;
+use crate::frames::{self, Frame, Limits};
+use crate::login::{self, Caller};
+use crate::produce::{self, Pending};
+use crate::{Server, dispatch};
+
+/// Requests that are read while an earlier one is handled.
+const READ_AHEAD: usize = 8;
+/// Waiting produce requests share one write, up to this size.
+const MERGED_BYTES_MAX: usize = 1 << 20;
+
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+pub(crate) type Stream = Box<dyn Socket>;
+
+type Received = Result<Frame, Closed>;
+
+pub(crate) async fn run<A: Api>(
+    server: &Server<A>,
+    stream: Stream,
+    peer: SocketAddr,
+) -> Result<(), Closed> {
+    let (reader, mut writer) = tokio::io::split(stream);
+    let mut reader = BufReader::new(reader);
+    let caller = tokio::select! {
+        caller = login::run(server, &mut reader, &mut writer) => caller?,
+        () = server.stopped() => return Ok(()),
+    };
+    let (sender, received) = mpsc::channel(READ_AHEAD);
+    let (ended, has_ended) = watch::channel(false);
+    let mut connection =
+        Connection { server, caller, peer, received, next: None, has_ended, fetches: 0 };
+    let result = tokio::select! {
+        biased;
+        never = read_all(server, &mut reader, &sender, &ended) => match never {},
+        result = connection.handle_all(&mut writer) => result,
+    };
+    drop(connection);
+    if result.is_ok()
+        && matches!(timeout(server.options.frame_timeout, writer.shutdown()).await, Ok(Ok(())))
+    {
+        frames::linger(&mut reader).await;
+    }
+    result
+}
+
+/// The reason why reading ended follows the last request, so that earlier ones are still handled.
+async fn read_all<A>(
+    server: &Server<A>,
+    reader: &mut (impl AsyncBufRead + Unpin),
+    sender: &mpsc::Sender<Received>,
+    ended: &watch::Sender<bool>,
+) -> Infallible {
+    let limits = Limits {
+        bytes: server.options.request_bytes_max,
+        name: "QUEEN_KAFKA_MAX_REQUEST_BYTES",
+        budget: &server.budgets.requests,
+        time: server.options.frame_timeout,
+    };
+    while let Ok(slot) = sender.reserve().await {
+        let received = frames::read(reader, &limits, || sender.capacity() + 1 == READ_AHEAD).await;
+        let is_last = received.is_err();
+        slot.send(received);
+        if is_last {
+            break;
+        }
+    }
+    ended.send_replace(true);
+    std::future::pending().await
+}
+
+struct Connection<'a, A> {
+    server: &'a Server<A>,
+    caller: Caller,
+    peer: SocketAddr,
+    received: mpsc::Receiver<Received>,
+    /// A request that could not be merged with those before it.
+    next: Option<Received>,
+    has_ended: watch::Receiver<bool>,
+    /// Rotates the partition that a fetch reads first.
+    fetches: usize,
+}
+
+impl<A: Api> Connection<'_, A> {
+    /// `Ok` if the broker ends the connection in order.
+    async fn handle_all(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> Result<(), Closed> {
+        let server = self.server;
+        loop {
+            let Frame { header, request, size, share } = match self.next.take() {
+                Some(received) => received?,
+                None => tokio::select! {
+                    biased;
+                    () = server.stopped() => return Err(Closed::Normally),
+                    received = timeout(server.options.idle_timeout, self.received.recv()) => {
+                        received.ok().flatten().ok_or(Closed::Normally)??
+                    }
+                },
+            };
+            server.metrics.count(header.api);
+            self.caller.check_token(server).await?;
+            let (response, must_close) = if let Request::Produce(request) = request {
+                let pending = self.merge(Pending { header, request, size, _share: share });
+                produce::handle(&Call::new(server, &self.caller, self.peer)?, &pending).await?
+            } else {
+                let call = Call::new(server, &self.caller, self.peer)?;
+                let waits = matches!(
+                    request,
+                    Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_)
+                );
+                self.fetches += usize::from(matches!(request, Request::Fetch(_)));
+                let has_ended =
+                    async { drop(self.has_ended.wait_for(|has_ended| *has_ended).await) };
+                // Only requests that wait are cancelled. The others may be in the middle of a write.
+                let response = tokio::select! {
+                    biased;
+                    response = Box::pin(dispatch::handle(&call, &header, request, self.fetches)) => response?,
+                    () = has_ended, if waits => continue,
+                    () = server.stopped(), if waits => return Err(Closed::Normally),
+                };
+                drop(share);
+                (response, false)
+            };
+            frames::write(writer, response, &server.options).await?;
+            if must_close {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Adds the produce requests that have arrived behind `first`.
+    fn merge(&mut self, first: Pending) -> Vec<Pending> {
+        let (mut total, mut pending) = (first.size, vec![first]);
+        while let Ok(received) = self.received.try_recv() {
+            match received {
+                Ok(Frame { header, request: Request::Produce(request), size, share })
+                    if total + size <= MERGED_BYTES_MAX =>
+                {
+                    self.server.metrics.count(header.api);
+                    total += size;
+                    pending.push(Pending { header, request, size, _share: share });
+                }
+                other => {
+                    self.next = Some(other);
+                    break;
+                }
+            }
+        }
+        pending
+    }
+}

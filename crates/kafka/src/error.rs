@@ -1,0 +1,80 @@
+//! Kafka's error codes for the broker's errors, and the reasons to close a connection.
+
+pub(crate) use kafka_protocol::ResponseError as Code;
+use queen_api::CallError;
+use queen_model::Refusal;
+
+/// Why a connection ends.
+#[derive(Debug)]
+pub(crate) enum Closed {
+    /// The client left, or is expected to reconnect.
+    Normally,
+    /// Logged and counted.
+    Rejected(String),
+}
+
+impl Closed {
+    pub(crate) fn because(reason: impl std::fmt::Display) -> Self {
+        Self::Rejected(reason.to_string())
+    }
+}
+
+/// An error code, as a partition's leader returns it, and its message.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub(crate) code: Code,
+    pub(crate) message: Option<String>,
+}
+
+impl Failure {
+    pub(crate) fn new(code: Code, message: impl std::fmt::Display) -> Self {
+        Self { code, message: Some(message.to_string()) }
+    }
+
+    /// The code from a group or transaction coordinator.
+    pub(crate) fn of_coordinator(&self) -> Code {
+        match self.code {
+            Code::NotLeaderOrFollower => Code::NotCoordinator,
+            Code::RequestTimedOut | Code::KafkaStorageError => Code::CoordinatorNotAvailable,
+            code => code,
+        }
+    }
+
+    /// The code from the controller.
+    pub(crate) fn of_controller(&self) -> Code {
+        if self.code == Code::NotLeaderOrFollower { Code::NotController } else { self.code }
+    }
+}
+
+impl From<Code> for Failure {
+    fn from(code: Code) -> Self {
+        Self { code, message: None }
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        let code = match &error {
+            _ if error.is_memory_pressure() => Code::RequestTimedOut,
+            CallError::NoLeader | CallError::LeadLost | CallError::NotServing(_) => {
+                Code::NotLeaderOrFollower
+            }
+            CallError::Timeout(_)
+            | CallError::Overloaded { .. }
+            | CallError::Forgotten
+            | CallError::UnderWay
+            | CallError::BackupRunning => Code::RequestTimedOut,
+            CallError::StorageFull | CallError::NoRoom(_) | CallError::Internal(_) => {
+                Code::KafkaStorageError
+            }
+            CallError::Refused(Refusal::TooLarge { .. }) => Code::MessageTooLarge,
+            CallError::Refused(_) | CallError::Disabled(_) => Code::InvalidRequest,
+        };
+        Self::new(code, error)
+    }
+}
+
+/// The `error_code` field for a result.
+pub(crate) fn number<T>(result: &Result<T, Code>) -> i16 {
+    result.as_ref().err().map_or(0, Code::code)
+}

@@ -1,0 +1,267 @@
+//! `Fetch`: waits without holding memory, then reads the partitions that have records.
+
+use std::time::Duration;
+
+use futures_util::future::select_all;
+use kafka_protocol::messages::FetchResponse;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use queen_access::Need;
+use queen_api::offload::offload;
+use queen_api::{
+    Api, Bounds, FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError,
+    FetchRequest, Fetched,
+};
+use queen_kafka_wire::batch::{HEADER_BYTES, Writer};
+use queen_kafka_wire::envelope::Record;
+use queen_kafka_wire::request::Fetch;
+use tokio::time::{Instant, sleep};
+
+use crate::budget::Share;
+use crate::call::Call;
+use crate::error::{Code, Failure, number};
+use crate::response::{FREE_BYTES, signed, topic_name};
+
+/// The broker reads at most 32 MiB of payloads at once, which is this much in records.
+const READ_BYTES_MAX: usize = 24 << 20;
+/// A larger `fetch.min.bytes` counts as this.
+const MIN_BYTES_MAX: usize = 1 << 20;
+/// How long a fetch pauses if there is no memory for its first record.
+const MEMORY_PAUSE: Duration = Duration::from_millis(100);
+
+/// One partition of the request.
+struct Part<'a> {
+    topic: &'a str,
+    index: i32,
+    offset: i64,
+    bytes_max: usize,
+    bounds: Bounds,
+    status: Result<(), Code>,
+    batch: Vec<u8>,
+}
+
+impl Part<'_> {
+    fn has_records(&self) -> bool {
+        self.status.is_ok() && self.offset < signed(self.bounds.high_watermark)
+    }
+
+    fn entry(&self) -> FetchEntry {
+        FetchEntry {
+            queue: self.topic.to_owned(),
+            partition: self.index.to_string(),
+            offset: self.offset.unsigned_abs(),
+            bytes_max: as_payloads(self.bytes_max).min(FETCH_ENTRY_BYTES_MAX),
+        }
+    }
+}
+
+/// The size of records as envelopes.
+fn as_payloads(bytes: usize) -> u64 {
+    (bytes as u64 * 4 / 3).max(1)
+}
+
+fn size(bytes: i32) -> usize {
+    usize::try_from(bytes).unwrap_or(0)
+}
+
+/// `turn` rotates the partition that is read first, so that a busy one cannot starve the others.
+pub(crate) async fn handle<A: Api>(
+    call: &Call<'_, A>,
+    request: &Fetch,
+    turn: usize,
+) -> (FetchResponse, Share) {
+    if request.session_id != 0 {
+        return (
+            FetchResponse::default().with_error_code(Code::FetchSessionIdNotFound.code()),
+            Share::default(),
+        );
+    }
+    let mut parts = locate(call, request).await;
+    let time = Duration::from_millis(size(request.max_wait_ms) as u64).min(FETCH_WAIT_MAX);
+    let (until, min_bytes) = (Instant::now() + time, size(request.min_bytes).min(MIN_BYTES_MAX));
+    let may_wait = min_bytes > 0 && !time.is_zero() && parts.iter().all(|part| part.status.is_ok());
+    let mut share = read(call, request, &mut parts, turn).await;
+    if may_wait
+        && parts.iter().all(|part| part.status.is_ok())
+        && total(&parts) < min_bytes.min(size(request.max_bytes)).max(1)
+    {
+        drop(share);
+        parts.iter_mut().for_each(|part| part.batch = Vec::new());
+        let waited = wait(call, &parts, min_bytes, until).await;
+        parts = locate(call, request).await;
+        if let Err(failure) = waited {
+            parts.iter_mut().for_each(|part| part.status = Err(failure.code));
+        }
+        share = read(call, request, &mut parts, turn).await;
+    }
+    if share.is_none() && total(&parts) > FREE_BYTES {
+        share = call.server.budgets.fetches.try_take(total(&parts));
+        if share.is_none() {
+            parts.iter_mut().for_each(|part| part.batch = Vec::new());
+            sleep(MEMORY_PAUSE).await;
+        }
+    }
+    (response(request, parts), share.unwrap_or_default())
+}
+
+fn total(parts: &[Part<'_>]) -> usize {
+    parts.iter().map(|part| part.batch.len()).sum()
+}
+
+/// Checks each partition, from memory only.
+async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a Fetch) -> Vec<Part<'a>> {
+    let (is_leader, mut parts) = (call.is_leader().await, Vec::new());
+    for asked in &request.topics {
+        let topic = if is_leader {
+            call.topic(&asked.name).map_err(|it| it.code)
+        } else {
+            Err(Code::NotLeaderOrFollower)
+        };
+        let indexes: Vec<i32> = asked.partitions.iter().map(|partition| partition.index).collect();
+        let bounds = call.api.numbered_bounds(call.tenant, &asked.name, &indexes);
+        parts.extend(asked.partitions.iter().zip(bounds).map(|(partition, bounds)| {
+            let (index, offset) = (partition.index, partition.offset);
+            let allowed =
+                call.require(Need::Fetch(&asked.name, index), Code::TopicAuthorizationFailed);
+            let known =
+                allowed.and_then(|()| topic.as_ref().map_err(|code| *code)?.check_partition(index));
+            let is_within =
+                (signed(bounds.log_start)..=signed(bounds.high_watermark)).contains(&offset);
+            let status = known.and(is_within.then_some(()).ok_or(Code::OffsetOutOfRange));
+            let bytes_max = size(partition.max_bytes);
+            Part { topic: &asked.name, index, offset, bytes_max, bounds, status, batch: Vec::new() }
+        }));
+    }
+    parts
+}
+
+/// Waits until about `min_bytes` have arrived. The broker returns what it read meanwhile, which is discarded.
+async fn wait<A: Api>(
+    call: &Call<'_, A>,
+    parts: &[Part<'_>],
+    min_bytes: usize,
+    until: Instant,
+) -> Result<(), Failure> {
+    let wait = until.saturating_duration_since(Instant::now());
+    if parts.is_empty() {
+        sleep(wait).await;
+        return Ok(());
+    }
+    let chunks = parts.chunks(FETCH_ENTRIES_MAX);
+    let share = (min_bytes > 1)
+        .then(|| call.server.budgets.fetches.try_take(2 * min_bytes * chunks.len()))
+        .flatten();
+    let bytes = if share.is_some() { as_payloads(min_bytes) } else { 1 };
+    let waits = chunks.map(|chunk| {
+        let entries = chunk.iter().map(Part::entry).collect();
+        Box::pin(call.api.fetch(FetchRequest {
+            tenant: call.tenant,
+            entries,
+            bytes_max: bytes,
+            wait,
+            bytes_min: bytes,
+        }))
+    });
+    Ok(select_all(waits).await.0.map(drop)?)
+}
+
+/// Reserves memory for the payloads and the response. When it is short, the response is smaller: a fetch never waits for it.
+fn reserve<A: Api>(call: &Call<'_, A>, mut bytes: usize) -> (usize, Option<Share>) {
+    while bytes > FREE_BYTES {
+        if let Some(share) = call.server.budgets.fetches.try_take(3 * bytes) {
+            return (bytes, Some(share));
+        }
+        bytes /= 2;
+    }
+    (bytes, None)
+}
+
+/// Fills in the batches. Returns their memory, unless they are small or one record exceeded the reservation.
+async fn read<A: Api>(
+    call: &Call<'_, A>,
+    request: &Fetch,
+    parts: &mut [Part<'_>],
+    turn: usize,
+) -> Option<Share> {
+    let mut ready: Vec<_> = parts.iter_mut().filter(|part| part.has_records()).collect();
+    let first = turn.checked_rem(ready.len())?;
+    ready.rotate_left(first);
+    ready.truncate(FETCH_ENTRIES_MAX);
+    let limit =
+        size(request.max_bytes).min(call.server.options.fetch_bytes_max).min(READ_BYTES_MAX);
+    let (limit, share) = reserve(call, limit.min(ready.iter().map(|part| part.bytes_max).sum()));
+    let entries = ready.iter().map(|part| part.entry()).collect();
+    let (tenant, wait) = (call.tenant, Duration::ZERO);
+    let results = call
+        .api
+        .fetch(FetchRequest { tenant, entries, bytes_max: as_payloads(limit), wait, bytes_min: 0 })
+        .await;
+    let results = match results.map_err(Failure::from) {
+        Ok(results) => results,
+        Err(failure) => {
+            ready.into_iter().for_each(|part| part.status = Err(failure.code));
+            return None;
+        }
+    };
+    let bytes: usize =
+        results.iter().flat_map(|result| &result.messages).map(|message| message.data.len()).sum();
+    let (mut used, mut records) = (0, 0);
+    offload(bytes, || {
+        for (part, fetched) in ready.into_iter().zip(results) {
+            records += encode(part, &fetched, limit.saturating_sub(used), used == 0);
+            used += part.batch.len();
+        }
+    });
+    call.server.metrics.fetched.increment(records);
+    share.filter(|_| used <= 3 * limit)
+}
+
+/// Returns the number of records. The first one of a response is sent whatever the limits are.
+fn encode(part: &mut Part<'_>, fetched: &Fetched, room: usize, is_first: bool) -> u64 {
+    part.bounds = fetched.bounds;
+    part.status = match fetched.error {
+        None => Ok(()),
+        Some(FetchError::UnknownQueue) => Err(Code::UnknownTopicOrPartition),
+        Some(FetchError::OffsetOutOfRange) => Err(Code::OffsetOutOfRange),
+        Some(FetchError::Damaged) => Err(Code::CorruptMessage),
+    };
+    let (limit, mut count) = (room.min(part.bytes_max), 0);
+    let expected: usize = fetched.messages.iter().map(|message| message.data.len()).sum();
+    let mut writer = Writer::new(expected.min(limit) + HEADER_BYTES);
+    for message in &fetched.messages {
+        let mut record = Record::from_payload(&message.data);
+        record.timestamp = record.timestamp.or(Some(message.created.0 / 1000));
+        if !writer.push(&record, if is_first && count == 0 { usize::MAX } else { limit }) {
+            break;
+        }
+        count += 1;
+    }
+    part.batch = writer.finish(part.offset, None);
+    count
+}
+
+fn response(request: &Fetch, parts: Vec<Part<'_>>) -> FetchResponse {
+    let mut parts = parts.into_iter();
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = parts.by_ref().take(topic.partitions.len()).map(|part| {
+            let shown = |offset| {
+                if matches!(part.status, Ok(()) | Err(Code::OffsetOutOfRange)) {
+                    signed(offset)
+                } else {
+                    -1
+                }
+            };
+            // Nothing is visible before it is committed, so the last stable offset is the end.
+            PartitionData::default()
+                .with_partition_index(part.index)
+                .with_error_code(number(&part.status))
+                .with_high_watermark(shown(part.bounds.high_watermark))
+                .with_last_stable_offset(shown(part.bounds.high_watermark))
+                .with_log_start_offset(shown(part.bounds.log_start))
+                .with_records(Some(part.batch.into()))
+        });
+        FetchableTopicResponse::default()
+            .with_topic(topic_name(&*topic.name))
+            .with_partitions(partitions.collect())
+    });
+    FetchResponse::default().with_responses(topics.collect())
+}

@@ -1,0 +1,113 @@
+//! Reads and writes length-prefixed frames, within limits on size and time.
+
+use std::time::Duration;
+
+use queen_api::offload::offload;
+use queen_kafka_wire::request::{self, Header, Request};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+
+use crate::Options;
+use crate::budget::{Budget, Share};
+use crate::error::Closed;
+use crate::response::Response;
+
+/// A connection may have one request of this size without a share of the budget, so heartbeats never wait for memory.
+const FREE_BYTES: usize = 16 << 10;
+/// How long, and how much, a closing connection is still read. Closing with unread bytes sends a reset, which can overtake the
+/// last response.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES: u64 = 64 << 20;
+
+/// A decoded request, and its share of the memory.
+pub(crate) struct Frame {
+    pub(crate) header: Header,
+    pub(crate) request: Request,
+    pub(crate) size: usize,
+    pub(crate) share: Share,
+}
+
+/// What a frame must fit.
+pub(crate) struct Limits<'a> {
+    pub(crate) bytes: usize,
+    /// Names the limit on its size.
+    pub(crate) name: &'static str,
+    pub(crate) budget: &'a Budget,
+    pub(crate) time: Duration,
+}
+
+/// Waits for the next request. `is_alone` tells whether the connection has no other one waiting.
+pub(crate) async fn read(
+    from: &mut (impl AsyncBufRead + Unpin),
+    limits: &Limits<'_>,
+    is_alone: impl Fn() -> bool,
+) -> Result<Frame, Closed> {
+    if from.fill_buf().await.map_or(true, <[u8]>::is_empty) {
+        return Err(Closed::Normally);
+    }
+    let late =
+        |_| Closed::because("a request was not complete within QUEEN_KAFKA_FRAME_READ_TIMEOUT_MS");
+    let cut = || Closed::because("the client left in the middle of a request");
+    let length = timeout(limits.time, from.read_u32()).await.map_err(late)?.map_err(|_| cut())?;
+    let size = length as usize;
+    if size > limits.bytes {
+        return Err(match length {
+            0x1603_0000..=0x1603_ffff => {
+                Closed::because("the client uses TLS, but QUEEN_TLS_CERT_FILE is not set")
+            }
+            // "GET ", "POST" and "HEAD".
+            0x4745_5420 | 0x504f_5354 | 0x4845_4144 => {
+                Closed::because("this is the Kafka port, not the HTTP port")
+            }
+            _ => Closed::because(format_args!("a request of {size} bytes exceeds {}", limits.name)),
+        });
+    }
+    let share = if size <= FREE_BYTES && is_alone() {
+        Share::default()
+    } else {
+        limits.budget.take(size).await
+    };
+    let mut bytes = Vec::with_capacity(size);
+    let rest = async {
+        while bytes.len() < size {
+            let mut part = (&mut *from).take((size - bytes.len()) as u64);
+            if part.read_buf(&mut bytes).await.map_err(|_| cut())? == 0 {
+                return Err(cut());
+            }
+        }
+        Ok(())
+    };
+    timeout(limits.time, rest).await.map_err(late)??;
+    let (header, request) =
+        offload(size, || request::decode(bytes.into())).map_err(Closed::because)?;
+    Ok(Frame { header, request, size, share })
+}
+
+/// A slow client may take up to the idle timeout, as long as it keeps reading.
+pub(crate) async fn write(
+    to: &mut (impl AsyncWrite + Unpin),
+    response: Response,
+    options: &Options,
+) -> Result<(), Closed> {
+    let late = |_| Closed::because("the client does not read its response");
+    let all = async {
+        let mut rest = &*response.bytes;
+        while !rest.is_empty() {
+            let written =
+                timeout(options.frame_timeout, to.write_buf(&mut rest)).await.map_err(late)?;
+            written.ok().filter(|bytes| *bytes > 0).ok_or(Closed::Normally)?;
+        }
+        timeout(options.frame_timeout, to.flush())
+            .await
+            .map_err(late)?
+            .map_err(|_| Closed::Normally)
+    };
+    timeout(options.idle_timeout.max(options.frame_timeout), all).await.map_err(late)?
+}
+
+/// Gives the client time to read the last response.
+pub(crate) async fn linger(from: &mut (impl AsyncBufRead + Unpin)) {
+    let (mut rest, mut sink) = (from.take(LINGER_BYTES), tokio::io::sink());
+    // The connection is closed next, however this ends.
+    drop(timeout(LINGER, tokio::io::copy_buf(&mut rest, &mut sink)).await);
+}

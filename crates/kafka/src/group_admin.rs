@@ -1,0 +1,132 @@
+//! `ListGroups`, `DescribeGroups` and `DeleteGroups`. A group of HTTP consumers is a group without members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::{
+    DeleteGroupsResponse, DescribeGroupsResponse, GroupId, ListGroupsResponse,
+};
+use queen_access::{KafkaGroup, Need};
+use queen_api::Api;
+use queen_api::kafka::group_key;
+use queen_kafka_coordinator::Group;
+
+use crate::call::{Call, is_group_name};
+use crate::error::{Code, Failure, number};
+use crate::response::text;
+use crate::rows;
+
+const EMPTY: &str = "Empty";
+
+/// Empty for a group that has never had Kafka members.
+fn stored_type<A: Api>(call: &Call<'_, A>, group: &str) -> String {
+    let row = call.api.kafka_row(call.tenant, &group_key(group));
+    row.and_then(|row| KafkaGroup::read(&row, SystemTime::now())).unwrap_or_default().protocol_type
+}
+
+/// Whether a group has a cursor or a subscription.
+pub(crate) async fn is_stored<A: Api>(call: &Call<'_, A>, group: &str) -> Result<bool, Code> {
+    let queues = call.api.group(call.tenant, group.to_owned(), 1).await;
+    Ok(!queues.map_err(|error| Failure::from(error).of_coordinator())?.is_empty())
+}
+
+/// Clients ask every broker and join the lists, so a follower's is empty.
+pub(crate) async fn list<A: Api>(call: &Call<'_, A>, states: &[String]) -> ListGroupsResponse {
+    let Ok(lead) = call.lead().await else { return ListGroupsResponse::default() };
+    let stored = match call.api.groups(call.tenant).await {
+        Ok(rows) => rows.into_iter().map(|row| row.group).collect::<BTreeSet<_>>(),
+        Err(error) => {
+            return ListGroupsResponse::default()
+                .with_error_code(Failure::from(error).of_coordinator().code());
+        }
+    };
+    let mut groups: BTreeMap<_, _> =
+        stored.iter().map(|name| (name.to_string(), (stored_type(call, name), EMPTY))).collect();
+    for ((_, name), group) in
+        lead.groups.lock().iter().filter(|((tenant, _), _)| *tenant == call.tenant)
+    {
+        groups.insert(name.clone(), (group.protocol_type().to_owned(), group.state()));
+    }
+    let is_wanted = |state: &str| {
+        states.is_empty() || states.iter().any(|wanted| wanted.eq_ignore_ascii_case(state))
+    };
+    groups.retain(|name, (_, state)| {
+        is_group_name(name) && is_wanted(state) && call.may(Need::SeeGroup(name))
+    });
+    let groups = groups.into_iter().map(|(name, (protocol_type, state))| {
+        let listed = ListedGroup::default().with_group_id(GroupId(text(name)));
+        listed.with_protocol_type(text(protocol_type)).with_group_state(text(state))
+    });
+    ListGroupsResponse::default().with_groups(groups.collect())
+}
+
+pub(crate) async fn describe<A: Api>(
+    call: &Call<'_, A>,
+    names: Vec<String>,
+) -> DescribeGroupsResponse {
+    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    for name in names.iter().filter(|name| seen.insert(*name)) {
+        let described = async {
+            let lead = call.coordinator(name, Need::SeeGroup(name)).await?;
+            let live = lead.groups.lock().get(&call.key(name)).map(described);
+            if let Some(described) = live {
+                return Ok(described);
+            }
+            let state = if is_stored(call, name).await? { EMPTY } else { "Dead" };
+            Ok(DescribedGroup::default()
+                .with_group_state(text(state))
+                .with_protocol_type(text(stored_type(call, name))))
+        };
+        let described: Result<_, Code> = described.await;
+        let code = number(&described);
+        groups.push(
+            described.unwrap_or_default().with_error_code(code).with_group_id(GroupId(text(name))),
+        );
+    }
+    DescribeGroupsResponse::default().with_groups(groups)
+}
+
+fn described(group: &Group) -> DescribedGroup {
+    let members = group.members().iter().map(|(id, member)| {
+        let current = group.protocol().and_then(|protocol| member.metadata(protocol));
+        DescribedGroupMember::default()
+            .with_member_id(text(id))
+            .with_client_id(text(&*member.client.id))
+            .with_client_host(text(&*member.client.host))
+            .with_member_metadata(current.cloned().unwrap_or_default())
+            .with_member_assignment(current.map(|_| member.assignment.clone()).unwrap_or_default())
+    });
+    DescribedGroup::default()
+        .with_group_state(text(group.state()))
+        .with_protocol_type(text(group.protocol_type()))
+        .with_protocol_data(text(group.protocol().unwrap_or_default()))
+        .with_members(members.collect())
+}
+
+pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, names: Vec<String>) -> DeleteGroupsResponse {
+    let mut results = Vec::with_capacity(names.len());
+    for name in names {
+        let deleted = delete_one(call, &name).await;
+        call.audit("DeleteGroups", &name, &deleted);
+        let code = number(&deleted.map_err(|failure| failure.of_coordinator()));
+        results.push(
+            DeletableGroupResult::default()
+                .with_group_id(GroupId(text(name)))
+                .with_error_code(code),
+        );
+    }
+    DeleteGroupsResponse::default().with_results(results)
+}
+
+async fn delete_one<A: Api>(call: &Call<'_, A>, name: &str) -> Result<(), Failure> {
+    let (lead, key) = (call.coordinator(name, Need::DeleteGroup(name)).await?, call.key(name));
+    let was_known = lead.groups.lock().remove(&key)?;
+    lead.forget_commits(&key);
+    let timeout = call.server.options.write_timeout;
+    let deleted = call.api.delete_group(call.tenant, name.to_owned(), None, true, timeout).await?;
+    call.rows().write(vec![rows::delete(group_key(name))]).await?;
+    if was_known || !deleted.queues.is_empty() { Ok(()) } else { Err(Code::GroupIdNotFound.into()) }
+}

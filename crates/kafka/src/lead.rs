@@ -1,0 +1,169 @@
+//! What a leader keeps in memory. It is dropped with the term, and clients then join and announce themselves again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use queen_access::KafkaGroup;
+use queen_api::kafka::{GROUP_REFRESH, group_key};
+use queen_api::{Api, Expiry};
+use queen_kafka_coordinator::{GroupLimits, Groups, Sequences};
+use queen_record::ids::{QueueId, Tenant};
+use tokio::time::sleep;
+
+use crate::Options;
+use crate::rows::{self, Rows};
+use crate::stage::Transactions;
+
+const GROUP_TICK: Duration = Duration::from_millis(100);
+const UPKEEP_EVERY: Duration = Duration::from_secs(1);
+const STREAMS_MAX: usize = 262_144;
+/// How long a group is listed as Kafka's after its last activity.
+const GROUP_ROW_SECONDS: i64 = 30 * 86_400;
+
+/// A group or a transactional ID.
+pub(crate) type Key = (Tenant, String);
+/// A topic, a partition and a producer ID.
+pub(crate) type StreamKey = (QueueId, i32, i64);
+
+pub(crate) struct Lead<A> {
+    api: Arc<A>,
+    term: u64,
+    write_timeout: Duration,
+    limits: GroupLimits,
+    pub(crate) groups: Mutex<Groups<Key>>,
+    /// Groups that have committed since their rows were last checked.
+    committers: Mutex<BTreeSet<Key>>,
+    pub(crate) sequences: Mutex<Sequences<StreamKey>>,
+    pub(crate) transactions: Transactions,
+    /// Held while a topic is created, changed or deleted, because its row and its queue are two writes.
+    pub(crate) topics: tokio::sync::Mutex<()>,
+}
+
+/// The current lead of each Raft group.
+pub(crate) struct Leads<A>(Mutex<BTreeMap<usize, std::sync::Weak<Lead<A>>>>);
+
+impl<A> Default for Leads<A> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<A: Api> Leads<A> {
+    /// Call it on the leader.
+    pub(crate) fn current(
+        &self,
+        raft_group: usize,
+        api: &Arc<A>,
+        options: &Options,
+    ) -> Arc<Lead<A>> {
+        let term = api.health().term;
+        let mut leads = self.0.lock();
+        let known = leads.get(&raft_group).and_then(std::sync::Weak::upgrade);
+        if let Some(lead) = known.filter(|lead| lead.term >= term) {
+            return lead;
+        }
+        let (join_delay, members) = (options.join_delay, options.group_members_max);
+        let defaults = GroupLimits::default();
+        let bytes = defaults.bytes.min(options.inflight_bytes);
+        let limits = GroupLimits { join_delay, members, bytes, ..defaults };
+        let lead = Arc::new(Lead {
+            api: api.clone(),
+            term,
+            write_timeout: options.write_timeout,
+            limits,
+            groups: Mutex::new(Groups::new(limits)),
+            committers: Mutex::default(),
+            sequences: Mutex::new(Sequences::new(STREAMS_MAX)),
+            transactions: Transactions::default(),
+            topics: tokio::sync::Mutex::default(),
+        });
+        leads.insert(raft_group, Arc::downgrade(&lead));
+        tokio::spawn(lead.clone().run());
+        lead
+    }
+}
+
+impl<A: Api> Lead<A> {
+    /// Applies the timeouts until the term ends. Dropping the groups fails the requests that wait in them.
+    async fn run(self: Arc<Self>) {
+        let ticks = async {
+            while self.is_current() {
+                self.groups.lock().tick(Instant::now());
+                sleep(GROUP_TICK).await;
+            }
+        };
+        let upkeep = async {
+            loop {
+                sleep(UPKEEP_EVERY).await;
+                self.transactions.expire(&self).await;
+                self.publish_groups().await;
+            }
+        };
+        tokio::select! {
+            () = ticks => {}
+            () = upkeep => {}
+        }
+        *self.groups.lock() = Groups::new(self.limits);
+    }
+
+    fn is_current(&self) -> bool {
+        let health = self.api.health();
+        health.term == self.term && health.role != "stopped"
+    }
+
+    pub(crate) fn rows(&self, tenant: Tenant) -> Rows<'_, A> {
+        Rows { api: &self.api, tenant, timeout: self.write_timeout }
+    }
+
+    pub(crate) fn note_commit(&self, group: Key) {
+        let mut committers = self.committers.lock();
+        if committers.len() < self.limits.groups {
+            committers.insert(group);
+        }
+    }
+
+    pub(crate) fn forget_commits(&self, group: &Key) {
+        self.committers.lock().remove(group);
+    }
+
+    /// Writes each group's kind and member count to its row, from which any node can list them over HTTP.
+    async fn publish_groups(&self) {
+        let committers = std::mem::take(&mut *self.committers.lock());
+        let mut groups: BTreeMap<_, _> =
+            committers.iter().map(|key| (key.clone(), KafkaGroup::default())).collect();
+        groups.extend(self.groups.lock().iter().map(|(key, group)| {
+            (key.clone(), KafkaGroup::new(group.protocol_type(), group.members().len()))
+        }));
+        let mut writes = BTreeMap::<Tenant, Vec<_>>::new();
+        for (key, group) in groups {
+            let (tenant, row_key) = (key.0, group_key(&key.1));
+            let stored = self
+                .api
+                .kafka_row(tenant, &row_key)
+                .and_then(|row| KafkaGroup::read(&row, SystemTime::now()));
+            let is_active = group.live_members > 0 || committers.contains(&key);
+            let is_due = stored.map_or(is_active, |stored| {
+                stored.live_members != group.live_members
+                    || is_active && stored.inactive >= GROUP_REFRESH
+            });
+            if is_due {
+                writes.entry(tenant).or_default().push(rows::put(
+                    row_key,
+                    &group,
+                    Expiry::After(GROUP_ROW_SECONDS),
+                    None,
+                ));
+            }
+        }
+        for (tenant, operations) in writes {
+            let written = async {
+                self.rows(tenant).write(operations.into_iter().collect::<Result<_, _>>()?).await
+            };
+            if let Err(failure) = written.await {
+                tracing::debug!(?failure, "cannot record the members of Kafka groups: retrying");
+            }
+        }
+    }
+}

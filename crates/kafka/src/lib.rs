@@ -1,0 +1,45 @@
+//! Serves the Kafka protocol on the queues of a broker. `docs/kafka.md` describes the mapping.
+//!
+//! A topic is a queue, a record is a message, and a committed offset is a group's cursor. The Raft leader leads every partition
+//! and coordinates every group and transaction. What must outlive a leader is in KV rows (`rows.rs`); the rest is in its
+//! memory (`lead.rs`).
+//!
+//! Invariants:
+//! - K1: a produce or commit is durable before its response.
+//! - K2: a connection's requests are handled, and its batches stored, in order. After a retriable produce error the connection
+//!   is closed, so that no later batch overtakes the retry.
+//! - K3: an idempotent record's transaction ID is made of its producer ID, epoch and sequence number, so the log stores it once.
+//! - K4: a transaction's records and offsets are one entry.
+//! - K5: every change of a transaction's state is a conditional write of its row.
+//! - K6: every topic, partition, group and transactional ID is checked against the caller's permissions before it is used.
+#![forbid(unsafe_code)]
+
+mod budget;
+mod call;
+mod configs;
+mod connection;
+mod dispatch;
+mod error;
+mod fetch;
+mod frames;
+mod group_admin;
+mod lead;
+mod list_offsets;
+mod login;
+mod membership;
+mod metadata;
+mod metrics;
+mod offsets;
+mod options;
+mod produce;
+mod records;
+mod response;
+mod rows;
+mod server;
+mod stage;
+mod topic_admin;
+mod topics;
+mod transactions;
+
+pub use options::{Address, Options, Security};
+pub use server::{Brokers, Server};

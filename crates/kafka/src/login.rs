@@ -1,0 +1,141 @@
+//! SASL/PLAIN, with a token as the password.
+
+use std::time::SystemTime;
+
+use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use queen_access::Permissions;
+use queen_api::Api;
+use queen_auth::{Authenticator, Principal, Rejected};
+use queen_kafka_wire::request::Request;
+use queen_record::ids::Tenant;
+use tokio::io::{AsyncBufRead, AsyncWrite};
+use tokio::time::timeout;
+
+use crate::error::{Closed, Code, Failure, number};
+use crate::frames::{self, Frame, Limits};
+use crate::response::{Response, message, text};
+use crate::{Server, dispatch};
+
+const MECHANISM: &str = "PLAIN";
+const FRAME_BYTES_MAX: usize = 512 << 10;
+/// A client needs up to two `ApiVersions`, a handshake and the login itself.
+const REQUESTS_MAX: usize = 8;
+
+/// Who is connected.
+pub(crate) struct Caller {
+    pub(crate) tenant: Tenant,
+    pub(crate) subject: Option<String>,
+    pub(crate) permissions: Permissions,
+    token: String,
+}
+
+impl Caller {
+    /// Ends the connection once its token has expired, or its key is withdrawn.
+    pub(crate) async fn check_token<A>(&self, server: &Server<A>) -> Result<(), Closed> {
+        let Some(authenticator) = &server.security.authenticator else { return Ok(()) };
+        verify(authenticator, &self.token).await.map(drop).map_err(Closed::Rejected)
+    }
+}
+
+async fn verify(
+    authenticator: &Authenticator,
+    token: &str,
+) -> Result<std::sync::Arc<Principal>, String> {
+    authenticator.authenticate_token(token, SystemTime::now()).await.map_err(|rejected| {
+        match rejected {
+            Rejected::Denied(denied) => denied.text().to_owned(),
+            _ => "the identity provider's keys are not available".to_owned(),
+        }
+    })
+}
+
+/// Serves a connection until it has logged in.
+pub(crate) async fn run<A: Api>(
+    server: &Server<A>,
+    reader: &mut (impl AsyncBufRead + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
+) -> Result<Caller, Closed> {
+    let Some(authenticator) = &server.security.authenticator else {
+        let permissions = Permissions::unlimited();
+        return Ok(Caller {
+            tenant: Tenant::DEFAULT,
+            subject: None,
+            permissions,
+            token: String::new(),
+        });
+    };
+    let (budget, time) = (&server.budgets.logins, server.options.frame_timeout);
+    let limits = Limits { bytes: FRAME_BYTES_MAX, name: "the limit before a login", budget, time };
+    let mut has_mechanism = false;
+    for _ in 0..REQUESTS_MAX {
+        let frame = timeout(time, frames::read(reader, &limits, || true)).await;
+        let Frame { header, request, .. } =
+            frame.map_err(|_| Closed::because("the login timed out"))??;
+        server.metrics.count(header.api);
+        let (response, outcome) = match request {
+            Request::ApiVersions | Request::NewerApiVersions => {
+                (Response::new(&header, &dispatch::api_versions(&request), budget), None)
+            }
+            Request::SaslHandshake(mechanism) => {
+                has_mechanism = mechanism == MECHANISM;
+                let code = has_mechanism.then_some(()).ok_or(Code::UnsupportedSaslMechanism);
+                let body = SaslHandshakeResponse::default()
+                    .with_error_code(number(&code))
+                    .with_mechanisms(vec![text(MECHANISM)]);
+                let refused = code.err().map(|code| {
+                    Err(Failure::new(code, "set the client's sasl.mechanism to PLAIN"))
+                });
+                (Response::new(&header, &body, budget), refused)
+            }
+            Request::SaslAuthenticate(bytes) if has_mechanism => {
+                let caller = authenticate(server, authenticator, &bytes).await;
+                let caller =
+                    caller.map_err(|reason| Failure::new(Code::SaslAuthenticationFailed, reason));
+                let body = SaslAuthenticateResponse::default()
+                    .with_error_code(caller.as_ref().err().map_or(0, |failure| failure.code.code()))
+                    .with_error_message(message(&caller));
+                (Response::new(&header, &body, budget), Some(caller))
+            }
+            _ => break,
+        };
+        frames::write(writer, response?, &server.options).await?;
+        match outcome {
+            None => {}
+            Some(Ok(caller)) => return Ok(caller),
+            Some(Err(failure)) => {
+                frames::linger(reader).await;
+                return Err(Closed::because(format_args!(
+                    "login failed: {}",
+                    failure.message.unwrap_or_default()
+                )));
+            }
+        }
+    }
+    Err(Closed::because(
+        "a login is required: set the client's security.protocol to SASL_PLAINTEXT or SASL_SSL",
+    ))
+}
+
+/// The user name is ignored: the token says who the caller is.
+async fn authenticate<A: Api>(
+    server: &Server<A>,
+    authenticator: &Authenticator,
+    bytes: &[u8],
+) -> Result<Caller, String> {
+    let parts: Vec<&str> = std::str::from_utf8(bytes).unwrap_or_default().splitn(4, '\0').collect();
+    let &[acting_as, user, token] = &*parts else {
+        return Err("the PLAIN message is malformed".to_owned());
+    };
+    if !acting_as.is_empty() && acting_as != user {
+        return Err("the authorization ID must be empty or the user name".to_owned());
+    }
+    let principal = verify(authenticator, token.trim()).await?;
+    let (access, token) = (&server.security.access, token.trim().to_owned());
+    let permissions = access.permissions(&principal).map_err(|error| error.to_string())?;
+    let tenant =
+        access.tenant(&principal).map_err(|error| error.to_string())?.unwrap_or(Tenant::DEFAULT);
+    if tenant == queen_api::INTERNAL_TENANT {
+        return Err("this tenant ID is reserved".to_owned());
+    }
+    Ok(Caller { tenant, subject: principal.sub.clone(), permissions, token })
+}

@@ -1,0 +1,176 @@
+//! `Metadata` and `FindCoordinator`: every answer to "where" is the Raft leader.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{BrokerId, FindCoordinatorResponse, MetadataResponse};
+use queen_access::Need;
+use queen_api::Api;
+use queen_api::kafka::transaction_key;
+use queen_kafka_wire::request::Metadata;
+
+use crate::call::Call;
+use crate::error::{Closed, Code};
+use crate::response::{text, topic_name};
+use crate::{Address, topics};
+
+/// The topics that one request creates. A client asks again for the rest.
+const CREATED_MAX: usize = 16;
+/// A cluster's own ID changes with its members, and clients expect one that does not.
+const CLUSTER_ID: &str = "queen";
+const NO_BROKER: BrokerId = BrokerId(-1);
+
+/// The voters, as Kafka brokers.
+pub(crate) struct Cluster {
+    pub(crate) brokers: Vec<(BrokerId, Address)>,
+    leader: Option<BrokerId>,
+}
+
+impl Cluster {
+    pub(crate) fn of<A: Api>(call: &Call<'_, A>) -> Self {
+        let options = &call.server.options;
+        let Some(view) = call.api.members() else {
+            return Self {
+                brokers: vec![(BrokerId(1), options.advertised.clone())],
+                leader: Some(BrokerId(1)),
+            };
+        };
+        let id = |node: u64| i32::try_from(node).ok().map(BrokerId);
+        let broker = |member: &queen_api::Member| {
+            let derived =
+                || Some(Address { port: options.advertised.port, ..Address::parse(&member.http)? });
+            let own = (member.node == view.node).then_some(&options.advertised);
+            Some((
+                id(member.node)?,
+                own.or(options.peers.get(&member.node)).cloned().or_else(derived)?,
+            ))
+        };
+        let voters = view
+            .members
+            .iter()
+            .filter(|member| member.is_voter || view.leader == Some(member.node));
+        let mut brokers: Vec<_> = voters.filter_map(broker).collect();
+        if brokers.is_empty() {
+            // A node that has not joined yet. Clients treat an empty list as an error.
+            brokers.extend(id(view.node).map(|id| (id, options.advertised.clone())));
+        }
+        Self { brokers, leader: view.leader.and_then(id) }
+    }
+}
+
+pub(crate) async fn handle<A: Api>(
+    call: &Call<'_, A>,
+    request: Metadata,
+) -> Result<MetadataResponse, Closed> {
+    // A follower must know a topic that its leader has just created.
+    let is_current = call.is_current().await;
+    let names: BTreeSet<String> = if let Some(names) = request.topics {
+        names.into_iter().collect()
+    } else {
+        let queues = call.api.queues(call.tenant, false).await.map_err(Closed::because)?;
+        let names = queues.into_iter().map(|queue| queue.name);
+        names.filter(|name| topics::is_name(name) && call.may(Need::SeeQueue(name))).collect()
+    };
+    let (mut widths, mut created) = (Vec::with_capacity(names.len()), 0);
+    for name in names {
+        let width = match width(call, &name) {
+            Err(Code::UnknownTopicOrPartition) if !is_current => Err(Code::LeaderNotAvailable),
+            Err(Code::UnknownTopicOrPartition)
+                if request.allow_creation && call.may_auto_create(&name) =>
+            {
+                created += 1;
+                if created > CREATED_MAX {
+                    Err(Code::LeaderNotAvailable)
+                } else {
+                    create(call, &name).await
+                }
+            }
+            width => width,
+        };
+        widths.push((name, width));
+    }
+    let cluster = Cluster::of(call);
+    let leader = cluster.leader.filter(|_| is_current);
+    let replicas: Vec<_> = cluster.brokers.iter().map(|(id, _)| *id).collect();
+    let partition = MetadataResponsePartition::default()
+        .with_error_code(leader.map_or(Code::LeaderNotAvailable.code(), |_| 0))
+        .with_leader_id(leader.unwrap_or(NO_BROKER))
+        .with_replica_nodes(replicas.clone())
+        .with_isr_nodes(replicas);
+    let (mut room, mut omitted) = (call.server.options.metadata_partitions_max, 0);
+    let topics = widths.into_iter().map(|(name, width)| {
+        let topic = MetadataResponseTopic::default().with_name(Some(topic_name(name)));
+        match width.map(|width| (width, room.checked_sub(width.unsigned_abs() as usize))) {
+            Ok((width, Some(left))) => {
+                room = left;
+                topic.with_partitions(
+                    (0..width).map(|index| partition.clone().with_partition_index(index)).collect(),
+                )
+            }
+            Ok((_, None)) => {
+                omitted += 1;
+                topic.with_error_code(Code::PolicyViolation.code())
+            }
+            Err(code) => topic.with_error_code(code.code()),
+        }
+    });
+    let topics = topics.collect();
+    if omitted > 0 {
+        tracing::warn!(peer = %call.peer, omitted, "topics do not fit QUEEN_KAFKA_METADATA_MAX_PARTITIONS");
+    }
+    let brokers = cluster.brokers.into_iter().map(|(id, Address { host, port })| {
+        MetadataResponseBroker::default()
+            .with_node_id(id)
+            .with_host(text(host))
+            .with_port(port.into())
+    });
+    Ok(MetadataResponse::default()
+        .with_brokers(brokers.collect())
+        .with_cluster_id(Some(text(CLUSTER_ID)))
+        .with_controller_id(leader.unwrap_or(NO_BROKER))
+        .with_topics(topics))
+}
+
+fn width<A: Api>(call: &Call<'_, A>, name: &str) -> Result<i32, Code> {
+    call.require(Need::SeeQueue(name), Code::TopicAuthorizationFailed)?;
+    if !topics::is_name(name) {
+        return Err(Code::InvalidTopicException);
+    }
+    call.topic(name).map(|topic| topic.partitions).map_err(|failure| match failure.code {
+        Code::UnknownTopicOrPartition => failure.code,
+        _ => Code::LeaderNotAvailable,
+    })
+}
+
+/// A follower cannot write. It describes the topic as it will be, and the leader creates it with the first produce request.
+async fn create<A: Api>(call: &Call<'_, A>, name: &str) -> Result<i32, Code> {
+    let Ok(lead) = call.lead().await else { return Ok(call.server.options.default_partitions) };
+    let topic = call.auto_create(&lead, name).await;
+    topic.map(|topic| topic.partitions).map_err(|_| Code::LeaderNotAvailable)
+}
+
+pub(crate) fn find_coordinator<A: Api>(
+    call: &Call<'_, A>,
+    key: &str,
+    key_type: i8,
+) -> FindCoordinatorResponse {
+    let allowed = match key_type {
+        0 => call.require(Need::SeeGroup(key), Code::GroupAuthorizationFailed),
+        1 => call.require(
+            Need::WriteKafkaRow(&transaction_key(key)),
+            Code::TransactionalIdAuthorizationFailed,
+        ),
+        _ => Err(Code::InvalidRequest),
+    };
+    let Cluster { brokers, leader } = Cluster::of(call);
+    let found = brokers.into_iter().find(|(id, _)| Some(*id) == leader);
+    let response = FindCoordinatorResponse::default().with_error_message(None);
+    match allowed.and(found.ok_or(Code::CoordinatorNotAvailable)) {
+        Ok((id, Address { host, port })) => {
+            response.with_node_id(id).with_host(text(host)).with_port(port.into())
+        }
+        Err(code) => response.with_error_code(code.code()).with_node_id(NO_BROKER).with_port(-1),
+    }
+}

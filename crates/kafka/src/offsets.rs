@@ -1,0 +1,292 @@
+//! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`: committed offsets are the cursors of consumer groups.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+};
+use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
+use queen_access::Need;
+use queen_api::{Api, PositionSet, PushBatch, Subscribe, Transaction, TransactionAnswer};
+use queen_kafka_wire::request::{Commit, CommittedOffset, OffsetFetch, Topic};
+use queen_record::ids::Offset;
+
+use crate::call::{Call, NAMES_BYTES_MAX};
+use crate::error::{Code, Failure, number};
+use crate::lead::Lead;
+use crate::response::{signed, text, topic_name};
+use crate::{group_admin, rows, topics};
+
+pub(crate) const PARTITIONS_MAX: usize = 16_384;
+const METADATA_BYTES_MAX: usize = 4096;
+const NO_OFFSET: i64 = -1;
+
+/// Each partition of a request with its position, or the reason why it alone is refused.
+pub(crate) type Checked = Vec<Topic<(i32, Result<PositionSet, Code>)>>;
+
+/// `lead` is an error if the whole request is refused.
+pub(crate) async fn check<A: Api>(
+    call: &Call<'_, A>,
+    lead: Result<&Lead<A>, Code>,
+    group: &str,
+    topics: Vec<Topic<CommittedOffset>>,
+) -> Checked {
+    let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    let lead = if count > PARTITIONS_MAX { Err(Code::InvalidCommitOffsetSize) } else { lead };
+    let mut checked = Vec::with_capacity(topics.len());
+    for Topic { name, partitions } in topics {
+        let allowed =
+            |index| call.require(Need::Commit(&name, index, group), Code::TopicAuthorizationFailed);
+        let topic = match lead {
+            Err(code) => Err(code),
+            Ok(_) if partitions.iter().all(|it| allowed(it.index).is_err()) => {
+                Err(Code::TopicAuthorizationFailed)
+            }
+            Ok(lead) => call
+                .adopt_topic(lead, &name, false)
+                .await
+                .map_err(|failure| failure.of_coordinator()),
+        };
+        let indexes: Vec<i32> = partitions.iter().map(|partition| partition.index).collect();
+        let position = |CommittedOffset { index, offset, metadata }, end: u64| {
+            topic.as_ref().map_err(|code| *code)?.check_partition(index)?;
+            allowed(index)?;
+            if name.len() + group.len() > NAMES_BYTES_MAX {
+                return Err(Code::InvalidGroupId);
+            }
+            if metadata.len() > METADATA_BYTES_MAX {
+                return Err(Code::OffsetMetadataTooLarge);
+            }
+            if !(NO_OFFSET..=signed(end)).contains(&offset) {
+                return Err(Code::OffsetOutOfRange);
+            }
+            let offset = u64::try_from(offset).ok().map(Offset);
+            let (queue, partition, group) = (name.clone(), index.to_string(), group.to_owned());
+            Ok(PositionSet {
+                queue,
+                partition,
+                group,
+                offset,
+                note: Some(metadata),
+                subscribe: offset.map(|_| Subscribe::All),
+            })
+        };
+        let partitions =
+            partitions.into_iter().zip(call.api.numbered_bounds(call.tenant, &name, &indexes));
+        let partitions = partitions
+            .map(|(offset, bounds)| (offset.index, position(offset, bounds.high_watermark)))
+            .collect();
+        checked.push(Topic { name, partitions });
+    }
+    checked
+}
+
+pub(crate) fn positions(checked: &Checked) -> Vec<PositionSet> {
+    checked
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .flat_map(|(_, position)| position)
+        .cloned()
+        .collect()
+}
+
+/// The error code of each partition, given the result for those that were accepted.
+pub(crate) fn codes(
+    topic: &Topic<(i32, Result<PositionSet, Code>)>,
+    result: Result<(), Code>,
+) -> impl Iterator<Item = (i32, i16)> {
+    topic
+        .partitions
+        .iter()
+        .map(move |(index, own)| (*index, number(&own.as_ref().map_err(|code| *code).and(result))))
+}
+
+async fn write<A: Api>(call: &Call<'_, A>, positions: Vec<PositionSet>) -> Result<(), Code> {
+    if positions.is_empty() {
+        return Ok(());
+    }
+    let (acks, kv, timers) = Default::default();
+    let (tenant, pushes, request) = (call.tenant, PushBatch::Items(&[]), rows::request_id());
+    let transaction = Transaction { tenant, acks, pushes, positions, kv, timers, request };
+    match call.api.transaction(transaction, call.server.options.write_timeout).await {
+        Ok(TransactionAnswer::Committed { .. }) => Ok(()),
+        // A topic was deleted after the check. The retry names the partitions.
+        Ok(_) => Err(Code::CoordinatorLoadInProgress),
+        Err(error) => Err(Failure::from(error).of_coordinator()),
+    }
+}
+
+pub(crate) async fn commit<A: Api>(
+    call: &Call<'_, A>,
+    Commit { member, topics }: Commit,
+) -> OffsetCommitResponse {
+    let (group, key) = (&*member.group, call.key(&member.group));
+    let lead = call.coordinator(group, Need::JoinGroup(group)).await;
+    let checked = check(call, lead.as_deref().map_err(|code| *code), group, topics).await;
+    let written = async {
+        let lead = lead?;
+        lead.groups.lock().check_commit(&key, &member, false, Instant::now())?;
+        let positions = positions(&checked);
+        if !positions.is_empty() {
+            write(call, positions).await?;
+            lead.note_commit(key);
+        }
+        Ok(())
+    };
+    let written = written.await;
+    let topics = checked.iter().map(|topic| {
+        let partition = |(index, code)| {
+            OffsetCommitResponsePartition::default()
+                .with_partition_index(index)
+                .with_error_code(code)
+        };
+        let partitions = codes(topic, written).map(partition).collect();
+        OffsetCommitResponseTopic::default()
+            .with_name(topic_name(&*topic.name))
+            .with_partitions(partitions)
+    });
+    OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+pub(crate) async fn delete<A: Api>(
+    call: &Call<'_, A>,
+    group: &str,
+    topics: Vec<Topic<i32>>,
+) -> OffsetDeleteResponse {
+    let found = async {
+        let lead = call.coordinator(group, Need::JoinGroup(group)).await?;
+        let subscribed = lead
+            .groups
+            .lock()
+            .get(&call.key(group))
+            .map(queen_kafka_coordinator::Group::subscriptions);
+        match subscribed {
+            Some(topics) => Ok((lead, topics.ok_or(Code::NonEmptyGroup)?)),
+            None if group_admin::is_stored(call, group).await? => {
+                Ok((lead, std::collections::BTreeSet::new()))
+            }
+            None => Err(Code::GroupIdNotFound),
+        }
+    };
+    let (lead, subscribed) = match found.await {
+        Ok(found) => found,
+        Err(code) => return OffsetDeleteResponse::default().with_error_code(code.code()),
+    };
+    let removal = |index| CommittedOffset { index, offset: NO_OFFSET, metadata: String::new() };
+    let topics = topics.into_iter().map(|it| Topic {
+        name: it.name,
+        partitions: it.partitions.into_iter().map(removal).collect(),
+    });
+    let mut checked = check(call, Ok(&lead), group, topics.collect()).await;
+    for topic in checked.iter_mut().filter(|topic| subscribed.contains(&topic.name)) {
+        topic
+            .partitions
+            .iter_mut()
+            .for_each(|(_, position)| *position = Err(Code::GroupSubscribedToTopic));
+    }
+    let written = write(call, positions(&checked)).await;
+    call.audit("OffsetDelete", group, &written.map_err(Failure::from));
+    let topics = checked.iter().map(|topic| {
+        let partition = |(index, code)| {
+            OffsetDeleteResponsePartition::default()
+                .with_partition_index(index)
+                .with_error_code(code)
+        };
+        let partitions = codes(topic, written).map(partition).collect();
+        OffsetDeleteResponseTopic::default()
+            .with_name(topic_name(&*topic.name))
+            .with_partitions(partitions)
+    });
+    OffsetDeleteResponse::default().with_error_code(number(&written)).with_topics(topics.collect())
+}
+
+/// Offsets and their metadata, by topic and partition.
+type Committed = BTreeMap<String, BTreeMap<i32, Result<Option<(u64, String)>, Code>>>;
+
+pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, request: OffsetFetch) -> OffsetFetchResponse {
+    let mut committed = Committed::new();
+    for Topic { name, partitions } in request.topics.iter().flatten() {
+        committed
+            .entry(name.clone())
+            .or_default()
+            .extend(partitions.iter().map(|index| (*index, Ok(None))));
+    }
+    let result = read(call, &request, &mut committed).await;
+    let topics = committed.into_iter().map(|(name, partitions)| {
+        let partitions = partitions.into_iter().map(|(index, found)| {
+            // Version 1 has no error code for the whole response.
+            let found = result.and(found);
+            let partition = OffsetFetchResponsePartition::default()
+                .with_partition_index(index)
+                .with_error_code(number(&found));
+            let (offset, metadata) = found
+                .ok()
+                .flatten()
+                .map_or((NO_OFFSET, String::new()), |(at, note)| (signed(at), note));
+            partition.with_committed_offset(offset).with_metadata(Some(text(metadata)))
+        });
+        OffsetFetchResponseTopic::default()
+            .with_name(topic_name(name))
+            .with_partitions(partitions.collect())
+    });
+    OffsetFetchResponse::default().with_error_code(number(&result)).with_topics(topics.collect())
+}
+
+async fn read<A: Api>(
+    call: &Call<'_, A>,
+    request: &OffsetFetch,
+    committed: &mut Committed,
+) -> Result<(), Code> {
+    let group = &*request.group;
+    let lead = call.coordinator(group, Need::SeeGroup(group)).await?;
+    // Before the read: a transaction that commits in between must not go unnoticed.
+    let staged = if request.require_stable {
+        lead.transactions.staged_offsets(&call.key(group))
+    } else {
+        Vec::new()
+    };
+    if !call.is_current().await {
+        return Err(Code::NotCoordinator);
+    }
+    let named = committed.iter().filter(|(name, _)| topics::is_name(name));
+    let named = named.flat_map(|(name, partitions)| {
+        partitions.keys().map(|index| (name.clone(), index.to_string()))
+    });
+    let named = request.topics.is_some().then(|| named.collect());
+    let positions = call.api.positions(call.tenant, group.to_owned(), named).await;
+    for position in positions.map_err(|error| Failure::from(error).of_coordinator())? {
+        // Only partitions with the canonical name of a number belong to a topic.
+        let index = position
+            .partition
+            .parse()
+            .ok()
+            .filter(|index: &i32| *index >= 0 && index.to_string() == position.partition);
+        if let Some(index) = index.filter(|index| {
+            topics::is_name(&position.queue)
+                && call.may(Need::SeeOffset(&position.queue, *index, group))
+        }) {
+            committed.entry(position.queue).or_default().insert(index, Ok(position.next));
+        }
+    }
+    for (name, index) in staged {
+        if let Some(found) =
+            committed.get_mut(&name).and_then(|partitions| partitions.get_mut(&index))
+        {
+            *found = Err(Code::UnstableOffsetCommit);
+        }
+    }
+    for (name, partitions) in committed {
+        let denied = partitions
+            .iter_mut()
+            .filter(|(index, _)| !call.may(Need::SeeOffset(name, **index, group)));
+        denied.for_each(|(_, found)| *found = Err(Code::TopicAuthorizationFailed));
+    }
+    Ok(())
+}

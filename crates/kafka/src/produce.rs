@@ -1,0 +1,291 @@
+//! `Produce`: the requests that wait on a connection become one push.
+
+use kafka_protocol::messages::ProduceResponse;
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use queen_access::Need;
+use queen_api::offload::offload;
+use queen_api::{Api, CallError, PushBatch, PushStatus};
+use queen_kafka_coordinator::Order;
+use queen_kafka_wire::batch::{Batch, BatchError, Limits, Sequence};
+use queen_kafka_wire::request::{Header, Produce};
+use queen_record::hash::queue_id;
+
+use crate::budget::Share;
+use crate::call::Call;
+use crate::error::{Closed, Code, Failure};
+use crate::lead::{Lead, StreamKey};
+use crate::records::Records;
+use crate::response::{Response, message, signed, topic_name};
+use crate::{rows, transactions};
+
+/// What one request may decompress to, and the size of its envelopes.
+const DECODED_BYTES_MAX: usize = 64 << 20;
+
+/// A request that has not been handled yet.
+pub(crate) struct Pending {
+    pub(crate) header: Header,
+    pub(crate) request: Produce,
+    pub(crate) size: usize,
+    pub(crate) _share: Share,
+}
+
+impl Pending {
+    /// The memory that is reserved for the first attempt to decode it. Few requests need more.
+    fn expected_bytes(&self) -> usize {
+        (self.size.saturating_mul(16) + (16 << 10)).min(DECODED_BYTES_MAX)
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = (&str, i32, &[u8])> + Clone {
+        let topics = self.request.topics.iter();
+        topics.flat_map(|topic| {
+            topic.partitions.iter().map(|(index, batch)| (&*topic.name, *index, &**batch))
+        })
+    }
+}
+
+/// One partition of a request, decoded.
+struct Part {
+    /// Known even if the records are invalid.
+    stream: Option<(StreamKey, Sequence)>,
+    records: Result<Records, Failure>,
+}
+
+/// The base offset, which is -1 in a transaction.
+type Outcome = Result<i64, Failure>;
+
+/// Returns the responses, and whether the connection must be closed after them (K2).
+pub(crate) async fn handle<A: Api>(
+    call: &Call<'_, A>,
+    mut pending: &[Pending],
+) -> Result<(Response, bool), Closed> {
+    let mut responses = Response::default();
+    while !pending.is_empty() {
+        let (decoded, _share) = decode_some(call, pending).await;
+        let mut must_close = false;
+        for outcomes in store(call, pending.iter().zip(decoded)).await {
+            let Some(request) = pending.split_off_first() else { break };
+            let mut failures = request
+                .partitions()
+                .zip(&outcomes)
+                .filter_map(|(part, it)| Some((part, it.as_ref().err()?)));
+            let is_answered = request.request.acks != 0;
+            // A client that expects no response learns of an error only this way.
+            must_close |=
+                failures.clone().any(|(_, failure)| failure.code.is_retriable() || !is_answered);
+            if let Some(((topic, partition, _), failure)) =
+                failures.find(|(_, it)| !is_redirect(it))
+            {
+                let topic = topic.get(..topic.floor_char_boundary(256));
+                let reason = failure.message.clone().unwrap_or_else(|| failure.code.to_string());
+                tracing::warn!(peer = %call.peer, topic, partition, "rejected a Kafka produce request: {reason}");
+            }
+            if is_answered {
+                responses.append(Response::new(
+                    &request.header,
+                    &response(request, outcomes),
+                    &call.server.budgets.responses,
+                )?);
+            }
+        }
+        if must_close {
+            return Ok((responses, true));
+        }
+    }
+    Ok((responses, false))
+}
+
+fn is_redirect(failure: &Failure) -> bool {
+    failure.code == Code::NotLeaderOrFollower && failure.message.is_none()
+}
+
+/// Decodes the first request, and as many of the following ones as need no more memory than expected.
+async fn decode_some<A: Api>(call: &Call<'_, A>, pending: &[Pending]) -> (Vec<Vec<Part>>, Share) {
+    let budget = &call.server.budgets.records;
+    let mut share =
+        budget.take(2 * pending.iter().map(Pending::expected_bytes).sum::<usize>()).await;
+    let attempts = pending
+        .iter()
+        .map(|request| offload(request.size, || decode(call, request, request.expected_bytes())));
+    let mut decoded: Vec<_> = attempts.map_while(|parts| parts).collect();
+    if let (true, Some(first)) = (decoded.is_empty(), pending.first()) {
+        drop(share);
+        share = budget.take(2 * DECODED_BYTES_MAX).await;
+        decoded.extend(offload(DECODED_BYTES_MAX, || decode(call, first, DECODED_BYTES_MAX)));
+    }
+    share
+        .shrink(decoded.iter().flatten().flat_map(|part| &part.records).map(Records::memory).sum());
+    (decoded, share)
+}
+
+/// `None` if the request needs more than `bytes`, and may have more.
+fn decode<A: Api>(call: &Call<'_, A>, pending: &Pending, bytes: usize) -> Option<Vec<Part>> {
+    let (mut limits, request) = (Limits::new(bytes), &pending.request);
+    let part = |(topic, index, batch)| {
+        let parsed = || {
+            if !(-1..=1).contains(&request.acks) {
+                return Err(Failure::from(Code::InvalidRequiredAcks));
+            }
+            call.require(Need::Produce(topic, index), Code::TopicAuthorizationFailed)?;
+            let batch = Batch::parse(batch).map_err(failure)?;
+            if batch.is_transactional() != request.transactional_id.is_some() {
+                return Err(Failure::new(
+                    Code::InvalidRecord,
+                    "only one of the request and its batch is transactional",
+                ));
+            }
+            Ok(batch)
+        };
+        let batch = match parsed() {
+            Ok(batch) => batch,
+            Err(failure) => return Some(Part { stream: None, records: Err(failure) }),
+        };
+        let records = match batch.decode(&mut limits) {
+            Err(BatchError::TooLarge) if bytes < DECODED_BYTES_MAX => return None,
+            Err(error) => Err(failure(error)),
+            Ok(envelopes) => {
+                Ok(Records::new((topic, index), batch.count, batch.sequence, envelopes))
+            }
+        };
+        let stream =
+            batch.sequence.map(|it| ((queue_id(call.tenant, topic), index, it.producer), it));
+        Some(Part { stream, records })
+    };
+    pending.partitions().map(part).collect()
+}
+
+fn failure(error: BatchError) -> Failure {
+    let code = match error {
+        BatchError::Corrupt(_) => Code::CorruptMessage,
+        BatchError::Invalid(_) => Code::InvalidRecord,
+        BatchError::Format => Code::UnsupportedForMessageFormat,
+        BatchError::Codec(_) => Code::UnsupportedCompressionType,
+        BatchError::TooLarge => Code::MessageTooLarge,
+    };
+    Failure::new(code, error)
+}
+
+/// Records that wait for the push, with the place of their outcome.
+struct Accepted {
+    place: (usize, usize),
+    stream: Option<(StreamKey, Sequence)>,
+    records: Records,
+}
+
+/// Returns the outcomes of each request, up to the first one that has a retriable error before the push.
+async fn store<A: Api>(
+    call: &Call<'_, A>,
+    requests: impl Iterator<Item = (&Pending, Vec<Part>)>,
+) -> Vec<Vec<Outcome>> {
+    let (lead, mut all, mut accepted) = (call.lead().await, Vec::new(), Vec::new());
+    for (pending, parts) in requests {
+        let mut outcomes = Vec::with_capacity(parts.len());
+        for Part { stream, records } in parts {
+            let outcome = async {
+                let lead = lead.as_ref().map_err(Failure::clone)?;
+                if let (Err(_), Some((key, sequence))) = (&records, &stream) {
+                    lead.sequences.lock().announce(key, *sequence)?;
+                }
+                let records = records?;
+                check_topic(call, lead, &records).await?;
+                if let (Some(id), Some(stream)) = (&pending.request.transactional_id, stream) {
+                    return transactions::produce(call, lead, id, stream, records)
+                        .await
+                        .map(|()| -1);
+                }
+                let order = stream.map(|(key, sequence)| {
+                    lead.sequences.lock().accept(&key, sequence, records.count)
+                });
+                if let Some(Order::Repeated(Some(offset))) = order.transpose()? {
+                    return Ok(offset);
+                }
+                accepted.push(Accepted { place: (all.len(), outcomes.len()), stream, records });
+                // Replaced after the push.
+                Err(Code::UnknownServerError.into())
+            };
+            let outcome: Outcome = outcome.await;
+            outcomes.push(outcome);
+        }
+        let is_last =
+            outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(|it| it.code.is_retriable()));
+        all.push(outcomes);
+        if is_last {
+            break;
+        }
+    }
+    if let (Ok(lead), false) = (&lead, accepted.is_empty()) {
+        for (batch, outcome) in accepted.iter().zip(push(call, &accepted).await) {
+            match (&batch.stream, &outcome) {
+                (Some((key, sequence)), Ok(offset)) => {
+                    lead.sequences.lock().confirm(key, *sequence, *offset)
+                }
+                (Some((key, _)), Err(_)) => lead.sequences.lock().forget(key),
+                (None, _) => {}
+            }
+            if let Some(slot) =
+                all.get_mut(batch.place.0).and_then(|outcomes| outcomes.get_mut(batch.place.1))
+            {
+                *slot = outcome;
+            }
+        }
+    }
+    all
+}
+
+async fn check_topic<A: Api>(
+    call: &Call<'_, A>,
+    lead: &Lead<A>,
+    records: &Records,
+) -> Result<(), Failure> {
+    let topic = call.topic_to_produce(lead, &records.topic, records.sequence.is_some()).await?;
+    Ok(topic.check_partition(records.index)?)
+}
+
+async fn push<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
+    let subject = call.caller.subject.as_deref();
+    let mut items =
+        Vec::with_capacity(accepted.iter().map(|batch| batch.records.count as usize).sum());
+    for batch in accepted {
+        items.extend(batch.records.items(subject));
+    }
+    let pushed = async {
+        let batch = PushBatch::Items(&items);
+        let _admitted = call.api.admit(batch.bytes()).await?;
+        call.api
+            .push(call.tenant, batch, rows::request_id(), call.server.options.write_timeout)
+            .await
+    };
+    let (results, mut first) = (pushed.await, 0);
+    let outcome = |batch: &Accepted| {
+        let result = results
+            .as_ref()
+            .map_err(CallError::clone)?
+            .get(first)
+            .ok_or(Code::UnknownServerError)?;
+        first += batch.records.count as usize;
+        match &result.status {
+            PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => {
+                call.server.metrics.produced.increment(batch.records.count.into());
+                Ok(signed(offset.0))
+            }
+            PushStatus::Refused(refusal) => Err(CallError::from(refusal.clone()).into()),
+        }
+    };
+    accepted.iter().map(outcome).collect()
+}
+
+fn response(pending: &Pending, outcomes: Vec<Outcome>) -> ProduceResponse {
+    let mut outcomes = outcomes.into_iter();
+    let topics = pending.request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(&mut outcomes).map(|((index, _), outcome)| {
+            PartitionProduceResponse::default()
+                .with_index(*index)
+                .with_error_message(message(&outcome))
+                .with_error_code(outcome.as_ref().err().map_or(0, |failure| failure.code.code()))
+                .with_base_offset(outcome.unwrap_or(-1))
+        });
+        TopicProduceResponse::default()
+            .with_name(topic_name(&*topic.name))
+            .with_partition_responses(partitions.collect())
+    });
+    ProduceResponse::default().with_responses(topics.collect())
+}
