@@ -284,4 +284,58 @@ test("the overview reports a stuck partition, and its queue shows the redeliveri
   await rows("Lagging partitions").getByText("3 redeliveries").waitFor();
 });
 
+test("only an envelope is decoded as a Kafka record", async () => {
+  const decode = (payloads) =>
+    page.evaluate(async (all) => {
+      const envelope = await import("/assets/envelope.js");
+      return all.map((payload) => envelope.decode(payload)?.value);
+    }, payloads);
+  const values = [null, "", btoa("null"), btoa("a b"), "/w=="];
+  assert.deepEqual(await decode(values.map((v) => ({ k: null, v }))), [
+    null,
+    { encoding: "text", text: "" },
+    { encoding: "json", text: "null" },
+    { encoding: "text", text: "a b" },
+    { encoding: "base64", text: "/w==" },
+  ]);
+  const changes = [{ v: "AA" }, { v: "AB==" }, { v: 7 }, { x: 1 }, { t: null }, { t: 1.5 }, { t: "1" }, { h: null }];
+  changes.push({ h: [{ k: "a" }] }, { h: [["a", null]] });
+  const others = [null, [], { v: null }, { k: null }, ...changes.map((change) => ({ k: null, v: null, ...change }))];
+  assert.deepEqual(await decode(others), others.map(() => undefined));
+});
+
+test("a Kafka record is decoded, and a Kafka group with members is active", async () => {
+  const put = (key, value) => api("PUT", `api/v1/kv/queen-kafka/${key}`, { value, forever: true });
+  const h = [{ k: "trace", v: "/wA=" }, { k: "retry", v: null }];
+  const payload = { h, k: btoa("<b>u-1</b>"), t: 1790000000000, v: btoa('{"total":12345678901234567890}') };
+  await push([{ queue: "clicks", partition: "0", transactionId: "click-1", payload }]);
+  await subscribe("clicks", "streams", ["0"]);
+  await put("qk:topiccfg:clicks", { partitions: 4 });
+  await put("qk:group:streams", { protocolType: "consumer", liveMembers: 2 });
+  const { groups } = await api("GET", "api/v1/resources/consumer-activity");
+  assert.equal(groups.find((row) => row.consumerGroup === "streams").polling, true);
+
+  await dash.go("queues", "clicks");
+  await page.getByText("Kafka topic").waitFor();
+  await rows("Consumer groups").getByText("Kafka group, 2 live members").waitFor();
+  assert.equal(await cell(page, "Consumer groups", "streams", "State"), "active");
+  assert.equal(await cell(page, "Consumer groups", "streams", "Lag"), "1");
+  await rows("Lagging partitions").getByText("The Kafka group has live members").waitFor();
+
+  await dash.go("messages", "clicks");
+  await rows("Messages").getByText('<b>u-1</b> → {"total":12345678901234567890}').waitFor();
+  await press("click-1");
+  const record = dialog().locator(".record");
+  assert.deepEqual((await record.locator("dd").allTextContents()).slice(0, 4), [
+    "<b>u-1</b>text",
+    '{\n  "total": 12345678901234567890\n}JSON',
+    "/wA=base64",
+    "null",
+  ]);
+  await record.getByText("2026-09-21 14:13:20.000 UTC").waitFor();
+  await record.getByText("Stored envelope").click();
+  assert.deepEqual(JSON.parse(await record.locator("details pre").innerText()), payload);
+  await page.keyboard.press("Escape");
+});
+
 test("the page logged no errors", () => assert.deepEqual(dash.trouble, []));

@@ -15,6 +15,7 @@ use super::table::{Column, Table, or_dash};
 use super::{names, note};
 
 const LAST_POLL: Column = Column::Text("LAST POLL");
+const KAFKA_MEMBERS: Column = Column::Number("KAFKA MEMBERS");
 
 const GROUPS: &[Column] = &[
     Column::Text("GROUP"),
@@ -47,7 +48,8 @@ LAG is the number of messages that the group has not yet acknowledged, and SECON
 is created by its first pop. Pops without a group use __QUEUE_MODE__.
 
 STATE is Lagging if SECONDS is above 300, New until the group completes its first message, and otherwise Stable. Output
-for scripts has Dead instead of New. Only LAST POLL shows whether consumers are running.")]
+for scripts has Dead instead of New. Only LAST POLL shows whether consumers are running. A Kafka group counts as
+polling while it has members, which KAFKA MEMBERS counts.")]
 pub struct Args {
     /// Show this group by partition.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -79,6 +81,8 @@ struct Group<'a> {
     partitions_with_lag: i64,
     #[serde(borrow)]
     subscription_mode: Option<Cow<'a, str>>,
+    /// Only a Kafka group has it.
+    live_members: Option<u64>,
 }
 
 /// A group's place in one partition.
@@ -164,6 +168,9 @@ fn groups(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
             LAST_POLL,
             rows.iter().map(|row| activity.describe(&row.name, &row.queue_name)),
         );
+        if rows.iter().any(|row| row.live_members.is_some()) {
+            table.add_column(KAFKA_MEMBERS, rows.iter().map(|row| or_dash(row.live_members)));
+        }
     }
     output.table(&table, "no groups")
 }

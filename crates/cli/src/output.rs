@@ -50,9 +50,17 @@ impl Output {
 
     /// A message for a person: partition, offset, transactionId and payload with tabs between them.
     pub(crate) fn message(&mut self, message: &Message<'_>) -> Result<(), Failure> {
-        let Message { partition, offset, transaction_id, payload } = message;
+        self.message_as(message, &escape::json(message.payload.get()))
+    }
+
+    /// The same with other text in place of the payload. The text must already be escaped.
+    pub(crate) fn message_as(
+        &mut self,
+        message: &Message<'_>,
+        payload: &str,
+    ) -> Result<(), Failure> {
+        let Message { partition, offset, transaction_id, .. } = message;
         let (partition, id) = (escape::text(partition), escape::text(transaction_id));
-        let payload = escape::json(payload.get());
         self.line(&format!("{partition}\t{offset}\t{id}\t{payload}"))
     }
 

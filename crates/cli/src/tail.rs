@@ -8,6 +8,7 @@
 //! `fetch` reads them, and its long poll is the wait. With one partition the long poll alone does it.
 
 mod follow;
+mod kafka;
 mod read;
 mod wire;
 
@@ -26,7 +27,10 @@ use follow::Follow;
 
 Prints one tab-separated line per message: partition, offset, transactionId, payload. Each message is printed once, in
 partition order. With --json, each line is the API's message object plus its partition. The command runs until --count
-messages are printed or you press Ctrl-C, and resumes after a node restart. It does not affect consumer groups.")]
+messages are printed or you press Ctrl-C, and resumes after a node restart. It does not affect consumer groups.
+
+A Kafka record is decoded into its key, value, headers and time. On a terminal these replace the payload; otherwise they
+are a fifth field. With --json, they are in the field kafka.")]
 pub struct Args {
     /// Queue name; the queue must exist.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]

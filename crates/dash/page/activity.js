@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { UNKNOWN, about, local } from "./format.js";
-import { badge } from "./parts.js";
+import { badge, when } from "./parts.js";
 import { watch } from "./watch.js";
 
 /**
@@ -14,7 +14,13 @@ import { watch } from "./watch.js";
  *
  * @typedef {{ groups: (Poll & { consumerGroup: string, queue: string })[], observedSeconds: number }} ActivityResponse
  * @typedef {{ polls: Map<string, Poll>, observedSeconds: number }} Activity
- * @typedef {{ name: string, queueName: string, state: string }} Group A row of `consumer-groups`.
+ *
+ * @typedef {object} Group A row of `consumer-groups`.
+ * @property {string} name
+ * @property {string} queueName
+ * @property {string} state
+ * @property {number} [liveMembers] Only a Kafka group has it.
+ * @property {string} [lastSeenAt] Only a Kafka group has it.
  */
 
 /** @type {(group: string, queue: string) => string} */
@@ -39,16 +45,18 @@ export function watchActivity(life, changed) {
 }
 
 /**
- * A group's state, which is green only if the group is known to be polling.
+ * A group's state, which is green only if the group is known to be polling or has live Kafka members.
  * @param {Group} group
  * @param {Activity | undefined} activity
  */
-export function groupState({ name, queueName, state }, activity) {
+export function groupState({ name, queueName, state, liveMembers }, activity) {
   const isLagging = state === "Lagging";
   const poll = activity?.polls.get(key(name, queueName));
-  if (activity && !poll?.polling) return badge("not polling", isLagging ? "bad" : "fair");
+  if (activity && !poll?.polling && !liveMembers) {
+    return badge(liveMembers === 0 ? "no members" : "not polling", isLagging ? "bad" : "fair");
+  }
   if (isLagging) return badge("lagging", "bad");
-  return activity ? badge("active", "good") : badge("unknown");
+  return activity || liveMembers ? badge("active", "good") : badge("unknown");
 }
 
 /**
@@ -56,9 +64,11 @@ export function groupState({ name, queueName, state }, activity) {
  * @param {Group} group
  * @param {Activity | undefined} activity
  */
-export function lastPoll({ name, queueName }, activity) {
+export function lastPoll({ name, queueName, liveMembers, lastSeenAt }, activity) {
+  if (liveMembers) return "now";
   if (!activity) return UNKNOWN;
   const poll = activity.polls.get(key(name, queueName));
+  if (lastSeenAt && !poll?.polling && lastSeenAt > (poll?.lastPolledAt ?? "")) return when(lastSeenAt);
   if (poll?.lastPolledAt) {
     const seconds = poll.secondsSincePoll ?? 0;
     const shown = seconds < 2 ? "now" : `${about(seconds)} ago`;

@@ -20,6 +20,7 @@ export function groups(rows, { empty, changed, activity, withQueue = true }) {
         title: "Group",
         cell: (row) => [
           link(named(row.name), "consumers", row.name),
+          row.kind === "kafka" && h("small", null, `Kafka group, ${of(row.liveMembers, "live member")}`),
           withQueue && h("small", { class: "less" }, row.queueName),
           h("small", { class: "less" }, groupState(row, activity)),
           activity && h("small", { class: "less" }, "Last poll: ", lastPoll(row, activity)),

@@ -3,17 +3,20 @@
 //! F1: a place only moves forward, and only over what was printed or is gone. F2: every turn prints, or waits.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
+use queen_kafka_wire::envelope;
 use serde::Serialize;
 
+use super::kafka::Decoded;
 use super::read::Reader;
 use super::wire::{Fetched, FetchedEntry, OUT_OF_RANGE, Partition, Record};
 use super::{Args, From};
 use crate::failure::Failure;
 use crate::node::Node;
 use crate::output::{Message, Output};
-use crate::{note, retry};
+use crate::{escape, note, retry};
 
 /// Partitions of one fetch.
 const ENTRIES_MAX: usize = 256;
@@ -37,13 +40,23 @@ struct Place {
     is_ahead: bool,
 }
 
+/// How messages are printed.
+#[derive(Clone, Copy, Debug)]
+enum Format {
+    Json,
+    /// A decoded Kafka record replaces its envelope.
+    Terminal,
+    /// A decoded Kafka record follows its envelope, so that scripts still find the payload.
+    Script,
+}
+
 /// A tail.
 pub(super) struct Follow<'a> {
     reader: Reader<'a>,
     /// The only partition, if there is only one.
     pinned: Option<&'a str>,
     from: &'a From,
-    as_json: bool,
+    format: Format,
     places: BTreeMap<String, Place>,
     /// Partitions with messages behind their places.
     behind: BTreeSet<String>,
@@ -61,7 +74,11 @@ impl<'a> Follow<'a> {
             reader: Reader { node, queue: &args.queue },
             pinned: args.partition.as_deref(),
             from: &args.from,
-            as_json: args.json,
+            format: match (args.json, io::stdout().is_terminal()) {
+                (true, _) => Format::Json,
+                (false, true) => Format::Terminal,
+                (false, false) => Format::Script,
+            },
             places: BTreeMap::new(),
             behind: BTreeSet::new(),
             since: None,
@@ -218,7 +235,7 @@ impl<'a> Follow<'a> {
             }
             // F1.
             if record.offset >= place.next {
-                show(&mut self.output, self.as_json, name, record)?;
+                show(&mut self.output, self.format, name, record)?;
                 place.next = record.offset + 1;
                 self.left = self.left.map(|left| left - 1);
             }
@@ -232,7 +249,7 @@ impl<'a> Follow<'a> {
 
 fn show(
     output: &mut Output,
-    as_json: bool,
+    format: Format,
     partition: &str,
     record: &Record<'_>,
 ) -> Result<(), Failure> {
@@ -241,14 +258,23 @@ fn show(
         partition: &'a str,
         #[serde(flatten)]
         record: &'a Record<'a>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        kafka: Option<Decoded<'a>>,
     }
-    if as_json {
-        return output.json_of(&Row { partition, record });
-    }
-    output.message(&Message {
+    let envelope = envelope::Record::from_envelope(record.payload.get().as_bytes());
+    let message = Message {
         partition,
         offset: record.offset,
         transaction_id: &record.transaction_id,
         payload: record.payload,
-    })
+    };
+    match (format, envelope.as_ref().map(Decoded::new)) {
+        (Format::Json, kafka) => output.json_of(&Row { partition, record, kafka }),
+        (_, None) => output.message(&message),
+        (Format::Terminal, Some(kafka)) => output.message_as(&message, &kafka.to_string()),
+        (Format::Script, Some(kafka)) => {
+            let payload = escape::json(record.payload.get());
+            output.message_as(&message, &format!("{payload}\t{kafka}"))
+        }
+    }
 }

@@ -3,9 +3,10 @@
 import { call, get, query, segment } from "../api.js";
 import { pages, queueNames } from "../browse.js";
 import { h, show } from "../dom.js";
-import { count, group as named, of, pretty } from "../format.js";
+import { count, group as named, of } from "../format.js";
 import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { bar, button, facts, fill, head, moment, say, table, when } from "../parts.js";
+import { payloadSection } from "../payload.js";
 import { filterFacts, recipients, replayMatching } from "../replay.js";
 
 export const title = () => "Dead letters";
@@ -130,8 +131,7 @@ function inspect(row, changed) {
       ),
       h("h3", null, "Error"),
       h("pre", { tabindex: "0" }, row.errorMessage || "No error message"),
-      h("h3", null, "Payload"),
-      h("pre", { tabindex: "0" }, pretty(row.payload)),
+      payloadSection(row.payload),
       facts([
         ["Queue", row.queue],
         ["Partition", row.partition],

@@ -6,6 +6,7 @@ import { h } from "../dom.js";
 import { group as named, of, pretty } from "../format.js";
 import { choice, known, label, open as dialog, text, values } from "../forms.js";
 import { badge, button, facts, fill, head, link, moment, table, when } from "../parts.js";
+import { glimpse, payloadSection } from "../payload.js";
 import { push } from "../push.js";
 import { search } from "../search.js";
 
@@ -76,7 +77,7 @@ export function open(root, [queue = "", partition = ""], life) {
       {
         title: "Payload",
         more: true,
-        cell: (row) => h("code", { class: "glimpse" }, JSON.stringify(row.payload).slice(0, 200)),
+        cell: (row) => glimpse(row.payload),
       },
     ];
   }
@@ -136,8 +137,7 @@ function inspect(row, pushed) {
         ),
         link("View traces", "traces", row.partitionId, row.transactionId),
       ),
-      h("h3", null, "Payload"),
-      h("pre", { tabindex: "0" }, pretty(row.payload)),
+      payloadSection(row.payload),
       facts([
         ["Queue", row.queue],
         ["Partition", row.partition],

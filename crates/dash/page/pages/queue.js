@@ -159,7 +159,7 @@ async function load(queue, signal) {
   return { row, partitions: partitions.sort((a, b) => b.pending - a.pending || (a.name < b.name ? -1 : 1)) };
 }
 
-const totals = ({ messages, partitions, retainedBytes, createdAt }) =>
+const totals = ({ messages, partitions, retainedBytes, createdAt, kafkaTopic }) =>
   figures(
     figure("Pending", count(messages.pending)),
     figure("In flight", count(messages.processing)),
@@ -167,6 +167,7 @@ const totals = ({ messages, partitions, retainedBytes, createdAt }) =>
     figure("Dead letters", count(messages.deadLetter)),
     figure("Partitions", count(partitions)),
     figure("Created", when(createdAt)),
+    kafkaTopic && figure("Type", "Kafka topic"),
   );
 
 /** The stored retryDelay is shown only if it is in effect. */

@@ -67,7 +67,10 @@ function rows(queues, wanted, order) {
       key: (row) => row.name,
       empty: queues.length === 0 ? "No queues yet." : "No queues match the filter.",
       columns: [
-        { title: "Queue", cell: (row) => link(row.name, "queues", row.name) },
+        {
+          title: "Queue",
+          cell: (row) => [link(row.name, "queues", row.name), row.kafkaTopic && h("small", null, "Kafka topic")],
+        },
         {
           title: "Pending",
           number: true,

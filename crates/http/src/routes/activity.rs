@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
+use queen_access::KafkaGroup;
 use queen_api::{Api, LagReason, Limited, PartitionLag, PartitionLagQuery};
 use queen_record::ids::Micros;
 use serde::Serialize;
@@ -19,17 +20,22 @@ const LIMIT_DEFAULT: usize = 100;
 /// Show when each consumer group last polled.
 ///
 /// `polling` is true while a pop is waiting, and for 30 seconds after one. The leader keeps these times in memory, so it knows
-/// only of pops in the last `observedSeconds`. A consumer that is busy with a long job does not poll.
+/// only of pops in the last `observedSeconds`. A consumer that is busy with a long job does not poll. Kafka consumers never pop,
+/// so `polling` is also true while a Kafka group has live members.
 #[utoipa::path(
     get, path = "/api/v1/resources/consumer-activity", tag = "consumer groups",
     responses((status = 200, body = ActivityResponse<'static>, description = "One row for each group and queue")),
 )]
 pub(super) async fn groups<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
-    let activity = call.api()?.consumer_activity(call.tenant).await?;
+    let api = call.api()?;
+    let activity = api.consumer_activity(call.tenant).await?;
+    let has_members = |group: &str| {
+        api.kafka_group(call.tenant, group).is_some_and(|kafka| kafka.live_members > 0)
+    };
     let rows = activity.groups.iter().map(|row| ActivityRow {
         consumer_group: &row.group,
         queue: &row.queue,
-        polling: row.last_poll.is_polling,
+        polling: row.last_poll.is_polling || has_members(&row.group),
         last_polled_at: row.last_poll.at.map(TimeMicros),
         seconds_since_poll: row.last_poll.age_seconds,
     });
@@ -63,9 +69,9 @@ pub(crate) struct ActivityRow<'a> {
 /// - `leased`: a consumer holds the partition until `until`.
 /// - `backoff`: the message failed and is retried at `until`.
 /// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
-/// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds.
+/// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds, and the group has no live Kafka members.
 /// - `redelivered`: it can be delivered, and has already been delivered more than once.
-/// - `ready`: it can be delivered, and consumers are polling.
+/// - `ready`: it can be delivered, and consumers are polling or the group has live Kafka members.
 ///
 /// `explanation` is the sentence that the command line and the dashboard show.
 #[utoipa::path(
@@ -92,12 +98,14 @@ pub(super) async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Result<Answer, 
         lag_seconds_min: call.query.integer("minLagSeconds")?.unwrap_or(0).max(0),
         limit: truncation::limit(call, LIMIT_DEFAULT)?,
     };
-    let Limited { value: rows, truncated } = call.api()?.partition_lag(query).await?;
-    call.respond(&PartitionLagResponse { partitions: rows.iter().map(row).collect(), truncated })
-        .await
+    let api = call.api()?;
+    let Limited { value: rows, truncated } = api.partition_lag(query).await?;
+    let rows = rows.iter().map(|lag| row(lag, api.kafka_group(call.tenant, &lag.group).as_ref()));
+    call.respond(&PartitionLagResponse { partitions: rows.collect(), truncated }).await
 }
 
-fn row(lag: &PartitionLag) -> PartitionLagRow<'_> {
+fn row<'a>(lag: &'a PartitionLag, kafka: Option<&KafkaGroup>) -> PartitionLagRow<'a> {
+    let members = kafka.map(|kafka| kafka.live_members);
     let (reason, until, mut explanation) = match lag.reason {
         LagReason::Leased(at) => {
             (Reason::Leased, Some(at), format!("Leased by a consumer until {}.", time(at)))
@@ -110,6 +118,13 @@ fn row(lag: &PartitionLag) -> PartitionLagRow<'_> {
             Some(at),
             format!("Delayed by the queue's options until {}.", time(at)),
         ),
+        _ if members.is_some_and(|members| members > 0) => {
+            let text = "The Kafka group has live members, but has not committed these messages.";
+            (Reason::Ready, None, text.to_owned())
+        }
+        LagReason::NoConsumer if members.is_some() => {
+            (Reason::NoConsumer, None, "The Kafka group has no live members.".to_owned())
+        }
         LagReason::NoConsumer => {
             let since = lag.last_poll.at.map_or("the leader started".to_owned(), time);
             (Reason::NoConsumer, None, format!("No consumer has polled for it since {since}."))

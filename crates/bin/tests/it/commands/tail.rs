@@ -225,3 +225,22 @@ fn a_tail_reads_many_partitions_and_large_messages() {
     seen.dedup();
     assert_eq!(seen.len(), 18);
 }
+
+#[test]
+fn a_kafka_record_is_decoded_in_an_added_field() {
+    let fresh = Fresh::new(&[]);
+    let (envelope, other) = (r#"{"k":"dS0x","v":null}"#, r#"{"k":"dS0x","v":null,"x":1}"#);
+    fresh.push("q", "0", &[envelope, other]);
+    let tail = |more: &[&str]| -> Vec<String> {
+        let arguments = [&["tail", "q", "--from", "start", "--count", "2"], more].concat();
+        fresh.run(&arguments).printed().lines().map(str::to_owned).collect()
+    };
+    let lines = tail(&[]);
+    assert!(lines[0].ends_with(&format!("\t{envelope}\tkey=\"u-1\" value=null")), "{lines:?}");
+    assert!(lines[1].ends_with(&format!("\t{other}")), "{lines:?}");
+    let rows: Vec<Value> =
+        tail(&["--json"]).iter().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(rows[0]["payload"]["k"], "dS0x");
+    assert_eq!(rows[0]["kafka"]["key"]["data"], "u-1");
+    assert_eq!(rows[1].get("kafka"), None);
+}
