@@ -6,6 +6,9 @@ use crate::{ITEMS_MAX, varint};
 
 /// The longest string. The classic encoding cannot express more, and a response may have to repeat it.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
+/// What an array item takes when it is decoded and handled, and the longest name that a handler copies.
+const ITEM_BYTES: usize = 192;
+const NAME_BYTES_MAX: usize = 256;
 
 /// Why a request cannot be decoded. The connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,11 +43,22 @@ pub(crate) struct Reader {
     pub(crate) version: i16,
     pub(crate) is_flexible: bool,
     items_left: usize,
+    /// The length of the last string. The items that follow a topic's name may each be given a copy of it.
+    name_bytes: usize,
+    /// The sum for [`crate::request::Header::memory`].
+    pub(crate) memory: usize,
 }
 
 impl Reader {
     pub(crate) fn new(bytes: Bytes) -> Self {
-        Self { rest: bytes, version: 0, is_flexible: false, items_left: ITEMS_MAX }
+        Self {
+            rest: bytes,
+            version: 0,
+            is_flexible: false,
+            items_left: ITEMS_MAX,
+            name_bytes: 0,
+            memory: 0,
+        }
     }
 
     pub(crate) fn i8(&mut self) -> Read<i8> {
@@ -99,6 +113,7 @@ impl Reader {
     pub(crate) fn nullable_string(&mut self) -> Read<Option<String>> {
         let Some(length) = self.length(|from| from.i16().map(i64::from))? else { return Ok(None) };
         let bytes = self.rest.split_to(length);
+        self.name_bytes = length.min(NAME_BYTES_MAX);
         let text = std::str::from_utf8(&bytes).ok().filter(|_| length <= STRING_BYTES_MAX);
         Ok(Some(text.ok_or(Malformed::Text)?.to_owned()))
     }
@@ -125,6 +140,7 @@ impl Reader {
         let Some(count) = self.length(|from| from.i32().map(i64::from))? else { return Ok(None) };
         let left = self.items_left.checked_sub(count);
         self.items_left = left.ok_or(Malformed::TooManyItems(ITEMS_MAX))?;
+        self.memory += count * (ITEM_BYTES + 2 * self.name_bytes);
         // The vector grows with the items that are really there.
         (0..count).map(|_| item(self)).collect::<Read<_>>().map(Some)
     }

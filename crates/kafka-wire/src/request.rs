@@ -168,6 +168,8 @@ pub struct Header {
     pub version: i16,
     pub correlation_id: i32,
     pub client_id: String,
+    /// An estimate of the memory that the request's items take while it is handled. An item can be one byte in the frame.
+    pub memory: usize,
 }
 
 impl Header {
@@ -187,7 +189,8 @@ pub fn decode(frame: Bytes) -> Result<(Header, Request), Malformed> {
     let unsupported = Malformed::Unsupported { key, version };
     let api = APIS.iter().find(|api| api.key == key).ok_or(unsupported)?;
     if key == API_VERSIONS && version > *api.versions.end() {
-        let header = Header { api, version: 0, correlation_id, client_id: String::new() };
+        let header =
+            Header { api, version: 0, correlation_id, client_id: String::new(), memory: 0 };
         return Ok((header, Request::NewerApiVersions));
     }
     if !api.versions.contains(&version) {
@@ -197,7 +200,8 @@ pub fn decode(frame: Bytes) -> Result<(Header, Request), Malformed> {
     let client_id = from.nullable_string()?.unwrap_or_default();
     (from.version, from.is_flexible) = (version, version >= api.flexible);
     from.tags()?;
-    Ok((Header { api, version, correlation_id, client_id }, (api.decode)(&mut from)?))
+    let request = (api.decode)(&mut from)?;
+    Ok((Header { api, version, correlation_id, client_id, memory: from.memory }, request))
 }
 
 #[cfg(test)]

@@ -68,7 +68,9 @@ async fn read_all<A>(
     let limits = Limits {
         bytes: server.options.request_bytes_max,
         name: "QUEEN_KAFKA_MAX_REQUEST_BYTES",
-        budget: &server.budgets.requests,
+        frames: &server.budgets.frames,
+        large_frames: &server.budgets.large_frames,
+        items: &server.budgets.items,
         time: server.options.frame_timeout,
     };
     while let Ok(slot) = sender.reserve().await {

@@ -25,7 +25,11 @@ use crate::response::{FREE_BYTES, signed, topic_name};
 const READ_BYTES_MAX: usize = 24 << 20;
 /// A larger `fetch.min.bytes` counts as this.
 const MIN_BYTES_MAX: usize = 1 << 20;
-/// How long a fetch pauses if there is no memory for its first record.
+/// What the broker keeps for each partition that a fetch waits for.
+const WAITING_BYTES: usize = 384;
+/// The largest record that a fetch is expected to meet.
+const RECORD_BYTES_MAX: usize = 64 << 20;
+/// How long a fetch pauses if there is no memory for it.
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 /// One partition of the request.
@@ -93,13 +97,6 @@ pub(crate) async fn handle<A: Api>(
         }
         share = read(call, request, &mut parts, turn).await;
     }
-    if share.is_none() && total(&parts) > FREE_BYTES {
-        share = call.server.budgets.fetches.try_take(total(&parts));
-        if share.is_none() {
-            parts.iter_mut().for_each(|part| part.batch = Vec::new());
-            sleep(MEMORY_PAUSE).await;
-        }
-    }
     (response(request, parts), share.unwrap_or_default())
 }
 
@@ -146,6 +143,14 @@ async fn wait<A: Api>(
         sleep(wait).await;
         return Ok(());
     }
+    let memory = parts.iter().map(|part| WAITING_BYTES + part.topic.len()).sum();
+    let Some(_waiting) =
+        call.server.budgets.fetches.try_take(if memory > FREE_BYTES { memory } else { 0 })
+    else {
+        // The client polls until there is memory to wait with.
+        sleep(wait.min(MEMORY_PAUSE)).await;
+        return Ok(());
+    };
     let chunks = parts.chunks(FETCH_ENTRIES_MAX);
     let share = (min_bytes > 1)
         .then(|| call.server.budgets.fetches.try_take(2 * min_bytes * chunks.len()))
@@ -175,7 +180,7 @@ fn reserve<A: Api>(call: &Call<'_, A>, mut bytes: usize) -> (usize, Option<Share
     (bytes, None)
 }
 
-/// Fills in the batches. Returns their memory, unless they are small or one record exceeded the reservation.
+/// Fills in the batches. Returns their memory, unless they are small. They stay empty if the first record finds no memory.
 async fn read<A: Api>(
     call: &Call<'_, A>,
     request: &Fetch,
@@ -184,6 +189,7 @@ async fn read<A: Api>(
 ) -> Option<Share> {
     let mut ready: Vec<_> = parts.iter_mut().filter(|part| part.has_records()).collect();
     let first = turn.checked_rem(ready.len())?;
+    let reading = call.server.budgets.reads.take(RECORD_BYTES_MAX).await;
     ready.rotate_left(first);
     ready.truncate(FETCH_ENTRIES_MAX);
     let limit =
@@ -211,8 +217,23 @@ async fn read<A: Api>(
             used += part.batch.len();
         }
     });
+    let share = match share {
+        _ if used <= FREE_BYTES => None,
+        Some(share) if used <= 3 * limit => Some(share),
+        too_small => {
+            drop(too_small);
+            let share = call.server.budgets.fetches.try_take(used);
+            if share.is_none() {
+                parts.iter_mut().for_each(|part| part.batch = Vec::new());
+                drop(reading);
+                sleep(MEMORY_PAUSE).await;
+                return None;
+            }
+            share
+        }
+    };
     call.server.metrics.fetched.increment(records);
-    share.filter(|_| used <= 3 * limit)
+    share
 }
 
 /// Returns the number of records. The first one of a response is sent whatever the limits are.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use queen_api::offload::offload;
+use bytes::Bytes;
 use queen_kafka_wire::request::{self, Header, Request};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::Options;
 use crate::budget::{Budget, Share};
@@ -14,6 +14,10 @@ use crate::response::Response;
 
 /// A connection may have one request of this size without a share of the budget, so heartbeats never wait for memory.
 const FREE_BYTES: usize = 16 << 10;
+/// The same for the decoded form of any request.
+const FREE_ITEM_BYTES: usize = 32 << 10;
+/// Requests above this size have a budget of their own, so that a few slow ones cannot hold up all others.
+const LARGE_BYTES: usize = 4 << 20;
 /// How long, and how much, a closing connection is still read. Closing with unread bytes sends a reset, which can overtake the
 /// last response.
 const LINGER: Duration = Duration::from_secs(1);
@@ -24,7 +28,7 @@ pub(crate) struct Frame {
     pub(crate) header: Header,
     pub(crate) request: Request,
     pub(crate) size: usize,
-    pub(crate) share: Share,
+    pub(crate) share: [Share; 2],
 }
 
 /// What a frame must fit.
@@ -32,7 +36,10 @@ pub(crate) struct Limits<'a> {
     pub(crate) bytes: usize,
     /// Names the limit on its size.
     pub(crate) name: &'static str,
-    pub(crate) budget: &'a Budget,
+    pub(crate) frames: &'a Budget,
+    pub(crate) large_frames: &'a Budget,
+    /// For the decoded request.
+    pub(crate) items: &'a Budget,
     pub(crate) time: Duration,
 }
 
@@ -62,25 +69,47 @@ pub(crate) async fn read(
             _ => Closed::because(format_args!("a request of {size} bytes exceeds {}", limits.name)),
         });
     }
-    let share = if size <= FREE_BYTES && is_alone() {
-        Share::default()
+    // A client that only announces a request holds no share.
+    let mut bytes = Vec::with_capacity(size.min(FREE_BYTES));
+    let started = Instant::now();
+    timeout(limits.time, fill(from, &mut bytes, size.min(FREE_BYTES)))
+        .await
+        .map_err(late)?
+        .ok_or_else(cut)?;
+    let time_left = limits.time.saturating_sub(started.elapsed());
+    let share = match size {
+        ..=FREE_BYTES if is_alone() => Share::default(),
+        ..=LARGE_BYTES => limits.frames.take(size).await,
+        _ => limits.large_frames.take(size).await,
+    };
+    bytes.reserve_exact(size - bytes.len());
+    timeout(time_left, fill(from, &mut bytes, size)).await.map_err(late)?.ok_or_else(cut)?;
+    let bytes = Bytes::from(bytes);
+    let decode = || request::decode(bytes.clone()).map_err(Closed::because);
+    let (mut header, mut request) = decode()?;
+    let memory = if header.memory <= FREE_ITEM_BYTES { 0 } else { header.memory };
+    let items = if let Some(items) = limits.items.try_take(memory) {
+        items
     } else {
-        limits.budget.take(size).await
+        drop(request);
+        let items = limits.items.take(memory).await;
+        (header, request) = decode()?;
+        items
     };
-    let mut bytes = Vec::with_capacity(size);
-    let rest = async {
-        while bytes.len() < size {
-            let mut part = (&mut *from).take((size - bytes.len()) as u64);
-            if part.read_buf(&mut bytes).await.map_err(|_| cut())? == 0 {
-                return Err(cut());
-            }
-        }
-        Ok(())
-    };
-    timeout(limits.time, rest).await.map_err(late)??;
-    let (header, request) =
-        offload(size, || request::decode(bytes.into())).map_err(Closed::because)?;
-    Ok(Frame { header, request, size, share })
+    Ok(Frame { header, request, size, share: [share, items] })
+}
+
+/// Reads until there are `size` bytes; `None` if the connection ends first.
+async fn fill(
+    from: &mut (impl AsyncBufRead + Unpin),
+    bytes: &mut Vec<u8>,
+    size: usize,
+) -> Option<()> {
+    while bytes.len() < size {
+        let mut part = (&mut *from).take((size - bytes.len()) as u64);
+        part.read_buf(bytes).await.ok().filter(|count| *count > 0)?;
+    }
+    Some(())
 }
 
 /// A slow client may take up to the idle timeout, as long as it keeps reading.

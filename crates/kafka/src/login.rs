@@ -65,7 +65,14 @@ pub(crate) async fn run<A: Api>(
         });
     };
     let (budget, time) = (&server.budgets.logins, server.options.frame_timeout);
-    let limits = Limits { bytes: FRAME_BYTES_MAX, name: "the limit before a login", budget, time };
+    let limits = Limits {
+        bytes: FRAME_BYTES_MAX,
+        name: "the limit before a login",
+        frames: budget,
+        large_frames: budget,
+        items: &server.budgets.items,
+        time,
+    };
     let mut has_mechanism = false;
     for _ in 0..REQUESTS_MAX {
         let frame = timeout(time, frames::read(reader, &limits, || true)).await;

@@ -16,7 +16,7 @@ use crate::error::{Closed, Code, Failure};
 use crate::lead::{Lead, StreamKey};
 use crate::records::Records;
 use crate::response::{Response, message, signed, topic_name};
-use crate::{rows, transactions};
+use crate::{rows, topics, transactions};
 
 /// What one request may decompress to, and the size of its envelopes.
 const DECODED_BYTES_MAX: usize = 64 << 20;
@@ -26,7 +26,7 @@ pub(crate) struct Pending {
     pub(crate) header: Header,
     pub(crate) request: Produce,
     pub(crate) size: usize,
-    pub(crate) _share: Share,
+    pub(crate) _share: [Share; 2],
 }
 
 impl Pending {
@@ -126,6 +126,9 @@ fn decode<A: Api>(call: &Call<'_, A>, pending: &Pending, bytes: usize) -> Option
                 return Err(Failure::from(Code::InvalidRequiredAcks));
             }
             call.require(Need::Produce(topic, index), Code::TopicAuthorizationFailed)?;
+            if !topics::is_name(topic) {
+                return Err(Code::UnknownTopicOrPartition.into());
+            }
             let batch = Batch::parse(batch).map_err(failure)?;
             if batch.is_transactional() != request.transactional_id.is_some() {
                 return Err(Failure::new(

@@ -47,9 +47,13 @@ pub struct Server<A> {
 /// Separate budgets, so that a consumer that does not read its responses cannot stall producers.
 pub(crate) struct Budgets {
     pub(crate) logins: Budget,
-    pub(crate) requests: Budget,
+    pub(crate) frames: Budget,
+    pub(crate) large_frames: Budget,
+    pub(crate) items: Budget,
     pub(crate) records: Budget,
     pub(crate) fetches: Budget,
+    /// The fetches that read at once. Their first record may be larger than their share.
+    pub(crate) reads: Budget,
     pub(crate) responses: Budget,
     pub(crate) staged: Budget,
 }
@@ -65,7 +69,10 @@ impl<A: Api> Server<A> {
         let bytes = options.inflight_bytes;
         let budgets = Budgets {
             logins: Budget::new(LOGIN_BYTES.min(bytes)),
-            requests: Budget::new(bytes),
+            frames: Budget::new(bytes / 2),
+            large_frames: Budget::new(bytes / 2),
+            items: Budget::new(bytes / 2),
+            reads: Budget::new(bytes),
             records: Budget::new(bytes),
             fetches: Budget::new(bytes),
             responses: Budget::new(bytes / 4),
