@@ -19,6 +19,7 @@ mod examples;
 mod fixtures;
 mod fuzz;
 mod http;
+mod kafka;
 mod monitoring;
 mod network;
 mod node;

@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_mins(30);
 const TRAINING: [&str; 3] = [
     "push-1 push-100 push-pop-ack ack-and-pop txn-3q txn-and-pop --seconds 1.5",
     "paced lanes-wide queues-100 queues-10k dedup restart push-binary pop-framed push-100-tls txn-full fanout-5g kv-put locks \
-     timers-1m ephemeral --seconds 0.4 --pairs 1",
+     timers-1m ephemeral kafka --seconds 0.4 --pairs 1",
     "push-1 push-100 push-pop-ack --nodes 3 --seconds 0.5",
 ];
 

@@ -240,7 +240,7 @@ impl Suite<'_> {
 }
 
 /// Reads the counts of a junit report; whatever did not pass failed, skips included.
-fn junit_tally(text: &str) -> anyhow::Result<Tally> {
+pub(crate) fn junit_tally(text: &str) -> anyhow::Result<Tally> {
     let Some((_, suite)) = text.split_once("<testsuite ") else {
         bail!("a report without a suite")
     };

@@ -73,6 +73,7 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
             parts.run("procedures", || procedures::run(&binary));
             parts.run("fixtures of the release", || Ok(fixtures::run(&binary)));
             suite::parts(&mut parts, &binary, &python, is_slow);
+            parts.run("Kafka", || crate::kafka::run(&binary, is_slow));
             decode::parts(&mut parts, &binary, &python);
             dashboard::parts(&mut parts, &binary, &python, is_slow);
             let lines = (!is_slow).then_some(SHORT_DEMO_LINES);

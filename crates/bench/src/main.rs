@@ -20,6 +20,7 @@ mod files;
 mod flood;
 mod floor;
 mod http;
+mod kafka;
 mod load;
 mod measure;
 mod node;

@@ -15,6 +15,7 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "push-1",
     "push-100",
     "push-100-tls",
+    "kafka",
     "push-pop-ack",
     "ack-and-pop",
     "paced",
@@ -81,6 +82,7 @@ scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 queues
            kv-put kv-incr-hot locks timers-1m ephemeral backoff-100k
            ack-and-pop txn-and-pop: push-pop-ack and txn-3q with requests that also pop the next batch
            push-100-tls: push-100 with TLS and a token against plain HTTP, in alternating pairs
+           kafka: Kafka produce and fetch against HTTP push and fetch, and the cost of an idle consumer
            groups-idle groups-neighbor: memory of an idle Raft group; a quiet tenant beside a busy one
            push-p99: p99 latency at 80% of the peak throughput, relative to that at 30%
            ladder memory starts: curves, a line for each point

@@ -12,6 +12,7 @@ mod ephemeral;
 mod failover;
 mod fanout;
 mod groups;
+mod kafka;
 mod lanes;
 pub(crate) mod network;
 mod overload;
@@ -84,6 +85,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
         "push-1" => push::push(bed, 64, Shape::OneLane(1)).await?,
         "push-100" => push::push(bed, 8, Shape::OneLane(100)).await?,
         "push-100-tls" => tls::against_plain(bed).await?,
+        "kafka" => return kafka::against_http(bed).await,
         "push-pop-ack" | "ack-and-pop" => {
             let is_combined = scenario == "ack-and-pop";
             let by_1 = consume::push_pop_ack(bed, (64, 1), is_combined).await?;

@@ -45,6 +45,7 @@ const SHOWN: &[Shown] = &[
     shown("push-1", PUSH, &[""]),
     shown("push-100", PUSH, &[""]),
     shown("push-100-tls", &["over_baseline", "server_cpu_us_per_msg"], &[]),
+    shown("kafka", &["over_baseline", "idle_cpu_percent"], &[]),
     shown("push-pop-ack", CONSUMED, &[""]),
     shown("ack-and-pop", CONSUMED, &[""]),
     shown(
