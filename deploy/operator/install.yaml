@@ -94,7 +94,7 @@ spec:
                 type: array
               kafka:
                 description: >-
-                  The Kafka listener. The broker does not support it, so enabling it blocks the
+                  The Kafka listener. The operator does not support it, so enabling it blocks the
                   cluster.
                 nullable: true
                 properties:

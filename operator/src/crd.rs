@@ -110,7 +110,7 @@ pub(crate) struct ClusterSpec {
     pub(crate) image_pull_secrets: Vec<Reference>,
     /// The proxy. The broker does not support it, so enabling it blocks the cluster.
     pub(crate) proxy: Option<Proxy>,
-    /// The Kafka listener. The broker does not support it, so enabling it blocks the cluster.
+    /// The Kafka listener. The operator does not support it, so enabling it blocks the cluster.
     pub(crate) kafka: Option<Kafka>,
 }
 

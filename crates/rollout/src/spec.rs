@@ -93,7 +93,7 @@ impl Spec {
         for (field, is_enabled) in [("proxy", self.has_proxy), ("kafka", self.has_kafka)] {
             if is_enabled {
                 return Err(format!(
-                    "the broker does not support {field}: set spec.{field}.enabled to false"
+                    "the operator does not support {field}: set spec.{field}.enabled to false"
                 ));
             }
         }
