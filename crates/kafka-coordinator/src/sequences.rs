@@ -116,6 +116,16 @@ impl<K: Ord + Clone> Sequences<K> {
         }
     }
 
+    /// Expects an accepted batch again, because it was certainly not stored.
+    pub fn rewind(&mut self, key: &K, sequence: Sequence) {
+        let Some(stream) = self.streams.get_mut(key).filter(|it| it.epoch == sequence.epoch) else {
+            return;
+        };
+        let position = stream.batches.iter().position(|batch| batch.0 == sequence.first);
+        stream.batches.truncate(position.unwrap_or(0));
+        stream.next = sequence.first;
+    }
+
     /// Makes a producer unknown again, after a write that failed or whose outcome is unknown.
     pub fn forget(&mut self, key: &K) {
         if let Some(stream) = self.streams.remove(key) {
@@ -150,6 +160,9 @@ mod tests {
     fn a_batch_behind_a_rejected_first_one_is_a_gap() {
         let mut known = Sequences::new(8);
         known.announce(&0, at(0, 0)).unwrap();
+        assert_eq!(known.accept(&0, at(0, 10), 1), Err(Code::OutOfOrderSequenceNumber));
+        assert_eq!(known.accept(&0, at(0, 0), 10), Ok(Order::Next));
+        known.rewind(&0, at(0, 0));
         assert_eq!(known.accept(&0, at(0, 10), 1), Err(Code::OutOfOrderSequenceNumber));
         known.forget(&0);
         assert_eq!(known.accept(&0, at(0, 10), 1), Ok(Order::Next));

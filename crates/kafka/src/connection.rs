@@ -129,11 +129,10 @@ impl<A: Api> Connection<'_, A> {
                 // Only requests that wait are cancelled. The others may be in the middle of a write.
                 let response = tokio::select! {
                     biased;
-                    response = Box::pin(dispatch::handle(&call, &header, request, self.fetches)) => response?,
+                    response = Box::pin(dispatch::handle(&call, &header, request, self.fetches, share)) => response?,
                     () = has_ended, if waits => continue,
                     () = server.stopped(), if waits => return Err(Closed::Normally),
                 };
-                drop(share);
                 (response, false)
             };
             frames::write(writer, response, &server.options).await?;

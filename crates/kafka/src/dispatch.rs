@@ -5,6 +5,7 @@ use kafka_protocol::messages::{ApiVersionsResponse, SaslHandshakeResponse};
 use queen_api::Api;
 use queen_kafka_wire::request::{APIS, Header, Request};
 
+use crate::budget::Share;
 use crate::call::Call;
 use crate::error::{Closed, Code};
 use crate::response::Response;
@@ -26,12 +27,13 @@ pub(crate) fn api_versions(request: &Request) -> ApiVersionsResponse {
     ApiVersionsResponse::default().with_error_code(code).with_api_keys(versions.collect())
 }
 
-/// `fetches` counts the fetch requests of the connection.
+/// `fetches` counts the fetch requests of the connection, and `held` is the request's memory.
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
     header: &Header,
     request: Request,
     fetches: usize,
+    mut held: [Share; 2],
 ) -> Result<Response, Closed> {
     macro_rules! respond {
         ($body:expr) => {
@@ -42,7 +44,7 @@ pub(crate) async fn handle<A: Api>(
     match request {
         Request::ApiVersions | Request::NewerApiVersions => respond!(api_versions(&request)),
         Request::Fetch(request) => {
-            let (body, share) = fetch::handle(call, &request, fetches).await;
+            let (body, share) = fetch::handle(call, &request, fetches, &mut held).await;
             Response::within(header, &body, share)
         }
         Request::ListOffsets(topics) => respond!(list_offsets::handle(call, topics).await),

@@ -25,8 +25,8 @@ use crate::response::{FREE_BYTES, signed, topic_name};
 const READ_BYTES_MAX: usize = 24 << 20;
 /// A larger `fetch.min.bytes` counts as this.
 const MIN_BYTES_MAX: usize = 1 << 20;
-/// What the broker keeps for each partition that a fetch waits for.
-const WAITING_BYTES: usize = 384;
+/// The memory for each partition that a fetch waits for.
+const WAITING_BYTES: usize = 512;
 /// The largest record that a fetch is expected to meet.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 /// How long a fetch pauses if there is no memory for it.
@@ -67,11 +67,12 @@ fn size(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-/// `turn` rotates the partition that is read first, so that a busy one cannot starve the others.
+/// `turn` rotates the partition that is read first, so that a busy one cannot starve the others. `held` is the request's own memory.
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
     request: &Fetch,
     turn: usize,
+    held: &mut [Share; 2],
 ) -> (FetchResponse, Share) {
     if request.session_id != 0 {
         return (
@@ -90,7 +91,7 @@ pub(crate) async fn handle<A: Api>(
     {
         drop(share);
         parts.iter_mut().for_each(|part| part.batch = Vec::new());
-        let waited = wait(call, &parts, min_bytes, until).await;
+        let waited = wait(call, &parts, (min_bytes, until), held).await;
         parts = locate(call, request).await;
         if let Err(failure) = waited {
             parts.iter_mut().for_each(|part| part.status = Err(failure.code));
@@ -135,8 +136,8 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a Fetch) -> Vec<Part<
 async fn wait<A: Api>(
     call: &Call<'_, A>,
     parts: &[Part<'_>],
-    min_bytes: usize,
-    until: Instant,
+    (min_bytes, until): (usize, Instant),
+    held: &mut [Share; 2],
 ) -> Result<(), Failure> {
     let wait = until.saturating_duration_since(Instant::now());
     if parts.is_empty() {
@@ -144,16 +145,18 @@ async fn wait<A: Api>(
         return Ok(());
     }
     let memory = parts.iter().map(|part| WAITING_BYTES + part.topic.len()).sum();
-    let Some(_waiting) =
-        call.server.budgets.fetches.try_take(if memory > FREE_BYTES { memory } else { 0 })
+    let Some(waiting) =
+        call.server.budgets.waits.try_take(if memory > FREE_BYTES { memory } else { 0 })
     else {
         // The client polls until there is memory to wait with.
         sleep(wait.min(MEMORY_PAUSE)).await;
         return Ok(());
     };
+    // Other requests must not wait for the memory of one that waits.
+    *held = [waiting, Share::default()];
     let chunks = parts.chunks(FETCH_ENTRIES_MAX);
     let share = (min_bytes > 1)
-        .then(|| call.server.budgets.fetches.try_take(2 * min_bytes * chunks.len()))
+        .then(|| call.server.budgets.waits.try_take(2 * min_bytes * chunks.len()))
         .flatten();
     let bytes = if share.is_some() { as_payloads(min_bytes) } else { 1 };
     let waits = chunks.map(|chunk| {

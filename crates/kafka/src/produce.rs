@@ -1,11 +1,13 @@
 //! `Produce`: the requests that wait on a connection become one push.
 
+use std::collections::BTreeSet;
+
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use queen_access::Need;
 use queen_api::offload::offload;
 use queen_api::{Api, CallError, PushBatch, PushStatus};
-use queen_kafka_coordinator::Order;
+use queen_kafka_coordinator::{Order, Sequences};
 use queen_kafka_wire::batch::{Batch, BatchError, Limits, Sequence};
 use queen_kafka_wire::request::{Header, Produce};
 use queen_record::hash::queue_id;
@@ -216,13 +218,9 @@ async fn store<A: Api>(
         }
     }
     if let (Ok(lead), false) = (&lead, accepted.is_empty()) {
-        for (batch, outcome) in accepted.iter().zip(push(call, &accepted).await) {
-            match (&batch.stream, &outcome) {
-                (Some((key, sequence)), Ok(offset)) => {
-                    lead.sequences.lock().confirm(key, *sequence, *offset)
-                }
-                (Some((key, _)), Err(_)) => lead.sequences.lock().forget(key),
-                (None, _) => {}
+        for (batch, outcome) in accepted.iter().zip(push_all(call, &accepted).await) {
+            if let Some((key, sequence)) = &batch.stream {
+                record(&mut lead.sequences.lock(), (key, *sequence), &outcome);
             }
             if let Some(slot) =
                 all.get_mut(batch.place.0).and_then(|outcomes| outcomes.get_mut(batch.place.1))
@@ -241,6 +239,47 @@ async fn check_topic<A: Api>(
 ) -> Result<(), Failure> {
     let topic = call.topic_to_produce(lead, &records.topic, records.sequence.is_some()).await?;
     Ok(topic.check_partition(records.index)?)
+}
+
+/// Tells the producer's sequence numbers what became of a batch that they had accepted.
+fn record(
+    sequences: &mut Sequences<StreamKey>,
+    (key, sequence): (&StreamKey, Sequence),
+    outcome: &Outcome,
+) {
+    match outcome.as_ref().map_err(|failure| failure.code) {
+        Ok(offset) => sequences.confirm(key, sequence, *offset),
+        Err(Code::OutOfOrderSequenceNumber) => {}
+        Err(Code::MessageTooLarge) => sequences.rewind(key, sequence),
+        Err(_) => sequences.forget(key),
+    }
+}
+
+/// Batches that are too large for one entry together are pushed again, one at a time.
+async fn push_all<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
+    let mut outcomes = push(call, accepted).await;
+    let (mut broken, mut interrupted) = (BTreeSet::new(), None);
+    for (batch, outcome) in accepted.iter().zip(&mut outcomes) {
+        if accepted.len() == 1
+            || !outcome.as_ref().is_err_and(|it| it.code == Code::MessageTooLarge)
+        {
+            continue;
+        }
+        let stream = batch.stream.map(|(key, _)| key);
+        *outcome = if stream.is_some_and(|key| broken.contains(&key)) {
+            Err(Code::OutOfOrderSequenceNumber.into())
+        } else if let Some(failure) = interrupted.clone() {
+            Err(failure)
+        } else {
+            push(call, std::slice::from_ref(batch)).await.remove(0)
+        };
+        match outcome {
+            Ok(_) => {}
+            Err(failure) if failure.code.is_retriable() => interrupted = Some(failure.clone()),
+            Err(_) => broken.extend(stream),
+        }
+    }
+    outcomes
 }
 
 async fn push<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {

@@ -52,6 +52,8 @@ pub(crate) struct Budgets {
     pub(crate) items: Budget,
     pub(crate) records: Budget,
     pub(crate) fetches: Budget,
+    /// The fetches that wait for records.
+    pub(crate) waits: Budget,
     /// The fetches that read at once. Their first record may be larger than their share.
     pub(crate) reads: Budget,
     pub(crate) responses: Budget,
@@ -75,6 +77,7 @@ impl<A: Api> Server<A> {
             reads: Budget::new(bytes),
             records: Budget::new(bytes),
             fetches: Budget::new(bytes),
+            waits: Budget::new(bytes),
             responses: Budget::new(bytes / 4),
             staged: Budget::new(STAGED_BYTES.min(bytes)),
         };
