@@ -121,6 +121,7 @@ def test_grants_limit_topics_groups_and_transactional_ids(secured):
     client = producer(secured.bootstrap, **options)
     assert error_code(lambda: send(client, topic, [b"a"], partition=1)) == TOPIC
     assert list(client.list_topics(timeout=TIMEOUT).topics) == [topic]
+    until(lambda: "token has no role or grant for Produce(" in secured.log())
 
 
 def test_tenants_have_separate_topics_groups_and_transactional_ids(tmp_path):

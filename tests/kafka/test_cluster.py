@@ -28,6 +28,7 @@ from confluent_kafka.admin import (
     NewTopic,
 )
 from nodes import Cluster, until
+from wire import Client
 
 pytestmark = pytest.mark.slow
 
@@ -128,3 +129,12 @@ def test_a_leader_kill_neither_loses_nor_repeats_nor_reorders(cluster):
     assert {(message.partition(), message.offset()): message.value() for _, message in reports} == expected
     assert seen == expected
     assert len(read_all(leader.bootstrap, topic)) == count
+
+
+def test_the_leader_stops_listing_a_node_that_is_down(tmp_path):
+    with Cluster(tmp_path) as nodes:
+        leader = nodes.start().leader()
+        down = next(node for node in nodes.nodes if node is not leader)
+        down.kill()
+        with Client(leader.port) as client:
+            until(lambda: len(client.call("Metadata", topics=[])["brokers"]) == 2)

@@ -1,11 +1,12 @@
 """Versions, malformed input and the guarantees K1 to K7, with raw frames. The tests share one node."""
 
+import json
 import socket
 import struct
 from itertools import count
 
 import pytest
-from nodes import Node, until
+from nodes import OPENER, Node, until
 from wire import (
     APIS,
     CONTROL,
@@ -507,3 +508,33 @@ def test_offsets_never_start_again(tmp_path):
         node.kill()
         with Client(node.start().port) as client:
             assert client.produce(topic, GOOD) == (0, 3)
+
+
+def test_a_commit_of_minus_two_moves_a_group_to_the_start(client, topic):
+    client.produce(topic, GOOD)
+    for offset, expected in [(1, 1), (-2, 0)]:
+        assert errors(client.call("OffsetCommit", group=topic, topics=one(topic, offset=offset))) == [0]
+        assert partitions(client.call("OffsetFetch", group=topic, topics=[{"name": topic, "partitions": [0]}]))[0]["offset"] == expected
+
+
+def test_a_partition_that_kafka_cannot_see_is_reported(node, client, topic):
+    def warning(partition):
+        body = json.dumps({"items": [{"queue": topic, "partition": partition, "payload": 1}]}).encode()
+        with OPENER.open(node.url + "/api/v1/push", body, timeout=30) as response:
+            return response.headers.get("queen-warning", "")
+
+    def explanations():
+        rows = node.http("GET", f"/api/v1/resources/partition-lag?queue={topic}&partition=01")[1]["partitions"]
+        return [row["explanation"] for row in rows if "cannot see" in row["explanation"]]
+
+    assert errors(client.call("OffsetCommit", group=topic, topics=one(topic, offset=0))) == [0]
+    assert ["cannot see" in warning(name) for name in ("0", "Default", "01", "999")] == [False, True, True, True]
+    until(explanations)
+
+
+def test_a_half_closed_connection_gets_no_response_out_of_order(node, topic):
+    with Client(node.port) as client:
+        client.send("Fetch", wait=30_000, topics=one(topic))
+        client.send("ApiVersions")
+        client.socket.shutdown(socket.SHUT_WR)
+        assert client.is_closed()

@@ -79,7 +79,7 @@ mod tests {
         let (release, released) = mpsc::channel();
         runtime.spawn(async move {
             blocker.send("blocked").unwrap();
-            released.recv().unwrap()
+            released.recv().unwrap();
         });
         assert_eq!(ran.recv().unwrap(), "blocked");
         for order in vec![order; 1000] {

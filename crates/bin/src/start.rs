@@ -175,6 +175,7 @@ impl Node<'_> {
             .with_tls(tls)
             .with_access(access)
             .managed_by(&self.settings.managed_by)
+            .with_kafka(self.settings.kafka_embedded)
             .with_limits(load_limits(self.settings), &*metrics.recorder());
         let app = Arc::new(app);
         let (stop, mut stopping) = watch::channel(false);

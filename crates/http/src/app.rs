@@ -69,6 +69,7 @@ pub struct App<A> {
     pub(crate) gate: Arc<Gate<A>>,
     pub(crate) access: AccessOptions,
     managed_by: Option<String>,
+    has_kafka: bool,
     pub(crate) options: AppOptions,
     bodies: BodyBudget,
     answers: AnswerBudget,
@@ -107,6 +108,7 @@ impl<A: Api> App<A> {
             gate,
             access: AccessOptions::default(),
             managed_by: None,
+            has_kafka: false,
             options,
             bodies,
             answers,
@@ -121,6 +123,13 @@ impl<A: Api> App<A> {
     #[must_use]
     pub fn managed_by(mut self, name: &str) -> Self {
         self.managed_by = (!name.is_empty()).then(|| name.to_owned());
+        self
+    }
+
+    /// Says whether the node serves Kafka clients. A push that they cannot see then gets a warning.
+    #[must_use]
+    pub fn with_kafka(mut self, has_kafka: bool) -> Self {
+        self.has_kafka = has_kafka;
         self
     }
 
@@ -329,6 +338,7 @@ impl<A: Api> App<A> {
                 gate: &self.gate,
                 options: &self.options,
                 managed_by: self.managed_by.as_deref(),
+                has_kafka: self.has_kafka,
                 query: Query::new(parts.uri.query()),
                 tenant: caller.tenant,
                 group,

@@ -30,6 +30,7 @@ pub(crate) struct Call<'a, A> {
     pub(crate) gate: &'a Gate<A>,
     pub(crate) options: &'a AppOptions,
     pub(crate) managed_by: Option<&'a str>,
+    pub(crate) has_kafka: bool,
     pub(crate) guard: &'a Guard,
     /// False on a connection beyond the limit.
     pub(crate) may_wait: bool,

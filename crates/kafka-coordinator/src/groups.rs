@@ -42,7 +42,7 @@ impl Default for GroupLimits {
 #[derive(Debug)]
 pub struct Groups<K> {
     limits: GroupLimits,
-    groups: BTreeMap<K, Group>,
+    by_key: BTreeMap<K, Group>,
     /// The memory of all groups. What is freed between two ticks may still be counted.
     bytes: usize,
 }
@@ -51,17 +51,17 @@ pub struct Groups<K> {
 impl<K: Ord + Clone> Groups<K> {
     /// No groups.
     pub fn new(limits: GroupLimits) -> Self {
-        Self { limits, groups: BTreeMap::new(), bytes: 0 }
+        Self { limits, by_key: BTreeMap::new(), bytes: 0 }
     }
 
     /// One group.
     pub fn get(&self, key: &K) -> Option<&Group> {
-        self.groups.get(key)
+        self.by_key.get(key)
     }
 
     /// All groups.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &Group)> {
-        self.groups.iter()
+        self.by_key.iter()
     }
 
     /// Runs a change that may use memory.
@@ -70,7 +70,7 @@ impl<K: Ord + Clone> Groups<K> {
         key: &K,
         change: impl FnOnce(&mut Group, (&GroupLimits, usize)) -> Result<T, Code>,
     ) -> Result<T, Code> {
-        let group = self.groups.get_mut(key).ok_or(Code::UnknownMemberId)?;
+        let group = self.by_key.get_mut(key).ok_or(Code::UnknownMemberId)?;
         let before = group.size();
         let result = change(group, (&self.limits, self.limits.bytes.saturating_sub(self.bytes)));
         self.bytes = (self.bytes + group.size()).saturating_sub(before);
@@ -97,12 +97,12 @@ impl<K: Ord + Clone> Groups<K> {
     }
 
     fn open(&mut self, key: &K, now: Instant) -> Result<&mut Group, Code> {
-        if self.groups.len() >= self.limits.groups && !self.groups.contains_key(key) {
-            let unused = self.groups.iter().filter(|(_, group)| group.is_unused());
+        if self.by_key.len() >= self.limits.groups && !self.by_key.contains_key(key) {
+            let unused = self.by_key.iter().filter(|(_, group)| group.is_unused());
             let oldest = unused.min_by_key(|(_, group)| group.used).map(|(key, _)| key.clone());
-            self.groups.remove(&oldest.ok_or(Code::CoordinatorNotAvailable)?);
+            self.by_key.remove(&oldest.ok_or(Code::CoordinatorNotAvailable)?);
         }
-        let group = self.groups.entry(key.clone()).or_insert_with(|| Group::new(now));
+        let group = self.by_key.entry(key.clone()).or_insert_with(|| Group::new(now));
         group.used = now;
         Ok(group)
     }
@@ -114,12 +114,12 @@ impl<K: Ord + Clone> Groups<K> {
 
     /// Handles `Heartbeat`.
     pub fn heartbeat(&mut self, key: &K, member: &Member, now: Instant) -> Result<(), Code> {
-        self.groups.get_mut(key).ok_or(Code::UnknownMemberId)?.heartbeat(member, now)
+        self.by_key.get_mut(key).ok_or(Code::UnknownMemberId)?.heartbeat(member, now)
     }
 
     /// Handles one member of a `LeaveGroup`.
     pub fn leave(&mut self, key: &K, identity: &Identity, now: Instant) -> Result<(), Code> {
-        self.groups.get_mut(key).ok_or(Code::UnknownMemberId)?.leave(identity, now)
+        self.by_key.get_mut(key).ok_or(Code::UnknownMemberId)?.leave(identity, now)
     }
 
     /// Checks that a client may commit offsets for the group.
@@ -130,7 +130,7 @@ impl<K: Ord + Clone> Groups<K> {
         is_transactional: bool,
         now: Instant,
     ) -> Result<(), Code> {
-        match self.groups.get_mut(key) {
+        match self.by_key.get_mut(key) {
             Some(group) => group.check_commit(member, is_transactional, now),
             None if member.generation < 0 => Ok(()),
             None => Err(Code::UnknownMemberId),
@@ -139,19 +139,19 @@ impl<K: Ord + Clone> Groups<K> {
 
     /// Forgets a group that has no members; returns whether it was known.
     pub fn remove(&mut self, key: &K) -> Result<bool, Code> {
-        if self.groups.get(key).is_some_and(|group| !group.members().is_empty()) {
+        if self.by_key.get(key).is_some_and(|group| !group.members().is_empty()) {
             return Err(Code::NonEmptyGroup);
         }
-        Ok(self.groups.remove(key).is_some())
+        Ok(self.by_key.remove(key).is_some())
     }
 
     /// Applies the timeouts.
     pub fn tick(&mut self, now: Instant) {
-        self.groups.retain(|_, group| {
+        self.by_key.retain(|_, group| {
             group.tick(now);
             !group.is_unused() || now < group.used + IDLE_MAX
         });
-        self.bytes = self.groups.values().map(Group::size).sum();
+        self.bytes = self.by_key.values().map(Group::size).sum();
     }
 }
 

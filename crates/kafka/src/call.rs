@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use queen_access::Need;
@@ -16,6 +17,8 @@ use crate::rows::Rows;
 
 /// How long a read waits until this node is known to be current.
 const CURRENT_WAIT: Duration = Duration::from_secs(2);
+/// For each connection.
+const DENIALS_LOGGED_MAX: u64 = 8;
 /// The bytes of a topic's and a group's name together.
 pub(crate) const NAMES_BYTES_MAX: usize =
     queen_model::NAMES_BYTES_MAX - queen_record::ids::UUID_TEXT_LEN;
@@ -44,7 +47,17 @@ impl<'a, A: Api> Call<'a, A> {
     }
 
     pub(crate) fn require(&self, need: Need<'_>, otherwise: Code) -> Result<(), Code> {
-        self.may(need).then_some(()).ok_or(otherwise)
+        if self.may(need) {
+            return Ok(());
+        }
+        // The protocol has no place for the reason. A client that retries must not flood the log.
+        if self.caller.denials.fetch_add(1, Ordering::Relaxed) < DENIALS_LOGGED_MAX {
+            let (need, subject) = (format!("{need:?}"), self.caller.subject.as_deref());
+            let need =
+                need.get(..need.floor_char_boundary(2 * NAMES_BYTES_MAX)).unwrap_or_default();
+            tracing::warn!(peer = %self.peer, subject, "a Kafka client's token has no role or grant for {need}");
+        }
+        Err(otherwise)
     }
 
     pub(crate) fn rows(&self) -> Rows<'_, A> {

@@ -84,7 +84,7 @@ impl Retention {
                 (POLICY, DELETE, _) => DEFAULT_POLICY.clone_into(&mut self.policy),
                 (RETENTION, SET, Some(value)) => self.seconds = seconds(value)?,
                 (POLICY, SET | APPEND | SUBTRACT, Some(value)) => {
-                    self.policy = policy(&self.policy, *operation, value)?
+                    self.policy = policy(&self.policy, *operation, value)?;
                 }
                 (RETENTION | POLICY, ..) => {
                     return Err(invalid("the config has no value, or is not a list"));
@@ -242,10 +242,10 @@ async fn alter_one<A: Api>(
 mod tests {
     use super::*;
 
-    fn patched(
-        topic: &mut Topic,
-        changes: &[(&str, i8, &str)],
-    ) -> Result<(Patch<bool>, Patch<i32>, Patch<i32>), Code> {
+    /// Whether retention is on, its time, and that of completed messages.
+    type Options = (Patch<bool>, Patch<i32>, Patch<i32>);
+
+    fn patched(topic: &mut Topic, changes: &[(&str, i8, &str)]) -> Result<Options, Code> {
         let change = |(name, operation, value): &(&str, i8, &str)| ConfigChange {
             name: (*name).into(),
             operation: *operation,

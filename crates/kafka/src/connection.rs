@@ -102,16 +102,7 @@ impl<A: Api> Connection<'_, A> {
     async fn handle_all(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> Result<(), Closed> {
         let server = self.server;
         loop {
-            let Frame { header, request, size, share } = match self.next.take() {
-                Some(received) => received?,
-                None => tokio::select! {
-                    biased;
-                    () = server.stopped() => return Err(Closed::Normally),
-                    received = timeout(server.options.idle_timeout, self.received.recv()) => {
-                        received.ok().flatten().ok_or(Closed::Normally)??
-                    }
-                },
-            };
+            let Frame { header, request, size, share } = self.receive().await?;
             server.metrics.count(header.api);
             self.caller.check_token(server).await?;
             let (response, must_close) = if let Request::Produce(request) = request {
@@ -124,13 +115,13 @@ impl<A: Api> Connection<'_, A> {
                     Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_)
                 );
                 self.fetches += usize::from(matches!(request, Request::Fetch(_)));
-                let has_ended =
-                    async { drop(self.has_ended.wait_for(|has_ended| *has_ended).await) };
+                let mut has_ended = self.has_ended.clone();
+                let has_ended = async { drop(has_ended.wait_for(|has_ended| *has_ended).await) };
                 // Only requests that wait are cancelled. The others may be in the middle of a write.
                 let response = tokio::select! {
                     biased;
                     response = Box::pin(dispatch::handle(&call, &header, request, self.fetches, share)) => response?,
-                    () = has_ended, if waits => continue,
+                    () = has_ended, if waits => return Err(reason_for_end(&mut self.received)),
                     () = server.stopped(), if waits => return Err(Closed::Normally),
                 };
                 (response, false)
@@ -138,6 +129,19 @@ impl<A: Api> Connection<'_, A> {
             frames::write(writer, response, &server.options).await?;
             if must_close {
                 return Ok(());
+            }
+        }
+    }
+
+    async fn receive(&mut self) -> Received {
+        if let Some(received) = self.next.take() {
+            return received;
+        }
+        tokio::select! {
+            biased;
+            () = self.server.stopped() => Err(Closed::Normally),
+            received = timeout(self.server.options.idle_timeout, self.received.recv()) => {
+                received.ok().flatten().ok_or(Closed::Normally)?
             }
         }
     }
@@ -162,4 +166,11 @@ impl<A: Api> Connection<'_, A> {
         }
         pending
     }
+}
+
+/// Why reading has ended. The requests before that are dropped: they cannot be answered in order any more.
+fn reason_for_end(received: &mut mpsc::Receiver<Received>) -> Closed {
+    std::iter::from_fn(|| received.try_recv().ok())
+        .find_map(Result::err)
+        .unwrap_or(Closed::Normally)
 }

@@ -90,11 +90,15 @@ pub(crate) async fn handle<A: Api>(
         && total(&parts) < min_bytes.min(size(request.max_bytes)).max(1)
     {
         drop(share);
-        parts.iter_mut().for_each(|part| part.batch = Vec::new());
+        for part in &mut parts {
+            part.batch = Vec::new();
+        }
         let waited = wait(call, &parts, (min_bytes, until), held).await;
         parts = locate(call, request).await;
         if let Err(failure) = waited {
-            parts.iter_mut().for_each(|part| part.status = Err(failure.code));
+            for part in &mut parts {
+                part.status = Err(failure.code);
+            }
         }
         share = read(call, request, &mut parts, turn).await;
     }
@@ -207,7 +211,9 @@ async fn read<A: Api>(
     let results = match results.map_err(Failure::from) {
         Ok(results) => results,
         Err(failure) => {
-            ready.into_iter().for_each(|part| part.status = Err(failure.code));
+            for part in ready {
+                part.status = Err(failure.code);
+            }
             return None;
         }
     };
@@ -227,7 +233,9 @@ async fn read<A: Api>(
             drop(too_small);
             let share = call.server.budgets.fetches.try_take(used);
             if share.is_none() {
-                parts.iter_mut().for_each(|part| part.batch = Vec::new());
+                for part in &mut *parts {
+                    part.batch = Vec::new();
+                }
                 drop(reading);
                 sleep(MEMORY_PAUSE).await;
                 return None;

@@ -1,5 +1,6 @@
 //! SASL/PLAIN, with a token as the password.
 
+use std::sync::atomic::AtomicU64;
 use std::time::SystemTime;
 
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
@@ -26,6 +27,8 @@ pub(crate) struct Caller {
     pub(crate) tenant: Tenant,
     pub(crate) subject: Option<String>,
     pub(crate) permissions: Permissions,
+    /// How many items it has been refused.
+    pub(crate) denials: AtomicU64,
     token: String,
 }
 
@@ -61,6 +64,7 @@ pub(crate) async fn run<A: Api>(
             tenant: Tenant::DEFAULT,
             subject: None,
             permissions,
+            denials: AtomicU64::default(),
             token: String::new(),
         });
     };
@@ -144,5 +148,11 @@ async fn authenticate<A: Api>(
     if tenant == queen_api::INTERNAL_TENANT {
         return Err("this tenant ID is reserved".to_owned());
     }
-    Ok(Caller { tenant, subject: principal.sub.clone(), permissions, token })
+    Ok(Caller {
+        tenant,
+        subject: principal.sub.clone(),
+        permissions,
+        denials: AtomicU64::default(),
+        token,
+    })
 }

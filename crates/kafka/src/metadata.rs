@@ -24,7 +24,9 @@ const NO_BROKER: BrokerId = BrokerId(-1);
 
 /// The voters, as Kafka brokers.
 pub(crate) struct Cluster {
-    pub(crate) brokers: Vec<(BrokerId, Address)>,
+    /// On the leader, only those that respond to it: a client that picks a silent one waits for its own timeout.
+    brokers: Vec<(BrokerId, Address)>,
+    pub(crate) replicas: Vec<BrokerId>,
     leader: Option<BrokerId>,
 }
 
@@ -34,6 +36,7 @@ impl Cluster {
         let Some(view) = call.api.members() else {
             return Self {
                 brokers: vec![(BrokerId(1), options.advertised.clone())],
+                replicas: vec![BrokerId(1)],
                 leader: Some(BrokerId(1)),
             };
         };
@@ -51,12 +54,18 @@ impl Cluster {
             .members
             .iter()
             .filter(|member| member.is_voter || view.leader == Some(member.node));
-        let mut brokers: Vec<_> = voters.filter_map(broker).collect();
+        let replicas = voters.clone().filter_map(|member| id(member.node)).collect();
+        let is_live = |member: &&queen_api::Member| {
+            !view.leads
+                || member.node == view.node
+                || member.answered.is_some_and(|age| age <= view.live_within)
+        };
+        let mut brokers: Vec<_> = voters.filter(is_live).filter_map(broker).collect();
         if brokers.is_empty() {
             // A node that has not joined yet. Clients treat an empty list as an error.
             brokers.extend(id(view.node).map(|id| (id, options.advertised.clone())));
         }
-        Self { brokers, leader: view.leader.and_then(id) }
+        Self { brokers, replicas, leader: view.leader.and_then(id) }
     }
 }
 
@@ -93,12 +102,11 @@ pub(crate) async fn handle<A: Api>(
     }
     let cluster = Cluster::of(call);
     let leader = cluster.leader.filter(|_| is_current);
-    let replicas: Vec<_> = cluster.brokers.iter().map(|(id, _)| *id).collect();
     let partition = MetadataResponsePartition::default()
         .with_error_code(leader.map_or(Code::LeaderNotAvailable.code(), |_| 0))
         .with_leader_id(leader.unwrap_or(NO_BROKER))
-        .with_replica_nodes(replicas.clone())
-        .with_isr_nodes(replicas);
+        .with_replica_nodes(cluster.replicas)
+        .with_isr_nodes(cluster.brokers.iter().map(|(id, _)| *id).collect());
     let (mut room, mut omitted) = (call.server.options.metadata_partitions_max, 0);
     let topics = widths.into_iter().map(|(name, width)| {
         let topic = MetadataResponseTopic::default().with_name(Some(topic_name(name)));
@@ -164,7 +172,7 @@ pub(crate) fn find_coordinator<A: Api>(
         ),
         _ => Err(Code::InvalidRequest),
     };
-    let Cluster { brokers, leader } = Cluster::of(call);
+    let Cluster { brokers, leader, .. } = Cluster::of(call);
     let found = brokers.into_iter().find(|(id, _)| Some(*id) == leader);
     let response = FindCoordinatorResponse::default().with_error_message(None);
     match allowed.and(found.ok_or(Code::CoordinatorNotAvailable)) {

@@ -14,7 +14,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
 use queen_access::Need;
-use queen_api::{Api, PositionSet, PushBatch, Subscribe, Transaction, TransactionAnswer};
+use queen_api::{Api, Bounds, PositionSet, PushBatch, Subscribe, Transaction, TransactionAnswer};
 use queen_kafka_wire::request::{Commit, CommittedOffset, OffsetFetch, Topic};
 use queen_record::ids::Offset;
 
@@ -27,6 +27,8 @@ use crate::{group_admin, rows, topics};
 pub(crate) const PARTITIONS_MAX: usize = 16_384;
 const METADATA_BYTES_MAX: usize = 4096;
 const NO_OFFSET: i64 = -1;
+/// Some clients commit this to move a group to the beginning.
+const EARLIEST: i64 = -2;
 
 /// Each partition of a request with its position, or the reason why it alone is refused.
 pub(crate) type Checked = Vec<Topic<(i32, Result<PositionSet, Code>)>>;
@@ -55,7 +57,7 @@ pub(crate) async fn check<A: Api>(
                 .map_err(|failure| failure.of_coordinator()),
         };
         let indexes: Vec<i32> = partitions.iter().map(|partition| partition.index).collect();
-        let position = |CommittedOffset { index, offset, metadata }, end: u64| {
+        let position = |CommittedOffset { index, offset, metadata }, bounds: Bounds| {
             topic.as_ref().map_err(|code| *code)?.check_partition(index)?;
             allowed(index)?;
             if name.len() + group.len() > NAMES_BYTES_MAX {
@@ -64,7 +66,8 @@ pub(crate) async fn check<A: Api>(
             if metadata.len() > METADATA_BYTES_MAX {
                 return Err(Code::OffsetMetadataTooLarge);
             }
-            if !(NO_OFFSET..=signed(end)).contains(&offset) {
+            let offset = if offset == EARLIEST { signed(bounds.log_start) } else { offset };
+            if !(NO_OFFSET..=signed(bounds.high_watermark)).contains(&offset) {
                 return Err(Code::OffsetOutOfRange);
             }
             let offset = u64::try_from(offset).ok().map(Offset);
@@ -80,9 +83,8 @@ pub(crate) async fn check<A: Api>(
         };
         let partitions =
             partitions.into_iter().zip(call.api.numbered_bounds(call.tenant, &name, &indexes));
-        let partitions = partitions
-            .map(|(offset, bounds)| (offset.index, position(offset, bounds.high_watermark)))
-            .collect();
+        let partitions =
+            partitions.map(|(offset, bounds)| (offset.index, position(offset, bounds))).collect();
         checked.push(Topic { name, partitions });
     }
     checked

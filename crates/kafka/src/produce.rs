@@ -75,7 +75,7 @@ pub(crate) async fn handle<A: Api>(
             must_close |=
                 failures.clone().any(|(_, failure)| failure.code.is_retriable() || !is_answered);
             if let Some(((topic, partition, _), failure)) =
-                failures.find(|(_, it)| !is_redirect(it))
+                failures.find(|(_, it)| !needs_no_log(it))
             {
                 let topic = topic.get(..topic.floor_char_boundary(256));
                 let reason = failure.message.clone().unwrap_or_else(|| failure.code.to_string());
@@ -96,8 +96,13 @@ pub(crate) async fn handle<A: Api>(
     Ok((responses, false))
 }
 
-fn is_redirect(failure: &Failure) -> bool {
-    failure.code == Code::NotLeaderOrFollower && failure.message.is_none()
+/// A redirect is routine, and a refusal has been logged with its reason.
+fn needs_no_log(failure: &Failure) -> bool {
+    use Code::{NotLeaderOrFollower, TopicAuthorizationFailed, TransactionalIdAuthorizationFailed};
+    matches!(
+        failure.code,
+        NotLeaderOrFollower | TopicAuthorizationFailed | TransactionalIdAuthorizationFailed
+    ) && failure.message.is_none()
 }
 
 /// Decodes the first request, and as many of the following ones as need no more memory than expected.

@@ -1,5 +1,4 @@
 //! Encodes responses.
-#![expect(clippy::big_endian_bytes, reason = "the protocol is big-endian")]
 
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::{Encodable, StrBytes};

@@ -31,7 +31,7 @@ pub(crate) async fn create<A: Api>(
     request: CreateTopics,
     version: i16,
 ) -> CreateTopicsResponse {
-    let replicas = i16::try_from(Cluster::of(call).brokers.len()).unwrap_or(i16::MAX);
+    let replicas = i16::try_from(Cluster::of(call).replicas.len()).unwrap_or(i16::MAX);
     let mut results = Vec::with_capacity(request.topics.len());
     for new in request.topics {
         let created = create_one(call, &new, request.validate_only).await;

@@ -157,7 +157,11 @@ pub(crate) async fn add_partitions<A: Api>(
     let (lead, mut checks) = (call.lead().await, Vec::new());
     for Topic { name, partitions } in &topics {
         let topic = match &lead {
-            Ok(lead) if call.may(Need::ProduceToQueue(name)) => {
+            Ok(lead)
+                if call
+                    .require(Need::ProduceToQueue(name), Code::TopicAuthorizationFailed)
+                    .is_ok() =>
+            {
                 call.topic_to_produce(lead, name, true).await
             }
             Ok(_) => Err(Code::TopicAuthorizationFailed.into()),
@@ -395,7 +399,9 @@ async fn commit<A: Api>(
             call.server.metrics.produced.increment(stage.records as u64);
             let groups: std::collections::BTreeSet<_> =
                 stage.positions().map(|position| &position.group).collect();
-            groups.into_iter().for_each(|group| lead.note_commit(call.key(group)));
+            for group in groups {
+                lead.note_commit(call.key(group));
+            }
             None
         }
         TransactionAnswer::KeyRefused(_) => Some("its row was changed".to_owned()),

@@ -48,6 +48,21 @@ impl<A: Api> Scoped<'_, A> {
         self.api.kafka_row(tenant, &topic_key(queue)).is_some()
     }
 
+    /// The number of partitions of a topic, if this partition is not one of them. Needs no grant: call it only for a partition
+    /// that the caller has used.
+    pub fn hidden_from_kafka(self, tenant: Tenant, queue: &str, partition: &str) -> Option<u32> {
+        #[derive(Deserialize)]
+        struct Row {
+            partitions: u32,
+        }
+        let row = self.api.kafka_row(tenant, &topic_key(queue))?.value?;
+        let Row { partitions } = serde_json::from_slice(&row).ok()?;
+        let is_visible = partition
+            .parse()
+            .is_ok_and(|number: u32| number < partitions && number.to_string() == partition);
+        (!is_visible).then_some(partitions)
+    }
+
     /// Needs no grant: call it only for a group in a listing.
     pub fn kafka_group(self, tenant: Tenant, group: &str) -> Option<KafkaGroup> {
         KafkaGroup::read(&self.api.kafka_row(tenant, &group_key(group))?, SystemTime::now())

@@ -122,7 +122,9 @@ async fn produce(
             }
             Client::Kafka(client) => {
                 body.clear();
-                items.iter().for_each(|item| pad.payload(&mut body, *item));
+                for item in items {
+                    pad.payload(&mut body, item);
+                }
                 let sequence = Sequence { producer, epoch: 0, first: count.try_into()? };
                 let offset =
                     client.produce(lane.try_into()?, sequence, body.chunks(PAYLOAD_BYTES)).await?;

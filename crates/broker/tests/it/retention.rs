@@ -395,6 +395,33 @@ async fn a_partition_that_nobody_uses_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_offsets_of_a_kafka_topic_never_start_again() {
+    use queen_api::{Expiry, KvAction, KvOp, RequestId, kafka};
+    let cycle =
+        CycleLimits { hash_window_min_s: 0, cleanup_s: Some(86_400), ..CycleLimits::default() };
+    let rig = Rig::with_retention(100, cycle);
+    let (key, value) = (kafka::topic_key("topic"), r#"{"partitions":1}"#.into());
+    let action = KvAction::Put { key, value, expires: Expiry::Never, expect: None };
+    let row = KvOp { namespace: kafka::NAMESPACE.to_owned(), action, is_required: true };
+    let request = RequestId { id: queen_record::ids::Uuid([1; 16]), asked_before: None };
+    rig.api().kv(queen_record::ids::Tenant::DEFAULT, vec![row], request, DEADLINE).await.unwrap();
+    // The second queue is cleaned up a day after the topic would have been.
+    for queue in ["topic", "q"] {
+        rig.configure(queue, retained(60)).await;
+        rig.push(queue, "p", &["1"]).await;
+        rig.advance_seconds(86_000);
+        wait_start(&rig, queue, 1).await;
+    }
+    rig.advance_seconds(401);
+    let until = Instant::now() + DEADLINE;
+    while !detail(&rig, "q").await.partitions.is_empty() {
+        assert!(Instant::now() < until, "the partition was not removed");
+        turn(&rig).await;
+    }
+    assert_eq!(statuses(&rig.push("topic", "p", &["2"]).await), [(true, 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_does_not_look_removes_nothing() {
     let mut rig = rig();
     rig.retention = None;

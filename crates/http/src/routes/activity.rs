@@ -100,11 +100,20 @@ pub(super) async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Result<Answer, 
     };
     let api = call.api()?;
     let Limited { value: rows, truncated } = api.partition_lag(query).await?;
-    let rows = rows.iter().map(|lag| row(lag, api.kafka_group(call.tenant, &lag.group).as_ref()));
+    let rows = rows.iter().map(|lag| {
+        let kafka = api.kafka_group(call.tenant, &lag.group);
+        let is_hidden = kafka.is_some()
+            && api.hidden_from_kafka(call.tenant, &lag.queue, &lag.partition).is_some();
+        row(lag, kafka.as_ref(), is_hidden)
+    });
     call.respond(&PartitionLagResponse { partitions: rows.collect(), truncated }).await
 }
 
-fn row<'a>(lag: &'a PartitionLag, kafka: Option<&KafkaGroup>) -> PartitionLagRow<'a> {
+fn row<'a>(
+    lag: &'a PartitionLag,
+    kafka: Option<&KafkaGroup>,
+    is_hidden: bool,
+) -> PartitionLagRow<'a> {
     let members = kafka.map(|kafka| kafka.live_members);
     let (reason, until, mut explanation) = match lag.reason {
         LagReason::Leased(at) => {
@@ -118,6 +127,10 @@ fn row<'a>(lag: &'a PartitionLag, kafka: Option<&KafkaGroup>) -> PartitionLagRow
             Some(at),
             format!("Delayed by the queue's options until {}.", time(at)),
         ),
+        _ if is_hidden => {
+            let text = "Kafka clients cannot see this partition, because its name is not one of the topic's partition numbers.";
+            (Reason::NoConsumer, None, text.to_owned())
+        }
         _ if members.is_some_and(|members| members > 0) => {
             let text = "The Kafka group has live members, but has not committed these messages.";
             (Reason::Ready, None, text.to_owned())

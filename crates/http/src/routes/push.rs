@@ -76,6 +76,7 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiE
             let batch = PushBatch::Framed(&groups, call.sub);
             let (request, deadline) = (call.request, call.push_deadline());
             let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
+            warn_of_hidden_partition(call, batch);
             Ok(answer(
                 call,
                 named(),
@@ -104,7 +105,30 @@ async fn store<A: Api>(
     let batch = PushBatch::Items(&items);
     let (request, deadline) = (call.request, call.push_deadline());
     let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
+    warn_of_hidden_partition(call, batch);
     Ok(answer(call, named, &answers, room, counts))
+}
+
+/// Warns of the first message that went to a Kafka topic, but to none of the partitions that Kafka clients read.
+fn warn_of_hidden_partition<A: Api>(call: &Call<'_, A>, batch: PushBatch<'_>) {
+    let (true, Ok(api)) = (call.has_kafka, call.api()) else { return };
+    let mut places: Vec<(&str, &str)> = match batch {
+        PushBatch::Items(items) => items.iter().map(|item| (item.queue, item.partition)).collect(),
+        PushBatch::Framed(groups, _) => {
+            groups.iter().map(|it| (&*it.queue, &*it.partition)).collect()
+        }
+    };
+    places.dedup();
+    for (queue, partition) in places {
+        if let Some(count) = api.hidden_from_kafka(call.tenant, queue, partition) {
+            let (queue, partition) =
+                (crate::warning::quoted(queue), crate::warning::quoted(partition));
+            let last = count.saturating_sub(1);
+            return crate::warning::warn(format!(
+                "Kafka clients cannot see partition {partition} of {queue}: they read partitions 0 to {last}"
+            ));
+        }
+    }
 }
 
 /// The answer to messages named by queue and transactionId.
