@@ -7,10 +7,11 @@ use anyhow::ensure;
 use queen_kafka_wire::batch::Sequence;
 use serde_json::json;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::measure::Line;
 use crate::node::{Node, Program, free_port};
-use crate::scenarios::{Bed, compare};
+use crate::scenarios::{Bed, REST, compare};
 use crate::wire::{self, Form, Item, Lane, PAYLOAD_BYTES, Pad, Pusher};
 use crate::{http, kafka, usage};
 
@@ -165,7 +166,7 @@ async fn fetch((mut client, lane, count): Filled, bytes: i32) -> anyhow::Result<
     Ok((client, lane, count))
 }
 
-/// The CPU time of the whole node while one consumer waits at the end of every partition, with the clients' default of 500 ms.
+/// The CPU time that one consumer adds to an idle node. It waits at the end of every partition, with the clients' default of 500 ms.
 async fn idle(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
     let (node, port) = start(bed, scratch.path()).await?;
@@ -181,14 +182,28 @@ async fn idle(bed: &Bed<'_>) -> anyhow::Result<Line> {
             .await?;
     }
     let time: Duration = IDLE_TIME_FACTOR * bed.options.time;
-    let (started, before) = (Instant::now(), usage::usage(node.pid()).cpu_s);
-    while started.elapsed() < time {
-        ensure!(client.fetch(&offsets, 1 << 20, 500).await? == 0, "an idle fetch returned records");
+    // The checkpoint of these writes belongs to neither measurement.
+    sleep(REST).await;
+    let mut percents = [0.0; 2];
+    for (percent, is_consuming) in percents.iter_mut().zip([false, true]) {
+        let (started, before) = (Instant::now(), usage::usage(node.pid()).cpu_s);
+        while started.elapsed() < time {
+            if is_consuming {
+                ensure!(
+                    client.fetch(&offsets, 1 << 20, 500).await? == 0,
+                    "an idle fetch returned records"
+                );
+            } else {
+                sleep(time).await;
+            }
+        }
+        *percent =
+            100.0 * (usage::usage(node.pid()).cpu_s - before) / started.elapsed().as_secs_f64();
     }
-    let percent =
-        100.0 * (usage::usage(node.pid()).cpu_s - before) / started.elapsed().as_secs_f64();
-    let mut line = Line::default();
-    line.case("an idle Kafka consumer of 1,024 partitions", &format!("{percent:.2}% of a core"));
+    let [without, with] = percents;
+    let (mut line, percent) = (Line::default(), with - without);
+    let measured = format!("{percent:.2}% of a core: {with:.2}% with it, {without:.2}% without");
+    line.case("an idle Kafka consumer of 1,024 partitions", &measured);
     line.require("below 1%", percent < 1.0);
     line.number("idle_cpu_percent", percent);
     drop(client);
