@@ -108,6 +108,8 @@ async function check(name) {
 
 for (const colorScheme of ["light", "dark"]) {
   for (const [size, viewport] of Object.entries(SIZES)) {
+    // The standard suite checks each color scheme and each size once. The slow one checks all combinations.
+    if (!process.env.QUEEN_TEST_SLOW && (colorScheme === "dark") !== (size === "phone")) continue;
     test(`${colorScheme}, ${size}`, async (t) => {
       await page.setViewportSize(viewport);
       await page.emulateMedia({ colorScheme });

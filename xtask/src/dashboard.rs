@@ -32,7 +32,7 @@ pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: 
     if !ALONE.iter().chain(&[TOKENS, CLUSTER, STANDBY]).any(|file| parts.wants(&name(file))) {
         return;
     }
-    let browser = match Browser::set_up(python) {
+    let browser = match Browser::set_up(python, is_slow) {
         Ok(browser) => browser,
         Err(reason) => return parts.run("dashboard, preparation", || Err(reason)),
     };
@@ -54,14 +54,15 @@ pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: 
 struct Browser {
     place: PathBuf,
     flights: PathBuf,
+    is_slow: bool,
 }
 
 impl Browser {
-    fn set_up(python: &Python) -> anyhow::Result<Self> {
+    fn set_up(python: &Python, is_slow: bool) -> anyhow::Result<Self> {
         shell::need(&[("chromium", "chromium")])?;
         let place = npm::install("browser")?;
         let (flights, _) = demo::unpack(python, &place, None)?;
-        Ok(Self { place, flights })
+        Ok(Self { place, flights, is_slow })
     }
 
     /// One file against a node of its own.
@@ -142,6 +143,7 @@ impl Browser {
             .env("QUEEN_FLIGHTS", &self.flights)
             .env("QUEEN_PICTURES", self.place.join("pictures"))
             .envs(more.iter().copied())
+            .envs(self.is_slow.then_some(("QUEEN_TEST_SLOW", "1")))
             .arg("--test-reporter=tap")
             .arg(format!("{file}.test.mjs"));
         let done = capture(&mut command, FILE_LIMIT)?;

@@ -85,13 +85,13 @@ pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: 
     let suite = &suite;
     let job = |name: String, run: Run| -> Job<'_> { (name, Box::new(move || suite.alone(&run))) };
     let with_tokens = Run { only: Some("jwt"), secret: Some(SECRET), ..Run::of("test_auth") };
-    // In reverse, because the longest file is among the last.
+    let runs: Vec<Run> = FOLLOWED.into_iter().map(Run::of).collect();
+    // The longest parts come first: this one, and then the files in reverse.
     let mut jobs: Vec<Job<'_>> =
-        FILES.into_iter().rev().map(|file| job(format!("client {file}"), Run::of(file))).collect();
+        vec![("client, through a follower".to_owned(), Box::new(|| suite.following(&runs)))];
+    jobs.extend(FILES.into_iter().rev().map(|file| job(format!("client {file}"), Run::of(file))));
     jobs.push(job("client test_auth, tokens".to_owned(), with_tokens));
     parts.run_in_pairs(jobs);
-    let runs: Vec<Run> = FOLLOWED.into_iter().map(Run::of).collect();
-    parts.run("client, through a follower", || suite.following(&runs));
     if is_slow {
         for file in FORMS {
             let run = Run { forms: true, ..Run::of(file) };
