@@ -97,6 +97,6 @@ mod tests {
             assert!(markdown().contains(&format!("`{name}`")), "{name}");
             assert!(lines.contains(&format!("{name}=")), "{name}");
         }
-        assert_eq!(areas(&settings).len(), 16);
+        assert_eq!(areas(&settings).len(), 17);
     }
 }
