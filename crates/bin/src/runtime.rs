@@ -4,10 +4,6 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::{Builder, Runtime};
 
-/// How many tasks a busy thread runs before it polls for new requests. Responses are woken by the core thread, so they wait in
-/// the runtime's global queue. With the default of 61, new requests overtake them, and some responses wait ten times the median.
-const TASKS_PER_IO_POLL: u32 = 4096;
-
 /// Something to call; it must return at once.
 pub(crate) type Hook = Arc<dyn Fn() + Send + Sync>;
 
@@ -52,7 +48,6 @@ pub(crate) fn build_named(name: &str, threads: u64, hooks: &Hooks) -> std::io::R
         .worker_threads(usize::try_from(threads).unwrap_or(1).max(1))
         .thread_name(name)
         .enable_all()
-        .event_interval(TASKS_PER_IO_POLL)
         .on_thread_park(call(&hooks.park))
         .on_thread_unpark(call(&hooks.unpark))
         .build()
@@ -63,32 +58,6 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-
-    #[test]
-    fn tasks_woken_by_another_thread_run_before_new_input_is_read() {
-        let runtime = build(1, &Hooks::default()).unwrap();
-        let (order, ran) = mpsc::channel();
-        let (mut client, server) = std::os::unix::net::UnixStream::pair().unwrap();
-        server.set_nonblocking(true).unwrap();
-        let (reader, blocker) = (order.clone(), order.clone());
-        runtime.spawn(async move {
-            let server = tokio::net::UnixStream::from_std(server).unwrap();
-            server.readable().await.unwrap();
-            reader.send("input").unwrap();
-        });
-        let (release, released) = mpsc::channel();
-        runtime.spawn(async move {
-            blocker.send("blocked").unwrap();
-            released.recv().unwrap();
-        });
-        assert_eq!(ran.recv().unwrap(), "blocked");
-        for order in vec![order; 1000] {
-            runtime.spawn(async move { order.send("response").unwrap() });
-        }
-        std::io::Write::write_all(&mut client, b"x").unwrap();
-        release.send(()).unwrap();
-        assert_eq!(ran.iter().position(|task| task == "input"), Some(1000));
-    }
 
     #[test]
     fn a_thread_that_falls_asleep_calls_the_hook() {
