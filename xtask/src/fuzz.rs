@@ -83,7 +83,7 @@ fn targets() -> anyhow::Result<Vec<String>> {
 
 /// Builds the targets.
 fn build(wanted: &[String]) -> anyhow::Result<Built> {
-    let host = host()?;
+    let host = crate::pgo::rustc_field("host")?;
     let directory = shell::target()?.join("fuzz");
     let mut command = cargo();
     // Named, the target is built with the flags and the build's own programs are not.
@@ -105,13 +105,6 @@ fn cargo() -> Command {
 
 fn home() -> PathBuf {
     shell::root().join("fuzz")
-}
-
-/// The triple of this machine.
-fn host() -> anyhow::Result<String> {
-    let text = shell::must(Command::new("rustc").arg("-vV"), Duration::from_mins(1))?;
-    let host = text.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(host.context("rustc names no host")?.to_owned())
 }
 
 /// Built targets.

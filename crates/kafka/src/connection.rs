@@ -168,7 +168,7 @@ impl<A: Api> Connection<'_, A> {
     }
 }
 
-/// Why reading has ended. The requests before that are dropped: they cannot be answered in order any more.
+/// Why reading has ended. The requests before that are dropped: their responses would be out of order.
 fn reason_for_end(received: &mut mpsc::Receiver<Received>) -> Closed {
     std::iter::from_fn(|| received.try_recv().ok())
         .find_map(Result::err)

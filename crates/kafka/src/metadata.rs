@@ -1,4 +1,4 @@
-//! `Metadata` and `FindCoordinator`: every answer to "where" is the Raft leader.
+//! `Metadata` and `FindCoordinator`: both direct clients to the Raft leader.
 
 use std::collections::BTreeSet;
 

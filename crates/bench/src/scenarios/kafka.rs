@@ -16,6 +16,8 @@ use crate::wire::{self, Form, Item, Lane, PAYLOAD_BYTES, Pad, Pusher};
 use crate::{http, kafka, usage};
 
 const TOPIC: &str = "records";
+/// The HTTP side has a plain queue with the same deduplication window. On a topic, each of its pushes would get a warning.
+const QUEUE: &str = "messages";
 const CONNECTIONS: u32 = 8;
 const BATCH: u64 = 100;
 const RATIO_MIN: f64 = 0.8;
@@ -65,13 +67,14 @@ async fn run(bed: &Bed<'_>, side: usize) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
     let (node, port) = start(bed, scratch.path()).await?;
     let (mut line, mut tasks, mut clients) = (Line::default(), JoinSet::new(), Vec::new());
+    let options = json!({"queue": QUEUE, "options": {"dedupWindowSeconds": 900}}).to_string();
+    let status = node.connect().await?.post("/api/v1/configure", options.as_bytes()).await?.status;
+    ensure!(status == 200, "cannot configure the queue: status {status}");
     for _ in 0..CONNECTIONS {
-        // Both sides get the topic that Kafka creates, and so the same deduplication window.
-        let kafka = kafka::Client::connect(port, TOPIC).await?;
         clients.push(if side == 0 {
             Client::Http(node.connect().await?)
         } else {
-            Client::Kafka(kafka)
+            Client::Kafka(kafka::Client::connect(port, TOPIC).await?)
         });
     }
     let started = Instant::now();
@@ -103,7 +106,7 @@ async fn produce(
     until: Instant,
 ) -> anyhow::Result<Filled> {
     let mut pusher = Pusher::new(
-        (TOPIC, Lane::Partition),
+        (QUEUE, Lane::Partition),
         &pad,
         format!("{:x}-{lane}", wire::now_us()),
         Form::Json,
@@ -142,7 +145,7 @@ async fn fetch((mut client, lane, count): Filled, bytes: i32) -> anyhow::Result<
     while offset < count {
         let records = match &mut client {
             Client::Http(client) => {
-                let entry = json!({"queue": TOPIC, "partition": format!("p{lane}"), "offset": offset, "maxBytes": bytes});
+                let entry = json!({"queue": QUEUE, "partition": format!("p{lane}"), "offset": offset, "maxBytes": bytes});
                 let response = client
                     .post("/api/v1/fetch", json!({"entries": [entry]}).to_string().as_bytes())
                     .await?;
