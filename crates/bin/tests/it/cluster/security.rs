@@ -301,7 +301,8 @@ fn a_listener_at_a_members_address_never_sees_the_token() {
     let settings = [("QUEEN_RAFT_TOKEN", OLD), ("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000")];
     let mut trio = Trio::start(&settings);
     for node in 0..3 {
-        let is_upgraded = || trio.health(node).1["raft"]["clusterVersion"] == 7;
+        let is_upgraded =
+            || trio.health(node).1["raft"]["clusterVersion"] == queen_model::KINDS_VERSION;
         wait(is_upgraded, || format!("node {node}: {:?}", trio.health(node)));
     }
     trio.kill(2);
