@@ -6,6 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
+use crate::RequestId;
+
 /// Which partitions a pop may take from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PopTarget {
@@ -192,6 +194,29 @@ pub struct AckItem {
     pub status: AckStatus,
     /// Reason, recorded when the message is dead-lettered.
     pub error: Option<String>,
+}
+
+/// The acknowledgments of one request.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Acks {
+    /// The caller's tenant.
+    pub tenant: Tenant,
+    /// The group that popped the messages.
+    pub group: String,
+    /// The acknowledgments.
+    pub items: Vec<AckItem>,
+    /// The redelivery delay in milliseconds that each item asks for; empty if none does.
+    pub delays: Vec<Option<u32>>,
+    /// The request's identity, if it may be sent again.
+    pub request: Option<RequestId>,
+}
+
+impl Acks {
+    /// Acknowledgments without delays that are sent once.
+    pub fn new(tenant: Tenant, group: String, items: Vec<AckItem>) -> Self {
+        Self { tenant, group, items, delays: Vec::new(), request: None }
+    }
 }
 
 /// The result of one acknowledgment, in input order.

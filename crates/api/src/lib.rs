@@ -45,9 +45,9 @@ pub use activity::{
 pub use admission::Admission;
 pub use backup::Backup;
 pub use consume::{
-    AckAnswer, AckDone, AckItem, AckStatus, BATCH_DEFAULT, BATCH_MAX, Chosen, Claim, Extended,
-    FramedClaim, FramedRecord, Message, PARTITIONS_DEFAULT, PopAnswer, PopRequest, PopTarget,
-    Subscribe,
+    AckAnswer, AckDone, AckItem, AckStatus, Acks, BATCH_DEFAULT, BATCH_MAX, Chosen, Claim,
+    Extended, FramedClaim, FramedRecord, Message, PARTITIONS_DEFAULT, PopAnswer, PopRequest,
+    PopTarget, Subscribe,
 };
 pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetter, DeadLetterPage, DeadLetterQuery};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};

@@ -8,7 +8,7 @@ use queen_model::{OptionsPatch, RetryPatch, RetryPolicy};
 use queen_record::ids::{Micros, Tenant};
 
 use crate::{
-    AckAnswer, AckItem, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
+    AckAnswer, AckItem, Acks, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
     Compared, Configured, CycleAnswer, DeadLetterQuery, DemotionToken, Extended, GroupDeleted,
     Health, KvOp, KvOutcome, LetterRef, LetterSelect, LinkError, LinkStatus, Members,
     MembersChange, MembersError, MemoryPressure, PartitionFilter, Place, PopAnswer, PopRequest,
@@ -21,6 +21,19 @@ use crate::{
 pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     /// Where calls are served, waiting for a leader no longer than `limit`.
     fn place(&self, limit: Duration) -> impl Future<Output = Place> + Send;
+
+    /// Why this member refuses every request that needs a leader, if it does: its disk is blocked, or it cannot reach the leader.
+    fn cut_off(&self) -> Option<String> {
+        None
+    }
+
+    /// The `host:port` of the leader's HTTP port, if another member leads. It is known also while this member is cut off.
+    fn leader_address(&self) -> Option<String> {
+        None
+    }
+
+    /// Reports a probe of [`Api::leader_address`] that has just ended. Lasting failures cut this member off.
+    fn leader_probed(&self, _address: &str, _took: Duration, _result: Result<(), String>) {}
 
     /// Waits until what is read from this node's state is no older than this call, whoever leads; whether that came to be
     /// within `limit`.
@@ -99,6 +112,16 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
             retries::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
             self.ack(tenant, group, items, deadline).await
         }
+    }
+
+    /// Settles messages; one result per item in input order. If the request is sent again after a leader change, it gets the
+    /// results of its first attempt.
+    fn acknowledge(
+        &self,
+        acks: Acks,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<AckAnswer>, CallError>> + Send {
+        self.ack_with_delays(acks.tenant, acks.group, (acks.items, acks.delays), deadline)
     }
 
     /// Like [`Api::transaction`], with the redelivery delay that each acknowledgment asks for.

@@ -7,6 +7,7 @@ mod letters;
 mod link;
 mod moves;
 mod pops;
+mod pushes;
 mod reads;
 mod retries;
 mod streams;
@@ -22,28 +23,26 @@ use queen_api::admission::{AdmissionSeries, Admissions};
 use queen_api::offload::offload;
 use queen_api::panic::fatal_future;
 use queen_api::{
-    AckAnswer, AckItem, Admission, Api, Backup, CallError, ClusterStats, Compared, Configured,
-    CycleAnswer, DemotionToken, Extended, GroupDeleted, Health, KvAction, KvOp, KvOutcome,
-    LetterRef, LetterSelect, LinkError, LinkStatus, Members, MembersChange, MembersError,
-    PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle, Registered,
-    Registration, Replay, ReplayTo, RequestId, Seek, TimerAction, TimerOp, TimerResult, Trace,
-    Transaction, TransactionAnswer,
+    AckAnswer, AckItem, Acks, Admission, Api, Backup, CallError, ClusterStats, Compared,
+    Configured, CycleAnswer, DemotionToken, Extended, GroupDeleted, Health, KvAction, KvOp,
+    KvOutcome, LetterRef, LetterSelect, LinkError, LinkStatus, Members, MembersChange,
+    MembersError, PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle,
+    Registered, Registration, Replay, ReplayTo, RequestId, Seek, TimerAction, TimerOp, TimerResult,
+    Trace, Transaction, TransactionAnswer,
 };
 use queen_cycle::{
     AckCommand, Command, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand,
-    Input, KvCommand, PartAnswer, PushCommand, ResubscribeCommand, TimersCommand,
-    TransactionCommand, TransactionOutcome,
+    Input, KvCommand, PartAnswer, ResubscribeCommand, TimersCommand, TransactionCommand,
+    TransactionOutcome,
 };
 use queen_model::{OptionsPatch, Refusal, RetryPatch, RetryPolicy};
 use queen_planner::limits::check_names;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 use crate::backup;
 use crate::cluster;
 use crate::prepare::{MintIds, Prepared, prepare};
-use crate::relay::{self, Relayed};
 use crate::shared::Shared;
 use handed::{Handed, hand_over, push_answer};
 
@@ -78,12 +77,6 @@ const READS_MAX: usize = 8;
 /// Bytes that a timer's queue and key may have together: a store key of 511 less tenant and length.
 const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
 
-/// Between two tries to hand something to the leader.
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
-
-/// What a queue's window must be longer than the age of a push that is stored again: the clocks of two leaders differ.
-const KNOWN_MARGIN: Duration = Duration::from_secs(5);
-
 impl Broker {
     pub(crate) fn new(shared: Arc<Shared>, ids: Arc<dyn MintIds>, options: BrokerOptions) -> Self {
         let metrics = &shared.metrics;
@@ -100,11 +93,18 @@ impl Broker {
 
     /// Makes frames of everything that is to be stored, as the queues' options say.
     fn prepare(&self, tenant: Tenant, batch: PushBatch<'_>) -> Result<Prepared, CallError> {
+        self.prepare_with(tenant, batch, &*self.ids)
+    }
+
+    fn prepare_with(
+        &self,
+        tenant: Tenant,
+        batch: PushBatch<'_>,
+        ids: &dyn MintIds,
+    ) -> Result<Prepared, CallError> {
         self.check_growth((!batch.is_empty()).then(|| batch.bytes()))?;
         let sealing = self.shared.reader.vault().sealing(&self.shared.state);
-        offload(batch.bytes(), || {
-            prepare(tenant, batch, &*self.ids, self.options.zstd_level, sealing)
-        })
+        offload(batch.bytes(), || prepare(tenant, batch, ids, self.options.zstd_level, sealing))
     }
 
     /// Checks what timers need to become messages, and seals their payloads as their queues' options say.
@@ -132,21 +132,6 @@ impl Broker {
         Ok(())
     }
 
-    /// Waits for a leader, and until this node knows what that one does: then something can be prepared for it again.
-    async fn catch_up(&self, until: Instant) -> Result<(), CallError> {
-        // A leader that was lost is taken for one until the others have elected.
-        tokio::time::sleep(CATCH_UP_PAUSE).await;
-        let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero()
-            || fatal_future(pin!(cluster::place_within(&self.shared, left))).await == Place::Nowhere
-        {
-            return Err(CallError::NoLeader);
-        }
-        // Whoever leads says whether that was enough.
-        drop(fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await);
-        Ok(())
-    }
-
     /// Refuses what makes storage grow while the disk has no room for it.
     fn check_growth(&self, bytes: Option<usize>) -> Result<(), CallError> {
         bytes.map_or(Ok(()), |bytes| self.shared.check_growth(bytes))
@@ -155,25 +140,6 @@ impl Broker {
     /// The call, where another node may be asked the same.
     fn shared_request(&self, request: RequestId) -> Option<RequestId> {
         self.shared.lifecycle.cluster.get().is_some().then_some(request)
-    }
-
-    /// Whether a push that may have been stored some time ago is stored once if it is stored again: all of it has ids, and their
-    /// queues know them for longer than that.
-    fn is_known_again(&self, tenant: Tenant, batch: PushBatch<'_>, ago: Duration) -> bool {
-        let state = self.shared.state.read();
-        let knows = |queue: &str| {
-            let window = |queue: &queen_state::Queue| {
-                u64::try_from(queue.options.dedup_window_seconds).unwrap_or(0)
-            };
-            let queue = state.queue(tenant, queue);
-            queue.is_none_or(|queue| Duration::from_secs(window(queue)) > ago + KNOWN_MARGIN)
-        };
-        match batch {
-            PushBatch::Items(items) => {
-                items.iter().all(|item| item.transaction_id.is_some() && knows(item.queue))
-            }
-            PushBatch::Framed(groups, _) => groups.iter().all(|group| knows(&group.queue)),
-        }
     }
 }
 
@@ -199,6 +165,20 @@ impl Api for Broker {
         fatal_future(pin!(cluster::place_within(&self.shared, limit))).await
     }
 
+    fn cut_off(&self) -> Option<String> {
+        Some(self.shared.lifecycle.cluster.get()?.cut_off()?.to_string())
+    }
+
+    fn leader_address(&self) -> Option<String> {
+        Some(self.shared.lifecycle.cluster.get()?.leader()?.http)
+    }
+
+    fn leader_probed(&self, address: &str, took: Duration, result: Result<(), String>) {
+        if let Some(cluster) = self.shared.lifecycle.cluster.get() {
+            cluster.leader_probed(address, took, result);
+        }
+    }
+
     async fn admit(&self, bytes: usize) -> Result<Admission, CallError> {
         fatal_future(pin!(self.admissions.take(bytes))).await
     }
@@ -207,51 +187,14 @@ impl Api for Broker {
         fatal_future(pin!(backup::take(&self.shared.backups))).await
     }
 
-    async fn push(
+    fn push(
         &self,
         tenant: Tenant,
         batch: PushBatch<'_>,
         request: RequestId,
         deadline: Duration,
-    ) -> Result<Vec<PushAnswer>, CallError> {
-        let came = Instant::now();
-        let until = came + deadline;
-        let mut is_unsealed = false;
-        loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if let Some(ago) = request.asked_before {
-                // What the queues were told before the lead passed on may not be known here yet.
-                let is_here =
-                    fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await.is_ok();
-                if is_here && !self.is_known_again(tenant, batch, ago + came.elapsed()) {
-                    return Err(CallError::Forgotten);
-                }
-                if !is_here {
-                    self.catch_up(until).await.map_err(|_| CallError::Forgotten)?;
-                    continue;
-                }
-            }
-            let Handed { parts, minted, places } = hand_over(self.prepare(tenant, batch)?);
-            let answers = if cluster::place(&self.shared) == Place::Here {
-                self.shared.call(left, |reply| Input::Push(PushCommand { parts, reply })).await?
-            } else {
-                match fatal_future(pin!(relay::push(&self.shared, &parts, left))).await {
-                    Relayed::Planned(answers) => answers?,
-                    Relayed::Unsealed if is_unsealed => {
-                        let text = "nothing was stored: the queue is encrypted, but this node has no key: set the same \
-                         QUEEN_ENCRYPTION_KEY on every node";
-                        return Err(CallError::Internal(text.to_owned()));
-                    }
-                    not_planned => {
-                        // That the queue is to be encrypted may not be known here yet.
-                        is_unsealed = not_planned == Relayed::Unsealed;
-                        self.catch_up(until).await?;
-                        continue;
-                    }
-                }
-            };
-            return Ok(places.iter().map(|place| push_answer(*place, &minted, &answers)).collect());
-        }
+    ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send {
+        self.push_batch(tenant, batch, request, deadline)
     }
 
     async fn transaction(
@@ -359,11 +302,27 @@ impl Api for Broker {
         (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
         deadline: Duration,
     ) -> Result<Vec<AckAnswer>, CallError> {
+        let mut acks = Acks::new(tenant, group, items);
+        acks.delays = delays;
+        self.acknowledge(acks, deadline).await
+    }
+
+    async fn acknowledge(
+        &self,
+        acks: Acks,
+        deadline: Duration,
+    ) -> Result<Vec<AckAnswer>, CallError> {
+        let Acks { tenant, group, items, delays, request, .. } = acks;
+        let request = request.and_then(|request| self.shared_request(request));
         self.throttle_failures(&items, |item| item.status).await;
         let results = self
             .shared
             .call(deadline, |reply| {
-                Command::Ack(AckCommand { tenant, group, items, reply }, delays)
+                let command = AckCommand { tenant, group, items, reply };
+                match request {
+                    Some(request) => Command::AckOnce(command, delays, request.id),
+                    None => Command::Ack(command, delays),
+                }
             })
             .await?;
         Ok(results.into_iter().map(|result| AckAnswer { result }).collect())

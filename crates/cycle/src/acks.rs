@@ -17,7 +17,7 @@ use queen_record::ids::{Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::State;
 
 use super::transaction_facts::TransactionFacts;
-use super::{Cycle, Ready, Reply, Table};
+use super::{Cycle, Ready, Reply, Table, outcome};
 
 /// An acknowledgment call.
 #[derive(Debug)]
@@ -61,8 +61,13 @@ pub(super) struct PendingAck {
     reading: usize,
     reads_next: VecDeque<usize>,
     failed: Option<CallError>,
+    /// The id under which the results are stored in the log.
+    request: Option<Uuid>,
     reply: Reply<Vec<AckDoneItem>>,
 }
+
+/// The cluster version whose entries hold the results of acks.
+const OUTCOME_VERSION: u32 = 8;
 
 pub(super) const NO_PARTITION_ID: &str = "partitionId is not a partition id";
 pub(super) const LEASE_LOST: &str = "invalid or expired lease";
@@ -77,7 +82,12 @@ impl Cycle {
         draft: &mut Draft<'_>,
         command: AckCommand,
         delays: &AckDelays,
+        request: Option<Uuid>,
     ) {
+        if let Some(results) = request.and_then(|id| outcome::acks(self.requests.ack(id)?)) {
+            let answer = move || drop(command.reply.send(Ok(results)));
+            return self.after_plan(draft, Ready::Done(Box::new(answer)));
+        }
         let ticket = self.ticket();
         let mut results = vec![None; command.items.len()];
         let items = command.items.into_iter().map(|item| (None, item));
@@ -97,12 +107,13 @@ impl Cycle {
             reading: 0,
             reads_next: VecDeque::new(),
             failed: None,
+            request: request.filter(|_| self.cluster_version(state) >= OUTCOME_VERSION),
             reply: command.reply,
         };
         for at in 0..ack.parts.len() {
             self.decide_part(state, draft, (ticket, at), &mut ack);
         }
-        self.keep_or_answer_ack(ticket, ack);
+        self.keep_or_answer_ack(draft, ticket, ack);
     }
 
     fn decide_part(
@@ -277,18 +288,23 @@ impl Cycle {
         {
             self.decide_part(state, draft, (ticket, next), &mut ack);
         }
-        self.keep_or_answer_ack(ticket, ack);
+        self.keep_or_answer_ack(draft, ticket, ack);
     }
 
-    fn keep_or_answer_ack(&mut self, ticket: u64, ack: PendingAck) {
+    fn keep_or_answer_ack(&mut self, draft: &mut Draft<'_>, ticket: u64, ack: PendingAck) {
         if ack.open > 0 {
             self.acks.insert(ticket, ack);
             return;
         }
         let answer = match ack.failed {
             Some(error) => Err(error),
-            None => Ok(ack.results.into_iter().flatten().collect()),
+            None => Ok(ack.results.into_iter().flatten().collect::<Vec<_>>()),
         };
+        if let (Some(request), Ok(results)) = (ack.request, &answer)
+            && let Some(outcome) = outcome::of_acks(results)
+        {
+            draft.remember(request, outcome);
+        }
         let reply = ack.reply;
         // The rows that the call changed join this plan when it is finished.
         self.after_this(Ready::Done(Box::new(move || drop(reply.send(answer)))));

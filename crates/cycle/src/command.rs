@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use queen_api::{PartitionFilter, QuietClaim, QuietClaimed};
 use queen_model::RetryPatch;
+use queen_record::ids::Uuid;
 
 use super::{
     AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, ReplayedLetter, Reply,
@@ -20,6 +21,8 @@ pub enum Command {
     Configure(Box<ConfigureCommand>, RetryPatch),
     /// Acknowledgments, with the redelivery delay in milliseconds that each asks for.
     Ack(AckCommand, Vec<Option<u32>>),
+    /// Acknowledgments and their delays, under the id of a request that may arrive twice.
+    AckOnce(AckCommand, Vec<Option<u32>>, Uuid),
     /// A transaction, with the redelivery delay that each of its acknowledgments asks for.
     Transaction(Box<TransactionCommand>, Vec<Option<u32>>),
     /// A transaction that pushes copies of dead letters.
@@ -45,7 +48,7 @@ impl Command {
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Configure(..) => "configure",
-            Self::Ack(..) => "ack",
+            Self::Ack(..) | Self::AckOnce(..) => "ack",
             Self::Pop(..) => "pop",
             Self::Extend(..) => "extend",
             Self::Claim(..) => "claim",

@@ -344,7 +344,10 @@ impl Cycle {
     ) {
         match command {
             Command::Configure(command, retry) => self.configure(state, draft, *command, &retry),
-            Command::Ack(command, delays) => self.ack(state, draft, command, &delays),
+            Command::Ack(command, delays) => self.ack(state, draft, command, &delays, None),
+            Command::AckOnce(command, delays, request) => {
+                self.ack(state, draft, command, &delays, Some(request));
+            }
             Command::Transaction(command, delays) => {
                 self.transaction_with(state, draft, *command, &delays, Vec::new());
             }
@@ -365,7 +368,7 @@ impl Cycle {
             Input::Push(command) => self.push(state, draft, command),
             Input::Pop(command) => self.pop(state, reader, draft, command, None),
             Input::Abandon(token) => self.abandon(state, token),
-            Input::Ack(command) => self.ack(state, draft, command, &[]),
+            Input::Ack(command) => self.ack(state, draft, command, &[], None),
             Input::Transaction(command) => self.transaction(state, draft, *command),
             Input::Kv(command) => self.kv(state, draft, command),
             Input::Timers(command) => self.set_timers(state, draft, command),

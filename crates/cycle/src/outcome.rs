@@ -4,6 +4,7 @@
 //! transaction = acks u32, each: flags u8 (1 lease released, 2 dead-lettered, 4 no-op)
 //!             | parts u32, each: verdicts u32, each: u8 0, offset u64, id 16 | u8 1, offset u64, created i64, id 16
 //!             | keys | timers | opt cycle
+//! acks        = runs u32, each: count u32 | u8 0, flags u8 as above | u8 1, blob error
 //! cycle       = blob queue, opt settled: count u64, lease released u8
 //! timers      = u32, each: u8 0 (set anew) or 1 (set), id 16, due i64 | u8 2 (cancelled), blob | u8 3 (absent)
 //! keys        = results u32, each:
@@ -14,6 +15,8 @@
 //!
 //! Little-endian; a blob is its length as u32 and its bytes, an option a byte 0 or 1 and the value.
 
+use std::iter::repeat_n;
+
 use bytes::{Buf, BufMut, Bytes};
 use queen_api::{AckDone, BatchSettled, CycleDone};
 use queen_model::{Entry, Outcome};
@@ -22,6 +25,7 @@ use queen_planner::push::PushVerdict;
 use queen_planner::timer::TimerResult;
 use queen_record::ids::Micros;
 
+use crate::acks::AckDoneItem;
 use crate::codec::{
     Read, Unread, blob, flag, list, option, put_blob, put_list, put_option, put_verdict, text,
     uuid, verdict,
@@ -33,6 +37,10 @@ const TRANSACTION: u16 = 0xF001;
 /// The tag of what is no outcome: every node counts its rows after the entry.
 const DIGEST: u16 = 0xF002;
 const TIMERS: u16 = 0xF003;
+pub(super) const ACKS: u16 = 0xF004;
+/// The largest outcome of acks, and the most results that one may stand for.
+const ACKS_BYTES_MAX: usize = 64 << 10;
+const ACKS_MAX: usize = 1 << 20;
 /// Layouts of our own begin here.
 const VERSION: u16 = 0x8000;
 
@@ -71,10 +79,7 @@ pub(super) fn of_transaction(
     cycle: Option<&CycleDone>,
 ) -> Outcome {
     let mut out = Vec::new();
-    put_list(&mut out, acks, |out, ack| {
-        let flags = [ack.lease_released, ack.dead_lettered, ack.noop].into_iter().enumerate();
-        out.put_u8(flags.map(|(at, is_set)| u8::from(is_set) << at).sum());
-    });
+    put_list(&mut out, acks, put_ack);
     put_list(&mut out, parts, |out, part| put_list(out, part, put_verdict));
     put_results(&mut out, kv);
     put_timers(&mut out, timers);
@@ -86,6 +91,49 @@ pub(super) fn of_transaction(
         });
     });
     Outcome { tag: TRANSACTION, version: VERSION, body: out.into() }
+}
+
+/// The outcome of acks, unless a second attempt gives the same results anyway, or they are too large to keep.
+pub(super) fn of_acks(results: &[AckDoneItem]) -> Option<Outcome> {
+    if !results.iter().flatten().any(|done| !done.noop) {
+        return None;
+    }
+    let (runs, mut out) = (results.chunk_by(|a, b| a == b).collect::<Vec<_>>(), Vec::new());
+    put_list(&mut out, &runs, |out, run| {
+        let Some(result) = run.first().filter(|_| out.len() <= ACKS_BYTES_MAX) else { return };
+        out.put_u32_le(u32::try_from(run.len()).unwrap_or(u32::MAX));
+        out.put_u8(result.is_err().into());
+        match result {
+            Ok(done) => put_ack(out, done),
+            Err(error) => put_blob(out, error.as_bytes()),
+        }
+    });
+    (out.len() <= ACKS_BYTES_MAX).then(|| Outcome { tag: ACKS, version: VERSION, body: out.into() })
+}
+
+/// The results of acks; nothing as in [`keys`].
+pub(super) fn acks(outcome: &Outcome) -> Option<Vec<AckDoneItem>> {
+    read(outcome, ACKS, |from| {
+        let runs = list(from, |from| {
+            let count = from.try_get_u32_le()? as usize;
+            Ok((count, if flag(from)? { Err(text(from)?) } else { Ok(ack(from)?) }))
+        })?;
+        if runs.iter().map(|(count, _)| count).sum::<usize>() > ACKS_MAX {
+            return Err(Unread);
+        }
+        Ok(runs.into_iter().flat_map(|(count, result)| repeat_n(result, count)).collect())
+    })
+}
+
+fn put_ack(out: &mut Vec<u8>, ack: &AckDone) {
+    let flags = [ack.lease_released, ack.dead_lettered, ack.noop].into_iter().enumerate();
+    out.put_u8(flags.map(|(at, is_set)| u8::from(is_set) << at).sum());
+}
+
+fn ack(from: &mut Bytes) -> Read<AckDone> {
+    let flags = from.try_get_u8()?;
+    let is_set = |at: u8| flags >> at & 1 == 1;
+    Ok(AckDone { lease_released: is_set(0), dead_lettered: is_set(1), noop: is_set(2) })
 }
 
 /// What makes every node count its rows after the entry that holds it.
@@ -111,11 +159,7 @@ pub(super) fn timers(outcome: &Outcome) -> Option<Vec<TimerResult>> {
 /// What a transaction did; nothing as in [`keys`].
 pub(super) fn transaction(outcome: &Outcome) -> Option<Committed> {
     read(outcome, TRANSACTION, |from| {
-        let acks = list(from, |from| {
-            let flags = from.try_get_u8()?;
-            let is_set = |at: u8| flags >> at & 1 == 1;
-            Ok(AckDone { lease_released: is_set(0), dead_lettered: is_set(1), noop: is_set(2) })
-        })?;
+        let acks = list(from, ack)?;
         let parts = list(from, |from| list(from, verdict))?;
         let kv = results(from)?;
         let timers = timers_of(from)?;
@@ -300,6 +344,23 @@ mod tests {
         assert_eq!(keys(&outcome), None);
         assert_eq!(keys(&of_keys(&all.kv)), Some(all.kv));
         assert_eq!(timers(&of_timers(&all.timers)), Some(all.timers));
+    }
+
+    #[test]
+    fn the_results_of_acks_are_kept_if_they_changed_something_and_are_small() {
+        let (done, failed) = (Ok(AckDone::default()), Err("no".to_owned()));
+        let results = [vec![done.clone(); 100_000], vec![failed.clone(); 2], vec![done.clone()]];
+        let outcome = of_acks(&results.concat()).unwrap();
+        assert_eq!(acks(&outcome), Some(results.concat()));
+        for len in 0..outcome.body.len() {
+            assert_eq!(acks(&Outcome { body: outcome.body.slice(..len), ..outcome.clone() }), None);
+        }
+        assert_eq!(acks(&of_acks(&vec![done.clone(); ACKS_MAX + 1]).unwrap()), None);
+        assert_eq!(
+            of_acks(&[failed.clone(), Ok(AckDone { noop: true, ..AckDone::default() })]),
+            None
+        );
+        assert_eq!(of_acks(&vec![[done, failed]; 10_000].concat()), None);
     }
 
     #[test]

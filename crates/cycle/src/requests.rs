@@ -1,8 +1,8 @@
 //! Calls that may arrive twice, and what was answered to them.
 //!
 //! The node that takes a call gives it an id and asks again under that id when the lead passed on before the answer came. What
-//! a push stored is known by its transactionIds, and an ack that is repeated is a no-op; for transactions and keys, which are
-//! neither, the outcome rides in the entry that carries them out. Every node remembers it for a while.
+//! a push stored is known by its transactionIds; for transactions, keys and acks the outcome rides in the entry that carries
+//! them out. Every node remembers it for a while. An ack whose outcome is forgotten is applied again, which its lease makes safe.
 //!
 //! - I1: a call under an id is carried out once, whoever is asked how often, for as long as the taking node asks.
 //! - I2: a node that cannot know (it began to follow after the call came, or had to forget) says so, and does nothing.
@@ -16,12 +16,14 @@ use queen_api::CallError;
 use queen_model::{Entry, Outcome};
 use queen_record::ids::{Micros, Uuid};
 
-use super::Table;
+use super::{Table, outcome};
 
 /// How long outcomes are kept: more than a taking node goes on asking.
 const KEPT_US: i64 = 120_000_000;
 /// Bytes of outcomes that are kept at most.
 const BYTES_MAX: usize = 64 << 20;
+/// The share of that for the outcomes of acks. They are the most frequent, and must not displace those of transactions.
+const ACK_SHARE: usize = 16;
 /// Bytes that one takes beside its own.
 const HEAD_BYTES: usize = 120;
 /// What a call takes from one node to the other at most, and two clocks' difference in pace.
@@ -58,6 +60,8 @@ pub(super) struct Requests {
     /// Replaces [`BYTES_MAX`].
     pub(super) bytes_max: Option<usize>,
     bytes: usize,
+    /// The outcomes of acks.
+    acks: Option<Box<Self>>,
 }
 
 impl Requests {
@@ -65,6 +69,10 @@ impl Requests {
     pub(super) fn clock(&mut self, now: Micros) {
         self.now = self.now.max(now);
         self.since.get_or_insert(self.now);
+        if let Some(acks) = &mut self.acks {
+            acks.bytes_max = Some(self.bytes_max.unwrap_or(BYTES_MAX) / ACK_SHARE);
+            acks.clock(now);
+        }
         while let Some(first) = self.kept.front()
             && (first.at.0 + KEPT_US < self.now.0
                 || self.bytes > self.bytes_max.unwrap_or(BYTES_MAX))
@@ -110,10 +118,17 @@ impl Requests {
         for command in &entry.commands {
             let Some(outcome) = &command.outcome else { continue };
             let (at, id, bytes) = (self.now, command.request, outcome.body.len() + HEAD_BYTES);
-            self.outcomes.insert(id, Some(outcome.clone()));
-            self.kept.push_back(Kept { at, id, bytes });
-            self.bytes += bytes;
+            let is_ack = outcome.tag == outcome::ACKS;
+            let table = if is_ack { self.acks.get_or_insert_default() } else { &mut *self };
+            table.outcomes.insert(id, Some(outcome.clone()));
+            table.kept.push_back(Kept { at, id, bytes });
+            table.bytes += bytes;
         }
+    }
+
+    /// The outcome of an ack that was applied under this id.
+    pub(super) fn ack(&self, id: Uuid) -> Option<&Outcome> {
+        self.acks.as_ref()?.outcomes.get(&id)?.as_ref()
     }
 
     /// The plan ends here: what was being carried out is known by its entry, or was not.
@@ -208,6 +223,21 @@ mod tests {
         requests.clock(at(111));
         assert!(matches!(requests.arrives(Some(again(5))), Arrival::Unsure(CallError::Forgotten)));
         assert!(matches!(requests.arrives(Some(first())), Arrival::New));
+    }
+
+    #[test]
+    fn acks_displace_only_other_acks() {
+        let mut requests = Requests::default();
+        requests.clock(at(100));
+        requests.applied(&entry(ID, 3));
+        for number in 10..30 {
+            let mut ack = entry(Uuid([number; 16]), BYTES_MAX / ACK_SHARE / 4);
+            ack.commands[0].outcome.as_mut().unwrap().tag = outcome::ACKS;
+            requests.applied(&ack);
+        }
+        requests.clock(at(110));
+        assert!(requests.ack(Uuid([10; 16])).is_none() && requests.ack(Uuid([29; 16])).is_some());
+        assert!(matches!(requests.arrives(Some(again(5))), Arrival::Done(_)));
     }
 
     #[test]

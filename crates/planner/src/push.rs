@@ -8,7 +8,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::{Append, AppendPayload, Effect, PartitionCreate, QueueOptions, Refusal};
 use queen_record::frame;
-use queen_record::hash::{queue_id, tx_hash};
+use queen_record::hash::{checksum, queue_id, tx_hash};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, UUID_TEXT_LEN, Uuid};
 use queen_state::State;
 
@@ -427,7 +427,7 @@ impl PushContext<'_> {
     /// The surviving items and their frames, with ids that follow the partition's last one.
     fn payload(
         &self,
-        draft: &mut Draft<'_>,
+        draft: &Draft<'_>,
         part: &PushPart,
         partition: PartitionId,
         survivors: &[usize],
@@ -456,7 +456,7 @@ impl PushContext<'_> {
             frames.extend_from_slice(part.frames.get(start..item.end as usize).unwrap_or_default());
             if part.ids == IdsOf::Node && !(tick + 1..=most).contains(&tick_of(item.id)) {
                 let tick = tick_at(draft.now()).max(tick + 1);
-                reissue(draft, &mut frames, frame_at, &mut item, tick);
+                reissue(&mut frames, frame_at, &mut item, tick);
             }
             tick = tick_of(item.id);
             item.end = u32::try_from(frames.len()).unwrap_or(u32::MAX);
@@ -468,16 +468,20 @@ impl PushContext<'_> {
     }
 }
 
+/// The id that replaces `id` at another tick. Its random bits are derived from `id`, so that its sender can recognize it.
+fn reissued(id: Uuid, tick: u64) -> Uuid {
+    Uuid::v7(tick >> 12, u16::try_from(tick & 0xfff).unwrap_or(0), checksum(&id.0))
+}
+
+/// Whether `stored` is the id of a message that was pushed with the id `sent`.
+#[must_use]
+pub fn is_stored_as(sent: Uuid, stored: Uuid) -> bool {
+    stored == sent || stored == reissued(sent, tick_of(stored))
+}
+
 /// Gives the item a new id, and its frame with it.
-fn reissue(
-    draft: &mut Draft<'_>,
-    frames: &mut [u8],
-    frame_at: usize,
-    item: &mut PushPartItem,
-    tick: u64,
-) {
-    let tail = u64::from_le_bytes(draft.mint().0.last_chunk().copied().unwrap_or_default());
-    item.id = Uuid::v7(tick >> 12, u16::try_from(tick & 0xfff).unwrap_or(0), tail);
+fn reissue(frames: &mut [u8], frame_at: usize, item: &mut PushPartItem, tick: u64) {
+    item.id = reissued(item.id, tick);
     let patched = frame::patch_id(frames, frame_at, item.id);
     debug_assert!(patched, "a frame holds its id");
     if item.own_text {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    AckAnswer, AckItem, Api, Extended, PopAnswer, PopRequest, PopTarget, PushAnswer, PushBatch,
-    RequestId, Seek, Transaction, TransactionAnswer,
+    AckAnswer, AckItem, Acks, Api, Extended, PopAnswer, PopRequest, PopTarget, PushAnswer,
+    PushBatch, RequestId, Seek, Transaction, TransactionAnswer,
 };
 use queen_record::ids::{Micros, Tenant};
 
@@ -74,11 +74,22 @@ impl<A: Api> Scoped<'_, A> {
         self,
         tenant: Tenant,
         group: String,
-        (mut items, delays): (Vec<AckItem>, Vec<Option<u32>>),
+        (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
         deadline: Duration,
     ) -> Result<Vec<AckAnswer>, Error> {
-        self.check_acks(tenant, items.iter_mut().map(|item| (&*group, item)))?;
-        Ok(self.api.ack_with_delays(tenant, group, (items, delays), deadline).await?)
+        let mut acks = Acks::new(tenant, group, items);
+        acks.delays = delays;
+        self.acknowledge(acks, deadline).await
+    }
+
+    /// Needs `consume` for the group on the partition of each item.
+    pub async fn acknowledge(
+        self,
+        mut acks: Acks,
+        deadline: Duration,
+    ) -> Result<Vec<AckAnswer>, Error> {
+        self.check_acks(acks.tenant, acks.items.iter_mut().map(|item| (&*acks.group, item)))?;
+        Ok(self.api.acknowledge(acks, deadline).await?)
     }
 
     /// Clears the ID of a partition that does not exist, so that the item fails even if the partition is created meanwhile.

@@ -1,7 +1,7 @@
 //! `POST /api/v1/ack` and `POST /api/v1/ack/batch`: both read both shapes, and respond with an array or with counts.
 
 use queen_api::offload::offload;
-use queen_api::{AckAnswer, AckDone, AckItem, AckStatus, Api, escaped_len};
+use queen_api::{AckAnswer, AckDone, AckItem, AckStatus, Acks, Api, escaped_len};
 use queen_record::ids::PartitionId;
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
@@ -62,8 +62,9 @@ pub(crate) async fn ack<A: Api>(
     let listed = if wants_counts { &[] } else { &*items };
     let room = call.mirror_room(listed.iter().map(json_len).sum()).await?;
     let ids: Vec<String> = listed.iter().map(|item| item.transaction_id.clone()).collect();
-    let answers =
-        call.api()?.ack_with_delays(call.tenant, group, (items, delays), call.deadline()).await?;
+    let mut acks = Acks::new(call.tenant, group, items);
+    (acks.delays, acks.request) = (delays, Some(call.request));
+    let answers = call.api()?.acknowledge(acks, call.deadline()).await?;
     count(call, &answers);
     let mut response = if wants_counts {
         error::ok(render_counts(&answers))

@@ -1,0 +1,170 @@
+//! Pushes: prepared on the node that receives them, planned by the leader, and sent again if the leader fails.
+//!
+//! The leader reports a message that an earlier attempt stored as a duplicate. To the client it is none, so every attempt uses
+//! the same message ids, and a duplicate with the item's own id is reported as queued.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use queen_api::panic::fatal_future;
+use queen_api::{CallError, Place, PushAnswer, PushBatch, RequestId};
+use queen_cycle::{Input, PartAnswer, PushCommand};
+use queen_planner::push::{PushPart, PushVerdict, is_stored_as};
+use queen_record::ids::{Micros, Tenant, Uuid};
+use tokio::time::Instant;
+
+use super::Broker;
+use super::handed::{Handed, hand_over, push_answer};
+use crate::cluster;
+use crate::prepare::MintIds;
+use crate::relay::{self, Relayed};
+
+/// Between two attempts to reach the leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// By how much a queue's deduplication window must exceed the age of a repeated push: the clocks of two leaders differ.
+const WINDOW_MARGIN: Duration = Duration::from_secs(5);
+
+/// The message ids of an attempt whose outcome is unknown, in input order.
+struct SameIds(Vec<Uuid>);
+
+impl MintIds for SameIds {
+    fn mint(&self, _: usize) -> Vec<Uuid> {
+        self.0.clone()
+    }
+}
+
+impl Broker {
+    pub(super) async fn push_batch(
+        &self,
+        tenant: Tenant,
+        batch: PushBatch<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Vec<PushAnswer>, CallError> {
+        let came = Instant::now();
+        let until = came + deadline;
+        // A caller that makes its own ids may have pushed the same ones before.
+        let stored_before =
+            matches!(batch, PushBatch::Framed(..)).then(|| self.shared.state.read().last_time());
+        let (mut lost, mut is_unsealed) = (None::<SameIds>, false);
+        loop {
+            let is_unsure = lost.is_some() || request.asked_before.is_some();
+            if is_unsure {
+                let first = (request.asked_before.unwrap_or_default(), came);
+                Box::pin(self.await_safe_repeat(tenant, batch, first, until)).await?;
+            }
+            let ids = lost.as_ref().map_or(&*self.ids, |ids| ids as &dyn MintIds);
+            let failed = |error| after_attempts(error, is_unsure);
+            let prepared = self.prepare_with(tenant, batch, ids).map_err(failed)?;
+            let Handed { parts, minted, places } = hand_over(prepared);
+            let repeated = lost.is_some().then(|| parts.clone());
+            let left = until.saturating_duration_since(Instant::now());
+            let relayed = if cluster::place(&self.shared) == Place::Here {
+                let command = |reply| Input::Push(PushCommand { parts, reply });
+                Relayed::Planned(self.shared.call(left, command).await)
+            } else {
+                fatal_future(pin!(relay::push(&self.shared, &parts, left))).await
+            };
+            match relayed {
+                Relayed::Planned(Ok(mut answers)) => {
+                    if let Some(parts) = repeated {
+                        claim_own(&parts, &mut answers, stored_before);
+                    }
+                    let answer = |place: &(u32, u32)| push_answer(*place, &minted, &answers);
+                    return Ok(places.iter().map(answer).collect());
+                }
+                Relayed::Planned(Err(CallError::LeadLost)) => {
+                    let id = |(part, item): &(u32, u32)| {
+                        minted.get(*part as usize)?.get(*item as usize).copied()
+                    };
+                    lost = Some(SameIds(places.iter().filter_map(id).collect()));
+                }
+                Relayed::Planned(Err(error)) => return Err(failed(error)),
+                Relayed::Unsealed if is_unsealed => {
+                    let text = "nothing was stored: the queue is encrypted, but this node has no key: set the same \
+                     QUEEN_ENCRYPTION_KEY on every node";
+                    return Err(CallError::Internal(text.to_owned()));
+                }
+                // This node may not know yet that the queue is encrypted.
+                not_planned => is_unsealed = not_planned == Relayed::Unsealed,
+            }
+            let is_unsure = is_unsure || lost.is_some();
+            let caught_up = Box::pin(self.catch_up(until)).await;
+            caught_up.map_err(|error| after_attempts(error, is_unsure))?;
+        }
+    }
+
+    /// Waits for the queues' current options, and checks that they still deduplicate a push that began `before` earlier than `came`.
+    async fn await_safe_repeat(
+        &self,
+        tenant: Tenant,
+        batch: PushBatch<'_>,
+        (before, came): (Duration, Instant),
+        until: Instant,
+    ) -> Result<(), CallError> {
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            if fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await.is_ok() {
+                let is_safe = self.is_deduplicated(tenant, batch, before + came.elapsed());
+                return if is_safe { Ok(()) } else { Err(CallError::Forgotten) };
+            }
+            self.catch_up(until).await.map_err(|_| CallError::Forgotten)?;
+        }
+    }
+
+    /// Waits for a leader, and until this node has its state.
+    async fn catch_up(&self, until: Instant) -> Result<(), CallError> {
+        // A failed leader is still taken for the leader until the election.
+        tokio::time::sleep(RETRY_PAUSE).await;
+        let left = until.saturating_duration_since(Instant::now());
+        if left.is_zero()
+            || fatal_future(pin!(cluster::place_within(&self.shared, left))).await == Place::Nowhere
+        {
+            return Err(CallError::NoLeader);
+        }
+        // The next attempt shows whether that was enough.
+        drop(fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await);
+        Ok(())
+    }
+
+    /// Whether every item has a transactionId, and its queue remembers ids for longer than `age`.
+    fn is_deduplicated(&self, tenant: Tenant, batch: PushBatch<'_>, age: Duration) -> bool {
+        let state = self.shared.state.read();
+        let remembers = |queue: &str| {
+            state.queue(tenant, queue).is_none_or(|queue| {
+                let window_s = u64::try_from(queue.options.dedup_window_seconds).unwrap_or(0);
+                Duration::from_secs(window_s) > age + WINDOW_MARGIN
+            })
+        };
+        match batch {
+            PushBatch::Items(items) => {
+                items.iter().all(|item| item.transaction_id.is_some() && remembers(item.queue))
+            }
+            PushBatch::Framed(groups, _) => groups.iter().all(|group| remembers(&group.queue)),
+        }
+    }
+}
+
+/// An error must not say that nothing was stored if an earlier attempt may have stored the push.
+fn after_attempts(error: CallError, is_unsure: bool) -> CallError {
+    // After a standby's refusal, the client sends the push to the other cluster.
+    let is_kept =
+        matches!(error, CallError::Timeout(_) | CallError::Refused(_)) || error.is_standby();
+    if is_unsure && !is_kept { CallError::Forgotten } else { error }
+}
+
+/// Reports as queued each duplicate whose original is the item itself, stored by an earlier attempt.
+fn claim_own(parts: &[PushPart], answers: &mut [PartAnswer], stored_before: Option<Micros>) {
+    for (part, answer) in parts.iter().zip(answers) {
+        for (item, verdict) in part.items.iter().zip(answer.iter_mut().flatten()) {
+            if let PushVerdict::Duplicate(original) = *verdict
+                && item.leader.is_none()
+                && is_stored_as(item.id, original.id)
+                && stored_before.is_none_or(|time| original.created > time)
+            {
+                *verdict = PushVerdict::Queued { offset: original.offset, id: original.id };
+            }
+        }
+    }
+}
