@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use queen_api::{CallError, Place};
-use queen_raft::{Cluster, Owners, View};
+use queen_raft::{Cluster, CutOff, Owners, View};
 use queen_record::hash::queue_id;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, QueueId};
 use queen_state::State;
@@ -46,7 +46,7 @@ impl Owners for StateOwners {
 pub(crate) fn place(shared: &Shared) -> Place {
     let Some(cluster) = shared.lifecycle.cluster.get() else { return Place::Here };
     // Also when it leads: what it takes would be on top of a history that lacks something.
-    if cluster.refused().is_some() {
+    if is_refusing(cluster) {
         return Place::Nowhere;
     }
     if shared.lifecycle.is_leading() && quorum_answers(cluster) {
@@ -63,8 +63,7 @@ pub(crate) async fn place_within(shared: &Shared, limit: Duration) -> Place {
     let until = tokio::time::Instant::now() + limit;
     loop {
         let place = place(shared);
-        let is_refused =
-            shared.lifecycle.cluster.get().is_some_and(|cluster| cluster.refused().is_some());
+        let is_refused = shared.lifecycle.cluster.get().is_some_and(is_refusing);
         let has_failed = shared.lifecycle.failed.lock().is_some();
         let is_over = tokio::time::Instant::now() >= until || has_failed || is_refused;
         if place != Place::Nowhere || is_over {
@@ -80,13 +79,23 @@ pub(crate) async fn place_within(shared: &Shared, limit: Duration) -> Place {
 /// When there is no leader, or this node does not come as far in time; nothing was done.
 pub(crate) async fn ready_to_read(shared: &Shared, limit: Duration) -> Result<(), CallError> {
     let Some(cluster) = shared.lifecycle.cluster.get() else { return Ok(()) };
-    if cluster.refused().is_some() || shared.lifecycle.failed.lock().is_some() {
+    if is_refusing(cluster) || shared.lifecycle.failed.lock().is_some() {
         return Err(CallError::NoLeader);
     }
     match tokio::time::timeout(limit, cluster.ready_to_read()).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => Err(CallError::NoLeader),
     }
+}
+
+/// Whether waiting for a leader would not help.
+fn is_refusing(cluster: &Cluster) -> bool {
+    cluster.refused().is_some() || cluster.cut_off().is_some()
+}
+
+fn disk_problem(stall: Duration) -> String {
+    let seconds = stall.as_secs();
+    format!("a write to this node's disk has not completed for {seconds} s: check the disk")
 }
 
 fn quorum_answers(cluster: &Cluster) -> bool {
@@ -146,7 +155,7 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
             has_leader: true,
             lag: Duration::ZERO,
             quorum_ack: None,
-            reason: None,
+            reason: shared.round.stall(shared.clock.monotonic_us()).map(disk_problem),
         };
     };
     let view = cluster.view();
@@ -160,7 +169,12 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
     };
     let moved = shared.moved.age(behind, applied, Micros(shared.clock.monotonic_us()));
     let (role, reason) = role(shared, cluster, &view, (behind, lag));
-    let reason = reason.or_else(|| Readiness::stuck(behind, moved));
+    // How long a node may be without a leader is for `Readiness` to say.
+    let cut_off = cluster.cut_off().filter(|cause| *cause != CutOff::NoLeader);
+    let reason = (cluster.disk_stall().map(disk_problem))
+        .or_else(|| cut_off.map(|cause| cause.to_string()))
+        .or(reason)
+        .or_else(|| Readiness::stuck(behind, moved));
     Standing {
         role,
         term: view.term,

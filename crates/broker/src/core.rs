@@ -137,7 +137,10 @@ impl Core {
         metrics.drain_commands.record(inputs.len() as f64);
         self.machine.set_budgets(self.shared.memory.budgets());
         self.machine.hold_growth(self.shared.disk_gate.is_closed());
-        let round = self.machine.round_of(now, &mut *self.entropy, inputs)?;
+        self.shared.round.begin(self.shared.clock.monotonic_us());
+        let round = self.machine.round_of(now, &mut *self.entropy, inputs);
+        self.shared.round.end();
+        let round = round?;
         metrics.plan_seconds.record(round.took.plan.as_secs_f64());
         if !round.took.write.is_zero() {
             metrics.write_seconds.record(round.took.write.as_secs_f64());

@@ -36,7 +36,7 @@ use crate::memory::Memory;
 use crate::metrics::{BrokerMetrics, EphemeralMetrics};
 use crate::options::{NodeOptions, NodeParts};
 use crate::prepare::ClockIds;
-use crate::readiness::Moved;
+use crate::readiness::{Moved, RoundTimer};
 use crate::recover::Kind;
 use crate::service::Broker;
 use crate::shared::Shared;
@@ -202,6 +202,7 @@ impl Node {
             views: Arc::new(views),
             readiness: options.readiness,
             moved: Moved::default(),
+            round: RoundTimer::default(),
             arrivals,
             ephemeral,
             tallies: Arc::default(),

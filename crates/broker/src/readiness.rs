@@ -1,5 +1,6 @@
-//! When a follower is current enough to be healthy.
+//! When a follower is current enough to be healthy, and when a single node is stalled.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -39,5 +40,33 @@ impl Moved {
         }
         let (_, since) = *seen.get_or_insert((applied, now));
         Duration::from_micros(u64::try_from(now.0 - since.0).unwrap_or(0))
+    }
+}
+
+/// A single node syncs on its core thread. A round that takes this long is waiting for the disk.
+const ROUND_MAX: Duration = Duration::from_secs(5);
+
+/// When the core's current round began, on the monotonic clock; `i64::MAX` between rounds.
+pub(crate) struct RoundTimer(AtomicI64);
+
+impl Default for RoundTimer {
+    fn default() -> Self {
+        Self(AtomicI64::new(i64::MAX))
+    }
+}
+
+impl RoundTimer {
+    pub(crate) fn begin(&self, now_us: i64) {
+        self.0.store(now_us, Ordering::Relaxed);
+    }
+
+    pub(crate) fn end(&self) {
+        self.0.store(i64::MAX, Ordering::Relaxed);
+    }
+
+    /// The age of the current round, if it is too long.
+    pub(crate) fn stall(&self, now_us: i64) -> Option<Duration> {
+        let age_us = u64::try_from(now_us.saturating_sub(self.0.load(Ordering::Relaxed))).ok()?;
+        Some(Duration::from_micros(age_us)).filter(|age| *age > ROUND_MAX)
     }
 }

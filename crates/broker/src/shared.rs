@@ -27,7 +27,7 @@ use crate::lifecycle::Lifecycle;
 use crate::machine::Observer;
 use crate::memory::Memory;
 use crate::metrics::BrokerMetrics;
-use crate::readiness::{Moved, Readiness};
+use crate::readiness::{Moved, Readiness, RoundTimer};
 use crate::slow::SlowCommands;
 use crate::space::DiskGate;
 
@@ -57,6 +57,7 @@ pub(crate) struct Shared {
     /// When it is healthy as a follower.
     pub(crate) readiness: Readiness,
     pub(crate) moved: Moved,
+    pub(crate) round: RoundTimer,
     /// Reads by offset that wait.
     pub(crate) arrivals: Arc<Arrivals>,
     /// Queues whose messages are in memory only.

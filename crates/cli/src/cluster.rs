@@ -112,7 +112,8 @@ fn view_with_leader(node: &Node) -> Result<View, Failure> {
 }
 
 fn status(node: &Node, json: bool) -> Result<(), Failure> {
-    let view = View::fetch(node)?;
+    let mut view = View::fetch(node)?;
+    let is_cut_off = view.include_refusals();
     let mut output = Output::new();
     if json {
         output.json_of(&view)?;
@@ -145,10 +146,10 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
     if view.change_in_flight {
         note("a membership change is in progress; if it was interrupted, run its command again");
     }
-    if !view.has_leader() {
+    if !view.has_leader() && !is_cut_off {
         return Err(Failure::said(NO_LEADER));
     }
-    // A node can replicate and still not serve, for example a leader that cannot commit.
+    // An older node reports why it does not serve only in its `/health`.
     let problem = match view.problems(|_| true) {
         Some(problems) => Some(problems),
         None => node.health()?.reason.map(|reason| format!("the node at --url reports: {reason}")),

@@ -37,7 +37,10 @@ export const members = ({ members: rows, voters }, changed) =>
       },
       {
         title: "State",
-        cell: (row) => [badge(row.state, STATES[row.state]), row.error && h("small", null, row.error)],
+        cell: (row) => [
+          badge(row.state, row.reason ? "bad" : STATES[row.state]),
+          (row.error ?? row.reason) && h("small", null, row.error ?? `Not serving: ${row.reason}`),
+        ],
       },
       {
         title: "Replication lag",

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use queen_broker::Broker;
 use queen_http::{App, ServeOptions};
 use tokio::net::TcpListener;
@@ -22,10 +22,12 @@ pub fn serve(
     Box::pin(queen_http::serve(listener, app, options, shutdown))
 }
 
-/// [`App::maintain_groups`] for the real broker.
+/// [`App::maintain_groups`] and [`App::probe_leaders`] for the real broker.
 #[must_use]
 pub fn maintain_groups(app: Arc<App<Broker>>) -> BoxFuture<'static, ()> {
-    Box::pin(async move { app.maintain_groups(Broker::tenants).await })
+    Box::pin(async move {
+        join(app.maintain_groups(Broker::tenants), app.probe_leaders()).await;
+    })
 }
 
 /// [`queen_kafka::Server::serve`] for the real broker.

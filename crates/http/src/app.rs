@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -423,13 +424,17 @@ impl<A: Api> App<A> {
             Place::At(_) if route.is_prepared_anywhere() && !is_forwarded => Ok(None),
             Place::At(address) if !is_forwarded => Ok(Some(address)),
             Place::At(_) => Err(unplaced(CallError::NoLeader)),
-            Place::Nowhere => Err(unplaced(match api.health() {
+            Place::Nowhere => Err(match (api.health(), api.cut_off()) {
                 // Not a member, or not any more: no election helps it.
-                Health { role: "learner", reason: Some(reason), .. } => {
-                    CallError::NotServing(reason)
+                (Health { role: "learner", reason: Some(reason), .. }, _) => {
+                    unplaced(CallError::NotServing(reason))
                 }
-                _ => CallError::NoLeader,
-            })),
+                // A client behind a load balancer reaches another node only on a new connection.
+                (_, Some(cause)) if !is_forwarded => {
+                    ApiError::unavailable("no_leader", cause).closing()
+                }
+                _ => unplaced(CallError::NoLeader),
+            }),
         }
     }
 
@@ -443,6 +448,8 @@ impl<A: Api> App<A> {
         attempt: &mut Attempt,
     ) -> Result<Option<Answer>, ApiError> {
         let mut until = tokio::time::Instant::now() + wait;
+        // Once an attempt may have taken effect, no later error may say that nothing was done.
+        let mut unknown = None;
         loop {
             let to = (&*leader, route.answer_max());
             stats::add(&self.options.stats.handed_on, 1);
@@ -455,29 +462,36 @@ impl<A: Api> App<A> {
                 }
             };
             let refused = match answered {
-                Ok(answer) => return Ok(Some(answer)),
+                Ok(answer) => {
+                    if let Some(state) = self.gate.state(group) {
+                        state.has_forwarded.store(true, Ordering::Relaxed);
+                    }
+                    return Ok(Some(answer));
+                }
                 Err(NotForwarded::Unsent(error)) => error,
                 Err(NotForwarded::Unknown(error)) => {
                     if !may_go_on(parts, route, attempt) {
                         return Err(error);
                     }
                     until = tokio::time::Instant::now() + wait;
+                    unknown = route.is_change().then(|| error.clone());
                     error
                 }
             };
             // A leader that died is still taken for one until the others have elected.
             tokio::time::sleep(LEADER_LOOK).await;
             let left = until.saturating_duration_since(tokio::time::Instant::now());
-            match self.leader(parts, (route, group), left).await? {
-                None => return Ok(None),
-                Some(next) if !left.is_zero() => leader = next,
-                Some(_) => return Err(refused),
+            match self.leader(parts, (route, group), left).await {
+                Ok(None) => return Ok(None),
+                Ok(Some(next)) if !left.is_zero() => leader = next,
+                Ok(Some(_)) => return Err(unknown.unwrap_or(refused)),
+                Err(error) => return Err(unknown.unwrap_or(error)),
             }
         }
     }
 
     /// Completes once another member is known to lead, and the one that was asked has had its time to answer what it still
-    /// could: one that hangs is not waited for until a client gives up.
+    /// could: one that hangs is not waited for until a client gives up. Also completes when this node is cut off.
     async fn deposed(&self, group: usize, leader: &str) {
         loop {
             tokio::time::sleep(DEPOSED_LOOK).await;
@@ -485,7 +499,7 @@ impl<A: Api> App<A> {
             let is_deposed = match api.place(Duration::ZERO).await {
                 Place::Here => true,
                 Place::At(now) => now != leader,
-                Place::Nowhere => false,
+                Place::Nowhere => api.cut_off().is_some(),
             };
             if is_deposed {
                 return tokio::time::sleep(DEPOSED_GRACE).await;

@@ -8,6 +8,7 @@
 
 mod ask;
 mod connect;
+mod probe;
 mod progress;
 
 use std::sync::Arc;

@@ -7,6 +7,7 @@ mod balance;
 mod fan_out;
 mod record;
 
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -40,6 +41,8 @@ pub(crate) struct GroupState {
     record: watch::Sender<Option<Record>>,
     /// When an operator last made this node the leader.
     chosen: watch::Sender<Option<Instant>>,
+    /// Whether the leader has responded to a forwarded request since the last probe.
+    pub(crate) has_forwarded: AtomicBool,
 }
 
 impl GroupState {

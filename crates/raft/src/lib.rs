@@ -19,7 +19,6 @@ use queen_model::Entry;
 use queen_qlog::Fault;
 use queen_record::ids::{EntryIndex, LogId};
 
-pub use cluster::Group;
 pub use cluster::{
     Change, Cluster, ClusterError, ClusterOptions, ClusterParts, ClusterReplicator, Compared, DIR,
     Digested, DiskId, EmptyToken, Errands, FilesError, Link, Listen, LogRetention, Member,
@@ -27,6 +26,7 @@ pub use cluster::{
     Snapshot, SnapshotSource, Tasks, Tokens, Traffic, View, WINDOW_ENTRIES_MAX, check_files,
     load_staged, promote, remote, start, start_here, start_with,
 };
+pub use cluster::{CutOff, Group};
 pub use local::LocalReplicator;
 pub use queen_cluster_types::{Refused, Skip, Skipped};
 pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, replay};

@@ -4,5 +4,6 @@
 mod damage;
 mod full;
 mod full_cluster;
+mod hung;
 mod kills;
 mod volume;

@@ -9,6 +9,8 @@ mod full;
 mod identity;
 mod leaving;
 mod members;
+mod paths;
+mod proxy;
 mod retention;
 mod security;
 mod skip;

@@ -48,6 +48,12 @@ pub(super) struct Member {
     /// Why the member is not healthy.
     #[serde(skip_deserializing)]
     pub(super) problem: Option<String>,
+    /// Why the member's `/health` fails. It may replicate all the same, so this does not prevent a membership change.
+    #[serde(skip)]
+    refusal: Option<String>,
+    /// Whether the member reports that it serves with a leader.
+    #[serde(skip)]
+    is_serving: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -55,6 +61,7 @@ pub(super) struct Member {
 struct Report {
     node_id: u64,
     state: String,
+    reason: Option<String>,
     version: Option<String>,
 }
 
@@ -80,8 +87,30 @@ impl View {
             let report = reports.iter().find(|report| report.node_id == member.id);
             member.version = report.and_then(|report| report.version.clone());
             member.problem = member.diagnose(report.map(|report| &*report.state), lag_max);
+            member.refusal = report.and_then(|report| report.reason.clone());
+            member.is_serving = member.refusal.is_none()
+                && report.is_some_and(|report| matches!(&*report.state, "leader" | "follower"));
         }
         Ok(view)
+    }
+
+    /// Makes each member's own reason for not serving its problem.
+    ///
+    /// Returns whether the cluster has a leader that only the contacted node lacks. The other members then speak for themselves.
+    pub(super) fn include_refusals(&mut self) -> bool {
+        let is_cut_off = !self.has_leader()
+            && self.members.iter().any(|member| member.is_serving)
+            && self.members.iter().any(|it| Some(it.id) == self.contacted && it.refusal.is_some());
+        let state =
+            if is_cut_off || self.has_leader() { "not serving" } else { "without a leader" };
+        for member in &mut self.members {
+            if let Some(reason) = &member.refusal {
+                member.problem = Some(format!("{state}: {reason}"));
+            } else if is_cut_off && member.is_serving {
+                member.problem = None;
+            }
+        }
+        is_cut_off
     }
 
     /// Reads the `membership` field of a response. The members' own reports are not included.
@@ -160,7 +189,8 @@ impl View {
         self.members
             .iter()
             .filter(|member| {
-                member.voter && member.problem.is_none() && Some(member.id) != excluded
+                let is_healthy = member.problem.is_none() && member.refusal.is_none();
+                member.voter && is_healthy && Some(member.id) != excluded
             })
             .min_by_key(|member| member.lag)
     }

@@ -23,7 +23,8 @@ use crate::wire;
 /// | `quorumAckMs` | Time since the last contact with a majority of voters. Absent on a single node. |
 /// | `damage` | The most recent corruption found by a log read. It is also the `reason` of a 503, unless `QUEEN_DAMAGE_ACCEPTED` names the file. |
 ///
-/// A leader whose entries have stopped committing returns 503, even while a majority responds to its heartbeats.
+/// A leader whose entries have stopped committing returns 503, even while a majority responds to its heartbeats. So does a node
+/// whose disk is blocked, and a follower that cannot connect to the leader.
 #[utoipa::path(
     get, path = "/health", tag = "monitoring",
     responses(

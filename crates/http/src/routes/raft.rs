@@ -22,7 +22,8 @@ const LIVENESS: &str = "/api/v1/raft/liveness";
 
 /// Get this node's Raft status.
 ///
-/// `state` is `leader`, `follower`, `candidate`, `learner` or `shutdown`. Values that this version does not measure are `null`.
+/// `state` is `leader`, `follower`, `candidate`, `learner` or `shutdown`. `reason` is present while the node's `/health` responds
+/// 503, and gives the cause. Values that this version does not measure are `null`.
 #[utoipa::path(
     get, path = "/api/v1/raft/status", tag = "cluster",
     responses(
@@ -252,6 +253,7 @@ fn block<'a, A: Api>(call: &Call<'_, A>, members: &'a Members) -> MemberStatus<'
         http_addr: own.map(|own| &*own.http),
         role: own.map_or(MemberRole::Learner, role),
         state: state(members),
+        reason: call.gate.health().reason,
         local: true,
         reachable: true,
         leader_id: members.leader,
@@ -297,6 +299,8 @@ pub(crate) struct MemberStatus<'a> {
     http_addr: Option<&'a str>,
     role: MemberRole,
     state: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
     local: bool,
     reachable: bool,
     #[schema(required)]

@@ -1,7 +1,7 @@
 //! Calls that members hand to their leader: all that wait go together, over few connections.
 //!
 //! - H1: an errand is sent once. Whoever gave it learns whether it was sent; whether to send it again is its business.
-//! - H2: nobody waits for a leader that another one has followed.
+//! - H2: nobody waits for a leader that was replaced, or that this member cannot reach.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -163,7 +163,7 @@ impl Runner {
         let Self { leader: Some((leader, _, peer)), raft, store, .. } = self else {
             return complete(first, Err(NotRun::Unsent("there is no leader".to_owned())));
         };
-        let mut deposed = std::pin::pin!(deposed(raft, *leader));
+        let mut lost = std::pin::pin!(leader_lost(raft, store, *leader));
         let mut in_flight = VecDeque::from([send(peer, first)]);
         while !in_flight.is_empty() {
             let may_send = peer.has_room(PIPELINE_MAX, TOGETHER_BYTES_MAX)
@@ -178,7 +178,7 @@ impl Runner {
                     CallFailed::Broken { .. } => NotRun::Unknown(failed.to_string()),
                     _ => NotRun::Unsent(failed.to_string()),
                 }),
-                () = &mut deposed => Err(NotRun::Unknown("the leader has changed".to_owned())),
+                reason = &mut lost => Err(NotRun::Unknown(reason)),
                 batch = store.outbox.next(), if may_send => {
                     in_flight.push_back(send(peer, batch));
                     continue;
@@ -194,6 +194,9 @@ impl Runner {
     /// Connects to the current leader.
     async fn connect(&mut self) -> Result<(), NotRun> {
         let unsent = |reason: &str| NotRun::Unsent(reason.to_owned());
+        if let Some(cause) = &*self.store.cut_off.borrow() {
+            return Err(NotRun::Unsent(cause.to_string()));
+        }
         let (id, term, address) = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
@@ -212,7 +215,7 @@ impl Runner {
         tokio::select! {
             biased;
             connected = peer.connect() => connected.map_err(|failed| unsent(&failed.to_string())),
-            () = deposed(&self.raft, id) => Err(unsent("the leader has changed")),
+            reason = leader_lost(&self.raft, &self.store, id) => Err(NotRun::Unsent(reason)),
         }
     }
 }
@@ -242,8 +245,17 @@ fn complete(batch: Vec<Waiting>, result: Result<Together, NotRun>) {
     }
 }
 
+/// Completes, with the reason, when no response from `leader` can be expected any more.
+pub(super) async fn leader_lost(raft: &Raft, store: &Shared, leader: u64) -> String {
+    tokio::select! {
+        biased;
+        () = deposed(raft, leader) => "the leader has changed".to_owned(),
+        cause = store.until_cut_off() => cause.to_string(),
+    }
+}
+
 /// Completes some time after another member has come to lead.
-pub(super) async fn deposed(raft: &Raft, leader: u64) {
+async fn deposed(raft: &Raft, leader: u64) {
     let mut metrics = raft.server_metrics();
     loop {
         let now = metrics.borrow_watched().current_leader;

@@ -17,8 +17,10 @@ use super::changes::Rules;
 use super::errands::NotRun;
 use super::identity::Identity;
 use super::machine::{Core, Event};
+use super::monitor::STALL_AFTER;
 use super::network::{Caller, PeerStats, Traffic};
 use super::purge::LogRetention;
+use super::reach::{CutOff, Port};
 use super::start::ClusterOptions;
 use super::store::Shared;
 use super::types::{Member, Raft, entry_index, log_id, raft_index};
@@ -121,7 +123,8 @@ impl View {
             stored.get_joint_config().iter().map(|set| set.iter().copied().collect()).collect();
         let matched = metrics.replication.as_ref();
         let heard = metrics.heartbeat.as_ref();
-        let is_leader = metrics.state.is_leader();
+        let has_resigned = *shared.resigned.borrow() == Some(metrics.current_term);
+        let is_leader = metrics.state.is_leader() && !has_resigned;
         let committed = metrics.cluster_committed.or(metrics.local_committed);
         let last = metrics.last_log_index.map_or(EntryIndex(0), entry_index);
         let members = stored.nodes().map(|(id, at)| {
@@ -139,7 +142,7 @@ impl View {
         Self {
             node,
             term: metrics.current_term,
-            leader: metrics.current_leader,
+            leader: metrics.current_leader.filter(|_| !has_resigned),
             is_leader,
             membership_index: stored.log_id().map(|id| entry_index(id.index)),
             is_committed: metrics.committed_membership_config.log_id() == stored.log_id(),
@@ -250,8 +253,32 @@ impl Cluster {
     pub async fn ready_to_read(&self) -> Result<(), String> {
         let index = self.shared.reads.get().await?;
         let mut applied = self.shared.applied.subscribe();
-        let ready = applied.wait_for(|applied| *applied >= index).await;
-        ready.map(drop).map_err(|error| error.to_string())
+        tokio::select! {
+            biased;
+            ready = applied.wait_for(|applied| *applied >= index) => {
+                ready.map(drop).map_err(|error| error.to_string())
+            }
+            cause = self.shared.until_cut_off() => Err(cause.to_string()),
+        }
+    }
+
+    /// Why this member should refuse requests at once, if it should.
+    pub fn cut_off(&self) -> Option<CutOff> {
+        self.shared.cut_off.borrow().clone()
+    }
+
+    /// Records a probe of the leader's HTTP port at `address`, which took `took` and has just ended.
+    pub fn leader_probed(&self, address: &str, took: Duration, result: Result<(), String>) {
+        let view = self.view();
+        let leader = view.members.iter().find(|member| Some(member.node) == view.leader);
+        if let Some(leader) = leader.filter(|leader| leader.at.http == address) {
+            self.shared.probes.record(Port::Http, (leader.node, view.term), took, result);
+        }
+    }
+
+    /// How long the current write to the log has taken, once that is too long for a healthy disk.
+    pub fn disk_stall(&self) -> Option<Duration> {
+        self.shared.disk_watch.busy_for().filter(|time| *time > STALL_AFTER)
     }
 
     /// How long this leader has been unable to commit its entries; `None` while it makes progress, and on other nodes.

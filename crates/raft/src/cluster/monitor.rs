@@ -1,6 +1,9 @@
 //! The member's periodic work: sends heartbeats, pings peers, and reports leader changes, quorum loss and stalled commits.
+//!
+//! It also gives up the leadership when this node's disk holds the cluster back, and finds out when this node is cut off.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,15 +11,20 @@ use queen_record::ids::EntryIndex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use super::disk_watch::LostTime;
 use super::member::View;
 use super::network::{Caller, Peer};
+use super::reach::{CutOff, Port};
 use super::runtime::spawn;
 use super::store::Shared;
 use super::types::Raft;
 
 const PING_EVERY: Duration = Duration::from_secs(1);
-/// A leader is stalled when it has applied nothing for this long although entries wait, and no voter is receiving any.
-const STALL_AFTER: Duration = Duration::from_secs(3);
+/// After this long without a leader, and at least five leases, requests no longer wait for one.
+const LEADERLESS_MAX: Duration = Duration::from_secs(8);
+/// A leader is stalled when it has applied nothing for this long although entries wait, and no voter is receiving any. A disk
+/// is stalled when one write takes this long.
+pub(crate) const STALL_AFTER: Duration = Duration::from_secs(3);
 /// The same while entries are being transferred. By then the waiting requests have timed out.
 const STALL_AFTER_TRANSFER: Duration = Duration::from_secs(30);
 
@@ -39,7 +47,10 @@ pub(crate) struct Monitor {
     status: Status,
     /// The last leader and its term, and when this node first saw it.
     leader: Option<((u64, u64), Instant)>,
+    /// The last unbroken period in which this node led or heard a leader.
+    had_leader: Option<Range<Instant>>,
     has_lost_quorum: bool,
+    lost_to_disk: LostTime,
     /// The applied index, and when it last moved or nothing was waiting.
     applied: (EntryIndex, Instant),
     /// The last ping of each member.
@@ -55,7 +66,9 @@ impl Monitor {
             store,
             status: Status::default(),
             leader: None,
+            had_leader: None,
             has_lost_quorum: false,
+            lost_to_disk: LostTime::default(),
             applied: (EntryIndex(0), Instant::now()),
             pings: BTreeMap::new(),
         }
@@ -63,6 +76,7 @@ impl Monitor {
 
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
+        let mut leader_since = None;
         while !*self.store.stopped.borrow() {
             let view = View::of(self.node, &self.raft, &self.store);
             if view.is_leader && self.raft.trigger().heartbeat().await.is_err() {
@@ -71,7 +85,9 @@ impl Monitor {
             }
             let has_leader =
                 view.is_leader || view.heard.is_some_and(|age| age < self.caller.timing.lease());
-            if has_leader {
+            leader_since = has_leader.then(|| leader_since.unwrap_or_else(Instant::now));
+            if let Some(since) = leader_since {
+                self.had_leader = Some(since..Instant::now());
                 self.check_leader(&view);
                 // Without a leader this node's membership may be out of date, and its greetings would mislead others.
                 self.ping(&view);
@@ -80,6 +96,8 @@ impl Monitor {
             self.check_commits(&view);
             self.status.quorum_round_trip = self.quorum_round_trip(&view);
             *self.store.status.lock() = self.status;
+            self.check_cut_off(&view, leader_since);
+            self.check_disk(&view).await;
             sleep(self.caller.timing.heartbeat).await;
         }
     }
@@ -135,6 +153,55 @@ impl Monitor {
         }
     }
 
+    /// Transfers the leadership once this node's disk has delayed committed entries for as long as a leader may be silent.
+    async fn check_disk(&mut self, view: &View) {
+        if !view.is_leader {
+            self.lost_to_disk = LostTime::default();
+            return;
+        }
+        let (timing, disk) = (self.caller.timing, &self.store.disk_watch);
+        let round_trips = view.members.iter().filter(|member| member.is_voter);
+        let round_trips = round_trips.filter_map(|voter| self.store.network.round_trip(voter.node));
+        let peers = disk.outpaced(round_trips.max().unwrap_or_default(), timing);
+        if self.lost_to_disk.count(timing.heartbeat, peers.is_some()) < timing.lease() {
+            return;
+        }
+        let (Some(peers), Some(to)) = (peers, view.successor(view.committed)) else { return };
+        tracing::error!(
+            to,
+            own_ms = disk.busy_for().unwrap_or_default().as_millis(),
+            peers_ms = peers.as_millis(),
+            "the leader's disk is too slow: transferring leadership to a node with a faster one"
+        );
+        // openraft proposes nothing more in this term and stops its heartbeats, so the others elect even if `to` does not.
+        if self.raft.trigger().transfer_leader(to).await.is_ok() {
+            self.store.resigned.send_replace(Some(view.term));
+        }
+    }
+
+    fn check_cut_off(&self, view: &View, leader_since: Option<Instant>) {
+        let lease = self.caller.timing.lease();
+        let now = if self.store.disk_watch.blocking_for() > Some(lease) {
+            Some(CutOff::DiskBlocked)
+        } else if let Some(since) = leader_since {
+            let leader = view.leader.filter(|_| !view.is_leader).zip(*self.store.heard.lock());
+            let broken = |(id, at)| self.store.probes.broken((id, view.term), &(since..at), lease);
+            leader.and_then(broken).map(CutOff::Unreachable)
+        } else {
+            let is_long = |had: &Range<Instant>| had.end.elapsed() > LEADERLESS_MAX.max(5 * lease);
+            self.had_leader.as_ref().is_some_and(is_long).then_some(CutOff::NoLeader)
+        };
+        if *self.store.cut_off.borrow() == now {
+            return;
+        }
+        match (self.store.cut_off.send_replace(now.clone()), now) {
+            (None, Some(cause)) => tracing::warn!("this node refuses requests: {cause}"),
+            (_, None) => tracing::info!("this node accepts requests again"),
+            // The error of a probe may differ each time.
+            (Some(_), Some(_)) => {}
+        }
+    }
+
     fn quorum_round_trip(&self, view: &View) -> Duration {
         let of_set = |voters: &Vec<u64>| {
             let time = |voter: &u64| {
@@ -152,7 +219,7 @@ impl Monitor {
     }
 
     /// Measures the round trip to each member, which also keeps a connection ready for an election. A leader has its
-    /// heartbeats for that.
+    /// heartbeats for that. A failed ping of the leader is recorded, and repeated sooner.
     fn ping(&mut self, view: &View) {
         self.pings.retain(|_, ping| !ping.is_finished());
         if view.is_leader
@@ -167,12 +234,20 @@ impl Monitor {
         {
             self.pings.entry(member.node).or_insert_with(|| {
                 let mut peer = Peer::new(self.caller.clone(), member.node, member.at.raft.clone());
+                let leader = view.leader.filter(|leader| *leader == member.node);
+                let (store, term) = (self.store.clone(), view.term);
                 spawn(async move {
-                    if let Err(failed) = peer.ping().await {
+                    let began = Instant::now();
+                    let result = peer.ping().await.map_err(|failed| failed.to_string());
+                    drop(peer);
+                    let is_urgent = result.is_err() && leader.is_some();
+                    if let Err(failed) = &result {
                         tracing::debug!("ping failed: {failed}");
                     }
-                    drop(peer);
-                    sleep(PING_EVERY).await;
+                    if let Some(leader) = leader {
+                        store.probes.record(Port::Raft, (leader, term), began.elapsed(), result);
+                    }
+                    sleep(if is_urgent { PING_EVERY / 4 } else { PING_EVERY }).await;
                 })
             });
         }

@@ -16,7 +16,7 @@ use openraft::raft::ReadPolicy;
 use queen_record::ids::EntryIndex;
 use tokio::sync::watch;
 
-use super::errands::deposed;
+use super::errands::leader_lost;
 use super::network::{Caller, Peer, kind};
 use super::store::Shared;
 use super::types::{LogId, Raft, entry_index};
@@ -93,9 +93,12 @@ impl Asker {
             (leader, member.ok_or("the leader is not a known member")?.raft.clone())
         };
         if id == self.node {
-            return confirmed(&self.raft, &self.caller.store, self.caller.timing.lease())
-                .await
-                .map(|id| entry_index(id.index));
+            let (store, lease) = (&self.caller.store, self.caller.timing.lease());
+            return tokio::select! {
+                biased;
+                id = confirmed(&self.raft, store, lease) => id.map(|id| entry_index(id.index)),
+                cause = store.until_cut_off() => Err(cause.to_string()),
+            };
         }
         if self.leader.as_ref().is_none_or(|(known, peer)| *known != id || peer.address != address)
         {
@@ -105,7 +108,7 @@ impl Asker {
         let found = tokio::select! {
             biased;
             found = peer.call::<LogId>(kind::READ_INDEX, |_| (), self.caller.timing.idle_max()) => found,
-            () = deposed(&self.raft, id) => return Err("the leader has changed".to_owned()),
+            reason = leader_lost(&self.raft, &self.caller.store, id) => return Err(reason),
         };
         found.map(|id| entry_index(id.index)).map_err(|error| error.to_string())
     }

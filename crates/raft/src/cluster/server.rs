@@ -23,6 +23,7 @@ use super::errands::{Errands, Together, run_all};
 use super::identity::{Identity, Seen};
 use super::link::Link;
 use super::network::{frame, kind, write_frame};
+use super::reach::CutOff;
 use super::reads::confirmed;
 use super::runtime::{blocking, spawn};
 use super::snapshot::receive::{Intake, Taken};
@@ -141,7 +142,14 @@ impl Server {
             );
             return frame(kind::REMOVED, |out| out.extend_from_slice(reason.as_bytes()));
         }
-        let answer = self.answer(kind, body).await;
+        // openraft would only queue these, for as long as the disk is blocked.
+        let is_queued =
+            matches!(kind, kind::APPEND | kind::HEARTBEAT | kind::VOTE | kind::PRE_VOTE);
+        let answer = if is_queued && self.store.disk_watch.blocking_for() > Some(self.lease) {
+            Err(CutOff::DiskBlocked.to_string())
+        } else {
+            self.answer(kind, body).await
+        };
         answer.unwrap_or_else(|reason| {
             frame(kind::ERROR, |out| out.extend_from_slice(reason.as_bytes()))
         })

@@ -22,6 +22,7 @@ use super::auth::{Fallback, SecurityOptions, Tokens};
 use super::errands::{Errands, LANES, Runner};
 use super::failover::Failover;
 use super::files::{Files, FilesError};
+use super::hint;
 use super::identity::{Binder, Identity};
 use super::link::Network;
 use super::machine::{Core, Event, Machine};
@@ -360,6 +361,7 @@ impl<'a> Opened<'a> {
             alone.carry_out(&mut store, &files).await.map_err(ClusterError::Log)?;
         }
         let shared = store.shared().clone();
+        spawn(hint::keep(files.committed_hint()?, shared.clone(), failed.clone()));
         let config = Arc::new(caller.timing.config());
         let raft = Raft::new(options.node, config, Peers(caller.clone()), store, machine)
             .await
@@ -633,7 +635,7 @@ impl Failed {
 
 /// Tells the core whenever this member begins or ends to lead, and the node when the library has ended.
 async fn roles(raft: Raft, core: Core, failed: Failed, stopped: watch::Receiver<bool>) {
-    let reason = follow_roles(&raft, &core).await;
+    let reason = follow_roles(&raft, &core, &failed.store).await;
     // Else the core would plan at once again whatever the library can no longer take.
     core.tell(Event::Role(None));
     if !*stopped.borrow() {
@@ -642,8 +644,8 @@ async fn roles(raft: Raft, core: Core, failed: Failed, stopped: watch::Receiver<
 }
 
 /// Until the library ends; why it did.
-async fn follow_roles(raft: &Raft, core: &Core) -> String {
-    let mut metrics = raft.metrics();
+async fn follow_roles(raft: &Raft, core: &Core, store: &Shared) -> String {
+    let (mut metrics, mut resigned) = (raft.metrics(), store.resigned.subscribe());
     let mut told = None;
     loop {
         let role = {
@@ -653,12 +655,17 @@ async fn follow_roles(raft: &Raft, core: &Core) -> String {
             }
             metrics.state.is_leader().then_some(metrics.current_term)
         };
+        let role = role.filter(|term| Some(*term) != *resigned.borrow());
         if role != told {
             told = role;
             core.tell(Event::Role(role));
         }
-        if metrics.changed().await.is_err() {
-            return "the consensus library has exited".to_owned();
+        tokio::select! {
+            biased;
+            changed = metrics.changed() => if changed.is_err() {
+                return "the consensus library has exited".to_owned();
+            },
+            Ok(()) = resigned.changed() => {}
         }
     }
 }

@@ -28,13 +28,15 @@ use tokio::time::Instant;
 
 use super::agree::Digests;
 use super::cache::Cache;
+use super::disk_watch::DiskWatch;
 use super::errands::Outbox;
 use super::failover::Suspicion;
-use super::files::{Files, FilesError, Hint, State, VoteJson, own_payload};
+use super::files::{Files, FilesError, State, VoteJson, own_payload};
 use super::identity::{Boot, DiskId, names_a_majority};
 use super::monitor::Status;
 use super::network::{FrameEncoder, NetworkStats};
 use super::purge::LogRetention;
+use super::reach::{CutOff, Probes};
 use super::reads::ReadIndex;
 use super::routes::{Owners, Routes};
 use super::runtime::blocking;
@@ -65,6 +67,14 @@ pub(crate) struct Shared {
     begin: AtomicU64,
     /// The highest entry that is synced in all its logs.
     pub(crate) flushed: watch::Sender<EntryIndex>,
+    /// The highest entry that this process has seen committed.
+    pub(crate) committed: watch::Sender<Option<LogId>>,
+    pub(crate) disk_watch: DiskWatch,
+    /// The last term in which this member gave up the leadership because of its disk. openraft goes on reporting it as the
+    /// leader until that disk has stored the next vote.
+    pub(crate) resigned: watch::Sender<Option<u64>>,
+    pub(crate) probes: Probes,
+    pub(crate) cut_off: watch::Sender<Option<CutOff>>,
     /// The highest entry that the core has applied.
     pub(crate) applied: watch::Sender<EntryIndex>,
     /// The term of the last committed entry that was handed to the core.
@@ -110,7 +120,6 @@ pub(crate) struct Shared {
 pub(crate) struct Store {
     shared: Arc<Shared>,
     files: Files,
-    hint: Hint,
     orders: Orders,
 }
 
@@ -156,6 +165,13 @@ impl Shared {
 
     pub(crate) fn has_committed_in(&self, term: u64) -> bool {
         self.committed_term.load(Ordering::SeqCst) >= term
+    }
+
+    /// Waits until this member is cut off from its cluster.
+    pub(crate) async fn until_cut_off(&self) -> CutOff {
+        let mut cut_off = self.cut_off.subscribe();
+        let cause = cut_off.wait_for(Option::is_some).await.ok().and_then(|cause| cause.clone());
+        cause.unwrap_or_else(|| unreachable!("the sender outlives this borrow"))
     }
 
     /// Waits until the log has an entry after `id`.
@@ -261,6 +277,11 @@ impl Store {
             frames: FrameEncoder::default(),
             begin: AtomicU64::new(0),
             flushed: watch::Sender::new(EntryIndex(flushed)),
+            committed: watch::Sender::new(None),
+            disk_watch: DiskWatch::default(),
+            resigned: watch::Sender::new(None),
+            probes: Probes::default(),
+            cut_off: watch::Sender::new(None),
             applied: watch::Sender::new(owners.applied()),
             committed_term: AtomicU64::new(0),
             has_core: AtomicBool::new(false),
@@ -283,13 +304,12 @@ impl Store {
             boot: state.boot,
         });
         let (orders, received) = unbounded();
-        let hint = files.committed_hint()?;
         let routes = Routes::new(owners, qlog, made);
         let orders = Orders::new(orders);
         let told = orders.told();
         let writer =
             Writer::new(shared.clone(), files.clone(), state, routes, (received, told), failed);
-        Ok((Self { shared, files, hint, orders }, writer))
+        Ok((Self { shared, files, orders }, writer))
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -308,7 +328,10 @@ impl Store {
     async fn ordered(&self, order: impl FnOnce(oneshot::Sender<()>) -> Order) -> io::Result<()> {
         let (done, waiting) = oneshot::channel();
         self.order(order(done))?;
-        waiting.await.map_err(|_| gone())
+        self.shared.disk_watch.set_awaited(true);
+        let done = waiting.await;
+        self.shared.disk_watch.set_awaited(false);
+        done.map_err(|_| gone())
     }
 }
 
@@ -337,16 +360,18 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        match committed {
-            Some(committed) => self.hint.write(committed).map_err(io::Error::other),
-            None => Ok(()),
+        if let Some(id) = committed {
+            self.shared.disk_watch.committed(entry_index(id.index));
+            self.shared.committed.send_replace(committed);
         }
+        Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let last = *self.shared.last.lock();
+        let committed = self.shared.committed.borrow().or_else(|| self.files.committed());
         // A hint may be of a log that was longer.
-        Ok(self.files.committed().filter(|hint| last.is_some_and(|last| *hint <= last)))
+        Ok(committed.filter(|hint| last.is_some_and(|last| *hint <= last)))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
@@ -379,6 +404,7 @@ impl RaftLogStorage<Types> for Store {
         if planned.is_some() {
             *self.shared.last_planned.lock() = planned;
         }
+        self.shared.disk_watch.appended(entry_index(last.index));
         self.order(Order::Append(entries, callback))?;
         self.shared.appended.notify_waiters();
         Ok(())

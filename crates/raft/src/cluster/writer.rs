@@ -121,6 +121,7 @@ impl Writer {
                     Err(_) => return,
                 },
             };
+            self.shared.disk_watch.set_busy(true);
             if !self.carry_out(order, &mut next) {
                 return;
             }
@@ -142,6 +143,7 @@ impl Writer {
                     Err(TryRecvError::Disconnected) => return,
                 },
             };
+            self.shared.disk_watch.set_busy(true);
             let takes = pace();
             if !takes.is_zero() {
                 tokio::time::sleep(takes).await;
@@ -158,12 +160,16 @@ impl Writer {
             Order::Append(entries, flushed) => self.append(entries, flushed, next),
             Order::Stage(pending, done) => match self.stage(&pending, done) {
                 // What comes behind it would be lost: nobody is told that it is durable.
-                Ok(true) => return false,
+                Ok(true) => {
+                    self.shared.disk_watch.set_busy(false);
+                    return false;
+                }
                 Ok(false) => Ok(()),
                 Err(failure) => Err(failure),
             },
             other => self.small(other),
         };
+        self.shared.disk_watch.set_busy(false);
         if let Err(failure) = &done {
             (self.failed)(failure.to_string());
         }
@@ -291,6 +297,7 @@ impl Writer {
             .collect();
         let touched = self.qlog.append(&writes)?;
         self.qlog.sync(&touched)?;
+        self.shared.disk_watch.synced(last);
         self.shared.flushed.send_replace(last);
         Ok(())
     }

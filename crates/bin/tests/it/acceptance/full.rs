@@ -56,7 +56,9 @@ impl Served {
         let parts = NodeParts { disk, clock: Arc::new(SystemClock::new()), store, ids: None };
         let node = Node::open(options, parts, &NoopRecorder).unwrap();
         let runtime = Runtime::new().unwrap();
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let member = options.cluster.as_ref().map(|cluster| &*cluster.peers[&cluster.node].http);
+        let listener =
+            runtime.block_on(TcpListener::bind(member.unwrap_or("127.0.0.1:0"))).unwrap();
         let address = listener.local_addr().unwrap();
         let gate = Arc::new(Gate::new());
         gate.open(node.api());
@@ -71,6 +73,10 @@ impl Served {
             }),
         ));
         Self { node, address, runtime, stop }
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.address)
     }
 
     pub(super) fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Value) {

@@ -14,14 +14,14 @@ use crate::cluster::trio::{own_ip, wait};
 /// Below the default byte limit of the raft log, so that only the lack of space can release the log.
 const VOLUME_BYTES: u64 = 16 * MIB;
 
-struct Members {
+pub(super) struct Members {
     port: usize,
-    volumes: [Volume; 3],
-    nodes: BTreeMap<usize, Served>,
+    pub(super) volumes: [Volume; 3],
+    pub(super) nodes: BTreeMap<usize, Served>,
 }
 
 impl Members {
-    fn new(port: usize) -> Self {
+    pub(super) fn new(port: usize) -> Self {
         let volumes = [(); 3].map(|()| Volume::new(VOLUME_BYTES));
         let mut members = Self { port, volumes, nodes: BTreeMap::new() };
         (0..3).for_each(|node| members.start(node));
@@ -62,7 +62,7 @@ impl Members {
         self.nodes.remove(&node).unwrap().stop().unwrap();
     }
 
-    fn leader(&self) -> usize {
+    pub(super) fn leader(&self) -> usize {
         let leads = |node: &Served| {
             let (status, health) = node.ask("GET", "/health", "");
             status == 200 && health["raft"]["role"] == "leader"

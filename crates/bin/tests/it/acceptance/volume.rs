@@ -2,8 +2,8 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
 
 use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk, Space};
 
@@ -18,6 +18,24 @@ pub(super) struct Volume {
     others: Arc<AtomicU64>,
     looks: Arc<AtomicU64>,
     refused: Arc<AtomicU64>,
+    hang: Arc<(Mutex<Option<Hang>>, Condvar)>,
+}
+
+/// The calls that block. Each includes the one before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hang {
+    Syncs,
+    Writes,
+}
+
+/// The volume works again when this is dropped.
+pub(super) struct Hung(Volume);
+
+impl Drop for Hung {
+    fn drop(&mut self) {
+        *self.0.hang.0.lock().unwrap() = None;
+        self.0.hang.1.notify_all();
+    }
 }
 
 struct VolumeFile {
@@ -27,8 +45,18 @@ struct VolumeFile {
 
 impl Volume {
     pub(super) fn new(size: u64) -> Self {
-        let (others, looks, refused) = Default::default();
-        Self { sim: SimDisk::new(), size: Arc::new(size.into()), others, looks, refused }
+        let (others, looks, refused, hang) = Default::default();
+        Self { sim: SimDisk::new(), size: Arc::new(size.into()), others, looks, refused, hang }
+    }
+
+    pub(super) fn hang(&self, calls: Hang) -> Hung {
+        *self.hang.0.lock().unwrap() = Some(calls);
+        Hung(self.clone())
+    }
+
+    fn wait(&self, call: Hang) {
+        let (hang, changed) = &*self.hang;
+        drop(changed.wait_while(hang.lock().unwrap(), |hang| *hang >= Some(call)).unwrap());
     }
 
     /// Makes it larger, or smaller.
@@ -86,6 +114,7 @@ impl Disk for Volume {
         self.sim.remove_dir(path)
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.wait(Hang::Syncs);
         self.sim.sync_dir(path)
     }
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -108,6 +137,7 @@ impl DiskFile for VolumeFile {
     }
     /// What fits is written, then there is no room.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.volume.wait(Hang::Writes);
         let grown = (offset + bytes.len() as u64).saturating_sub(self.file.len()?);
         let missing = grown.saturating_sub(self.volume.available());
         let fitting = bytes.len().saturating_sub(usize::try_from(missing).unwrap());
@@ -122,6 +152,7 @@ impl DiskFile for VolumeFile {
         self.file.set_len(len)
     }
     fn sync_data(&self) -> io::Result<()> {
+        self.volume.wait(Hang::Syncs);
         self.file.sync_data()
     }
     fn len(&self) -> io::Result<u64> {

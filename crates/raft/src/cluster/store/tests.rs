@@ -183,7 +183,7 @@ async fn a_restart_finds_what_was_flushed() {
     let mut store = open(dir.path());
     store.save_vote(&Vote::new_committed(2, 1)).await.unwrap();
     append(&mut store, vec![blank(1, 0), blank(1, 1), blank(2, 2), blank(2, 3)]).await;
-    store.save_committed(Some(log_id(2, 2))).await.unwrap();
+    store.files.committed_hint().unwrap().write(log_id(2, 2)).unwrap();
     store.truncate_after(Some(log_id(2, 2))).await.unwrap();
     append(&mut store, vec![blank(3, 3), blank(3, 4)]).await;
     drop(store);

@@ -1,0 +1,134 @@
+//! Broken paths from a follower to the leader, and responses that are lost when the leader fails.
+
+use serde_json::{Value, json};
+
+use super::proxy::{Mode, Proxy};
+use super::trio::{Trio, own_ip, wait};
+use super::{drain, item, push};
+use crate::commands::run;
+use crate::program::call_at;
+
+/// Three nodes that reach each other through proxies.
+struct Proxied {
+    trio: Trio,
+    raft: Vec<Proxy>,
+    http: Vec<Proxy>,
+}
+
+/// A node's HTTP port itself, behind its proxy.
+fn direct(node: usize) -> String {
+    format!("{}:{}", own_ip(), 17_201 + node)
+}
+
+impl Proxied {
+    fn start() -> Self {
+        let (mut trio, mut raft, mut http) = (Trio::new(&[]), Vec::new(), Vec::new());
+        for node in 0..3 {
+            let listen = format!("{}:{}", own_ip(), 17_301 + node);
+            raft.push(Proxy::start(trio.raft(node), listen.clone()));
+            http.push(Proxy::start(trio.http(node), direct(node)));
+            let port = (17_201 + node).to_string();
+            trio.restart_with(node, &[("QUEEN_RAFT_LISTEN", &listen), ("PORT", &port)]);
+        }
+        push(&trio, trio.leader(), 0);
+        trio.wait_until_equal();
+        Self { trio, raft, http }
+    }
+
+    /// Sends a request to `through`, and kills the leader once `is_applied` holds for a response to a read of `path`.
+    fn across_failover(
+        &mut self,
+        (leader, through): (usize, usize),
+        (path, body): (&str, &str),
+        (read, is_applied): (&str, impl Fn(&Value) -> bool),
+    ) -> Value {
+        let address = direct(through);
+        std::thread::scope(|scope| {
+            let sent = scope.spawn(|| call_at(&address, "", ("POST", path, body)));
+            let found = || self.trio.ask_until_taken(leader, "GET", read, "");
+            wait(|| is_applied(&serde_json::from_str(&found()).unwrap()), found);
+            assert!(!sent.is_finished(), "the first response was not lost");
+            self.trio.kill(leader);
+            let (status, response) = sent.join().unwrap();
+            assert!(status < 300, "{status} {response}");
+            serde_json::from_str(&response).unwrap()
+        })
+    }
+}
+
+#[test]
+fn a_follower_that_cannot_connect_to_the_leader_says_so_and_refuses_requests() {
+    let Proxied { trio, raft, http } = Proxied::start();
+    let leader = trio.leader();
+    let follower = (leader + 1) % 3;
+    let term = || trio.health(follower).1["raft"]["term"].clone();
+    let first_term = term();
+    for (port, proxy, mode) in [
+        ("Raft port", &raft[leader], Mode::Drop),
+        ("HTTP port", &http[leader], Mode::Close),
+        ("Raft port", &raft[leader], Mode::Close),
+        ("HTTP port", &http[leader], Mode::Drop),
+    ] {
+        proxy.set(mode);
+        let reason = || trio.health(follower).1["reason"].to_string();
+        wait(|| reason().contains(port), reason);
+        assert_eq!(trio.health(follower).0, 503);
+        for (method, path, body) in [
+            ("POST", "/api/v1/push", &*item(99)),
+            ("GET", "/api/v1/pop/queue/q", ""),
+            ("GET", "/api/v1/resources/queues", ""),
+        ] {
+            let (status, response) = trio.call(follower, method, path, body);
+            assert!(status == 503 && response.contains(port), "{path}: {status} {response}");
+        }
+        for through in [leader, follower] {
+            let status = run(&format!("http://{}", direct(through)), &["cluster", "status"], b"");
+            let said = status.failed();
+            let named = format!("node {} is not serving: this node hears the leader", follower + 1);
+            assert!(said.contains(&named) || through == follower, "{status:?}");
+            assert!(status.out.contains(port), "{status:?}");
+        }
+        proxy.set(Mode::Pass);
+        trio.wait_until_equal();
+    }
+    assert_eq!((term(), drain(&trio, &[follower])), (first_term, vec![0]));
+}
+
+#[test]
+fn a_push_that_is_retried_on_the_next_leader_is_not_a_duplicate() {
+    let mut cluster = Proxied::start();
+    let leader = cluster.trio.leader();
+    cluster.raft[leader].set(Mode::DropResponsesTo("lost".to_owned()));
+    let item = |id: &str| json!({"queue": "q", "transactionId": id, "payload": 1});
+    let body = json!({"items": [item("lost"), item("t0"), item("lost"), item("new")]});
+    let results = cluster.across_failover(
+        (leader, (leader + 1) % 3),
+        ("/api/v1/push", &body.to_string()),
+        ("/api/v1/messages?queue=q", |found| found["messages"].as_array().unwrap().len() == 3),
+    );
+    let results = results.as_array().unwrap();
+    let statuses: Vec<_> = results.iter().map(|result| &result["status"]).collect();
+    assert_eq!(statuses, ["queued", "duplicate", "duplicate", "queued"]);
+    assert_eq!(results[0]["message_id"], results[2]["message_id"]);
+    assert_eq!(drain(&cluster.trio, &[(leader + 1) % 3]), [0, 1, 1]);
+}
+
+#[test]
+fn an_ack_that_is_retried_on_the_next_leader_has_the_result_of_its_first_attempt() {
+    let mut cluster = Proxied::start();
+    let leader = cluster.trio.leader();
+    let is_current = || cluster.trio.health(leader).1["raft"]["clusterVersion"].as_u64() >= Some(8);
+    wait(is_current, || "the cluster version does not rise".to_owned());
+    let popped = cluster.trio.ask_until_taken(leader, "GET", "/api/v1/pop/queue/q", "");
+    let message = &serde_json::from_str::<Value>(&popped).unwrap()["messages"][0];
+    let ack = json!({"transactionId": "t0", "partitionId": message["partitionId"],
+        "leaseId": message["leaseId"], "status": "dlq"});
+    cluster.http[leader].set(Mode::DropResponsesTo("leaseId".to_owned()));
+    let results = cluster.across_failover(
+        (leader, (leader + 1) % 3),
+        ("/api/v1/ack", &ack.to_string()),
+        ("/api/v1/dlq?queue=q", |found| found["messages"].as_array().unwrap().len() == 1),
+    );
+    let fields = ["success", "dlq", "leaseReleased", "noop"].map(|name| &results[0][name]);
+    assert_eq!(fields, [true, true, true, false], "{results}");
+}
