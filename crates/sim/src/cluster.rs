@@ -13,10 +13,11 @@
 //!
 //! A run has two parts. In the first, faults come as the seed draws them while clients work. Then everything is healed:
 //! the cluster must serve, groups are drained, and what every node holds is judged. Last, `liveness.rs` checks that a
-//! connected majority commits and keeps its leader.
+//! connected majority with working disks commits.
 
 mod client;
 mod clock;
+mod disk_speed;
 mod judge;
 mod linked;
 mod liveness;
@@ -142,6 +143,7 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "planned on entries in flight",
         "window abandoned",
         "liveness checked",
+        "liveness checked with a bad disk",
     ];
     nemesis::classes().chain(others)
 }

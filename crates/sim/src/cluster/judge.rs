@@ -19,7 +19,8 @@
 //! - J16 message ids ascend with offsets. Those of timers are made when they are set: they ascend within each millisecond;
 //! - J17 a leader's entries in flight are bounded. That none commits without those it was planned on is asserted by the
 //!   replicator and by apply (J10);
-//! - J18 a connected majority commits and keeps its leader, whatever happens to the links of one follower.
+//! - J18 a connected majority commits and keeps its leader, whatever happens to the links of one follower, and a majority with
+//!   working disks commits, whichever node's disk hangs or is slow.
 
 mod batches;
 mod clock;

@@ -36,10 +36,12 @@ enum Fault {
     Transfer,
     Member,
     GivenUp,
+    HungDisk,
+    Firewall,
 }
 
 impl Fault {
-    const ALL: [Self; 21] = [
+    const ALL: [Self; 23] = [
         Self::Kill,
         Self::KillAll,
         Self::Power,
@@ -61,6 +63,8 @@ impl Fault {
         Self::Transfer,
         Self::Member,
         Self::GivenUp,
+        Self::HungDisk,
+        Self::Firewall,
     ];
 
     fn name(self) -> &'static str {
@@ -86,6 +90,8 @@ impl Fault {
             Self::Transfer => "fault transfer",
             Self::Member => "fault member replaced",
             Self::GivenUp => "fault change given up",
+            Self::HungDisk => "fault hung disk",
+            Self::Firewall => "fault cannot connect one way",
         }
     }
 }
@@ -298,7 +304,25 @@ impl Nemesis {
             Fault::Transfer => self.transfer().await,
             Fault::Member => self.replace_member().await,
             Fault::GivenUp => self.give_up_changes().await,
+            Fault::HungDisk => self.hang_disk().await,
+            Fault::Firewall => self.firewall().await,
         }
+    }
+
+    /// Hangs a disk, usually the leader's. The next fault may come while it still hangs.
+    async fn hang_disk(&mut self) {
+        let node = if self.rng.below(3) == 0 { self.any() } else { self.leader_or_any() };
+        self.world.hang_disk(node, Duration::from_millis(200 + self.rng.below(6000)));
+        self.a_while().await;
+    }
+
+    /// Drops the connections that one node opens to the leader, or the leader to it.
+    async fn firewall(&mut self) {
+        let (leader, other) = (self.leader_or_any(), self.any());
+        let way = if self.rng.below(3) == 0 { (leader, other) } else { (other, leader) };
+        self.world.watchers.net.firewall(way.0, way.1);
+        self.a_while().await;
+        self.world.watchers.net.heal(|from, to| (from, to) == way);
     }
 
     /// Makes a running leader look dead to all followers. In half of the cases it can still connect to them.

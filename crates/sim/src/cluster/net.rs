@@ -102,6 +102,8 @@ struct Inner {
     slow: BTreeMap<(u64, u64), Duration>,
     /// From whom to whom connects are refused.
     rejects: BTreeSet<(u64, u64)>,
+    /// From whom to whom connections carry nothing, in either direction. Those that the other node opened still work.
+    firewalls: BTreeSet<(u64, u64)>,
     /// For each direction: when it has transmitted all that is queued, and the bytes sent so far.
     wires: BTreeMap<(u64, u64), (Instant, u64)>,
     pipes: Vec<Weak<Pipe>>,
@@ -119,6 +121,7 @@ impl Net {
             cuts: BTreeSet::new(),
             slow: BTreeMap::new(),
             rejects: BTreeSet::new(),
+            firewalls: BTreeSet::new(),
             wires: BTreeMap::new(),
             pipes: Vec::new(),
             numbers: 0,
@@ -145,6 +148,11 @@ impl Net {
                 pipe.state.lock().break_off();
             }
         }
+    }
+
+    /// Silently drops the packets of every connection that `from` opens to `to`, as a firewall rule for one port does.
+    pub(crate) fn firewall(&self, from: u64, to: u64) {
+        self.0.lock().firewalls.insert((from, to));
     }
 
     /// Connections opened so far.
@@ -174,8 +182,10 @@ impl Net {
         for way in &healed {
             inner.cuts.remove(way);
         }
+        let opened: Vec<_> =
+            inner.firewalls.extract_if(.., |(from, to)| which(*from, *to)).collect();
         for pipe in inner.pipes.iter().filter_map(Weak::upgrade) {
-            if healed.contains(&(pipe.from.0, pipe.to.0)) {
+            if healed.contains(&(pipe.from.0, pipe.to.0)) || opened.contains(&pipe.dialed) {
                 // Whoever sends again waits longer each time.
                 let again = Duration::from_millis(inner.rng.below(200));
                 pipe.state.lock().open(Instant::now() + again);
@@ -186,6 +196,11 @@ impl Net {
     /// Whether bytes pass from one node to the other.
     pub(crate) fn passes(&self, from: u64, to: u64) -> bool {
         !self.0.lock().cuts.contains(&(from, to))
+    }
+
+    /// Whether the connections that `dialed.0` opens to `dialed.1` are dropped.
+    fn is_firewalled(&self, dialed: (u64, u64)) -> bool {
+        self.0.lock().firewalls.contains(&dialed)
     }
 
     /// A node is back: streams of its earlier lives break.
@@ -243,7 +258,8 @@ impl Network for NodeNet {
                 self.net.delay(self.node, target) + self.net.delay(target, self.node);
             let connect = Duration::from_millis(self.net.0.lock().delays.connect_ms);
             sleep(there_and_back + connect).await;
-            if !self.net.passes(self.node, target) || !self.net.passes(target, self.node) {
+            let passes = self.net.passes(self.node, target) && self.net.passes(target, self.node);
+            if !passes || self.net.is_firewalled((self.node, target)) {
                 std::future::pending::<()>().await;
             }
             let inner = &mut *self.net.0.lock();
@@ -260,6 +276,7 @@ impl Network for NodeNet {
                 let pipe = Arc::new(Pipe {
                     net: self.net.clone(),
                     number,
+                    dialed: (self.node, node),
                     from,
                     to,
                     state: Mutex::default(),
@@ -315,6 +332,8 @@ impl Listen for Waiting {
 struct Pipe {
     net: Net,
     number: u64,
+    /// The node that opened the connection, and the one that accepted it.
+    dialed: (u64, u64),
     from: (u64, Life),
     to: (u64, Life),
     state: Mutex<State>,
@@ -369,7 +388,8 @@ impl AsyncRead for SimLink {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let pipe = self.reads.clone();
-        let passes = pipe.net.passes(pipe.from.0, pipe.to.0);
+        let passes =
+            pipe.net.passes(pipe.from.0, pipe.to.0) && !pipe.net.is_firewalled(pipe.dialed);
         let mut state = pipe.state.lock();
         if state.is_broken {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));

@@ -34,6 +34,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::clock::NodeClock;
+use super::disk_speed::DiskSpeed;
 use super::judge::Judge;
 use super::linked::{LinkRequests, Linking};
 use super::net::{Life, Net, address_of};
@@ -86,8 +87,8 @@ pub(crate) struct Birth {
     pub seed: u64,
     /// Sizes.
     pub sizes: Sizes,
-    /// How much longer its disk takes, ms.
-    pub slow_ms: Arc<AtomicU64>,
+    /// How much longer its disk takes.
+    pub speed: Arc<DiskSpeed>,
     /// What its build reads.
     pub catalogue: u32,
     /// Its link to another cluster.
@@ -260,12 +261,9 @@ fn draw(seed: u64) -> Arc<dyn Fn() -> u128 + Send + Sync> {
 
 /// How long each order to a node's writer takes.
 fn pace(birth: &Birth) -> Arc<dyn Fn() -> Duration + Send + Sync> {
-    let (slow_ms, usual_ms) = (birth.slow_ms.clone(), birth.sizes.disk_ms);
+    let (speed, usual_ms) = (birth.speed.clone(), birth.sizes.disk_ms);
     let rng = Mutex::new(Rng::new(birth.seed ^ 0x5EED));
-    Arc::new(move || {
-        let ms = rng.lock().below(usual_ms + 1) + slow_ms.load(Ordering::SeqCst);
-        Duration::from_millis(ms)
-    })
+    Arc::new(move || Duration::from_millis(rng.lock().below(usual_ms + 1)) + speed.delay())
 }
 
 /// Starts a node, from within a task of its group.
@@ -378,7 +376,13 @@ pub(crate) async fn start(
         inbox,
         leads,
     };
-    let background = Background { birth_clock: birth.clock, sizes: birth.sizes, disk, watchers };
+    let background = Background {
+        birth_clock: birth.clock,
+        sizes: birth.sizes,
+        disk,
+        speed: birth.speed,
+        watchers,
+    };
     live.begin(core, background, store, copies);
     Ok(live)
 }
@@ -388,6 +392,7 @@ struct Background {
     birth_clock: Arc<NodeClock>,
     sizes: Sizes,
     disk: Arc<dyn Disk>,
+    speed: Arc<DiskSpeed>,
     watchers: Watchers,
 }
 
@@ -398,7 +403,7 @@ impl LiveNode {
             let reason = core.run().await;
             ended.tell(reason);
         });
-        let Background { birth_clock, sizes, disk, watchers } = background;
+        let Background { birth_clock, sizes, disk, speed, watchers } = background;
         let (state, qlog, ended) = (self.state.clone(), self.qlog.clone(), self.stopped.clone());
         let cluster = self.cluster.clone();
         let (node, every, clock) = (self.node, sizes.checkpoint, birth_clock.clone());
@@ -416,6 +421,7 @@ impl LiveNode {
                 cutting.pull(&mut state.write(), 2);
                 // Entries may be applied while it is written.
                 sleep(Duration::from_millis(1)).await;
+                speed.working().await;
                 let written = cutting.write(&mut state.write(), &mut store, &qlog);
                 match written {
                     Ok(point) => {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use queen_broker::api::{KvAction, KvOp};
-use queen_raft::Change;
+use queen_raft::{Change, CutOff};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::judge::Judge;
-use super::liveness::{BadLink, serves, settled_leader, survives, write};
+use super::liveness::{BadDisk, BadLink, commits_without, serves, settled_leader, survives, write};
 use super::nemesis::{admit, change};
 use super::net::{Delays, Net};
 use super::node::{LiveNode, Sizes, Watchers, member_of};
@@ -182,6 +182,75 @@ async fn slow_disks_on_the_followers_are_reported_and_cause_no_election() {
     assert!(tokio::join!(is_stalled, latency(&leader, 1)).0);
     assert!(within(SECOND, || leader.cluster.commit_stall().is_none()).await);
     assert_eq!((leader.leads(), leader.cluster.view().term), (true, term));
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_resume_within_five_seconds_when_the_leaders_disk_hangs() {
+    for (seed, delays) in [(17, Delays::LOCAL), (18, ZONES), (19, REGIONS)] {
+        let (world, leader, _) = cluster(seed, delays).await;
+        let began = Instant::now();
+        world.hang_disk(leader.node, 60 * SECOND);
+        assert!(timeout(5 * SECOND, write(&leader, keys::incr("n"))).await.unwrap().is_none());
+        successor(&world, leader.node).await;
+        assert!(began.elapsed() < 5 * SECOND, "seed {seed}: {:?}", began.elapsed());
+        assert_eq!(leader.cluster.cut_off(), Some(CutOff::DiskBlocked));
+        for node in world.nodes() {
+            world.end(node, &End::Kill);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_majority_with_working_disks_commits() {
+    let (world, _, _) = cluster(20, ZONES).await;
+    for disk in [BadDisk::Hung, BadDisk::Slow] {
+        assert_eq!(commits_without(&world, None, disk).await, Ok(()), "{disk:?}");
+        let follower = settled_leader(&world).await.unwrap().node % 3 + 1;
+        assert_eq!(commits_without(&world, Some(follower), disk).await, Ok(()), "{disk:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_syncs_take_a_fifth_of_a_second_hands_over_to_faster_peers() {
+    let (world, leader, _) = cluster(21, Delays::LOCAL).await;
+    world.slow_disk(leader.node, 200);
+    let writes = async { while write(&leader, keys::incr("n")).await.is_some() {} };
+    timeout(5 * SECOND, writes).await.unwrap();
+    let next = successor(&world, leader.node).await;
+    serves(&next, next.cluster.view().term, 20 * SECOND).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn equally_slow_disks_cause_no_election() {
+    let (world, leader, followers) = cluster(22, ZONES).await;
+    let term = leader.cluster.view().term;
+    // The leader's disk is always the slowest, so the followers commit without it.
+    for slow_ms in [100, 400, 2000, 8000] {
+        world.slow_disk(leader.node, slow_ms * 3 / 2);
+        followers.iter().for_each(|follower| world.slow_disk(*follower, slow_ms));
+        tokio::join!(latency(&leader, 10), latency(&leader, 10));
+    }
+    for node in world.nodes() {
+        world.slow_disk(node, 0);
+        world.hang_disk(node, 20 * SECOND);
+    }
+    latency(&leader, 10).await;
+    assert_eq!((leader.leads(), leader.cluster.view().term), (true, term));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_had_no_leader_for_long_lets_no_request_wait() {
+    let (world, leader, [follower, other]) = cluster(23, ZONES).await;
+    for node in [leader.node, other] {
+        world.watchers.net.cut(follower, node);
+        world.watchers.net.cut(node, follower);
+    }
+    let cluster = world.node(follower).unwrap().cluster.clone();
+    assert!(!within(8 * SECOND, || cluster.cut_off().is_some()).await);
+    assert!(timeout(3 * SECOND, cluster.errand("x".into())).await.unwrap().is_err());
+    assert!(within(3 * SECOND, || cluster.cut_off() == Some(CutOff::NoLeader)).await);
+    world.watchers.net.heal(|_, _| true);
+    assert!(within(5 * SECOND, || cluster.cut_off().is_none()).await);
 }
 
 /// openraft refuses entries once the lease has lapsed, and accepts them again in the same term.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::clock::NodeClock;
+use super::disk_speed::DiskSpeed;
 use super::linked::Linking;
 use super::net::Life;
 use super::node::{Birth, LiveNode, Sizes, Watchers, start};
@@ -58,7 +59,7 @@ struct Seat {
     disk: SimDisk,
     clock: Arc<NodeClock>,
     lives: u64,
-    slow_ms: Arc<AtomicU64>,
+    speed: Arc<DiskSpeed>,
     now: Option<Running>,
     /// Whether something was done to it after which it may stop by itself.
     is_excused: bool,
@@ -116,7 +117,7 @@ impl World {
                 disk: fitted(new_disk(), dropped),
                 clock: Arc::new(NodeClock::new(begin, skew_us)),
                 lives: 0,
-                slow_ms: Arc::default(),
+                speed: Arc::default(),
                 now: None,
                 is_excused: false,
                 joins: false,
@@ -228,7 +229,14 @@ impl World {
     /// Makes the disk of a node slower by this much.
     pub(crate) fn slow_disk(&self, node: u64, by_ms: u64) {
         if let Some(seat) = self.inner.lock().seats.get(&node) {
-            seat.slow_ms.store(by_ms, Ordering::SeqCst);
+            seat.speed.slow(Duration::from_millis(by_ms));
+        }
+    }
+
+    /// Blocks the log and the checkpoints of a node for this long.
+    pub(crate) fn hang_disk(&self, node: u64, duration: Duration) {
+        if let Some(seat) = self.inner.lock().seats.get(&node) {
+            seat.speed.hang(duration);
         }
     }
 
@@ -335,7 +343,7 @@ impl World {
             clock: seat.clock.clone(),
             seed,
             sizes: self.sizes.clone(),
-            slow_ms: seat.slow_ms.clone(),
+            speed: seat.speed.clone(),
             catalogue: seat.catalogue,
             link: seat.link.clone(),
         };
