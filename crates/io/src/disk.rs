@@ -98,6 +98,14 @@ pub trait Volume: Send + Sync {
     /// # Errors
     /// Any write to the volume has failed since it was opened. Nothing may then be assumed about what is durable.
     fn sync(&self) -> io::Result<()>;
+    /// Like [`Volume::sync`], but returns `false` if a write to some file failed, which may be another program's. Nothing is
+    /// known to be durable then. The caller syncs its own files and directories, which reports the error if it is theirs.
+    ///
+    /// # Errors
+    /// The volume itself has failed. Nothing may then be assumed about what is durable.
+    fn try_sync(&self) -> io::Result<bool> {
+        self.sync().map(|()| true)
+    }
 }
 
 /// One open file. All calls may run at the same time from several threads.

@@ -235,8 +235,15 @@ impl Shared {
             return Ok(false);
         };
         add(&self.counters.syncs, 1);
-        volume.sync().map_err(Fault::io(&self.options.dir, "sync the volume of"))?;
-        Ok(true)
+        let dir = &self.options.dir;
+        let is_synced = volume.try_sync().map_err(Fault::io(dir, "sync the volume of"))?;
+        if !is_synced {
+            tracing::warn!(
+                dir = %dir.display(),
+                "a write to a file on this volume failed: syncing each log to check that it is not affected"
+            );
+        }
+        Ok(is_synced)
     }
 
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), Fault> {

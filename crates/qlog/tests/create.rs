@@ -20,6 +20,8 @@ struct Probe {
     parent_syncs: AtomicU64,
     volume_syncs: AtomicU64,
     is_volume_failing: AtomicBool,
+    /// While set, the volume syncs nothing and reports the write error of some file.
+    has_file_error: AtomicBool,
 }
 
 /// A simulated disk that counts syncs and may have a volume.
@@ -68,6 +70,13 @@ impl Volume for TestDisk {
             return Err(io::Error::other("the volume failed"));
         }
         self.sync_tree(Path::new("/"))
+    }
+
+    fn try_sync(&self) -> io::Result<bool> {
+        if self.probe.has_file_error.load(SeqCst) {
+            return Ok(false);
+        }
+        self.sync().map(|()| true)
     }
 }
 
@@ -214,5 +223,16 @@ fn a_failed_volume_sync_poisons_the_logs() {
         for choice in [Choice::AllLost, Choice::AllKept] {
             recover(&disk.sim.crash_now(&choice), &model, EntryIndex(1), &format!("{choice:?}"));
         }
+    }
+}
+
+#[test]
+fn the_write_error_of_another_file_makes_each_log_sync_itself() {
+    let (disk, qlog) = TestDisk::start(true, settings(256));
+    let mut model = Model::default();
+    disk.probe.has_file_error.store(true, SeqCst);
+    for logs in [3, 6] {
+        qlog.sync(&write(&qlog, &wide(&mut model, logs)).unwrap()).unwrap();
+        recover(&disk.sim.crash_now(&Choice::AllLost), &model, model.last(), "file error");
     }
 }

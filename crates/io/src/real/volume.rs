@@ -3,11 +3,17 @@
 //! - Linux reports write errors from `syncfs` since 5.8, to a descriptor that was opened before the error.
 //! - Only ext4 and XFS are trusted. On FUSE, for example, `syncfs` may do nothing.
 //! - `syncfs` also writes what other programs left dirty, so it is used only while the system has little dirty data.
+//! - `syncfs` does not always flush the device's cache. `fdatasync` of a regular file does, so one follows.
+//!
+//! `docs/internals/syncs.md` has the kernel functions behind each of these statements.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
+
+use rustix::fs::{Mode, OFlags, syncfs};
 
 use crate::disk::Volume;
 
@@ -21,15 +27,45 @@ const DIRTY_KIB_PER_FILE: u64 = 64;
 
 struct RealVolume {
     dir: File,
+    /// The same directory. Each descriptor is told once of a file's writeback error, so this one can confirm such an error.
+    witness: File,
+    /// An empty file without a name. Syncing it flushes the device's cache, which syncing a directory does not.
+    flusher: File,
 }
 
 pub(super) fn open(dir: &Path) -> io::Result<Option<Arc<dyn Volume>>> {
-    let dir = File::open(dir)?;
-    let kind = u32::try_from(rustix::fs::fstatfs(&dir)?.f_type);
+    let kind = u32::try_from(rustix::fs::statfs(dir)?.f_type);
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").ok();
     let is_safe =
         matches!(kind, Ok(EXT4 | XFS)) && release.as_deref().and_then(version) >= Some(KERNEL_MIN);
-    Ok(is_safe.then(|| Arc::new(RealVolume { dir }) as Arc<dyn Volume>))
+    if !is_safe {
+        return Ok(None);
+    }
+    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    match rustix::fs::open(dir, flags, Mode::RUSR | Mode::WUSR) {
+        Ok(flusher) => Ok(Some(Arc::new(RealVolume::new(dir, flusher.into())?))),
+        // The volume is full or read-only, for example. Files are then synced one by one.
+        Err(_) => Ok(None),
+    }
+}
+
+impl RealVolume {
+    fn new(dir: &Path, flusher: File) -> io::Result<Self> {
+        // A new descriptor inherits the last writeback error on the file system, however old, until some `syncfs` has reported
+        // it. This call takes that report. The error stays with its own file, whose next sync still fails.
+        let _old_error = syncfs(File::open(dir)?);
+        Ok(Self { witness: File::open(dir)?, dir: File::open(dir)?, flusher })
+    }
+
+    /// Whether the `syncfs` that just failed reported the writeback of some file, and the file system itself works.
+    fn is_error_of_a_file(&self) -> bool {
+        // An error of the journal, of metadata or of the cache flush either is not reported to the witness, or repeats.
+        // ext4 notices an aborted journal only at the next change of metadata.
+        syncfs(&self.witness).is_err()
+            && syncfs(&self.dir).is_ok()
+            && self.flusher.set_modified(SystemTime::UNIX_EPOCH).is_ok()
+            && self.flusher.sync_all().is_ok()
+    }
 }
 
 impl Volume for RealVolume {
@@ -39,9 +75,19 @@ impl Volume for RealVolume {
     }
 
     fn sync(&self) -> io::Result<()> {
-        rustix::fs::syncfs(&self.dir)?;
-        // Without a journal, ext4 writes the last metadata after it has flushed the device's cache. This flushes it again.
-        self.dir.sync_all()
+        if self.try_sync()? {
+            return Ok(());
+        }
+        Err(io::Error::other("a write to a file on this volume failed"))
+    }
+
+    fn try_sync(&self) -> io::Result<bool> {
+        match syncfs(&self.dir) {
+            // XFS flushes only if its log is dirty. Without a journal, ext4 writes metadata after its flush.
+            Ok(()) => self.flusher.sync_data().map(|()| true),
+            Err(_) if self.is_error_of_a_file() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
@@ -75,6 +121,29 @@ mod tests {
     fn data_that_is_being_written_counts_as_dirty() {
         assert_eq!(dirty_kib("WritebackTmp: 9 kB\nDirty:   20 kB\nWriteback:  3 kB\n"), Some(23));
         assert_eq!(dirty_kib("MemTotal: 1 kB\n"), None);
+    }
+
+    #[test]
+    fn a_sync_ends_with_the_sync_of_a_regular_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let volume = RealVolume::new(dir.path(), tempfile::tempfile().unwrap()).unwrap();
+        volume.sync().unwrap();
+        // `/dev/null` cannot be synced, so the error shows that the call is made and its result counts.
+        let volume = RealVolume { flusher: File::open("/dev/null").unwrap(), ..volume };
+        assert_eq!(volume.sync().unwrap_err().kind(), io::ErrorKind::InvalidInput);
+    }
+
+    #[test]
+    fn an_error_that_repeats_or_is_not_confirmed_is_not_blamed_on_a_file() {
+        let dir = tempfile::tempdir().unwrap();
+        // `syncfs` always fails on such a descriptor.
+        let failing = || rustix::fs::open(dir.path(), OFlags::PATH, Mode::empty()).unwrap().into();
+        let volume = RealVolume::new(dir.path(), tempfile::tempfile().unwrap()).unwrap();
+        assert!(!volume.is_error_of_a_file());
+        let volume = RealVolume { witness: failing(), ..volume };
+        assert!(volume.is_error_of_a_file());
+        let volume = RealVolume { dir: failing(), ..volume };
+        assert!(volume.try_sync().is_err());
     }
 
     #[test]
