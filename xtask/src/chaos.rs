@@ -1,9 +1,8 @@
 //! `cargo xtask chaos`: a real node under load, killed or cut from its power at random moments.
 //!
 //! The load's histories are kept and judged at the end ([`oracle`]); the nemesis is the loop below. A kill shows
-//! wrong bookkeeping, a power cut shows what was answered before it was on the disk ([`image`]).
+//! wrong bookkeeping, a power cut shows what was answered before it was on the disk ([`crate::device`]).
 
-mod image;
 mod load;
 mod nemesis;
 mod oracle;
@@ -23,12 +22,12 @@ use rustix::process::Signal;
 
 use crate::args::Args;
 use crate::cluster::RAFT_PORTS;
+use crate::device::{Device, FileSystem};
 use crate::node::{self, Node, NodeOptions};
 use crate::rng::Rng;
 use crate::shell::{self, Scratch};
 use crate::test::Tally;
 
-use image::Disk;
 use load::{Load, Shared};
 
 /// How long the load may take to settle once nobody disturbs it.
@@ -43,6 +42,8 @@ const SHOWN_MAX: usize = 20;
 pub(crate) struct ChaosOptions {
     pub(crate) has_kills: bool,
     pub(crate) has_power_cuts: bool,
+    /// The file system whose power is cut.
+    pub(crate) file_system: FileSystem,
     pub(crate) seconds: u64,
     pub(crate) seed: u64,
     /// One, or three that are one broker.
@@ -58,6 +59,7 @@ impl Default for ChaosOptions {
         Self {
             has_kills: true,
             has_power_cuts: true,
+            file_system: FileSystem::Ext4,
             seconds: 60,
             seed: Rng::fresh_seed(),
             nodes: 1,
@@ -71,6 +73,10 @@ impl Default for ChaosOptions {
 pub(crate) fn chaos(mut args: Args) -> anyhow::Result<()> {
     let mut options = ChaosOptions::default();
     let (has_kills, has_power_cuts) = (args.flag("--kill"), args.flag("--power"));
+    if let Some(name) = args.value::<String>("--fs")? {
+        ensure!(has_power_cuts, "--fs goes with --power");
+        options.file_system = name.parse()?;
+    }
     options.seconds = args.value("--seconds")?.unwrap_or(options.seconds);
     options.seed = args.value("--seed")?.unwrap_or(options.seed);
     options.nodes = args.value("--nodes")?.unwrap_or(options.nodes);
@@ -111,9 +117,12 @@ pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
     }
     println!("chaos: seed {}, {} s", options.seed, options.seconds);
     let mut scratch = Scratch::new("chaos")?;
-    let mut disk = Disk::new(scratch.path(), options.has_power_cuts)?;
+    let device = options.has_power_cuts.then(|| Device::new(scratch.path(), options.file_system));
+    let mut device = device.transpose()?;
     let mut node_options = NodeOptions::below(scratch.path(), binary)?;
-    node_options.directory = disk.directory();
+    if let Some(device) = &device {
+        node_options.directory = device.root().join("data");
+    }
     let mut rng = Rng::new(options.seed);
     tune(&mut node_options, &mut rng);
     let node = Node::start(&node_options)?;
@@ -124,7 +133,7 @@ pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
     let mut count = Count::default();
     let until = Instant::now() + Duration::from_secs(options.seconds);
     let disturbed =
-        disturb(node, &mut node_options, &mut disk, &mut rng, options, until, &mut count);
+        disturb(node, &mut node_options, device.as_mut(), &mut rng, options, until, &mut count);
     shared.is_calm.store(true, Ordering::SeqCst);
     let mut node = match disturbed {
         Ok(node) => node,
@@ -206,7 +215,7 @@ fn tune(options: &mut NodeOptions, rng: &mut Rng) {
 fn disturb(
     mut node: Node,
     node_options: &mut NodeOptions,
-    disk: &mut Disk,
+    mut device: Option<&mut Device>,
     rng: &mut Rng,
     options: &ChaosOptions,
     until: Instant,
@@ -219,9 +228,10 @@ fn disturb(
         shell::pause(Duration::from_millis(wait));
         // One that ended by itself is a crash, and so is one that cannot start again.
         node.check_running().context("crash")?;
-        let is_power = options.has_power_cuts && (!options.has_kills || rng.chance(40));
-        if is_power {
-            cut_power(node, disk).context("power cut")?;
+        if let Some(device) = device.as_mut().filter(|_| !options.has_kills || rng.chance(40)) {
+            cut_power(&mut node, device, rng).context("power cut")?;
+            node.kill();
+            device.restore_power().context("power cut")?;
             count.power_cuts += 1;
         } else {
             node.kill();
@@ -240,13 +250,10 @@ fn disturb(
     }
 }
 
-/// What was not synced lives only in the page cache above the image: stop the node, copy the image, kill.
-fn cut_power(mut node: Node, disk: &mut Disk) -> anyhow::Result<()> {
+/// Loses the page cache, and all or a random half of the device's cache. The node is stopped, and is to be killed next.
+fn cut_power(node: &mut Node, device: &mut Device, rng: &mut Rng) -> anyhow::Result<()> {
     node.signal(Signal::STOP)?;
-    image::wait_stopped(node.id());
-    disk.copy()?;
-    node.kill();
-    disk.swap()
+    device.cut_power(rng.within(0, 1) * 50, rng.next()).map(drop)
 }
 
 /// Lets the pushers finish and the consumers drain.

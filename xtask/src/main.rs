@@ -14,9 +14,11 @@ mod cluster;
 mod dashboard;
 mod decode;
 mod demo;
+mod device;
 mod dist;
 mod examples;
 mod fixtures;
+mod flush;
 mod fuzz;
 mod http;
 mod kafka;
@@ -59,11 +61,14 @@ cargo xtask COMMAND
                    independent decoder and a short demo; --slow adds fuzzing, the full demo, chaos and schema tests;
                    --only runs the parts whose name contains WORD; --binary tests that build of the broker
   demo [--lines N] send a month of flight departures through the published client, killing the node midway
-  chaos [--kill] [--power] [--seconds N] [--seed N] [--binary PATH]
+  chaos [--kill] [--power] [--fs NAME] [--seconds N] [--seed N] [--binary PATH]
                    kill a node under load and cut its power at random; --binary tests another build, for example
                    one without fsync to confirm that the checks detect data loss
-  chaos --nodes 3 [--groups N] [--power] [--only FAULT,..] [--seconds N] [--seed N] [--binary PATH]
-                   run three nodes in network namespaces, and kill, stop, pause, partition, slow or replace them
+  chaos --nodes 3 [--groups N] [--power] [--fs NAME] [--only FAULT,..] [--seconds N] [--seed N] [--binary PATH]
+                   run three nodes in network namespaces, and kill, stop, pause, partition, slow or replace them;
+                   --power uses ext4, or the file system of --fs: xfs, ext4 or ext4-nojournal
+  flush [--fs NAME] [--only CASE,..] [--seed N] [--binary PATH]
+                   check that logs, checkpoints, votes, snapshots and backups survive the loss of the disk's cache
   upgrade [--baseline PATH] [--binary PATH] [--seed N]
                    test a rolling upgrade under load from the released commit, which is built unless --baseline is given
   fixtures [--binary PATH]
@@ -149,6 +154,9 @@ fn run() -> anyhow::Result<()> {
         Some("panics") => panics::panics(args),
         Some("demo") => demo::demo(args),
         Some("chaos") => chaos::chaos(args),
+        Some("flush") => flush::flush(args),
+        #[cfg(target_os = "linux")]
+        Some(device::SERVER_COMMAND) => device::server::serve(args),
         Some("upgrade") => chaos::upgrade::upgrade(args),
         Some("fixtures") => fixtures::fixtures(args),
         Some("clients") => clients::clients(args),

@@ -14,8 +14,8 @@ use crate::python::Python;
 use crate::rng::Rng;
 use crate::shell::{self, capture, tail};
 use crate::{
-    baseline, dashboard, decode, demo, examples, fixtures, fuzz, monitoring, node, panics,
-    procedures, readme, schema, sim, suite, tidy,
+    baseline, dashboard, decode, demo, device, examples, fixtures, flush, fuzz, monitoring, node,
+    panics, procedures, readme, schema, sim, suite, tidy,
 };
 
 /// How long the workspace's tests may take, building included.
@@ -72,6 +72,13 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
             parts.run("examples", || examples::run(&binary, &python));
             parts.run("procedures", || procedures::run(&binary));
             parts.run("fixtures of the release", || Ok(fixtures::run(&binary)));
+            if is_slow {
+                parts.run("cache flushes", || flush::run(&binary));
+            } else if let Err(reason) = device::check_available() {
+                println!("cache flushes are checked by unit tests only: {reason:#}");
+            } else {
+                parts.run("cache flushes", || flush::run_short(&binary));
+            }
             suite::parts(&mut parts, &binary, &python, is_slow);
             parts.run("Kafka", || crate::kafka::run(&binary, is_slow));
             decode::parts(&mut parts, &binary, &python);
@@ -84,7 +91,9 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
                 parts.run("generated calls", || schema::run(&binary, 60));
                 let options = ChaosOptions { seconds: 120, ..ChaosOptions::default() };
                 parts.run("chaos", || chaos::run(&binary, &options));
-                let options = ChaosOptions { seconds: 180, nodes: 3, ..ChaosOptions::default() };
+                let file_system = device::FileSystem::Xfs;
+                let options =
+                    ChaosOptions { seconds: 180, nodes: 3, file_system, ..ChaosOptions::default() };
                 parts.run("chaos, three nodes", || chaos::run(&binary, &options));
                 parts.run("rolling upgrade", || {
                     chaos::upgrade::run(&baseline::binary(None)?, &binary, Rng::fresh_seed())

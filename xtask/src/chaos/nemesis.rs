@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::image::{self, Disk};
 use super::load::Shared;
 use super::stalls::Fault;
 use crate::cluster::{Cluster, MEMBERS};
+use crate::device::Device;
 use crate::network::Network;
 use crate::rng::Rng;
 use crate::shell::{Running, pause};
@@ -92,7 +92,8 @@ impl Kind {
 pub(super) struct Nemesis<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) network: Option<&'a Network>,
-    pub(super) disks: Vec<Disk>,
+    /// Empty if power cannot be cut.
+    pub(super) disks: Vec<Device>,
     pub(super) shared: &'a Shared,
     pub(super) rng: Rng,
     pub(super) faults: Vec<Fault>,
@@ -240,18 +241,15 @@ impl Nemesis<'_> {
         victims.iter().try_for_each(|victim| self.cluster.launch(*victim))
     }
 
-    /// What was not synced lives only in the page cache above the image: stop the node, copy the image, kill. Without an
-    /// image it is a kill.
+    /// Without a simulated disk it is a kill.
     fn lose_power(&mut self, victim: usize) -> anyhow::Result<()> {
-        let Some(disk) = self.disks.get_mut(victim).filter(|disk| disk.is_image()) else {
+        let Some(disk) = self.disks.get_mut(victim) else {
             self.cluster.kill(victim);
             return Ok(());
         };
-        self.cluster.signal(victim, Signal::STOP)?;
-        image::wait_stopped(self.cluster.node(victim)?.id());
-        disk.copy()?;
+        super::cut_power(self.cluster.node(victim)?, disk, &mut self.rng)?;
         self.cluster.kill(victim);
-        disk.swap()
+        disk.restore_power()
     }
 
     /// Every sync of these members takes longer for a while.

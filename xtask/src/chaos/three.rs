@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
-use super::image::Disk;
 use super::load::{self, Load, Shared};
 use super::nemesis::{Kind, Nemesis};
 use super::oracle::{self, Delivered, Verdict};
 use super::{ChaosOptions, SETTLE_LIMIT, SHOWN_MAX};
 use super::{stalls, state};
 use crate::cluster::{Cluster, MEMBERS};
+use crate::device::Device;
 use crate::network::Network;
 use crate::rng::Rng;
 use crate::shell::{self, Scratch};
@@ -64,11 +64,14 @@ fn run_in(
     let needs_power =
         kinds.iter().any(|kind| matches!(kind, Kind::Power | Kind::PowerAll | Kind::Behind));
     let mut disks = Vec::new();
-    for at in 0..MEMBERS {
-        let home = scratch.path().join(format!("node{}", at + 1));
-        let disk = Disk::new(&home, options.has_power_cuts && needs_power)?;
-        cluster.move_data(at, disk.directory());
-        disks.push(disk);
+    if options.has_power_cuts && needs_power {
+        println!("power cuts on {}", options.file_system.name());
+        for at in 0..MEMBERS {
+            let home = scratch.path().join(format!("node{}", at + 1));
+            let disk = Device::new(&home, options.file_system)?;
+            cluster.move_data(at, disk.root().join("data"));
+            disks.push(disk);
+        }
     }
     cluster.launch_all()?;
     cluster.wait_equal()?;

@@ -1,0 +1,119 @@
+//! `cargo xtask flush`: whatever a node has confirmed survives the loss of the device's cache.
+//!
+//! Each case gets newly formatted [devices](crate::device), and cuts their power as soon as it has a confirmation.
+
+mod cluster;
+mod errors;
+mod load;
+mod single;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+
+use crate::args::Args;
+use crate::device::{self, Device, FileSystem};
+use crate::node;
+use crate::rng::Rng;
+use crate::shell::{self, Scratch};
+use crate::test::Tally;
+
+const LIMIT: Duration = Duration::from_mins(2);
+
+/// A case returns what it measured.
+type Case = fn(&Rig<'_>) -> anyhow::Result<String>;
+
+const CASES: [(&str, Case); 10] = [
+    ("device", single::device),
+    ("logs", single::logs),
+    ("new-logs", single::new_logs),
+    ("checkpoints", single::checkpoints),
+    ("backups", single::backups),
+    ("votes", cluster::votes),
+    ("snapshots", cluster::snapshots),
+    ("old-error", errors::old),
+    ("foreign-error", errors::foreign),
+    ("own-error", errors::own),
+];
+
+/// What a case works with.
+struct Rig<'a> {
+    binary: &'a Path,
+    base: &'a Path,
+    kind: FileSystem,
+    seed: u64,
+}
+
+impl Rig<'_> {
+    fn device(&self) -> anyhow::Result<Device> {
+        Device::new(self.base, self.kind)
+    }
+
+    fn tool(&self, words: &[&str]) -> Command {
+        let mut command = Command::new(self.binary);
+        command.env_clear().args(words);
+        command
+    }
+
+    /// Requires that `queen doctor` finds no problem in the directory of a stopped node.
+    fn doctor(&self, directory: &Path) -> anyhow::Result<()> {
+        shell::must(self.tool(&["doctor"]).arg(directory), LIMIT).map(drop)
+    }
+}
+
+/// The command.
+pub(crate) fn flush(mut args: Args) -> anyhow::Result<()> {
+    let kind = args.value::<String>("--fs")?.map(|name| name.parse()).transpose()?;
+    let only: Option<String> = args.value("--only")?;
+    let seed = args.value("--seed")?.unwrap_or_else(Rng::fresh_seed);
+    let given: Option<PathBuf> = args.value("--binary")?;
+    args.end()?;
+    let all = CASES.map(|(name, _)| name);
+    let cases = only.as_ref().map_or(all.to_vec(), |names| names.split(',').collect());
+    for name in &cases {
+        ensure!(all.contains(name), "unknown case {name:?}: use {}", all.join(", "));
+    }
+    device::check_available()?;
+    let binary = given.map_or_else(|| node::tested("queen"), Ok)?;
+    let kinds = kind.map_or(FileSystem::ALL.to_vec(), |kind| vec![kind]);
+    let Tally { passed, failed } = run_cases(&binary, &kinds, &cases, seed)?;
+    println!("{passed} passed, {failed} failed");
+    ensure!(failed == 0, "the flush test failed");
+    Ok(())
+}
+
+/// Runs every case on every file system.
+pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
+    device::check_available()?;
+    run_cases(binary, &FileSystem::ALL, &CASES.map(|(name, _)| name), Rng::fresh_seed())
+}
+
+/// Runs the cases that depend on `syncfs`, on XFS.
+pub(crate) fn run_short(binary: &Path) -> anyhow::Result<Tally> {
+    let cases = ["logs", "old-error", "foreign-error", "own-error"];
+    run_cases(binary, &[FileSystem::Xfs], &cases, Rng::fresh_seed())
+}
+
+fn run_cases(
+    binary: &Path,
+    kinds: &[FileSystem],
+    cases: &[&str],
+    seed: u64,
+) -> anyhow::Result<Tally> {
+    let mut tally = Tally::default();
+    for &kind in kinds {
+        for (name, case) in CASES.into_iter().filter(|(name, _)| cases.contains(name)) {
+            let (mut scratch, started) = (Scratch::new("flush")?, Instant::now());
+            let result = case(&Rig { binary, base: scratch.path(), kind, seed });
+            tally.add(Tally::one(result.is_ok()));
+            let text = result.unwrap_or_else(|error| {
+                scratch.keep();
+                format!("FAILED: {error:#} (seed {seed}, data in {})", scratch.path().display())
+            });
+            println!("{:<14} {name:<13} {:>7}  {text}", kind.name(), shell::seconds(started));
+        }
+    }
+    Ok(tally)
+}
