@@ -14,6 +14,8 @@ RUN apt-get update \
 COPY --from=build /src/target/pgo/queen /usr/local/bin/queen
 USER queen
 ENV QUEEN_RAFT_DIR=/var/lib/queen/raft
+# Exit with code 74 after a failed write or sync. Run the container with a restart policy.
+ENV QUEEN_EXIT_ON_STORAGE_FAILURE=true
 VOLUME /var/lib/queen/raft
 EXPOSE 6632 7400
 # Use this check to route traffic, not to restart the node: /health responds 503 during an election.

@@ -4,11 +4,10 @@
 #
 # Check it with curl -s localhost:6631/health. The other nodes use ports 6632 and 6633. See docs/cluster.md.
 x-node: &node
+  # Only queen-1 builds the image, because parallel builds of one tag conflict.
   image: queen
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
-  # A node exits with code 75 to load a snapshot, and must be restarted.
+  pull_policy: never
+  # A node exits with code 75 to load a snapshot, and with 74 after a failed write or sync. It must be restarted.
   restart: unless-stopped
   stop_grace_period: 90s
   read_only: true
@@ -17,6 +16,7 @@ x-node: &node
     nofile: 1048576
 
 x-settings: &settings
+  QUEEN_EXIT_ON_STORAGE_FAILURE: "true"
   QUEEN_RAFT_REPLICATOR: openraft
   QUEEN_RAFT_PEERS: 1=queen-1:7400/queen-1:6632,2=queen-2:7400/queen-2:6632,3=queen-3:7400/queen-3:6632
   QUEEN_RAFT_TOKEN: ${QUEEN_RAFT_TOKEN:?set it to a secret of your own}
@@ -24,6 +24,9 @@ x-settings: &settings
 services:
   queen-1:
     <<: *node
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     environment:
       <<: *settings
       QUEEN_RAFT_NODE_ID: "1"

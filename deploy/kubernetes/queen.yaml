@@ -112,6 +112,8 @@ spec:
             - { name: http, containerPort: 6632 }
             - { name: raft, containerPort: 7400 }
           env:
+            # After a failed write or sync the container exits with code 74, and is restarted.
+            - { name: QUEEN_EXIT_ON_STORAGE_FAILURE, value: "true" }
             - { name: QUEEN_RAFT_REPLICATOR, value: openraft }
             # The pod's ordinal, plus one.
             - { name: QUEEN_RAFT_NODE_ID, value: ordinal }

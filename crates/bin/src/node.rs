@@ -1,5 +1,6 @@
 //! Opens the data directory and makes the node of it.
 
+mod failure;
 mod groups;
 mod tokens;
 
@@ -21,7 +22,7 @@ use queen_broker::{
     RetentionOptions, ScrubPace, SpaceLimits, StartError, StorageOptions, StoreScrubPace,
 };
 use queen_config::Environment;
-use queen_config::{Replicator, Settings};
+use queen_config::{MoreSettings, Replicator, Settings, show};
 use queen_groups::Placement;
 use queen_http::Gate;
 use queen_io::{RealDisk, SystemClock};
@@ -38,6 +39,7 @@ use crate::start::{self, Boot};
 pub(crate) struct OpenNode {
     nodes: Vec<Node>,
     placement: Placement,
+    exits_on_storage_failure: bool,
     /// Held until the process ends, so that no second one uses the directory.
     _lock: File,
     _memory_guard: Option<std::sync::mpsc::Sender<()>>,
@@ -51,6 +53,10 @@ pub(crate) struct OpenNode {
 pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     queen_memory::bound();
     let (settings, placement) = (boot.settings, boot.settings.placement()?);
+    let more = MoreSettings::parse(boot.environment)?;
+    for (area, line) in show::more_areas(&more) {
+        tracing::info!("{area}: {line}");
+    }
     crate::standby::check(settings)?;
     let (root, lock) = queen_offline::directory::acquire(Path::new(&settings.dir))?;
     let (tokens, token_reload) = tokens::start(settings)?;
@@ -73,6 +79,7 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     Ok(OpenNode {
         nodes,
         placement,
+        exits_on_storage_failure: more.exit_on_storage_failure,
         _lock: lock,
         _memory_guard: guard,
         _token_reload: token_reload,
@@ -161,8 +168,14 @@ impl start::Broker for OpenNode {
 
     fn must_end(&self) -> impl Future<Output = End> + Send + 'static {
         let ends = select_all(self.nodes.iter().map(|node| Box::pin(node.must_end())));
+        let exit = failure::exit_after_storage_failure(&self.nodes);
+        let is_exit_wanted = self.exits_on_storage_failure;
         async move {
-            match ends.await {
+            let ended = tokio::select! {
+                ended = ends => ended,
+                never = exit, if is_exit_wanted => match never {},
+            };
+            match ended {
                 (End::Damage(reason), group, others) if !others.is_empty() => {
                     End::Damage(format!("Raft group {group}: {reason}"))
                 }

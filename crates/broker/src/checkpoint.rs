@@ -76,7 +76,7 @@ pub(crate) fn run(
             return;
         }
         if is_last && let Err(fault) = handles.qlog.seal_damaged() {
-            handles.lifecycle.fail(&fault.to_string());
+            handles.lifecycle.fail_of_storage(&fault.to_string());
             return;
         }
         // Reads of dead letters use the store between the steps.
@@ -130,14 +130,14 @@ pub(crate) fn run(
             let mut reason = format!("the checkpoint failed: {error}");
             // LMDB calls a write that came too short an I/O error.
             if room_for_point(&handles.state, place, 0).is_err() {
-                reason.push_str("; the disk is full: free disk space and restart the node");
+                reason.push_str(crate::lifecycle::DISK_FULL);
             }
             // What was loaded from a damaged file, or damaged since, must not be served any longer.
             let is_damage = matches!(error, StoreError::Damage { .. });
             if is_damage {
                 handles.lifecycle.fail_of_damage(&reason);
             } else {
-                handles.lifecycle.fail(&reason);
+                handles.lifecycle.fail_of_storage(&reason);
             }
             return;
         }

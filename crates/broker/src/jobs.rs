@@ -213,7 +213,7 @@ fn background(
             Ok(false) => {}
             Err(fault) => {
                 tracing::error!("raft log writer poisoned: {fault}");
-                lifecycle.fail(&fault.to_string());
+                lifecycle.fail_of_storage(&fault.to_string());
                 return;
             }
         }

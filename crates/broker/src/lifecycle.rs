@@ -1,5 +1,6 @@
 //! Whether a node leads, has failed or must exit.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -12,6 +13,11 @@ use tokio::sync::watch;
 
 use crate::ephemeral::Ephemeral;
 use crate::inbox::Inbox;
+
+/// Precedes the number in the text of an I/O error. The Raft layer reports its failures only as text.
+const OS_ERROR: &str = "(os error ";
+/// Follows an error that does not say itself that the disk is full.
+pub(crate) const DISK_FULL: &str = "; the disk is full: free disk space and restart the node";
 
 /// Why the process must end at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +40,8 @@ pub(crate) struct Lifecycle {
     pub(crate) failed: Mutex<Option<String>>,
     /// Why the process must end, once it must.
     pub(crate) end: watch::Sender<Option<End>>,
+    /// Why the node stopped, if its storage failed and the disk is not full.
+    pub(crate) storage_failure: watch::Sender<Option<String>>,
     inbox: Arc<Inbox>,
     arrivals: Arc<Arrivals>,
     ephemeral: Arc<Ephemeral>,
@@ -53,6 +61,7 @@ impl Lifecycle {
             leads: leads.into(),
             failed: Mutex::new(None),
             end: watch::Sender::new(None),
+            storage_failure: watch::Sender::new(None),
             inbox,
             arrivals,
             ephemeral,
@@ -89,22 +98,40 @@ impl Lifecycle {
 
     /// Stops the node for good: nothing more is written or answered. Its cluster goes on without it, under another leader.
     pub(crate) fn fail(&self, reason: &str) {
-        self.close(reason);
+        self.fail_with(reason, reason.contains(OS_ERROR));
+    }
+
+    /// Like [`Lifecycle::fail`], for a failure that is known to be one of the logs or the store.
+    pub(crate) fn fail_of_storage(&self, reason: &str) {
+        self.fail_with(reason, true);
+    }
+
+    fn fail_with(&self, reason: &str, is_storage: bool) {
+        // Later failures follow from the first one.
+        if self.close(reason) && is_storage && !is_full_disk(reason) {
+            self.storage_failure.send_replace(Some(reason.to_owned()));
+        }
         if let Some(cluster) = self.cluster.get() {
             cluster.abandon();
         }
     }
 
-    fn close(&self, reason: &str) {
-        self.failed.lock().get_or_insert_with(|| reason.to_owned());
+    /// Returns whether this is the first reason.
+    fn close(&self, reason: &str) -> bool {
+        let mut is_first = false;
+        self.failed.lock().get_or_insert_with(|| {
+            is_first = true;
+            reason.to_owned()
+        });
         self.inbox.close(reason);
         self.arrivals.stop();
         self.ephemeral.end();
+        is_first
     }
 
     /// Stops the node for good, and asks for the end of the process: what it holds in memory is not to be believed.
     pub(crate) fn fail_of_damage(&self, reason: &str) {
-        self.fail(reason);
+        self.fail_with(reason, false);
         self.end.send_replace(Some(End::Damage(reason.to_owned())));
     }
 
@@ -116,5 +143,30 @@ impl Lifecycle {
             end.get_or_insert_with(|| End::Restart(reason.to_owned()));
             is_first
         });
+    }
+}
+
+fn is_full_disk(reason: &str) -> bool {
+    let numbers = reason.split(OS_ERROR).skip(1).filter_map(|rest| rest.split_once(')'));
+    let mut numbers = numbers.filter_map(|(number, _)| number.parse().ok());
+    reason.ends_with(DISK_FULL)
+        || numbers.any(|number| {
+            let kind = io::Error::from_raw_os_error(number).kind();
+            matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_recognized_in_the_text_of_a_failure() {
+        let text =
+            |number| format!("cannot write (a) r1.qlog: {}", io::Error::from_raw_os_error(number));
+        // ENOSPC and EIO have these numbers on every Unix system.
+        assert!(is_full_disk(&text(28)));
+        assert!(text(5).contains(OS_ERROR) && !is_full_disk(&text(5)));
+        assert!(is_full_disk(&(text(5) + DISK_FULL)));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn run(handles: &Handles, mut reclaimer: Reclaimer, stopped: &Receive
             Ok(pass) => report(handles, &pass, started.elapsed()),
             Err(fault) => {
                 tracing::error!("reclaim failed: {fault}");
-                handles.lifecycle.fail(&format!("reclaim failed: {fault}"));
+                handles.lifecycle.fail_of_storage(&format!("reclaim failed: {fault}"));
                 return;
             }
         }

@@ -10,6 +10,7 @@ mod pops;
 mod pushes;
 mod reads;
 mod retries;
+mod storage_failure;
 mod streams;
 mod tenants;
 mod traces;

@@ -32,8 +32,8 @@ use anyhow::{Context, anyhow, bail};
 use queen_cipher::EncryptionKey;
 use queen_cluster_types::loopback_ip;
 
-pub use table::Settings;
 use table::{ANY, Setting, TABLE};
+pub use table::{MoreSettings, Settings};
 
 impl Settings {
     /// Seconds after which an unused partition is removed; `None` for never.
@@ -50,6 +50,7 @@ impl Settings {
         settings.raft_token.1 = environment.file_of("QUEEN_RAFT_TOKEN");
         settings.raft_token_accept.1 = environment.file_of("QUEEN_RAFT_TOKEN_ACCEPT");
         settings.check(environment)?;
+        MoreSettings::parse(environment)?;
         Ok(settings)
     }
 
@@ -181,7 +182,9 @@ mod tests {
         assert_eq!((settings.port, settings.max_body_bytes), (6632, 64 << 20));
         assert_eq!(settings.dir, "/var/lib/queen/raft");
         assert_eq!(settings.shards.0, 0);
-        assert_eq!(settings.shown().len(), TABLE.len());
+        let more = MoreSettings::parse(&Environment::new([]).unwrap()).unwrap();
+        assert!(!more.exit_on_storage_failure);
+        assert_eq!(settings.shown().len() + more.shown().len(), TABLE.len());
     }
 
     #[test]

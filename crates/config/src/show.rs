@@ -2,11 +2,13 @@
 
 use std::fmt::Write;
 
-use crate::{ANY, Environment, Setting, Settings, TABLE};
+use crate::{ANY, Environment, MoreSettings, Setting, Settings, TABLE};
 
 /// Every setting with its effective value, and where that comes from.
 pub fn table(settings: &Settings, environment: &Environment) -> String {
-    let shown = settings.shown();
+    let mut shown = settings.shown();
+    // `Settings::read` has already refused an invalid value.
+    shown.extend(MoreSettings::parse(environment).iter().flat_map(MoreSettings::shown));
     let rows = TABLE.iter().zip(&shown).map(|(row, value)| {
         [
             name(row),
@@ -54,8 +56,18 @@ pub fn markdown() -> String {
 
 /// One line per area for the boot log.
 pub fn areas(settings: &Settings) -> Vec<(&'static str, String)> {
+    lines(TABLE.iter().zip(settings.shown()))
+}
+
+/// The lines of the boot log that follow those of [`areas`].
+pub fn more_areas(more: &MoreSettings) -> Vec<(&'static str, String)> {
+    let shown = more.shown();
+    lines(TABLE.iter().skip(TABLE.len() - shown.len()).zip(shown))
+}
+
+fn lines(rows: impl Iterator<Item = (&'static Setting, String)>) -> Vec<(&'static str, String)> {
     let mut lines: Vec<(&'static str, String)> = Vec::new();
-    for (row, value) in TABLE.iter().zip(settings.shown()) {
+    for (row, value) in rows {
         if lines.last().is_none_or(|(area, _)| *area != row.area) {
             lines.push((row.area, String::new()));
         }
@@ -90,7 +102,9 @@ mod tests {
     fn all_three_forms_name_every_setting() {
         let environment = Environment::new([]).unwrap();
         let settings = Settings::read(&environment).unwrap();
-        let lines: String = areas(&settings).into_iter().map(|(_, line)| line + "\n").collect();
+        let more = more_areas(&MoreSettings::parse(&environment).unwrap());
+        let lines: String =
+            areas(&settings).into_iter().chain(more).map(|(_, line)| line + "\n").collect();
         for row in TABLE {
             let name = row.names[0];
             assert!(table(&settings, &environment).contains(name), "{name}");

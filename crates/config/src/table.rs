@@ -47,16 +47,12 @@ impl Setting {
 pub(crate) const ANY: (u64, u64) = (0, u64::MAX);
 
 macro_rules! settings {
-    ($($area:literal { $(
+    ($($(#[$attribute:meta])* struct $name:ident { $($area:literal { $(
         $field:ident: $type:ty = $names:expr, $default:literal, $range:expr, $unit:literal,
         $meaning:literal;
-    )* })*) => {
-        /// Everything an operator chose, checked.
-        #[derive(Clone, Debug)]
-        pub struct Settings { $($( #[doc = $meaning] pub $field: $type, )*)* }
-
+    )* })* })*) => {
         /// All rows, area by area.
-        pub(crate) const TABLE: &[Setting] = &[ $($( Setting {
+        pub(crate) const TABLE: &[Setting] = &[ $($($( Setting {
             area: $area,
             names: &$names,
             default: $default,
@@ -66,27 +62,35 @@ macro_rules! settings {
             is_secret: <$type as Parse>::IS_SECRET,
             unit: $unit,
             meaning: $meaning,
-        }, )*)* ];
+        }, )*)*)* ];
 
-        impl Settings {
-            /// Reads each value without checking that a node could start with all of them.
-            ///
-            /// # Errors
-            /// The first value that does not parse, by name.
-            pub fn parse(environment: &Environment) -> anyhow::Result<Self> {
-                let mut rows = TABLE.iter();
-                Ok(Self { $($( $field: environment.value(rows.next())?, )*)* })
-            }
+        $(
+            $(#[$attribute])*
+            #[derive(Clone, Debug)]
+            pub struct $name { $($( #[doc = $meaning] pub $field: $type, )*)* }
 
-            /// The effective values as shown, in the table's order.
-            pub(crate) fn shown(&self) -> Vec<String> {
-                vec![ $($( self.$field.to_string(), )*)* ]
+            impl $name {
+                /// Reads each value without checking that a node could start with all of them.
+                ///
+                /// # Errors
+                /// The first value that does not parse, by name.
+                pub fn parse(environment: &Environment) -> anyhow::Result<Self> {
+                    let row = |names: &[&str]| TABLE.iter().find(|row| row.names == names);
+                    Ok(Self { $($( $field: environment.value(row(&$names))?, )*)* })
+                }
+
+                /// The effective values as shown, in the table's order.
+                pub(crate) fn shown(&self) -> Vec<String> {
+                    vec![ $($( self.$field.to_string(), )*)* ]
+                }
             }
-        }
+        )*
     };
 }
 
 settings! {
+/// Everything an operator chose, checked. It gets no new fields; those go to [`MoreSettings`].
+struct Settings {
     "server" {
         port: u64 = ["PORT"], "6632", (0, 65_535), "", "HTTP port; 0 picks a free port";
         bind_addr: Host = ["QUEEN_BIND_ADDR"], "0.0.0.0", ANY, "",
@@ -475,4 +479,14 @@ settings! {
         history_days: u64 = ["METRICS_RETENTION_DAYS"], "7", (1, 3650), "days",
             "Retention time for the node's metrics history";
     }
+}
+
+/// The settings that [`Settings`] cannot take, because a new field would break code that constructs it.
+#[non_exhaustive]
+struct MoreSettings {
+    "supervision" {
+        exit_on_storage_failure: bool = ["QUEEN_EXIT_ON_STORAGE_FAILURE"], "false", ANY, "",
+            "Exit with code 74 when a write or sync fails for a reason other than a full disk, so that a supervisor restarts the node. With false, the node keeps running and responds 503";
+    }
+}
 }

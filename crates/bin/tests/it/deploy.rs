@@ -37,7 +37,7 @@ fn the_settings_of_the_compose_file_are_taken() {
     let all = set(&compose, ": ");
     let (own, mut shared): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|(name, _)| name == "QUEEN_RAFT_NODE_ID");
-    assert_eq!((own.len(), shared.len()), (3, 3), "three nodes, three shared settings");
+    assert_eq!((own.len(), shared.len()), (3, 4), "three nodes, four shared settings");
     for (name, value) in &mut shared {
         if name == "QUEEN_RAFT_TOKEN" {
             "a-secret".clone_into(value);
@@ -70,6 +70,33 @@ fn the_settings_of_the_unit_are_taken() {
     for line in ["RestartForceExitStatus=75", "EnvironmentFile=/etc/queen/queen.env"] {
         assert!(unit.lines().any(|found| found == line), "{line}");
     }
+}
+
+#[test]
+fn every_supervisor_restarts_a_node_whose_storage_failed() {
+    for (name, lines) in [
+        (
+            "queen.service",
+            &["Environment=QUEEN_EXIT_ON_STORAGE_FAILURE=true", "Restart=on-failure"][..],
+        ),
+        ("queen.env", &["QUEEN_EXIT_ON_STORAGE_FAILURE=true"]),
+        ("Dockerfile", &["ENV QUEEN_EXIT_ON_STORAGE_FAILURE=true"]),
+        ("compose.yaml", &["QUEEN_EXIT_ON_STORAGE_FAILURE: \"true\"", "restart: unless-stopped"]),
+        ("kubernetes/queen.yaml", &["- { name: QUEEN_EXIT_ON_STORAGE_FAILURE, value: \"true\" }"]),
+    ] {
+        for line in lines {
+            assert_eq!(values(&file(name), line), [""], "{name}: {line}");
+        }
+    }
+}
+
+#[test]
+fn one_service_of_the_compose_file_builds_the_image() {
+    let compose = file("compose.yaml");
+    let (shared, services) = compose.split_once("\nservices:\n").unwrap();
+    assert_eq!((values(shared, "build:").len(), values(services, "build:").len()), (0, 1));
+    // The other services must not look for that name in a registry.
+    assert_eq!(values(shared, "pull_policy: "), ["never"]);
 }
 
 /// The rest of each line that starts with `key`, ignoring indentation.

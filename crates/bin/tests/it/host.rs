@@ -29,12 +29,21 @@ struct Node {
 impl Node {
     /// Starts a node with an open-file limit of 1024.
     fn start(dir: &Path, level: &str) -> (Self, BufReader<ChildStderr>) {
+        Self::start_with(dir, level, &[])
+    }
+
+    fn start_with(
+        dir: &Path,
+        level: &str,
+        more: &[(&str, &str)],
+    ) -> (Self, BufReader<ChildStderr>) {
         let mut child = Command::new("/bin/sh")
             .args(["-c", r#"ulimit -n 1024 && exec "$0""#, env!("CARGO_BIN_EXE_queen")])
             .env_clear()
             .envs([("PORT", "0"), ("QUEEN_BIND_ADDR", "127.0.0.1"), ("LOG_LEVEL", level)])
             .env("QUEEN_RAFT_DISK_HIGH_PCT", "100")
             .env("QUEEN_RAFT_DIR", dir)
+            .envs(more.iter().copied())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
@@ -85,6 +94,30 @@ fn long_poll(address: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(format!("GET {LONG_POLL} HTTP/1.1\r\nHost: q\r\n\r\n").as_bytes()).unwrap();
     stream
+}
+
+#[test]
+fn a_node_whose_log_failed_exits_with_74_only_if_asked_to() {
+    for is_asked in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = is_asked.then_some(("QUEEN_EXIT_ON_STORAGE_FAILURE", "true"));
+        let (mut node, log) = Node::start_with(dir.path(), "info", settings.as_slice());
+        // The log of a new queue cannot be created.
+        std::fs::rename(dir.path().join("qlog"), dir.path().join("away")).unwrap();
+        assert_eq!(Client::new(&node.address).send("POST", "/api/v1/push", PUSH).0, 503);
+        if !is_asked {
+            assert_eq!(Client::new(&node.address).send("GET", "/health", "").0, 503);
+            kill_process(Pid::from_child(&node.child), Signal::TERM).unwrap();
+        }
+        let start = Instant::now();
+        while node.child.try_wait().unwrap().is_none() {
+            assert!(start.elapsed() < Duration::from_mins(1), "the node is still running");
+            std::thread::park_timeout(Duration::from_millis(10));
+        }
+        let log = std::io::read_to_string(log).unwrap();
+        assert_eq!(node.child.wait().unwrap().code(), Some(if is_asked { 74 } else { 1 }), "{log}");
+        assert_eq!(log.contains("the process exits after a storage failure"), is_asked, "{log}");
+    }
 }
 
 #[test]

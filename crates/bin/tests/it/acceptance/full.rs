@@ -293,6 +293,8 @@ fn filled(space: SpaceLimits, fill: impl FnOnce(&Served, &Volume, &mut Known) ->
     // It stays up, and says no to everybody.
     assert_eq!(node.push("late", "x").0, 503);
     assert_eq!(node.pop().0, 503);
+    // A restart would not help, so no supervisor is asked for one.
+    assert_eq!(futures_util::FutureExt::now_or_never(node.node.api().storage_failed()), None);
     let failed = node.stop().unwrap_err();
     assert!(failed.contains("os error 28"), "{failed}");
     assert_logged(&captured(), "ERROR", &["raft log writer poisoned", "No space left on device"]);
