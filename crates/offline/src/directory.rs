@@ -1,6 +1,7 @@
 //! Creates, checks and locks a data directory before it is opened.
 
 use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -22,7 +23,20 @@ pub fn acquire(path: &Path) -> anyhow::Result<(PathBuf, File)> {
 }
 
 fn make_dir(dir: &Path) -> anyhow::Result<()> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    let missing = dir.ancestors().take_while(|path| !Path::new(".").join(path).exists()).count();
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| {
+        // A new directory's name is durable only when its parent is synced.
+        let mut parents =
+            dir.ancestors().skip(1).take(missing).map(|path| Path::new(".").join(path));
+        parents.try_for_each(|parent| match File::open(parent) {
+            // A parent may allow creating names but not reading them.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                rustix::fs::sync();
+                Ok(())
+            }
+            opened => opened?.sync_all(),
+        })
+    });
     made.with_context(|| {
         format!("QUEEN_RAFT_DIR={} cannot be created; choose a writable directory", dir.display())
     })
