@@ -1,4 +1,4 @@
-//! The released build that the current one must stay compatible with, built from git.
+//! The released builds that the current one must stay compatible with, built from git.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,36 +7,65 @@ use std::time::Duration;
 
 use anyhow::Context;
 
+use crate::args::Args;
 use crate::shell::{self, Scratch};
 
-/// The released commit.
-pub(crate) const COMMIT: &str = "a530ce5";
-/// Names a ready binary of that commit.
+/// Names a ready binary of the first release. With `_` and a commit in upper case, it names one of that release.
 const VARIABLE: &str = "QUEEN_BASELINE_BINARY";
 const LIMIT: Duration = Duration::from_hours(1);
 
-/// The path of the released binary: `given`, else the one in the environment, else a build cached in the target directory.
-pub(crate) fn binary(given: Option<PathBuf>) -> anyhow::Result<PathBuf> {
-    binary_in("release", given)
+/// A released commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Release {
+    pub(crate) commit: &'static str,
+    /// Its format and cluster version.
+    pub(crate) version: u64,
+}
+
+pub(crate) const FIRST: Release = Release { commit: "a530ce5", version: 6 };
+/// Oldest first.
+pub(crate) const RELEASES: [Release; 2] = [FIRST, Release { commit: "931a046", version: 7 }];
+
+/// The release that `--release` names, if the option is given.
+pub(crate) fn chosen(args: &mut Args) -> anyhow::Result<Option<Release>> {
+    let find = |commit: String| {
+        RELEASES.into_iter().find(|release| release.commit == commit).with_context(|| {
+            format!("unknown release {commit:?}: use {}", RELEASES.map(|it| it.commit).join(" or "))
+        })
+    };
+    args.value("--release")?.map(find).transpose()
+}
+
+/// The path of a released binary: `given`, else the one in the environment, else a build cached in the target directory.
+pub(crate) fn binary(release: Release, given: Option<PathBuf>) -> anyhow::Result<PathBuf> {
+    binary_in(release, "release", given)
 }
 
 /// Like [`binary`], built with another Cargo profile.
-pub(crate) fn binary_in(profile: &str, given: Option<PathBuf>) -> anyhow::Result<PathBuf> {
-    if let Some(path) = given.or_else(|| std::env::var_os(VARIABLE).map(PathBuf::from)) {
+pub(crate) fn binary_in(
+    release: Release,
+    profile: &str,
+    given: Option<PathBuf>,
+) -> anyhow::Result<PathBuf> {
+    let commit = release.commit;
+    let variable = format!("{VARIABLE}_{}", commit.to_uppercase());
+    let named = std::env::var_os(&variable)
+        .or_else(|| std::env::var_os(VARIABLE).filter(|_| release == FIRST));
+    if let Some(path) = given.or(named.map(PathBuf::from)) {
         return path.canonicalize().with_context(|| format!("baseline binary {}", path.display()));
     }
     let cache = shell::target()?.join("baseline");
-    let binary = cache.join(format!("queen-{COMMIT}-{profile}"));
+    let binary = cache.join(format!("queen-{commit}-{profile}"));
     if binary.is_file() {
         return Ok(binary);
     }
-    println!("building {COMMIT} into {}", binary.display());
+    println!("building {commit} into {}", binary.display());
     let source = Scratch::new("baseline")?;
     let archive = source.path().join("source.tar");
     let mut git = Command::new("git");
-    git.current_dir(shell::root()).args(["archive", "--output"]).arg(&archive).arg(COMMIT);
+    git.current_dir(shell::root()).args(["archive", "--output"]).arg(&archive).arg(commit);
     shell::must(&mut git, LIMIT).with_context(|| {
-        format!("cannot read commit {COMMIT}: run `git fetch --unshallow`, or set {VARIABLE}")
+        format!("cannot read commit {commit}: run `git fetch --unshallow`, or set {variable}")
     })?;
     shell::must(Command::new("tar").arg("-xf").arg(&archive).current_dir(source.path()), LIMIT)?;
     let (mut cargo, build) = (shell::cargo(), cache.join("build"));

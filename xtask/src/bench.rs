@@ -31,7 +31,10 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
         words.extend(["--redis".into(), programs.join("redis-server").into()]);
     }
     if has("peers") && !has("--baseline") {
-        words.extend(["--baseline".into(), baseline::binary_in("dist", None)?.into()]);
+        words.extend([
+            "--baseline".into(),
+            baseline::binary_in(baseline::FIRST, "dist", None)?.into(),
+        ]);
     }
     if !has("--bin") {
         words.extend(["--bin".into(), pgo::build(None)?.binary.into()]);

@@ -1,4 +1,4 @@
-//! `cargo xtask fixtures`: the current build opens data that the released build wrote.
+//! `cargo xtask fixtures`: the current build opens data that each released build wrote.
 //!
 //! A fixture is an archive in `tests/fixtures/<commit>/`. It holds data directories or a backup, and `checks.json`: requests
 //! with the responses that the data must produce ([`checks`]). [`content`] describes the data.
@@ -6,6 +6,7 @@
 mod checks;
 mod content;
 mod generate;
+mod standby;
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
@@ -17,7 +18,7 @@ use anyhow::{Context, ensure};
 
 use self::checks::Checks;
 use crate::args::Args;
-use crate::baseline;
+use crate::baseline::{self, RELEASES, Release};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::node::{self, Node, NodeOptions};
 use crate::shell::{self, Scratch};
@@ -33,6 +34,7 @@ const SETTINGS: [(&str, &str); 4] = [
     // Old history is pruned when a row is written, which must not happen before it is checked.
     ("METRICS_FLUSH_MS", "3600000"),
 ];
+const NO_CHECKPOINT: (&str, &str) = ("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000");
 /// The membership in the cluster's log names these addresses.
 const MEMBER_IPS: [Ipv4Addr; MEMBERS] =
     [Ipv4Addr::new(127, 53, 0, 1), Ipv4Addr::new(127, 53, 0, 2), Ipv4Addr::new(127, 53, 0, 3)];
@@ -45,32 +47,49 @@ enum Fixture {
     SharedLogs,
     Backup,
     Cluster,
+    Groups,
+    GroupsBackup,
+    Standby,
 }
 
-const FIXTURES: [(Fixture, &str); 5] = [
-    (Fixture::Stopped, "stopped"),
-    (Fixture::Killed, "killed"),
-    (Fixture::SharedLogs, "shared-logs"),
-    (Fixture::Backup, "backup"),
-    (Fixture::Cluster, "cluster"),
+impl Fixture {
+    fn is_backup(self) -> bool {
+        matches!(self, Self::Backup | Self::GroupsBackup)
+    }
+}
+
+/// Each with its name, and the first version that can write it.
+const FIXTURES: [(Fixture, &str, u64); 8] = [
+    (Fixture::Stopped, "stopped", 6),
+    (Fixture::Killed, "killed", 6),
+    (Fixture::SharedLogs, "shared-logs", 6),
+    (Fixture::Backup, "backup", 6),
+    (Fixture::Cluster, "cluster", 6),
+    (Fixture::Groups, "groups", 7),
+    (Fixture::GroupsBackup, "groups-backup", 7),
+    (Fixture::Standby, "standby", 7),
 ];
 
 /// The command.
 pub(crate) fn fixtures(mut args: Args) -> anyhow::Result<()> {
+    let mut tested = RELEASES.to_vec();
     let binary = if args.flag("--generate") {
         let given = args.value("--baseline")?;
+        let release = baseline::chosen(&mut args)?.context("--generate needs --release COMMIT")?;
         args.end()?;
-        let released = baseline::binary(given)?;
-        for (fixture, name) in FIXTURES {
-            generate::generate(fixture, &released, &archive(name)).context(name)?;
+        let released = baseline::binary(release, given)?;
+        for (fixture, archive) in archives(release) {
+            generate::generate(fixture, (release, &released), &archive)
+                .with_context(|| archive.display().to_string())?;
         }
+        tested.retain(|other| other.version <= release.version);
         released
     } else {
         let given = args.value("--binary")?;
         args.end()?;
         given.map_or_else(|| node::tested("queen"), Ok)?
     };
-    let Tally { passed, failed } = run(&binary);
+    let Tally { passed, failed } = run_of(&tested, &binary);
     ensure!(failed == 0, "{failed} fixtures failed");
     println!("{passed} fixtures passed");
     Ok(())
@@ -78,17 +97,23 @@ pub(crate) fn fixtures(mut args: Args) -> anyhow::Result<()> {
 
 /// Opens and checks a copy of every fixture.
 pub(crate) fn run(binary: &Path) -> Tally {
+    run_of(&RELEASES, binary)
+}
+
+fn run_of(releases: &[Release], binary: &Path) -> Tally {
     let mut tally = Tally::default();
-    for (fixture, name) in FIXTURES {
-        let checked = check(fixture, binary, &archive(name));
-        let checked = checked.inspect_err(|error| println!("fixture {name}: {error:#}"));
+    for (fixture, archive) in releases.iter().copied().flat_map(archives) {
+        let checked = check(fixture, binary, &archive);
+        let checked = checked.inspect_err(|error| println!("{}: {error:#}", archive.display()));
         tally.add(Tally::one(checked.is_ok()));
     }
     tally
 }
 
-fn archive(name: &str) -> PathBuf {
-    shell::root().join(format!("tests/fixtures/{}/{name}.tar.gz", baseline::COMMIT))
+fn archives(release: Release) -> impl Iterator<Item = (Fixture, PathBuf)> {
+    let directory = shell::root().join("tests/fixtures").join(release.commit);
+    let written = FIXTURES.into_iter().filter(move |(.., since)| *since <= release.version);
+    written.map(move |(fixture, name, _)| (fixture, directory.join(format!("{name}.tar.gz"))))
 }
 
 fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> {
@@ -96,6 +121,9 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
     let base = scratch.path();
     shell::must(Command::new("tar").arg("-xzf").arg(archive).current_dir(base), LIMIT)?;
     let checks = Checks::load(base)?;
+    if fixture == Fixture::Standby {
+        return standby::check(base, binary, &checks);
+    }
     if fixture == Fixture::Cluster {
         let (_lock, mut cluster) = start_cluster(base, binary)?;
         checks.verify(&cluster.addresses())?;
@@ -106,7 +134,7 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
         return (0..MEMBERS).try_for_each(|at| doctor(cluster.options(at)?));
     }
     let options = node_options(fixture, base, binary)?;
-    if fixture == Fixture::Backup {
+    if fixture.is_backup() {
         let mut restore = tool(binary, "restore");
         restore.arg("--from").arg(base.join(BACKUP)).arg("--to").arg(&options.directory);
         shell::must(&mut restore, LIMIT)?;
@@ -129,23 +157,32 @@ fn tool(binary: &Path, subcommand: &str) -> Command {
 }
 
 fn node_options(fixture: Fixture, base: &Path, binary: &Path) -> anyhow::Result<NodeOptions> {
-    let layout = (fixture == Fixture::SharedLogs).then_some(("QUEEN_QLOG_SHARDS", "2"));
+    let layout = match fixture {
+        Fixture::SharedLogs => Some(("QUEEN_QLOG_SHARDS", "2")),
+        // The default tenant is in group 1.
+        Fixture::Groups | Fixture::GroupsBackup => Some(("QUEEN_RAFT_GROUPS", "2")),
+        _ => None,
+    };
     let settings = SETTINGS.into_iter().chain(layout);
     let options = NodeOptions::below(base, binary)?;
     Ok(settings.fold(options, |options, (name, value)| options.set(name, value)))
 }
 
-/// Starts the cluster. The listener is a lock that keeps other test runs on this machine off its fixed addresses.
-fn start_cluster(base: &Path, binary: &Path) -> anyhow::Result<(TcpListener, Cluster)> {
+/// The listener is a lock that keeps other test runs on this machine off the fixed addresses.
+fn lock_addresses() -> anyhow::Result<TcpListener> {
     let until = Instant::now() + LIMIT;
-    let lock = loop {
+    loop {
         match TcpListener::bind((MEMBER_IPS[0], LOCK_PORT)) {
             Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < until => {
                 shell::pause(Duration::from_millis(100));
             }
-            bound => break bound.context("cannot reserve the addresses of the cluster fixture")?,
+            bound => return bound.context("cannot reserve the addresses of the cluster fixture"),
         }
-    };
+    }
+}
+
+fn start_cluster(base: &Path, binary: &Path) -> anyhow::Result<(TcpListener, Cluster)> {
+    let lock = lock_addresses()?;
     let mut cluster = Cluster::on(base, binary, MEMBER_IPS)?;
     for (name, value) in SETTINGS {
         cluster.set(name, value);

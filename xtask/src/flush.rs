@@ -57,9 +57,19 @@ impl Rig<'_> {
         command
     }
 
-    /// Requires that `queen doctor` finds no problem in the directory of a stopped node.
+    /// Requires that `queen doctor` finds no problem in the directory of a stopped node, except side files to rebuild. Those
+    /// are not synced.
     fn doctor(&self, directory: &Path) -> anyhow::Result<()> {
-        shell::must(self.tool(&["doctor"]).arg(directory), LIMIT).map(drop)
+        let done = shell::capture(self.tool(&["doctor"]).arg(directory), LIMIT)?;
+        let mut findings = done.text.lines().skip(1).take_while(|line| !line.is_empty());
+        let is_harmless = |line: &str| {
+            let is_side_file = line.contains(".qidx ") || line.contains(".qhsh ");
+            line.starts_with("note ") || line.starts_with("repaired ") && is_side_file
+        };
+        let is_sound =
+            done.status.success() || done.status.code() == Some(3) && findings.all(is_harmless);
+        ensure!(is_sound, "queen doctor {}: {}\n{}", directory.display(), done.status, done.text);
+        Ok(())
     }
 }
 

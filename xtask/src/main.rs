@@ -69,12 +69,12 @@ cargo xtask COMMAND
                    --power uses ext4, or the file system of --fs: xfs, ext4 or ext4-nojournal
   flush [--fs NAME] [--only CASE,..] [--seed N] [--binary PATH]
                    check that logs, checkpoints, votes, snapshots and backups survive the loss of the disk's cache
-  upgrade [--baseline PATH] [--binary PATH] [--seed N]
-                   test a rolling upgrade under load from the released commit, which is built unless --baseline is given
+  upgrade [--release COMMIT] [--baseline PATH] [--binary PATH] [--seed N]
+                   test a rolling upgrade under load from each released commit, which is built, or from the binary of --baseline
   fixtures [--binary PATH]
-                   open and check the data directories and the backup written by the released commit
-  fixtures --generate [--baseline PATH]
-                   regenerate those fixtures
+                   open and check the data directories and the backups written by each released commit
+  fixtures --generate --release COMMIT [--baseline PATH]
+                   regenerate the fixtures of that release
   clients [--seconds N] [--every N] [--seed N]
                    run two workloads through the published client, killing the leader of three nodes every 20 s
   operator [--groups N] [--binary PATH]

@@ -71,7 +71,7 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
             parts.run("README", || readme::run(&binary));
             parts.run("examples", || examples::run(&binary, &python));
             parts.run("procedures", || procedures::run(&binary));
-            parts.run("fixtures of the release", || Ok(fixtures::run(&binary)));
+            parts.run("fixtures of the releases", || Ok(fixtures::run(&binary)));
             if is_slow {
                 parts.run("cache flushes", || flush::run(&binary));
             } else if let Err(reason) = device::check_available() {
@@ -95,9 +95,12 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
                 let options =
                     ChaosOptions { seconds: 180, nodes: 3, file_system, ..ChaosOptions::default() };
                 parts.run("chaos, three nodes", || chaos::run(&binary, &options));
-                parts.run("rolling upgrade", || {
-                    chaos::upgrade::run(&baseline::binary(None)?, &binary, Rng::fresh_seed())
-                });
+                for release in baseline::RELEASES {
+                    parts.run(&format!("rolling upgrade from {}", release.commit), || {
+                        let old = baseline::binary(release, None)?;
+                        chaos::upgrade::run(&old, &binary, Rng::fresh_seed())
+                    });
+                }
                 let options = ClientsOptions { seconds: 60, every: 15, seed: Rng::fresh_seed() };
                 parts.run("clients, killed leaders", || clients::run(&binary, &python, &options));
             }

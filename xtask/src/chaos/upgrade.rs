@@ -1,4 +1,4 @@
-//! `cargo xtask upgrade`: a rolling upgrade from the released build, under the load and the rules of `chaos`.
+//! `cargo xtask upgrade`: a rolling upgrade from each released build, under the load and the rules of `chaos`.
 //!
 //! Every mix of builds serves for a while: each build leads followers of the other and sends one of them a snapshot.
 
@@ -37,8 +37,18 @@ const SETTINGS: [(&str, &str); 4] = [
 pub(crate) fn upgrade(mut args: Args) -> anyhow::Result<()> {
     let (old, new) = (args.value("--baseline")?, args.value::<PathBuf>("--binary")?);
     let seed = args.value("--seed")?.unwrap_or_else(Rng::fresh_seed);
+    let release = baseline::chosen(&mut args)?;
     args.end()?;
-    run(&baseline::binary(old)?, &new.map_or_else(node::build, Ok)?, seed).map(drop)
+    let new = new.map_or_else(node::build, Ok)?;
+    if old.is_some() {
+        return run(&baseline::binary(release.unwrap_or(baseline::FIRST), old)?, &new, seed)
+            .map(drop);
+    }
+    for release in release.map_or(baseline::RELEASES.to_vec(), |release| vec![release]) {
+        println!("upgrade from {} (version {})", release.commit, release.version);
+        run(&baseline::binary(release, None)?, &new, seed)?;
+    }
+    Ok(())
 }
 
 /// Upgrades a cluster from `old` to `new`. After a failure its directories and logs are kept.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-use super::load::{Pushes, WIDE, node_on};
+use super::load::{Pushes, WIDE, limit_dirty_data, node_on};
 use super::single::{finish, power_cycle};
 use super::{LIMIT, Rig};
 use crate::device::Device;
@@ -80,9 +80,8 @@ pub(super) fn own(rig: &Rig<'_>) -> anyhow::Result<String> {
     Ok(format!("exit code {STORAGE_FAILED}; {}", finish(rig, &options, &mut pushes)?))
 }
 
-/// The node uses `syncfs` only while the machine has little dirty data. Unlike `syncfs`, `sync` takes no error report.
 fn push_wide(options: &NodeOptions, pushes: &mut Pushes) -> anyhow::Result<String> {
-    rustix::fs::sync();
+    limit_dirty_data()?;
     pushes.push(options.address, WIDE)
 }
 

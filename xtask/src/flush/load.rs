@@ -13,6 +13,8 @@ use crate::node::NodeOptions;
 
 /// Enough queues for one `syncfs` to replace their syncs.
 pub(super) const WIDE: usize = 64;
+/// Half of what a node accepts for a `syncfs` of that many logs.
+const DIRTY_KIB_MAX: u64 = 2048;
 /// No checkpoint flushes the device in the background, and payloads can be found on it.
 pub(super) const QUIET: [(&str, &str); 5] = [
     ("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000"),
@@ -27,6 +29,29 @@ pub(super) fn node_on(rig: &Rig<'_>, device: &Device) -> anyhow::Result<NodeOpti
     let mut options = NodeOptions::below(rig.base, rig.binary)?;
     options.directory = device.root().join("queen/data");
     Ok(QUIET.into_iter().fold(options, |options, (name, value)| options.set(name, value)))
+}
+
+/// A node uses `syncfs` only while the machine has little dirty data, and the device's image adds to that.
+///
+/// Unlike `syncfs`, `sync` takes no error report.
+pub(super) fn limit_dirty_data() -> anyhow::Result<()> {
+    let meminfo = std::fs::read_to_string("/proc/meminfo")?;
+    if number_after(&meminfo, "Dirty:")? + number_after(&meminfo, "Writeback:")? > DIRTY_KIB_MAX {
+        rustix::fs::sync();
+    }
+    Ok(())
+}
+
+/// The syncs of a node's logs so far. One `syncfs` counts once.
+pub(super) fn syncs(node: SocketAddr) -> anyhow::Result<u64> {
+    let metrics = Client::new(node, LIMIT).get("/metrics/prometheus")?;
+    number_after(&String::from_utf8_lossy(&metrics.body), "queen_raft_log_syncs_total ")
+}
+
+fn number_after(text: &str, name: &str) -> anyhow::Result<u64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name));
+    let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
+    number.with_context(|| format!("no number after {name:?}"))
 }
 
 /// The confirmed pushes.

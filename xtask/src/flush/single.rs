@@ -8,14 +8,16 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, ensure};
 
-use super::load::{Pushes, WIDE, node_on};
+use super::load::{Pushes, WIDE, limit_dirty_data, node_on, syncs};
 use super::{LIMIT, Rig};
 use crate::device::Device;
 use crate::node::{Node, NodeOptions};
 use crate::rng::Rng;
 use crate::shell::{must, pause};
 
-const WIDE_PUSHES: u64 = 200;
+/// Pushes that the node must have synced with `syncfs`, and the limit for all of them.
+const VOLUME_PUSHES: u64 = 100;
+const PUSHES_MAX: u64 = 2000;
 const NARROW_PUSHES: u64 = 20;
 /// Power cuts of a node that checkpoints all the time.
 const RANDOM_CUTS: u64 = 6;
@@ -55,10 +57,10 @@ pub(super) fn logs(rig: &Rig<'_>) -> anyhow::Result<String> {
     let node = Node::start(&options)?;
     let (mut pushes, mut rng) = (Pushes::default(), Rng::new(rig.seed));
     let neighbour = File::create(device.root().join("neighbour"))?;
-    // The node uses `syncfs` only while the machine has little dirty data.
-    rustix::fs::sync();
-    let (mut took_us, mut count, mut unflushed) = (0, 0, 0);
-    loop {
+    let (mut took_us, mut count, mut by_volume, mut unflushed) = (0, 0, 0, 0);
+    while count < PUSHES_MAX {
+        limit_dirty_data()?;
+        let syncs_before = syncs(options.address)?;
         let queues = match count / NARROW_PUSHES {
             0 => 1,
             1 => 8,
@@ -79,18 +81,20 @@ pub(super) fn logs(rig: &Rig<'_>) -> anyhow::Result<String> {
         let is_unflushed = device.unflushed(&payload)? > 0;
         unflushed += u64::from(is_unflushed);
         count += 1;
+        by_volume += u64::from(queues == WIDE && syncs(options.address)? - syncs_before < 8);
         // After a finding, go on to the next one, so that the power cut shows its consequence.
-        let is_enough = count >= 2 * NARROW_PUSHES + WIDE_PUSHES;
-        if is_enough && (unflushed == 0 || is_unflushed || count >= 3 * WIDE_PUSHES) {
+        if by_volume >= VOLUME_PUSHES && (unflushed == 0 || is_unflushed) {
             break;
         }
     }
     drop(neighbour);
     power_cycle(&mut device, Some(node))?;
-    let summary = format!("{unflushed} of {count} confirmed pushes were not flushed");
+    let summary = format!(
+        "{unflushed} of {count} confirmed pushes were not flushed ({by_volume} used syncfs)"
+    );
     let node = Node::start(&options).context(summary.clone())?;
     let messages = pushes.check(options.address).context(summary.clone())?;
-    ensure!(unflushed == 0, "{summary}");
+    ensure!(unflushed == 0 && by_volume >= VOLUME_PUSHES, "{summary}");
     node.stop()?;
     rig.doctor(&options.directory)?;
     Ok(format!("{summary}; {messages} messages survived"))
@@ -104,7 +108,7 @@ pub(super) fn new_logs(rig: &Rig<'_>) -> anyhow::Result<String> {
     // The last round fills more than one file.
     for (queues, count) in [(1, 1), (8, 1), (8 + WIDE, 1), (1, 400)] {
         let node = Node::start(&options)?;
-        rustix::fs::sync();
+        limit_dirty_data()?;
         (0..count).try_for_each(|_| pushes.push(options.address, queues).map(drop))?;
         power_cycle(&mut device, Some(node))?;
     }
