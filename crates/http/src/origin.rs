@@ -73,7 +73,8 @@ fn needs_preflight(headers: &HeaderMap) -> bool {
 
 /// Whether neither `Sec-Fetch-Site` nor `Origin` names another origin.
 fn is_own(headers: &HeaderMap, uri: &Uri) -> bool {
-    if headers.get(FETCH_SITE).is_some_and(|site| site == "cross-site") {
+    let site = headers.get(FETCH_SITE);
+    if site.is_some_and(|site| site == "cross-site") {
         return false;
     }
     let mut origins = headers.get_all(ORIGIN).iter();
@@ -81,7 +82,10 @@ fn is_own(headers: &HeaderMap, uri: &Uri) -> bool {
     if origins.next().is_some() {
         return false;
     }
-    origin.to_str().is_ok_and(|origin| is_this_origin(origin, headers, uri))
+    // The browser has compared the page with the URL that it asked for, which a proxy may have replaced in `Host`. A page
+    // cannot set this header.
+    site.is_some_and(|site| site == "same-origin")
+        || origin.to_str().is_ok_and(|origin| is_this_origin(origin, headers, uri))
 }
 
 fn is_this_origin(origin: &str, headers: &HeaderMap, uri: &Uri) -> bool {

@@ -86,3 +86,20 @@ async fn no_api_response_may_be_cached() {
     }
     assert!(!node.get("/").await.head.contains("no-store"));
 }
+
+#[tokio::test]
+async fn behind_a_proxy_that_replaces_the_host_only_a_same_origin_page_may_write() {
+    let node = Node::start().await;
+    let body = r#"{"items":[{"queue":"q","payload":1}]}"#;
+    for (site, expected) in [
+        ("Sec-Fetch-Site: same-origin\r\n", 201),
+        ("Sec-Fetch-Site: same-site\r\n", 403),
+        ("Sec-Fetch-Site: cross-site\r\n", 403),
+        ("Sec-Fetch-Site: none\r\n", 403),
+        ("", 403),
+    ] {
+        let headers = format!("{CHROME}Origin: https://queen.example\r\n{site}");
+        let reply = send(node.address, "POST", "/api/v1/push", &headers, body).await;
+        assert_eq!(reply.status, expected, "{site}");
+    }
+}
