@@ -83,6 +83,10 @@ pub trait EphemeralQueues: Send + Sync + 'static {
         wait: Option<Duration>,
     ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send;
 
+    /// Ends the leases of a pop whose response was not delivered, without counting an attempt. `leases` has one message of each
+    /// partition.
+    fn ephemeral_give_back(&self, _pop: &Pop, _leases: &[Delivered]) {}
+
     /// Settles messages; one outcome for each, in order.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_model::{OptionsPatch, RetryPatch, RetryPolicy};
-use queen_record::ids::{Micros, Tenant};
+use queen_record::ids::{Micros, Tenant, Uuid};
 
 use crate::{
     AckAnswer, AckItem, Acks, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
@@ -79,6 +79,10 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
         async { Err(retries::unsupported("grants")) }
     }
+
+    /// Ends a lease from a pop or a stream claim whose response was not delivered. The delivery does not count as an attempt.
+    /// It returns at once, and does nothing if the lease has ended or this node no longer leads.
+    fn give_back(&self, _lease: Uuid) {}
 
     /// Like [`Api::extend`], but only on the partitions that `filter` allows.
     fn extend_within(

@@ -94,7 +94,7 @@ impl Inbox {
             return Err(NotTaken::Closed(reason.clone()));
         }
         // Pops that are given up must still be told: they only make room.
-        let frees = matches!(input, Command::Input(Input::Abandon(_)));
+        let frees = matches!(input, Command::Input(Input::Abandon(_)) | Command::GiveBack(_));
         if request && !frees && queue.inputs.len() >= self.max {
             return Err(NotTaken::Full);
         }

@@ -273,6 +273,10 @@ impl Api for Broker {
         self.pop_filtered(request, Some(filter))
     }
 
+    fn give_back(&self, lease: Uuid) {
+        pops::give_back(&self.shared, lease);
+    }
+
     async fn extend_within(
         &self,
         tenant: Tenant,
@@ -522,7 +526,7 @@ impl Api for Broker {
         request: queen_api::QuietClaim,
         deadline: Duration,
     ) -> Result<Option<queen_api::QuietClaimed>, CallError> {
-        self.shared.call(deadline, |reply| Command::Claim(request, reply)).await
+        self.claim_guarded(request, deadline).await
     }
 
     async fn delete_letters(

@@ -75,13 +75,22 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// Hands the core a command and waits for its answer.
-    pub(crate) async fn call<T, C: Into<Command>>(
+    pub(crate) fn call<T, C: Into<Command>>(
         &self,
         deadline: Duration,
         command: impl FnOnce(oneshot::Sender<Result<T, CallError>>) -> C,
-    ) -> Result<T, CallError> {
+    ) -> impl Future<Output = Result<T, CallError>> {
         let (reply, answer) = oneshot::channel();
-        let command: Command = command(reply).into();
+        self.call_with(deadline, command(reply).into(), answer)
+    }
+
+    /// Like [`Shared::call`], for a caller that has made the channel.
+    pub(crate) async fn call_with<T>(
+        &self,
+        deadline: Duration,
+        command: Command,
+        answer: impl Future<Output = Result<Result<T, CallError>, oneshot::error::RecvError>>,
+    ) -> Result<T, CallError> {
         let (kind, began) = (command.kind(), Instant::now());
         self.inbox.send(command).map_err(|refused| match refused {
             NotTaken::Closed(reason) => CallError::NotServing(reason),

@@ -33,6 +33,8 @@ pub enum Command {
     Pop(Box<PopCommand>, Arc<dyn PartitionFilter>),
     /// Extends a lease on the partitions that the filter allows.
     Extend(ExtendCommand, Arc<dyn PartitionFilter>),
+    /// Ends a lease whose response was not delivered, without counting an attempt.
+    GiveBack(Uuid),
     /// One of the basic inputs.
     Input(Input),
 }
@@ -52,6 +54,7 @@ impl Command {
             Self::Pop(..) => "pop",
             Self::Extend(..) => "extend",
             Self::Claim(..) => "claim",
+            Self::GiveBack(_) => "own",
             Self::Transaction(..) | Self::Replay(..) => "transaction",
             Self::Input(input) => input.kind(),
         }

@@ -43,7 +43,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_api::CallError;
+use queen_api::{CallError, QuietClaimed};
 use queen_lookup::{Found, Lookup, Reader};
 use queen_model::{Effect, Entry, Flags, RetryPatch};
 use queen_planner::consume::{Engine, EngineGroup, EngineStats};
@@ -117,6 +117,7 @@ pub struct Planned {
 enum Ready {
     Push(PendingPush),
     Pop(u64, Box<PopGranted>, Reply<PopGranted>),
+    Claim(QuietClaimed, Reply<Option<QuietClaimed>>),
     Done(Box<dyn FnOnce() + Send>),
 }
 
@@ -156,9 +157,10 @@ pub struct Cycle {
     proposed_retention: VecDeque<Proposal>,
     /// Plans up to which the log was complete when the questions now under way were asked.
     asked: BTreeMap<u64, u32>,
-    revoke: Vec<pops::Revoke>,
+    /// Leases whose responses were not delivered.
+    revoke: Vec<Uuid>,
     /// The last pops that were answered: a caller that leaves just then says so a moment later.
-    handed_out: VecDeque<(u64, Vec<pops::Revoke>)>,
+    handed_out: VecDeque<(u64, Uuid)>,
     lookups: Vec<Lookup>,
     stopping: bool,
     filter_expires: Micros,
@@ -359,6 +361,7 @@ impl Cycle {
                 self.pop(state, reader, draft, *command, Some(&*filter));
             }
             Command::Extend(command, filter) => self.extend(state, draft, command, Some(&*filter)),
+            Command::GiveBack(lease) => self.revoke.push(lease),
             Command::Input(input) => self.take(state, reader, draft, input),
         }
     }
@@ -500,15 +503,19 @@ impl Cycle {
         match answer {
             Ready::Push(push) => push.answer(),
             Ready::Done(answer) => answer(),
+            Ready::Claim(claimed, reply) => {
+                let lease = claimed.lease;
+                self.revoke.extend(reply.send(Ok(Some(claimed))).is_err().then_some(lease));
+            }
             Ready::Pop(token, granted, reply) => {
-                let undo = pops::Revoke::of(&granted);
+                let lease = granted.lease;
                 if reply.send(Ok(*granted)).is_err() {
-                    self.revoke.extend(undo);
-                } else if !undo.is_empty() {
+                    self.revoke.extend(lease);
+                } else if let Some(lease) = lease {
                     if self.handed_out.len() >= HANDED_OUT_MAX {
                         self.handed_out.pop_front();
                     }
-                    self.handed_out.push_back((token, undo));
+                    self.handed_out.push_back((token, lease));
                 }
             }
         }

@@ -81,23 +81,6 @@ pub struct ClaimData {
     pub records: Vec<StoredRecord>,
 }
 
-/// A lease to be taken back.
-pub(super) struct Revoke {
-    group: EngineGroup,
-    partition: PartitionId,
-    lease: Uuid,
-}
-
-impl Revoke {
-    /// What must be undone when the answer cannot be delivered.
-    pub(super) fn of(granted: &PopGranted) -> Vec<Self> {
-        let Some(lease) = granted.lease else { return Vec::new() };
-        let revoke =
-            |claim: &ClaimData| Self { group: claim.group, partition: claim.partition, lease };
-        granted.claims.iter().map(revoke).collect()
-    }
-}
-
 /// A pop that is not answered yet.
 pub(super) struct PendingPop {
     request: PopRequest,
@@ -336,8 +319,8 @@ impl Cycle {
         let Some(pop) = self.forget_pop(token) else {
             // It was answered, and its caller left before it took the answer.
             let handed = self.handed_out.iter().rposition(|(of, _)| *of == token);
-            if let Some((_, undo)) = handed.and_then(|at| self.handed_out.remove(at)) {
-                self.revoke.extend(undo);
+            if let Some((_, lease)) = handed.and_then(|at| self.handed_out.remove(at)) {
+                self.revoke.push(lease);
             }
             return;
         };
@@ -359,8 +342,8 @@ impl Cycle {
 
     /// Takes back what was granted to callers that were gone when it was answered.
     pub(super) fn revoke_undelivered(&mut self, state: &State) {
-        for Revoke { group, partition, lease } in std::mem::take(&mut self.revoke) {
-            self.engine.revoke(state, group, partition, lease);
+        for lease in std::mem::take(&mut self.revoke) {
+            self.engine.revoke_lease(state, lease);
         }
     }
 

@@ -72,7 +72,10 @@ impl Cycle {
             });
             Ok(QuietClaimed { lease, now, partitions: partitions.collect() })
         });
-        self.after_this(Ready::Done(Box::new(move || drop(reply.send(claimed.transpose())))));
+        self.after_this(match claimed.transpose() {
+            Ok(Some(claimed)) => Ready::Claim(claimed, reply),
+            other => Ready::Done(Box::new(move || drop(reply.send(other)))),
+        });
     }
 
     /// Judges what a transaction does for a query; changes nothing.

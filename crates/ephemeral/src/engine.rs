@@ -247,6 +247,14 @@ impl Engine {
         });
     }
 
+    /// Ends the lease under which `pop` received `message`, without counting an attempt. Does nothing if that lease has ended.
+    pub fn give_back(&mut self, now: Micros, pop: &Pop, message: &Delivered) {
+        if message.epoch == self.epoch {
+            let revoke = |queue: &mut Queue, _: &mut Totals| queue.revoke(&pop.group, message);
+            self.with_queue(now, (pop.tenant, &pop.queue), false, revoke);
+        }
+    }
+
     /// Settles a message by its id.
     pub fn settle(
         &mut self,

@@ -45,6 +45,11 @@ impl Leases {
         }
     }
 
+    /// Ends a lease early.
+    pub(crate) fn take(&mut self, key: LeaseKey) -> Option<Lease> {
+        self.open.remove(&key)
+    }
+
     /// The first lease, if it has ended.
     pub(crate) fn take_ended(&mut self, now: Micros) -> Option<Lease> {
         let first = self.open.first_entry()?;

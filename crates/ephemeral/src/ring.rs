@@ -220,6 +220,15 @@ impl Ring {
         }
     }
 
+    /// Like [`Ring::give_back`], for a delivery that did not happen.
+    pub(crate) fn revoke(&mut self, group: u32, number: u64) {
+        let held = self.cursors.get_mut(&group).and_then(|cursor| cursor.held.get_mut(number));
+        if let Some(held) = held {
+            held.attempts = held.attempts.saturating_sub(1);
+        }
+        self.give_back(group, number);
+    }
+
     /// One of so many groups is done with a message.
     pub(crate) fn pass(&mut self, number: u64, groups: usize) {
         let Some(message) = self.messages.get_mut(number) else { return };

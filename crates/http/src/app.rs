@@ -20,11 +20,12 @@ use crate::authorize::{AccessOptions, Caller};
 use crate::body::{self, BodyBudget, BodyLimit, gzip};
 use crate::budget::{AnswerBudget, Taker};
 use crate::call::Call;
+use crate::delivery::forwarded::{self, Deliveries};
 use crate::error::{Answer, ApiError};
 use crate::forward::{Forwarder, NotForwarded};
 use crate::gate::Gate;
 use crate::guard::{self, Guard, LoadLimits};
-use crate::link::Link;
+use crate::link::{Link, Phase};
 use crate::options::AppOptions;
 use crate::origin;
 use crate::query::Query;
@@ -78,6 +79,9 @@ pub struct App<A> {
     pub(crate) tls: crate::HttpTls,
     pub(crate) warnings: warning::Publisher,
     pub(crate) guard: Guard,
+    pub(crate) deliveries: Deliveries,
+    /// How long idle keep-alive connections stay open at a stop.
+    pub(crate) drain: Duration,
 }
 
 /// A call whose body is there.
@@ -117,6 +121,8 @@ impl<A: Api> App<A> {
             tls: crate::HttpTls::default(),
             warnings: warning::Publisher::default(),
             guard: Guard::default(),
+            deliveries: Deliveries::default(),
+            drain: Duration::ZERO,
         }
     }
 
@@ -155,12 +161,15 @@ impl<A: Api> App<A> {
         let _parked = pop::is_about(route.spec.op).then(|| self.guard.park(parts));
         let taker = &link.activity.taker;
         let body = (body, gzip::take_header(&mut parts.headers));
-        let answer = self.answer(parts, (route, &caller), body, taker, link.stopping()).await;
+        // A long poll would keep its connection through the whole drain.
+        let from = if pop::is_about(route.spec.op) { Phase::Draining } else { Phase::Finishing };
+        let answer = self.answer(parts, (route, &caller), body, taker, link.reached(from)).await;
         if let Some(audit) = &caller.audit {
             audit
                 .set_status(answer.as_ref().map_or_else(ApiError::status, |ok| ok.status().into()));
         }
         let mut answer = answer?;
+        self.deliveries.remember(&parts.headers, &answer)?;
         answer.body_mut().hold(&self.answers, taker);
         Ok(answer)
     }
@@ -453,6 +462,7 @@ impl<A: Api> App<A> {
         loop {
             let to = (&*leader, route.answer_max());
             stats::add(&self.options.stats.handed_on, 1);
+            let receipt = self.forwarded_receipt((parts, route.spec.op), &leader, attempt);
             let asked = self.forwarder.forward(parts, body.clone(), to, attempt);
             let answered = tokio::select! {
                 biased;
@@ -461,7 +471,7 @@ impl<A: Api> App<A> {
                     Err(NotForwarded::Unknown(CallError::LeadLost.into()))
                 }
             };
-            let refused = match answered {
+            let refused = match forwarded::settle(receipt, answered) {
                 Ok(answer) => {
                     if let Some(state) = self.gate.state(group) {
                         state.has_forwarded.store(true, Ordering::Relaxed);

@@ -50,6 +50,8 @@ pub(crate) struct Attempt {
     before: Duration,
     came: Instant,
     is_unsure: bool,
+    /// The ID of the next send, if the request can lease.
+    pub(crate) delivery: Option<HeaderValue>,
 }
 
 impl Attempt {
@@ -64,6 +66,7 @@ impl Attempt {
             before: Duration::from_millis(millis.unwrap_or(0)),
             came: Instant::now(),
             is_unsure: text(UNSURE).is_some(),
+            delivery: None,
         }
     }
 
@@ -97,6 +100,9 @@ impl Attempt {
         }
         let millis = u64::try_from(self.age().as_millis()).unwrap_or(u64::MAX);
         headers.insert(WAITED_MS, HeaderValue::from(millis));
+        if let Some(id) = &self.delivery {
+            headers.insert(crate::delivery::forwarded::HEADER, id.clone());
+        }
         headers.remove(UNSURE);
         if self.is_unsure {
             headers.insert(UNSURE, HeaderValue::from_static("1"));

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use queen_access::{Grants, Scoped};
-use queen_api::RequestId;
+use queen_api::{Api, RequestId};
 use queen_record::ids::Tenant;
 use serde::Serialize;
 
 use crate::binary::GroupReader;
 use crate::body::BodyBudget;
 use crate::budget::{AnswerBudget, FREE_BYTES, MIRROR_BYTES_MAX, Room, Taker};
+use crate::delivery::Receipt;
 use crate::error::{Answer, ApiError};
 use crate::forward::Forwarder;
 use crate::gate::Gate;
@@ -57,6 +58,19 @@ impl<A> Call<'_, A> {
     /// The broker, once it is open, limited to the caller's grants.
     pub(crate) fn api(&self) -> Result<Scoped<'_, A>, ApiError> {
         Ok(Scoped::new(self.gate.group(self.group)?, self.grants))
+    }
+
+    /// A receipt for a lease that this request was granted. `give_back` holds `weight` records.
+    pub(crate) fn receipt(
+        &self,
+        weight: usize,
+        give_back: impl Fn(&A) + Send + Sync + 'static,
+    ) -> Option<Receipt>
+    where
+        A: Api,
+    {
+        let api = Arc::clone(self.gate.all().ok()?.get(self.group)?);
+        Some(Receipt::new(weight, move || give_back(&api)))
     }
 
     /// The broker, for an operation on the whole node. A caller with grants is refused.

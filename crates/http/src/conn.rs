@@ -14,6 +14,8 @@
 //! The socket also tells of a client that left while its pop waits: hyper reads no more once it holds a byte
 //! that follows the request, and would not see the end. And it reads what a client still sends to a closed
 //! connection for a moment, because the kernel answers unread bytes with a reset, which overtakes the answer.
+//!
+//! A response that carries a lease is not written to a client that has closed its socket (`delivery.rs`).
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -23,11 +25,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
 use crate::budget::Taker;
+use crate::delivery::Unsent;
 
 /// How often the end of a client is looked for while unread bytes of it hide the event.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -55,6 +59,12 @@ pub(crate) struct Activity {
     pub(crate) is_armed: AtomicBool,
     /// What the client takes.
     pub(crate) taker: Arc<Taker>,
+    /// The leases in responses that are not yet written.
+    pub(crate) unsent: Unsent,
+    /// The server is stopping, so the next response closes the connection.
+    pub(crate) is_draining: AtomicBool,
+    /// Another node opened the connection.
+    pub(crate) is_peer: AtomicBool,
 }
 
 impl Activity {
@@ -75,6 +85,15 @@ impl Activity {
         self.in_head.load(Ordering::Relaxed)
             && !self.is_exempt()
             && !self.is_write_blocked.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_http2(&self) -> bool {
+        self.is_http2.load(Ordering::Relaxed)
+    }
+
+    /// Whether no request has ended yet.
+    pub(crate) fn is_new(&self) -> bool {
+        self.ended.load(Ordering::Relaxed) == 0
     }
 
     fn is_exempt(&self) -> bool {
@@ -184,6 +203,24 @@ impl TimedStream {
         }
     }
 
+    /// Fails if a lease is about to be written to a client that has left. It asks the kernel, because the runtime learns of
+    /// the end of a connection only when it next polls for events.
+    fn check_client(&self) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        const CLOSED: PollFlags = PollFlags::RDHUP;
+        #[cfg(not(target_os = "linux"))]
+        const CLOSED: PollFlags = PollFlags::HUP;
+        if self.activity.unsent.is_empty() {
+            return Ok(());
+        }
+        let mut socket = [PollFd::new(&self.stream, CLOSED)];
+        let now = Timespec::default();
+        match rustix::io::retry_on_intr(|| rustix::event::poll(&mut socket, Some(&now)))? {
+            0 => Ok(()),
+            _ => Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    }
+
     fn has_tried_to_write(&mut self, poll: &Poll<io::Result<usize>>) {
         self.activity.is_write_blocked.store(poll.is_pending(), Ordering::Relaxed);
         if let Poll::Ready(Ok(bytes)) = poll {
@@ -266,6 +303,7 @@ impl AsyncWrite for TimedStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.check_client()?;
         let poll = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.has_tried_to_write(&poll);
         poll
@@ -276,6 +314,7 @@ impl AsyncWrite for TimedStream {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_client()?;
         let poll = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         self.has_tried_to_write(&poll);
         poll
@@ -287,6 +326,7 @@ impl AsyncWrite for TimedStream {
 
     /// hyper flushes whenever it is woken, also while it reads nothing.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.activity.unsent.flushed();
         if self.poll_gone(context).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }

@@ -38,6 +38,7 @@ mod binary;
 mod body;
 mod budget;
 mod conn;
+mod delivery;
 mod error;
 mod forward;
 mod gate;

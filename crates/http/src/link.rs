@@ -7,9 +7,11 @@ use tokio::sync::watch;
 use crate::conn::Activity;
 
 /// What the connections are told.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Serving,
+    /// The listener is closed. Each connection serves one more request.
+    Draining,
     Finishing,
     Dropping,
 }
@@ -21,9 +23,9 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Completes when the server begins to stop.
-    pub(crate) async fn stopping(&self) {
+    /// Completes when the server's stop has reached a phase.
+    pub(crate) async fn reached(&self, from: Phase) {
         // A lost sender is a server that is gone: a stop too.
-        drop(self.phase.clone().wait_for(|phase| *phase != Phase::Serving).await);
+        drop(self.phase.clone().wait_for(|phase| *phase >= from).await);
     }
 }

@@ -1,8 +1,14 @@
 //! The accept loop: connections counted, heads bounded, and a stop that ends.
 //!
-//! A stop goes in three steps: accept no more; tell every connection to finish what it has and close; after
-//! `stop_timeout` drop what is left. Parked pops end at once because the broker answers them. A request that
-//! has not arrived as a whole is not waited for: nothing of it was accepted.
+//! A stop has four steps:
+//!
+//! 1. The listener closes.
+//! 2. Connections drain. An HTTP/1 client cannot tell a connection that closed under its request from a failed request, so an
+//!    idle connection stays open for [`App::with_drain`], and its next response has `Connection: close`.
+//! 3. Every connection finishes its request and closes. A request that has not arrived as a whole is not waited for.
+//! 4. After `stop_timeout`, the rest are dropped.
+//!
+//! Parked pops end at once because the broker answers them.
 
 pub(crate) mod overflow;
 mod signal;
@@ -18,7 +24,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use hyper::body::Incoming;
-use hyper::header::CONNECTION;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -32,11 +38,11 @@ use tracing::{debug, warn};
 use self::signal::Signal;
 use self::tls::{HttpTls, Opened};
 use crate::app::App;
-use crate::attempt;
 use crate::conn::{Activity, Deadlines, TimedStream};
 use crate::link::{Link, Phase};
 use crate::options::ServeOptions;
 use crate::service::Service;
+use crate::{attempt, delivery};
 use overflow::{Overflowed, SILENCE_MAX, Slot, Slots};
 
 /// Bytes of a request head at most; more is answered 431.
@@ -55,6 +61,15 @@ const ACCEPT_BACK_OFF: Duration = Duration::from_millis(100);
 /// Paths of the requests that wait for messages.
 const POPS: &str = "/api/v1/pop/";
 
+impl<A> App<A> {
+    /// Sets how long idle keep-alive connections stay open at a stop. The default is zero.
+    #[must_use]
+    pub fn with_drain(mut self, drain: Duration) -> Self {
+        self.drain = drain;
+        self
+    }
+}
+
 /// Serves until `shutdown` completes and the connections are finished or dropped.
 pub async fn serve<A: Api>(
     listener: TcpListener,
@@ -68,6 +83,25 @@ pub async fn serve<A: Api>(
     app.guard.connections_max.set(options.connections_max);
     let (phase, watched) = watch::channel(Phase::Serving);
     let (keep_alive, one_request) = (Arc::new(builder(true)), Arc::new(builder(false)));
+    let total = slots.total;
+    let mut start = |stream, permit| {
+        let slot = slots.assign();
+        let (builder, options) = if matches!(slot, Slot::Regular { .. }) {
+            (&keep_alive, options)
+        } else {
+            app.guard.overflowed.increment(1);
+            (&one_request, ServeOptions { head_timeout: SILENCE_MAX, ..options })
+        };
+        let connection = Connection {
+            service: Arc::clone(&service),
+            builder: Arc::clone(builder),
+            phase: watched.clone(),
+            options,
+            permit,
+            slot,
+        };
+        tokio::spawn(connection.run(stream));
+    };
     let mut shutdown = pin!(shutdown);
     loop {
         let next = async {
@@ -80,24 +114,7 @@ pub async fn serve<A: Api>(
             () = &mut shutdown => break,
         };
         match accepted {
-            Ok((stream, _)) => {
-                let slot = slots.assign();
-                let (builder, options) = if matches!(slot, Slot::Regular { .. }) {
-                    (&keep_alive, options)
-                } else {
-                    app.guard.overflowed.increment(1);
-                    (&one_request, ServeOptions { head_timeout: SILENCE_MAX, ..options })
-                };
-                let connection = Connection {
-                    service: Arc::clone(&service),
-                    builder: Arc::clone(builder),
-                    phase: watched.clone(),
-                    options,
-                    permit,
-                    slot,
-                };
-                tokio::spawn(connection.run(stream));
-            }
+            Ok((stream, _)) => start(stream, permit),
             Err(error) if is_of_one_connection(&error) => {
                 debug!(%error, "failed to accept a connection");
             }
@@ -107,17 +124,30 @@ pub async fn serve<A: Api>(
             }
         }
     }
-    drop(listener);
+    // Closing a listener resets the connections that wait in its queue.
+    if let Ok(listener) = listener.into_std() {
+        while let Ok(permit) = Arc::clone(&permits).try_acquire_owned()
+            && let Ok((stream, _)) = listener.accept()
+        {
+            match stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)) {
+                Ok(stream) => start(stream, Some(permit)),
+                Err(error) => debug!(%error, "failed to accept a connection"),
+            }
+        }
+    }
+    let all_closed = |limit| tokio::time::timeout(limit, permits.acquire_many(total));
+    phase.send_replace(Phase::Draining);
+    drop(all_closed(app.drain).await);
     phase.send_replace(Phase::Finishing);
-    let all_closed = permits.acquire_many(slots.total);
-    if tokio::time::timeout(options.stop_timeout, all_closed).await.is_err() {
-        let left = slots.total as usize - permits.available_permits();
+    if all_closed(options.stop_timeout).await.is_err() {
+        let left = total as usize - permits.available_permits();
         warn!(
             connections = left,
             "closing connections whose requests did not finish before the shutdown timeout"
         );
         phase.send_replace(Phase::Dropping);
     }
+    app.deliveries.finish().await;
 }
 
 fn builder(keep_alive: bool) -> auto::Builder<TokioExecutor> {
@@ -163,7 +193,7 @@ async fn handshake(
 ) -> Option<Opened> {
     let opened = tokio::select! {
         opened = tokio::time::timeout(deadlines.head, tls.open(stream, activity, deadlines)) => opened,
-        _ = phase.wait_for(|phase| *phase != Phase::Serving) => return None,
+        _ = phase.wait_for(|phase| *phase >= Phase::Finishing) => return None,
     };
     let opened = opened.unwrap_or_else(|elapsed| Err(elapsed.into()));
     opened.inspect_err(|error| debug!(%error, "connection closed before its first request")).ok()
@@ -212,30 +242,39 @@ impl<A: Api> Connection<A> {
             if !may_forward {
                 attempt::unmark(request.headers_mut());
             }
+            if of_service.is_new() && attempt::is_forwarded(request.headers()) {
+                of_service.is_peer.store(true, Ordering::Relaxed);
+            }
+            let is_http2 = request.version() == Version::HTTP_2;
             let mut turns = None;
             if let Slot::Overflow(shared) = kind {
                 request.extensions_mut().insert(Overflowed);
                 turns = (!overflow::is_probe(request.uri().path())).then(|| Arc::clone(shared));
-                if request.version() == Version::HTTP_2 {
-                    started.notify_one();
-                }
+            }
+            if is_http2
+                && (matches!(kind, Slot::Overflow(_))
+                    || of_service.is_draining.load(Ordering::Relaxed))
+            {
+                started.notify_one();
             }
             let waits = request.uri().path().starts_with(POPS);
-            let running = of_service.start(request.version() == Version::HTTP_2, waits);
+            let running = of_service.start(is_http2, waits);
             let (service, told) = (Arc::clone(&service), told.clone());
             let activity = Arc::clone(&of_service);
             async move {
                 let link = Link { activity: Arc::clone(&activity), phase: told };
                 let handled = pin!(service.call(request.map(axum::body::Body::new), link));
-                let answer = match &turns {
+                let mut answer = match &turns {
                     Some(turns) => Box::pin(overflow::in_turn(turns, handled)).await,
                     None => handled.await,
                 };
                 if answer.headers().contains_key(CONNECTION) {
                     activity.leaves_unread.store(true, Ordering::Relaxed);
+                } else if !is_http2 && activity.is_draining.load(Ordering::Relaxed) {
+                    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
                 drop(running);
-                Ok::<_, Infallible>(answer)
+                Ok::<_, Infallible>(delivery::track(answer, activity))
             }
         });
         let mut connection = pin!(builder.serve_connection(TokioIo::new(transport), service));

@@ -14,6 +14,8 @@ use tower::{ServiceBuilder, ServiceExt};
 
 use crate::app::App;
 use crate::authorize::{Caller, authorize};
+use crate::delivery::forwarded;
+use crate::error::ApiError;
 use crate::link::Link;
 use crate::middleware::{refusal, report};
 use crate::router::{self, Routed};
@@ -34,6 +36,11 @@ impl<A: Api> Service<A> {
 
     pub(crate) async fn call(&self, mut request: Request, link: Link) -> Response {
         let Some(route) = router::hot_route(request.method(), request.uri().path()) else {
+            if forwarded::is_notice(&request) {
+                let (parts, _) = request.into_parts();
+                let taken = Box::pin(self.app.take_notice(&parts)).await;
+                return taken.unwrap_or_else(ApiError::into_answer).into_response();
+            }
             request.extensions_mut().insert(link);
             let Ok(response) = Box::pin(self.router.clone().oneshot(request)).await;
             return response;

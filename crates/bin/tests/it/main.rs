@@ -34,6 +34,7 @@ mod tenants;
 mod timers;
 mod tls;
 mod traces;
+mod undelivered;
 
 use std::process::{Command, Output};
 

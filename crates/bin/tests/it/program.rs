@@ -24,9 +24,14 @@ impl Program {
     ///
     /// Errors: all it logged, when it ends before that.
     pub(crate) fn start(dir: &Path, variables: &[(&str, &str)]) -> Result<Self, String> {
+        Self::start_unbound(dir, &[&[("QUEEN_BIND_ADDR", "127.0.0.1")], variables].concat())
+    }
+
+    /// Like [`Program::start`], with the default listen address.
+    pub(crate) fn start_unbound(dir: &Path, variables: &[(&str, &str)]) -> Result<Self, String> {
         let mut child = Command::new(env!("CARGO_BIN_EXE_queen"))
             .env_clear()
-            .envs([("PORT", "0"), ("QUEEN_BIND_ADDR", "127.0.0.1")])
+            .env("PORT", "0")
             // A machine that runs tests may be fuller than one that runs a broker.
             .envs([("QUEEN_RAFT_DISK_HIGH_PCT", "100"), ("QUEEN_RAFT_DISK_LOW_PCT", "100")])
             .env("QUEEN_RAFT_DIR", dir)
@@ -88,9 +93,13 @@ impl Program {
 
     /// Stops it as an operator does; everything it logged.
     pub(crate) fn stop(self) -> (ExitStatus, Vec<String>) {
-        let id = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
+        self.signal(rustix::process::Signal::TERM);
         self.end()
+    }
+
+    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
+        let id = rustix::process::Pid::from_child(&self.child);
+        rustix::process::kill_process(id, signal).unwrap();
     }
 
     /// Waits until it logs a line with this text, or ends.

@@ -63,6 +63,13 @@ impl EphemeralQueues for Broker {
         Ok(popped.map_err(|_| self.shared.lifecycle.gone())??)
     }
 
+    fn ephemeral_give_back(&self, pop: &Pop, leases: &[Delivered]) {
+        // A node that no longer leads has no leases.
+        drop(act(&self.shared, |engine, now| {
+            leases.iter().for_each(|message| engine.give_back(now, pop, message));
+        }));
+    }
+
     fn ephemeral_settle(&self, settle: Settle<'_>) -> Result<Vec<Outcome>, EphemeralError> {
         let Settle { tenant, queue, group, verdicts } = settle;
         let mut outcomes = Vec::with_capacity(verdicts.len());

@@ -1,12 +1,14 @@
-//! Sends a pop to the core, and gives its lease back if the response is not delivered.
+//! Sends a pop or a stream claim to the core, and gives its lease back if the response is not delivered.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use queen_api::offload::offload;
-use queen_api::{CallError, PartitionFilter, PopAnswer, PopRequest};
+use queen_api::{CallError, PartitionFilter, PopAnswer, PopRequest, QuietClaim, QuietClaimed};
 use queen_cycle::{Command, Input, PopCommand};
+use queen_record::ids::Uuid;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Broker;
@@ -32,7 +34,37 @@ impl Drop for PopGuard<'_> {
     }
 }
 
+pub(super) fn give_back(shared: &Shared, lease: Uuid) {
+    // If the inbox is closed, the lease expires.
+    drop(shared.inbox.send_now(Command::GiveBack(lease)));
+}
+
+/// Gives back a claim that arrived but was not taken. The core does so for one that arrives later.
+struct ClaimGuard<'a> {
+    shared: &'a Shared,
+    claimed: oneshot::Receiver<Result<Option<QuietClaimed>, CallError>>,
+}
+
+impl Drop for ClaimGuard<'_> {
+    fn drop(&mut self) {
+        self.claimed.close();
+        if let Ok(Ok(Some(claimed))) = self.claimed.try_recv() {
+            give_back(self.shared, claimed.lease);
+        }
+    }
+}
+
 impl Broker {
+    pub(super) async fn claim_guarded(
+        &self,
+        request: QuietClaim,
+        deadline: Duration,
+    ) -> Result<Option<QuietClaimed>, CallError> {
+        let (reply, claimed) = oneshot::channel();
+        let mut guard = ClaimGuard { shared: &self.shared, claimed };
+        self.shared.call_with(deadline, Command::Claim(request, reply), &mut guard.claimed).await
+    }
+
     pub(super) async fn pop_filtered(
         &self,
         request: PopRequest,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use queen_record::ids::Micros;
 
 use super::Queue;
+use crate::ring::Delivered;
 
 /// What a consumer says about a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +56,23 @@ impl Queue {
             }
         }
         Outcome::Acked
+    }
+
+    /// Ends the lease under which `message` was handed out, as if its messages had not been.
+    pub(crate) fn revoke(&mut self, group: &str, message: &Delivered) -> Option<()> {
+        let (group, partition) = (*self.numbers.get(group)?, &message.partition);
+        let ring = self.rings.get_mut(partition)?;
+        let leased = ring.leased(group, message.number);
+        let (_, key) = leased.filter(|(held, _)| held.attempts == message.attempts)?;
+        for (number, ()) in self.leases.take(key)?.numbers.from(0) {
+            ring.revoke(group, number);
+        }
+        let ready = self.groups.get_mut(group as usize).and_then(|group| group.ready.as_mut());
+        if let Some(ready) = ready {
+            ready.insert(partition.clone());
+        }
+        self.waiters.wake_for(partition, group);
+        Some(())
     }
 
     /// A delivery came to nothing; whether there is another one. The caller has ended its lease.

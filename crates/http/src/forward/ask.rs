@@ -53,6 +53,24 @@ impl Forwarder {
         let body = read_body(Limited::new(response.into_body(), bytes_max)).await;
         body.map_err(|error| format!("the response from {address} is incomplete: {error}"))
     }
+
+    /// Sends `POST path` without a body to the member at `host:port`, and expects 204. The caller bounds the time.
+    pub(crate) async fn tell(
+        &self,
+        headers: HeaderMap,
+        address: &str,
+        path: &str,
+    ) -> Result<(), String> {
+        let request = Request::post(format!("http://{address}{path}"));
+        let request = request.body(Progress::new().upload(Bytes::new()));
+        let mut request = request.map_err(|error| format!("invalid address {address}: {error}"))?;
+        *request.headers_mut() = headers;
+        attempt::mark(request.headers_mut());
+        match self.0.request(request).await.map_err(|error| cause(&error))?.status() {
+            StatusCode::NO_CONTENT => Ok(()),
+            status => Err(format!("{address} responded with status {status}")),
+        }
+    }
 }
 
 async fn read_body<B: Body<Error: Error + Send + Sync + 'static>>(

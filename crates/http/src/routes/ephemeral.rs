@@ -145,13 +145,30 @@ pub(crate) async fn pop<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> 
         commits: commits.contains(&Some(true)),
     };
     call.some_room().await?;
-    let messages = call.api()?.ephemeral_pop(pop, waits.then_some(wait)).await?;
+    let messages = call.api()?.ephemeral_pop(pop.clone(), waits.then_some(wait)).await?;
+    let receipt = receipt(call, pop, &messages);
     let message_len = |message: &Delivered| {
         ROW_JSON_MAX + 2 * escaped_len(&*message.partition) + wide(message.payload.len())
     };
     let bytes = ROW_JSON_MAX + escaped_len(&queue) + messages.iter().map(message_len).sum::<u64>();
     let room = call.room_for_done(bytes).await;
-    offload(bytes, || wire::ok_in(room, &popped(&queue, &messages)))
+    let response = offload(bytes, || wire::ok_in(room, &popped(&queue, &messages)))?;
+    Ok(crate::delivery::attach(response, receipt))
+}
+
+/// A pop has one lease for each partition, which the partition's last message identifies.
+fn receipt<A: Api>(
+    call: &Call<'_, A>,
+    pop: Pop,
+    messages: &[Delivered],
+) -> Option<crate::delivery::Receipt> {
+    if pop.commits || messages.is_empty() {
+        return None;
+    }
+    let last = messages.chunk_by(|a, b| a.partition == b.partition).filter_map(<[_]>::last);
+    let leases: Vec<Delivered> =
+        last.map(|last| Delivered { payload: Bytes::new(), ..last.clone() }).collect();
+    call.receipt(leases.len(), move |api| api.ephemeral_give_back(&pop, &leases))
 }
 
 /// The answer that there is nothing.

@@ -13,6 +13,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::call::Call;
+use crate::delivery::{self, Receipt};
 use crate::error::{self, Answer, ApiError};
 use crate::json::Json;
 use crate::routes::schemas::{AckRequest, AckResponse, ErrorResponse, Popped, TransactionResponse};
@@ -190,8 +191,12 @@ async fn then_pop<A: Api>(
     if matches!(&popped, Some(Ok(response)) if pop::is_empty(response)) {
         popped = Some(Box::pin(pop::deliver(call, request)).await);
     }
+    let mut receipt = None;
     let (next, error) = match popped {
-        Some(Ok(popped)) => (body_of(popped).await?, None),
+        Some(Ok(mut popped)) => {
+            receipt = popped.extensions_mut().remove::<Receipt>();
+            (body_of(popped).await?, None)
+        }
         Some(Err(error)) => (Bytes::new(), Some(body_of(error.into_answer()).await?)),
         None => (Bytes::new(), None),
     };
@@ -202,7 +207,7 @@ async fn then_pop<A: Api>(
         json.field("nextError").verbatim(&error);
     }
     json.raw("}");
-    Ok(error::ok(json))
+    Ok(delivery::attach(error::ok(json), receipt))
 }
 
 /// Pops, unless that would create the queue or subscribe the group: here, a new name is a mistake.

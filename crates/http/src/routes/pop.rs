@@ -20,7 +20,7 @@ use crate::query::{BadQuery, Query};
 use crate::routes::schemas::{ErrorResponse, Popped};
 use crate::routes::shared::{self, wide};
 use crate::routes::{Op, ephemeral};
-use crate::{time, warning};
+use crate::{delivery, time, warning};
 
 const PARTITIONS_MAX: i64 = 64;
 /// Milliseconds.
@@ -92,6 +92,7 @@ pub(super) async fn deliver<A: Api>(
     let queues = &call.options.stats.queues;
     let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
     let answer = call.api()?.pop(request).await.map_err(ApiError::of_pop)?;
+    let receipt = answer.lease.and_then(|lease| call.receipt(1, move |api| api.give_back(lease)));
     drop(waiting);
     if answer.records.is_empty() && answer.claims.is_empty() && !queue.is_empty() {
         queues.found_nothing(call.tenant, &queue);
@@ -110,7 +111,7 @@ pub(super) async fn deliver<A: Api>(
         let room = call.room_for_done(framed_len(&answer)).await;
         let mut framed = framed_answer(&queue, &group, &answer, &answer.records, own);
         framed.body_mut().set_room(room);
-        return Ok(framed);
+        return Ok(delivery::attach(framed, receipt));
     }
     if answer.claims.is_empty() && policy == Policy::default() {
         return Ok(error::no_content());
@@ -125,7 +126,7 @@ pub(super) async fn deliver<A: Api>(
     if answer.claims.is_empty() {
         response.extensions_mut().insert(OnlyPolicy);
     }
-    Ok(response)
+    Ok(delivery::attach(response, receipt))
 }
 
 /// Marks a response that has no message, and reports the group's conflation policy.

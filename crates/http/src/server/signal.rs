@@ -4,12 +4,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
 use crate::conn::Activity;
 use crate::link::Phase;
+
+/// How long the connection of another node drains. It stops forwarding here once the leadership has moved.
+const PEER_DRAIN: Duration = Duration::from_millis(500);
 
 /// How a connection is to end.
 pub(super) enum Signal {
@@ -55,8 +60,12 @@ pub(super) async fn next(
     activity: &Activity,
     phase: &mut watch::Receiver<Phase>,
 ) -> Signal {
+    let mut peer_deadline = None;
     loop {
         tokio::select! {
+            // Boxed, so that the timer is not part of every connection's task.
+            () = async { if let Some(at) = peer_deadline { Box::pin(sleep_until(at)).await } },
+                if peer_deadline.is_some() => return Signal::Finish,
             () = last_request.notified() => return Signal::Finish,
             () = activity.taker.ended() => {
                 debug!("connection closed: the client is not reading, and other responses need the memory");
@@ -64,6 +73,14 @@ pub(super) async fn next(
             }
             changed = phase.changed() => match (changed, *phase.borrow_and_update()) {
                 (Ok(()), Phase::Serving) => {}
+                // GOAWAY tells the client which of its requests were not taken.
+                (Ok(()), Phase::Draining) if activity.is_http2() => return Signal::Finish,
+                (Ok(()), Phase::Draining) => {
+                    activity.is_draining.store(true, Ordering::Relaxed);
+                    if activity.is_peer.load(Ordering::Relaxed) {
+                        peer_deadline = Some(Instant::now() + PEER_DRAIN);
+                    }
+                }
                 (Ok(()), Phase::Finishing) if !activity.is_receiving_head() => return Signal::Finish,
                 // The sender goes away only when the server itself was dropped.
                 (Ok(()), Phase::Finishing | Phase::Dropping) | (Err(_), _) => return Signal::Close,

@@ -494,6 +494,13 @@ impl Engine {
         }
     }
 
+    /// Like [`Self::revoke`], on every partition of a lease.
+    pub fn revoke_lease(&mut self, state: &State, lease: Uuid) {
+        for (partition, group) in self.leases.get(&lease).cloned().unwrap_or_default() {
+            self.revoke(state, group, partition, lease);
+        }
+    }
+
     /// Takes back what a pop was granted but could not be told: lease, attempt and all.
     pub fn revoke(
         &mut self,

@@ -371,7 +371,7 @@ impl Cluster {
             }
             let Some(to) = view.successor(EntryIndex(0)) else { return };
             let raft = self.raft.clone();
-            runtime.spawn(async move { raft.trigger().transfer_leader(to).await });
+            runtime.spawn(self.at_rest(async move { raft.trigger().transfer_leader(to).await }));
             successor = Some(to);
             std::thread::park_timeout(HAND_OVER_EVERY);
         }

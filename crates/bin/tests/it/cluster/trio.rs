@@ -150,6 +150,10 @@ impl Trio {
         }
     }
 
+    pub(crate) fn signal(&self, node: usize, signal: rustix::process::Signal) {
+        self.nodes[node].as_ref().unwrap().signal(signal);
+    }
+
     /// Waits until a node logs a line with this text.
     pub(crate) fn wait_for_line(&mut self, node: usize, text: &str) {
         let program = self.nodes[node].as_mut().unwrap();

@@ -192,3 +192,17 @@ fn a_client_that_sends_all_of_a_rejected_body_reads_the_response() {
     let response = request(secured.connect(), "POST /api/v1/push", "", &"x".repeat(3 << 20));
     assert!(response.unwrap().starts_with("HTTP/1.1 413"));
 }
+
+#[test]
+fn a_response_that_is_cut_off_under_tls_gives_its_lease_back() {
+    use crate::undelivered::{POP, large_push, leave};
+
+    let secured = Secured::start(&[]);
+    request(secured.connect(), "POST /api/v1/push", "", &large_push().to_string()).unwrap();
+    let mut stream = secured.connect();
+    stream.write_all(format!("GET {POP} HTTP/1.1\r\nHost: q\r\n\r\n").as_bytes()).unwrap();
+    leave(stream);
+    let popped = secured.get(&format!("{POP}&wait=true&timeout=20000"));
+    assert_eq!(popped.matches(r#""deliveryAttempt":1,"#).count(), 7);
+    assert!(secured.get(POP).starts_with("HTTP/1.1 204"));
+}

@@ -54,7 +54,9 @@ pub(crate) async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Ans
     };
     let claimed = call.api()?.claim_quiet(request, call.deadline()).await?.ok_or_else(no_query)?;
     let expires = claimed.now.plus_seconds(lease_seconds);
-    wire::ok(&ClaimResponse {
+    let lease = claimed.lease;
+    let receipt = call.receipt(1, move |api| api.give_back(lease));
+    let response = wire::ok(&ClaimResponse {
         success: true,
         lease_id: Id(claimed.lease),
         lease_seconds,
@@ -76,7 +78,8 @@ pub(crate) async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Ans
                     .map(TimeMicros),
             })
             .collect(),
-    })
+    })?;
+    Ok(crate::delivery::attach(response, receipt))
 }
 
 #[derive(Serialize, ToSchema)]

@@ -5,7 +5,23 @@ use std::time::Duration;
 use super::super::member::{Cluster, View};
 use super::{CHECK_EVERY, NotChanged, Rules, not};
 
+/// How long a transfer waits for the entries in flight.
+const REST_MAX: Duration = Duration::from_secs(1);
+
 impl Cluster {
+    /// Runs `start_transfer` once no entry is in flight, or after [`REST_MAX`]. An entry in flight would commit under the next
+    /// leader with nobody to send its responses, and its leases would have to expire.
+    pub(in crate::cluster) fn at_rest<F: Future>(
+        &self,
+        start_transfer: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        let turn = self.turn.clone();
+        async move {
+            let _rest = tokio::time::timeout(REST_MAX, turn.write()).await;
+            start_transfer.await
+        }
+    }
+
     /// Makes `to` the leader, and waits until this node sees it lead. Call it on the leader.
     ///
     /// # Errors
@@ -20,7 +36,7 @@ impl Cluster {
         }
         check(&view, to, self.rules)?;
         tracing::info!(to, "leadership transfer requested");
-        self.give_lead(to).await;
+        self.at_rest(self.give_lead(to)).await;
         let elected = async {
             loop {
                 let now = self.view();
