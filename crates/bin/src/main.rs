@@ -5,6 +5,7 @@
 mod auth;
 mod cli;
 mod kafka;
+mod listen;
 mod node;
 mod runtime;
 mod standby;

@@ -223,7 +223,7 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
     // A single voter has the same defaults, because members may be added while it runs.
     let or =
         |given: u64, default: u64| Duration::from_millis(if given == 0 { default } else { given });
-    let listen = settings.raft_address()?;
+    let listen = crate::listen::raft_address(settings)?;
     let token = settings.raft_token.text().unwrap_or_default().to_owned();
     let node = settings.node_number()?;
     if let Some(forced) = settings.force_recover.0.filter(|forced| *forced != node) {

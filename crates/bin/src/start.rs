@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   settings -> logging -> bind, serve (health: 503 settling) -> open the directory -> gate opens
-//!   signal -> accept no more, answer parked pops -> last answers -> last checkpoint -> exit 0
+//!   signal -> accept no more, answer parked pops -> drain connections -> last checkpoint -> exit 0
 //! ```
 //!
 //! The listener is bound first, so that a wrong port costs no recovery and a long load can be watched. A signal
@@ -55,6 +55,14 @@ const QUEUES: &str = "dash.db";
 /// How often the recorder is tended.
 const UPKEEP: Duration = Duration::from_secs(5);
 
+/// How long a member's idle connections stay open at a stop. The published Python client reuses a connection for 5 s, and
+/// does not try another node if it closes under a request.
+const MEMBER_DRAIN: Duration = Duration::from_secs(6);
+/// The same for a single node. Its clients have to retry anyway, so only busy connections get to end in order.
+const SINGLE_DRAIN: Duration = Duration::from_millis(250);
+/// After a longer drain, a member may have been elected again, and has to transfer the leadership once more.
+const REELECTION_MIN: Duration = Duration::from_secs(1);
+
 /// The node as this program needs it.
 pub(crate) trait Broker {
     /// Lets the calls through the gate; they are refused after [`Broker::stop`].
@@ -103,6 +111,7 @@ pub(crate) fn run<B: Broker>(
     let signals = runtime
         .block_on(async { Signals::listen() })
         .context("cannot install the signal handlers")?;
+    let settings = &crate::listen::with_default_host(settings, environment);
     announce(settings, environment);
     // Before the directory is opened: a wrong key costs no recovery.
     let auth = Auth::open(settings)?;
@@ -173,6 +182,7 @@ impl Node<'_> {
         let history = Arc::clone(&app.history);
         let app = App::new(Arc::clone(&gate), app)
             .with_tls(tls)
+            .with_drain(drain(self.settings))
             .with_access(access)
             .managed_by(&self.settings.managed_by)
             .with_kafka(self.settings.kafka_embedded)
@@ -256,8 +266,12 @@ impl Node<'_> {
         stop.send_replace(true);
         kafka.into_iter().for_each(Kafka::stop);
         broker.begin_stop();
+        let draining = Instant::now();
         if let Err(error) = self.runtime.block_on(served) {
             warn!(%error, "the HTTP listener stopped unexpectedly");
+        }
+        if draining.elapsed() > REELECTION_MIN {
+            broker.begin_stop();
         }
         drop(stop_sampling);
         if let Some(Err(error)) = sampled.map(|sampled| self.runtime.block_on(sampled)) {
@@ -302,7 +316,7 @@ async fn bind(settings: &Settings) -> anyhow::Result<TcpListener> {
 pub(crate) async fn bind_to(host: &str, port: u16) -> std::io::Result<TcpListener> {
     let mut last = None;
     for address in tokio::net::lookup_host((host, port)).await? {
-        match listen(address) {
+        match listen(crate::listen::supported(address)) {
             Ok(listener) => return Ok(listener),
             Err(error) => last = Some(error),
         }
@@ -338,6 +352,10 @@ fn serve_options(settings: &Settings) -> (ServeOptions, u32) {
         options.idle_timeout = Duration::from_millis(settings.idle_timeout_ms);
     }
     (options, for_kafka)
+}
+
+fn drain(settings: &Settings) -> Duration {
+    if settings.replicator == Replicator::Local { SINGLE_DRAIN } else { MEMBER_DRAIN }
 }
 
 fn load_limits(settings: &Settings) -> LoadLimits {

@@ -1,6 +1,6 @@
 //! Chooses the address that the Raft port listens on.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use queen_cluster_types::loopback_ip;
 
@@ -14,13 +14,16 @@ pub(super) fn listen_address(
     stored: Option<&str>,
     joins: bool,
 ) -> Option<SocketAddr> {
-    let any = Ipv4Addr::UNSPECIFIED.into();
+    let is_ipv6 = stored.is_some_and(|stored| stored.starts_with('['));
+    let any: IpAddr =
+        if is_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     let stored_ip = stored.map(|stored| loopback_ip(stored).unwrap_or(any));
     let address = match given {
         // The membership takes precedence over the peer list, so that is where the others connect.
         Some(given) if is_default && given.ip().is_loopback() => {
             SocketAddr::new(stored_ip.unwrap_or(given.ip()), given.port())
         }
+        Some(given) if is_default && is_ipv6 => return Some(SocketAddr::new(any, given.port())),
         Some(given) => return Some(given),
         None => {
             let port = stored.and_then(|stored| stored.rsplit_once(':')?.1.parse().ok());
@@ -47,6 +50,9 @@ mod tests {
             ("", true, Some("a:7401"), false, "0.0.0.0:7401"),
             ("", true, Some("localhost:7401"), true, "127.0.0.1:7401"),
             ("", true, Some("[::1]:7401"), false, "[::1]:7401"),
+            ("", true, Some("[fd00::1]:7401"), false, "[::]:7401"),
+            ("0.0.0.0:7401", true, Some("[fd00::1]:7401"), false, "[::]:7401"),
+            ("0.0.0.0:7401", false, Some("[fd00::1]:7401"), false, "0.0.0.0:7401"),
             ("127.0.0.2:7401", true, None, false, "127.0.0.2:7401"),
             ("127.0.0.1:7401", true, Some("a:7401"), false, "0.0.0.0:7401"),
             ("127.0.0.1:7401", false, Some("a:7401"), false, "127.0.0.1:7401"),
