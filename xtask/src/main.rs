@@ -32,6 +32,7 @@ mod pgo;
 mod procedures;
 mod python;
 mod readme;
+mod restart;
 mod rng;
 mod schema;
 mod scripts;
@@ -77,6 +78,8 @@ cargo xtask COMMAND
                    regenerate the fixtures of that release
   clients [--seconds N] [--every N] [--seed N]
                    run two workloads through the published client, killing the leader of three nodes every 20 s
+  restart [--rounds N] [--groups N] [--binary PATH]
+                   restart three nodes in turn under the published Python client; no call may fail
   operator [--groups N] [--binary PATH]
                    test the Kubernetes operator under load against a real control plane, with processes as pods
   schema [--seconds N]
@@ -160,6 +163,7 @@ fn run() -> anyhow::Result<()> {
         Some("upgrade") => chaos::upgrade::upgrade(args),
         Some("fixtures") => fixtures::fixtures(args),
         Some("clients") => clients::clients(args),
+        Some("restart") => restart::restart(args),
         Some("operator") => operator::operator(args),
         Some("schema") => schema::schema(args),
         Some("crash") => sim::run("crash", &args.rest()),

@@ -79,6 +79,7 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
             } else {
                 parts.run("cache flushes", || flush::run_short(&binary));
             }
+            parts.run("rolling restart", || crate::restart::run(&binary, &python, 1, 1));
             suite::parts(&mut parts, &binary, &python, is_slow);
             parts.run("Kafka", || crate::kafka::run(&binary, is_slow));
             decode::parts(&mut parts, &binary, &python);

@@ -4,6 +4,7 @@ mod groups;
 mod membership;
 mod procedure;
 mod view;
+mod wait;
 
 use std::time::{Duration, Instant};
 
@@ -37,6 +38,7 @@ const NO_LEADER: &str = "the cluster has no leader: restart the nodes that are d
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen cluster status
+  queen cluster wait
   queen cluster add 4 --raft 10.0.0.14:7400 --http 10.0.0.14:6632
   queen cluster replace 3
   queen cluster transfer-leader
@@ -58,6 +60,8 @@ enum Action {
         #[arg(long)]
         json: bool,
     },
+    /// Wait until the next node of a rolling restart may be stopped.
+    Wait(wait::Wait),
     /// Print the number of the Raft group that holds a tenant.
     Locate {
         /// A tenant's UUID, or its name in the tenant claim of a token.
@@ -89,6 +93,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
     match &args.action {
         Action::Status { json } => status(&node, *json),
+        Action::Wait(args) => wait::run(args, &node),
         Action::Locate { tenant } => groups::locate(&node, tenant),
         Action::Add(args) => membership::add(args, &node),
         Action::Remove(args) => membership::remove(args, &node),

@@ -38,7 +38,7 @@ pub(super) struct Addresses {
     pub(super) http: String,
 }
 
-enum Attempt<T> {
+pub(super) enum Attempt<T> {
     Done(T),
     /// With the reason.
     Waiting(String),
@@ -57,7 +57,7 @@ impl<'a> Procedure<'a> {
         Self { node, timeout: Duration::from_secs(timeout_s), started: Instant::now(), resume }
     }
 
-    fn wait_for<T>(
+    pub(super) fn wait_for<T>(
         &self,
         goal: &str,
         mut attempt: impl FnMut() -> Result<Attempt<T>, Failure>,
@@ -151,7 +151,7 @@ impl<'a> Procedure<'a> {
     }
 }
 
-fn is_temporary(error: &CallError) -> bool {
+pub(super) fn is_temporary(error: &CallError) -> bool {
     error.is_passing
         || error.status == Some(504)
         || error.code.as_deref().is_some_and(|code| TEMPORARY.contains(&code))

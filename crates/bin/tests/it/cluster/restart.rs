@@ -1,0 +1,58 @@
+//! A rolling restart: connections drain, and `queen cluster wait` says when to go on.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+
+use super::item;
+use super::trio::{Trio, wait};
+use crate::client::Client;
+use crate::commands::{Done, run};
+
+#[test]
+fn a_stopping_member_serves_one_more_request_on_an_idle_connection() {
+    let mut trio = Trio::start(&[]);
+    let leader = trio.leader();
+    let mut idle = TcpStream::connect(trio.http(leader)).unwrap();
+    let mut client = Client::over(idle.try_clone().unwrap());
+    client.get("/health");
+    trio.signal(leader, Signal::TERM);
+    trio.wait_for_line(leader, "leadership handed off");
+    wait(|| TcpStream::connect(trio.http(leader)).is_err(), || "the port stays open".to_owned());
+    let body = item(1);
+    let head =
+        format!("POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: {}\r\n\r\n", body.len());
+    idle.write_all(format!("{head}{body}").as_bytes()).unwrap();
+    let mut response = String::new();
+    idle.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 201"), "{response}");
+    assert!(response.contains("connection: close\r\n"), "{response}");
+    assert_eq!(trio.wait_for_end(leader).0, Some(0));
+}
+
+fn cluster_wait(trio: &Trio, through: usize, options: &str) -> Done {
+    let arguments: Vec<&str> = ["cluster", "wait"].into_iter().chain(options.split(' ')).collect();
+    run(&format!("http://{}", trio.http(through)), &arguments, b"")
+}
+
+#[test]
+fn wait_returns_once_every_member_has_been_healthy_for_a_while() {
+    let mut trio = Trio::new(&[("QUEEN_RAFT_GROUPS", "2")]).with_raft_ports(2);
+    trio.restart_stopped();
+    let done = cluster_wait(&trio, 0, "--healthy-for 0s --timeout 1m");
+    assert_eq!(done.out, "all 3 members are healthy: the next node may be stopped\n", "{done:?}");
+    assert!(cluster_wait(&trio, 0, "--timeout 6s").failed().contains("--healthy-for"));
+
+    trio.terminate(2);
+    for (through, reason) in [(0, "timed out after 2s"), (2, &*trio.http(2))] {
+        let failed = cluster_wait(&trio, through, "--healthy-for 0s --timeout 2s");
+        assert!(failed.code == Some(1) && failed.said.contains(reason), "{failed:?}");
+    }
+    let started = Instant::now();
+    trio.restart(2);
+    let done = cluster_wait(&trio, 2, "--healthy-for 2s --timeout 1m");
+    assert!(done.code == Some(0) && started.elapsed() >= Duration::from_secs(2), "{done:?}");
+    assert!((0..3).all(|node| trio.health(node).0 == 200));
+}

@@ -1,0 +1,82 @@
+//! `cargo xtask restart`: the rolling restart of `docs/cluster.md`, under the published Python client.
+//!
+//! The workload (`tests/python/restart.py`) has the client's default settings, retries nothing itself, and judges what it sees.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use crate::args::Args;
+use crate::cluster::{Cluster, MEMBERS};
+use crate::node;
+use crate::python::{self, Python};
+use crate::shell::{self, Running, Scratch};
+use crate::test::Tally;
+
+const LIMIT: Duration = Duration::from_mins(6);
+
+/// The command.
+pub(crate) fn restart(mut args: Args) -> anyhow::Result<()> {
+    let (rounds, groups) = (args.value("--rounds")?, args.value("--groups")?);
+    let binary = args.value::<PathBuf>("--binary")?;
+    args.end()?;
+    let given = binary.map(fs::canonicalize).transpose().context("cannot find --binary")?;
+    let binary = given.map_or_else(|| node::tested("queen"), Ok)?;
+    run(&binary, &Python::set_up()?, rounds.unwrap_or(3), groups.unwrap_or(1)).map(drop)
+}
+
+/// Restarts every node `rounds` times.
+pub(crate) fn run(
+    binary: &Path,
+    python: &Python,
+    rounds: u32,
+    groups: u16,
+) -> anyhow::Result<Tally> {
+    let mut scratch = Scratch::new("restart")?;
+    if let Err(error) = under_load(binary, python, scratch.path(), (rounds, groups)) {
+        scratch.keep();
+        return Err(error.context(format!("the logs are in {}", scratch.path().display())));
+    }
+    Ok(Tally::one(true))
+}
+
+fn under_load(
+    binary: &Path,
+    python: &Python,
+    base: &Path,
+    (rounds, groups): (u32, u16),
+) -> anyhow::Result<()> {
+    let mut cluster = Cluster::new(base, binary, None)?;
+    let groups = groups.to_string();
+    let settings = [("QUEEN_RAFT_GROUPS", &*groups)];
+    (0..MEMBERS).try_for_each(|at| cluster.launch_with(at, &settings))?;
+    cluster.wait_equal()?;
+    let urls: Vec<String> =
+        cluster.addresses().iter().map(|address| format!("http://{address}")).collect();
+    let (log, stop) = (base.join("client.log"), base.join("stop"));
+    let output = File::create(&log)?;
+    let mut command = python.command();
+    command.arg(python::directory().join("restart.py")).arg(&stop).args(&urls);
+    let mut client = Running::start(command.stdout(output.try_clone()?).stderr(output))?;
+    cluster.wait("the first acknowledged message", |_| {
+        fs::read_to_string(&log).is_ok_and(|text| !text.is_empty())
+    })?;
+    for _ in 0..rounds {
+        let leader = cluster.leader()?;
+        for at in (1..=MEMBERS).map(|step| (leader + step) % MEMBERS) {
+            cluster.stop(at)?;
+            cluster.launch_with(at, &settings)?;
+            let url = urls.get(at).context("no such member")?;
+            shell::must(Command::new(binary).args(["cluster", "wait", "--url", url]), LIMIT)?;
+        }
+    }
+    File::create(stop)?;
+    let status = client.wait(LIMIT)?;
+    let text = fs::read_to_string(&log)?;
+    ensure!(status.success(), "the client ended with {status}\n{}", shell::tail(&text, 20));
+    println!("restart: {}", shell::tail(&text, 1).trim());
+    cluster.stop_all()
+}
