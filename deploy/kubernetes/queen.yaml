@@ -115,6 +115,9 @@ spec:
             # After a failed write or sync the container exits with code 74, and is restarted.
             - { name: QUEEN_EXIT_ON_STORAGE_FAILURE, value: "true" }
             - { name: QUEEN_RAFT_REPLICATOR, value: openraft }
+            # Both IP families, or IPv4 on a kernel without IPv6.
+            - { name: QUEEN_BIND_ADDR, value: "[::]" }
+            - { name: QUEEN_RAFT_LISTEN, value: "[::]:7400" }
             # The pod's ordinal, plus one.
             - { name: QUEEN_RAFT_NODE_ID, value: ordinal }
             - name: QUEEN_RAFT_PEERS

@@ -94,7 +94,7 @@ struct Settings {
     "server" {
         port: u64 = ["PORT"], "6632", (0, 65_535), "", "HTTP port; 0 picks a free port";
         bind_addr: Host = ["QUEEN_BIND_ADDR"], "0.0.0.0", ANY, "",
-            "Host or address to listen on, without a port; an IPv6 address in brackets";
+            "Host or address to listen on, without a port; an IPv6 address in brackets. On a member whose own HTTP address is IPv6, the default is `[::]`";
         max_body_bytes: u64 = ["QUEEN_MAX_BODY_BYTES"], "67108864", (1024, 1 << 40), "bytes",
             "Maximum request body size; larger requests get 413";
         server_id: ServerId = ["QUEEN_SERVER_ID", "HOSTNAME"], "random", ANY, "",
@@ -296,7 +296,7 @@ struct Settings {
         peers: Peers = ["QUEEN_RAFT_PEERS"], "", ANY, "",
             "Initial voters of a new cluster, identical on every node. After that, the membership stored in the log applies";
         raft_listen: String = ["QUEEN_RAFT_LISTEN"], "", ANY, "",
-            "Listen address for Raft traffic; empty is this node's Raft address if that is loopback, and otherwise `0.0.0.0` with its port, or 7400 if that is unknown";
+            "Listen address for Raft traffic; empty is this node's Raft address if that is loopback, and otherwise `0.0.0.0`, or `[::]` if it is IPv6, with its port, or 7400 if that is unknown";
         raft_token: Secret = ["QUEEN_RAFT_TOKEN"], "", ANY, "",
             "Shared secret that authenticates cluster members. Without it, anyone who can reach the Raft port can write to the log";
         raft_token_accept: Secret = ["QUEEN_RAFT_TOKEN_ACCEPT"], "", ANY, "",
