@@ -73,12 +73,19 @@ fn ack_of(message: &Value) -> Value {
 /// The node finds the requests and the ends of their connections together, and the push right behind them.
 fn closed_polls_keep_nothing(address: &str, signal: impl Fn(Signal)) {
     let mut client = Client::new(address);
-    for round in 0..20 {
+    for round in 0..40 {
+        // With the message there already, each poll races with the end of its own connection.
+        let is_early = round % 2 == 1;
+        if is_early {
+            push_one(&mut client, &round.to_string());
+        }
         signal(Signal::STOP);
         let poll = |_| send(address, "GET", &format!("{POP}&{WAIT}"), "");
         drop((0..100).map(poll).collect::<Vec<_>>());
         signal(Signal::CONT);
-        push_one(&mut client, &round.to_string());
+        if !is_early {
+            push_one(&mut client, &round.to_string());
+        }
         let message = expect_first_attempt(&mut client, 1);
         assert_eq!(client.post("/api/v1/ack", &ack_of(&message))[0]["success"], true);
     }
