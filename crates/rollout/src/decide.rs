@@ -1,7 +1,7 @@
 //! Chooses among the possible changes, by priority.
 
 use crate::decision::{Decision, Layout, Phase, Plan, Step};
-use crate::observed::{Memory, Observed};
+use crate::observed::{Memory, Observed, Pod};
 use crate::quorum::unhealthy_voter;
 use crate::spec::{MAX_NODES, validate};
 use crate::{replace, resize, restart, scale};
@@ -60,7 +60,7 @@ pub fn decide(observed: &Observed) -> Decision {
 
 fn plan(observed: &Observed, size: u64, memory: &mut Memory) -> Plan {
     if observed.groups.is_empty() {
-        return without_leader(observed);
+        return without_leader(observed, size);
     }
     let Some(set) = observed.set.as_ref().filter(|set| !set.is_terminating) else {
         return Phase::Resizing.wait("waiting for the StatefulSet to be recreated");
@@ -80,9 +80,15 @@ fn plan(observed: &Observed, size: u64, memory: &mut Memory) -> Plan {
         .unwrap_or_else(|| at_rest(observed))
 }
 
-fn without_leader(observed: &Observed) -> Plan {
+fn without_leader(observed: &Observed, size: u64) -> Plan {
     if observed.is_formed() {
-        return Phase::Degraded.wait("no leader responds, so no step is taken");
+        // Full volumes or too little memory may be why there is no leader.
+        let is_due = |node, pod: &Pod| pod.is_outdated || resize::needs_restart(observed, node);
+        let plan = resize::grow(observed, size).filter(|plan| plan.step.is_some());
+        return match plan.or_else(|| restart::rescue(observed, Phase::Degraded, is_due)) {
+            Some(plan) => Plan { phase: Phase::Degraded, ..plan },
+            None => Phase::Degraded.wait("no leader responds, so no step is taken"),
+        };
     }
     // This lets a corrected spec reach a new cluster that cannot start.
     let mut pods = observed.pods.iter().filter(|(_, pod)| pod.is_outdated && !pod.is_terminating);

@@ -1,17 +1,16 @@
 //! Grows the volumes.
 
 use crate::decision::{Phase, Plan, Step};
-use crate::observed::{Observed, Resize, Set};
+use crate::observed::{Node, Observed, Resize, Set};
 use crate::quantity::bytes_of;
 use crate::restart;
 
 const PHASE: Phase = Phase::Resizing;
 
-/// The next step towards volumes of `size` bytes, or `None` if the claims and their template have that size.
-pub(crate) fn plan(observed: &Observed, set: &Set, size: u64) -> Option<Plan> {
+/// The next step towards claims that request `size` bytes. It needs no leader.
+pub(crate) fn grow(observed: &Observed, size: u64) -> Option<Plan> {
     let spec = &observed.spec;
-    let claims = || observed.claims.iter().filter(|(_, claim)| !claim.is_terminating);
-    for (&node, claim) in claims() {
+    for (&node, claim) in observed.claims.iter().filter(|(_, claim)| !claim.is_terminating) {
         let name = spec.claim_name(node);
         if let Resize::Failed(reason) = &claim.resize {
             return Some(Phase::Blocked.wait(format!("cannot resize claim {name}: {reason}")));
@@ -24,8 +23,22 @@ pub(crate) fn plan(observed: &Observed, set: &Set, size: u64) -> Option<Plan> {
             return Some(PHASE.take(step, format!("growing claim {name} to {}", spec.size)));
         }
     }
-    let needs_restart =
-        |node| observed.claims.get(&node).is_some_and(|claim| claim.resize == Resize::NeedsRestart);
+    None
+}
+
+/// Whether a node's file system grows when its pod restarts.
+pub(crate) fn needs_restart(observed: &Observed, node: Node) -> bool {
+    observed.claims.get(&node).is_some_and(|claim| claim.resize == Resize::NeedsRestart)
+}
+
+/// The next step towards volumes of `size` bytes, or `None` if the claims and their template have that size.
+pub(crate) fn plan(observed: &Observed, set: &Set, size: u64) -> Option<Plan> {
+    if let Some(plan) = grow(observed, size) {
+        return Some(plan);
+    }
+    let spec = &observed.spec;
+    let claims = || observed.claims.iter().filter(|(_, claim)| !claim.is_terminating);
+    let needs_restart = |node| needs_restart(observed, node);
     let is_any_due = observed.pods.keys().any(|node| needs_restart(*node));
     let small = claims().find(|(_, claim)| claim.capacity.is_some_and(|bytes| bytes < size));
     if is_any_due || small.is_some() {

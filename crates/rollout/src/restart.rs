@@ -24,9 +24,37 @@ pub(crate) fn next(
         return Some(phase.wait(format!("waiting for {name} to stop")));
     }
     if let Some(reason) = holds_restart(observed, node) {
-        return Some(phase.wait(format!("cannot restart {name} yet: {reason}")));
+        let wait = || phase.wait(format!("cannot restart {name} yet: {reason}"));
+        return Some(rescue(observed, phase, is_due).unwrap_or_else(wait));
     }
     let probe_through = observed.voters().into_iter().find(|other| *other != node);
     let step = Step::RestartPod { node, uid: pod.uid.clone(), probe_through };
     Some(phase.take(step, format!("restarting {name}")))
+}
+
+/// Restarts a due pod that serves nothing, whatever the state of the other voters: its container is not running, or the cluster has
+/// neither a leader nor a ready pod. All pods that are not due must be running, so a bad template stops at one pod.
+pub(crate) fn rescue(
+    observed: &Observed,
+    phase: Phase,
+    is_due: impl Fn(Node, &Pod) -> bool,
+) -> Option<Plan> {
+    let is_settled =
+        |node| observed.pod(node).is_some_and(|pod| pod.is_running || is_due(node, pod));
+    if !(1..=observed.set.as_ref()?.replicas).all(is_settled) {
+        return None;
+    }
+    let is_down =
+        observed.groups.is_empty() && observed.pods.values().all(|pod| pod.ready_seconds.is_none());
+    let idle = observed.pods.iter().filter(|(node, pod)| {
+        is_due(**node, pod) && !pod.is_terminating && (is_down || !pod.is_running)
+    });
+    let (&node, pod) = idle.min_by_key(|(_, pod)| pod.is_running)?;
+    let step = Step::RestartPod { node, uid: pod.uid.clone(), probe_through: None };
+    Some(
+        phase.take(
+            step,
+            format!("restarting {}, which is not serving", observed.spec.pod_name(node)),
+        ),
+    )
 }

@@ -30,6 +30,9 @@ const RESERVED_ENV: [&str; 13] = [
     "QUEEN_TLS_CERT_FILE",
 ];
 
+/// Variables that the operator sets for the Kafka listener.
+const KAFKA_ENV: [&str; 3] = ["POD_NAME", "QUEEN_KAFKA_ADDR", "QUEEN_KAFKA_EMBEDDED"];
+
 const RESERVED_LABELS: [&str; 3] =
     ["app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/managed-by"];
 
@@ -90,12 +93,15 @@ impl Spec {
         if ![1, 3, 5].contains(replicas) {
             return Err(format!("invalid spec.replicas {replicas}: use 1, 3 or 5"));
         }
-        for (field, is_enabled) in [("proxy", self.has_proxy), ("kafka", self.has_kafka)] {
-            if is_enabled {
-                return Err(format!(
-                    "the operator does not support {field}: set spec.{field}.enabled to false"
-                ));
-            }
+        if self.has_proxy {
+            return Err(
+                "the operator does not support proxy: set spec.proxy.enabled to false".into()
+            );
+        }
+        if let Some(name) =
+            KAFKA_ENV.iter().find(|name| self.has_kafka && self.env.contains_key(**name))
+        {
+            return Err(format!("{name} is set by spec.kafka: remove it from spec.env"));
         }
         if let Some(name) = RESERVED_ENV.iter().find(|name| self.env.contains_key(**name)) {
             return Err(format!("{name} is reserved by the operator: remove it from spec.env"));

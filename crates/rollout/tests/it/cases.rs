@@ -96,6 +96,42 @@ fn each_condition_holds_a_restart() {
     }
 }
 
+#[test]
+fn a_new_template_reaches_a_cluster_that_is_down() {
+    let mut world = World::ready(3, 1);
+    (1..=3).for_each(|node| world.crash(node));
+    world.template = 2;
+    assert_eq!(steps(&mut world, Phase::Ready), "RestartPod 1, RestartPod 2, RestartPod 3");
+}
+
+#[test]
+fn a_new_template_reaches_two_pods_that_cannot_start() {
+    let mut world = World::ready(5, 1);
+    world.crash(4);
+    world.crash(5);
+    world.template = 2;
+    assert!(steps(&mut world, Phase::Ready).starts_with("RestartPod 4, RestartPod 5"));
+}
+
+#[test]
+fn a_cluster_that_is_down_gets_larger_volumes() {
+    let mut world = World::ready(3, 1);
+    world.down.extend(1..=3);
+    world.seen.spec.size = "1Ti".into();
+    assert!(
+        steps(&mut world, Phase::Ready)
+            .starts_with("GrowClaim 1, GrowClaim 2, GrowClaim 3, RestartPod 1")
+    );
+}
+
+#[test]
+fn a_template_that_does_not_help_stops_at_one_pod() {
+    let mut world = World::ready(3, 1);
+    world.down.extend(1..=3);
+    world.template = BAD;
+    assert_eq!(steps(&mut world, Phase::Degraded), "RestartPod 1");
+}
+
 fn replacement(node: Node) -> String {
     format!(
         "BeginReplacement, RemoveMember {node}, DeleteClaim {node}, RestartPod {node}, \
@@ -177,7 +213,10 @@ fn an_invalid_spec_is_blocked_with_the_name_of_the_field() {
         ("spec.storage.size", |seen| seen.spec.size = "1GB".into()),
         ("cannot shrink", |seen| seen.spec.size = "1G".into()),
         ("spec.proxy", |seen| seen.spec.has_proxy = true),
-        ("spec.kafka", |seen| seen.spec.has_kafka = true),
+        ("spec.kafka", |seen| {
+            seen.spec.has_kafka = true;
+            seen.spec.env.insert("QUEEN_KAFKA_ADDR".into(), None);
+        }),
         ("spec.port", |seen| seen.spec.port = 7401),
         ("spec.raftPort", |seen| seen.spec.raft_port = 65535),
         ("spec.podLabels", |seen| seen.spec.pod_labels.push("app.kubernetes.io/name".into())),

@@ -33,7 +33,7 @@ fn freeze(world: &mut World, rng: &mut StdRng) {
     match rng.random_range(0..6) {
         0 => seen.spec.replicas = 0,
         1 => seen.spec.size = "1Mi".into(),
-        2 => seen.spec.has_kafka = true,
+        2 => seen.spec.has_proxy = true,
         3 => drop(seen.spec.env.insert("QUEEN_RAFT_DIR".into(), None)),
         4 => seen.obstacle = Some("a foreign Service".into()),
         _ => seen.is_paused = true,

@@ -221,6 +221,12 @@ impl World {
         self.reconcile(usize::MAX, true)
     }
 
+    /// Makes a pod fail until it is replaced, as one with too little memory does.
+    pub(crate) fn crash(&mut self, node: Node) {
+        self.pod_templates.insert(node, BAD);
+        self.advance(node);
+    }
+
     /// The pods that run the bad template.
     pub(crate) fn bad_pods(&self) -> Vec<Node> {
         self.seen.pods.keys().copied().filter(|node| self.pod_templates[node] == BAD).collect()
