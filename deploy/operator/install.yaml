@@ -93,16 +93,16 @@ spec:
                   type: object
                 type: array
               kafka:
-                description: >-
-                  The Kafka listener. The operator does not support it, so enabling it blocks the
-                  cluster.
+                description: The Kafka listener.
                 nullable: true
                 properties:
                   enabled:
                     default: false
+                    description: Whether the nodes serve Kafka clients.
                     type: boolean
                   port:
                     default: 9092
+                    description: Port of the listener.
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -239,6 +239,24 @@ spec:
                 maximum: 65535.0
                 minimum: 0.0
                 type: integer
+              tls:
+                description: >-
+                  TLS for clients and between the nodes. Adding or removing it restarts each pod
+                  up to three times.
+                nullable: true
+                properties:
+                  allowPlaintext:
+                    default: false
+                    description: Whether clients may also connect without TLS.
+                    type: boolean
+                  secretName:
+                    description: Secret with the keys tls.crt, tls.key and ca.crt.
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                    type: string
+                required:
+                - secretName
+                type: object
               tolerations:
                 default: []
                 description: Tolerations of the pods.

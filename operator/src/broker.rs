@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -9,9 +10,14 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, StatusCode};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use queen_rollout::Node;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, TrustAnchor};
+use rustls::{ClientConfig, RootCertStore};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -52,9 +58,39 @@ pub(crate) struct Nodes {
     pub(crate) addresses: BTreeMap<Node, SocketAddr>,
     /// The bearer token from the Secret.
     pub(crate) token: Option<String>,
+    /// The pods that are called over HTTPS, with the host name that the certificate must list.
+    pub(crate) tls_names: BTreeMap<Node, String>,
+    roots: Vec<TrustAnchor<'static>>,
 }
 
 impl Nodes {
+    /// Adds the CAs of a PEM file to those that may sign the nodes' certificates.
+    pub(crate) fn trust(&mut self, pem: &[u8]) -> anyhow::Result<()> {
+        let mut store = RootCertStore::empty();
+        for certificate in CertificateDer::pem_slice_iter(pem) {
+            store.add(certificate?)?;
+        }
+        ensure!(!store.is_empty(), "it contains no PEM certificate");
+        self.roots.extend(store.roots);
+        Ok(())
+    }
+
+    /// The scheme and connector for a node. A pod is called at its IP address, and verified by its host name.
+    fn connector(&self, node: Node) -> anyhow::Result<(&str, HttpsConnector<HttpConnector>)> {
+        #[expect(deprecated, reason = "the broker and the Kubernetes client use ring too")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(RootCertStore { roots: self.roots.clone() })
+            .with_no_client_auth();
+        let builder = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http();
+        let Some(name) = self.tls_names.get(&node) else {
+            return Ok(("http", builder.enable_http1().build()));
+        };
+        let name = FixedServerNameResolver::new(name.clone().try_into()?);
+        Ok(("https", builder.with_server_name_resolver(name).enable_http1().build()))
+    }
+
     /// The leaders' views of all groups, through the first of `order` that has them, and that node.
     pub(crate) async fn views(&self, order: &[Node]) -> anyhow::Result<(Node, Vec<View>)> {
         let mut first_error = None;
@@ -103,7 +139,9 @@ impl Nodes {
         timeout: Duration,
     ) -> anyhow::Result<(StatusCode, Value)> {
         let address = self.addresses.get(&node).context("the pod is not running")?;
-        let mut request = Request::builder().method(method).uri(format!("http://{address}{path}"));
+        let (scheme, connector) = self.connector(node)?;
+        let mut request =
+            Request::builder().method(method).uri(format!("{scheme}://{address}{path}"));
         if let Some(token) = &self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
@@ -112,7 +150,7 @@ impl Nodes {
         let request = request.context("QUEEN_TOKEN in the Secret is not a valid header value")?;
         let exchange = async {
             // Pod addresses change, so connections are not reused.
-            let client = Client::builder(TokioExecutor::new()).build_http();
+            let client = Client::builder(TokioExecutor::new()).build(connector);
             let (head, body) = client.request(request).await?.into_parts();
             let body =
                 Limited::new(body, BODY_MAX).collect().await.map_err(|error| anyhow!(error))?;
@@ -124,12 +162,14 @@ impl Nodes {
     }
 }
 
-/// Whether the cluster is a standby, has keys switched off, or is short of disk space.
+/// Whether a node declined the write because of its role, a switch or a limit. That says nothing about the quorum, and a rollout
+/// may be the cure, so it must not hold one back.
 fn refuses_writes((status, body): &(StatusCode, Value)) -> bool {
+    const CODES: [&str; 4] = ["standby", "kv_disabled", "memory_pressure", "busy"];
     let has =
         |code: &str| ["code", "error"].iter().any(|key| body.get(key).is_some_and(|it| it == code));
-    *status == StatusCode::INSUFFICIENT_STORAGE
-        || *status == StatusCode::SERVICE_UNAVAILABLE && (has("standby") || has("kv_disabled"))
+    matches!(*status, StatusCode::INSUFFICIENT_STORAGE | StatusCode::TOO_MANY_REQUESTS)
+        || *status == StatusCode::SERVICE_UNAVAILABLE && CODES.into_iter().any(has)
 }
 
 fn success((status, body): (StatusCode, Value)) -> anyhow::Result<Value> {
@@ -200,13 +240,15 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addresses = [(1, listener.local_addr().unwrap())].into();
         tokio::spawn(axum::serve(listener, routes).into_future());
-        Nodes { addresses, token: Some(token.into()) }.probe(1).await
+        Nodes { addresses, token: Some(token.into()), ..Nodes::default() }.probe(1).await
     }
 
     #[tokio::test]
     async fn the_probe_reads_only_where_writes_are_refused_by_design() {
         probe(503, json!({"code": "standby"}), "secret").await.unwrap();
         probe(503, json!({"error": "kv_disabled"}), "secret").await.unwrap();
+        probe(503, json!({"error": "memory_pressure"}), "secret").await.unwrap();
+        probe(429, json!({}), "secret").await.unwrap();
         probe(507, json!({}), "secret").await.unwrap();
         let error = probe(503, json!({"error": "kv_unavailable"}), "secret").await.unwrap_err();
         assert!(error.to_string().contains("kv_unavailable"), "{error}");

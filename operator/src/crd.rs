@@ -110,8 +110,10 @@ pub(crate) struct ClusterSpec {
     pub(crate) image_pull_secrets: Vec<Reference>,
     /// The proxy. The broker does not support it, so enabling it blocks the cluster.
     pub(crate) proxy: Option<Proxy>,
-    /// The Kafka listener. The operator does not support it, so enabling it blocks the cluster.
+    /// The Kafka listener.
     pub(crate) kafka: Option<Kafka>,
+    /// TLS for clients and between the nodes. Adding or removing it restarts each pod up to three times.
+    pub(crate) tls: Option<TlsSpec>,
 }
 
 mod defaults {
@@ -216,11 +218,24 @@ pub(crate) struct Proxy {
 
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 pub(crate) struct Kafka {
+    /// Whether the nodes serve Kafka clients.
     #[serde(default)]
     enabled: bool,
+    /// Port of the listener.
     #[serde(default = "defaults::number::<9092>")]
     #[schemars(range(min = 1), extend("format" = "int32"))]
     port: u16,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TlsSpec {
+    /// Secret with the keys tls.crt, tls.key and ca.crt.
+    #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$"))]
+    pub(crate) secret_name: String,
+    /// Whether clients may also connect without TLS.
+    #[serde(default)]
+    pub(crate) allow_plaintext: bool,
 }
 
 /// The observed state of a Queen cluster.
@@ -315,6 +330,16 @@ impl QueenCluster {
         self.annotations().get(RESTART).or_else(|| self.status.as_ref()?.restart.as_ref())
     }
 
+    /// The port of the Kafka listener, if it is enabled.
+    pub(crate) fn kafka_port(&self) -> Option<u16> {
+        self.spec.kafka.as_ref().filter(|kafka| kafka.enabled).map(|kafka| kafka.port)
+    }
+
+    /// Whether `spec.env` has a variable.
+    pub(crate) fn sets(&self, name: &str) -> bool {
+        self.spec.env.iter().any(|variable| variable.name == name)
+    }
+
     /// The fields that affect decisions.
     pub(crate) fn rollout_spec(&self) -> queen_rollout::Spec {
         let spec = &self.spec;
@@ -328,7 +353,7 @@ impl QueenCluster {
             env: spec.env.iter().map(|it| (it.name.clone(), it.value.clone())).collect(),
             pod_labels: spec.pod_labels.keys().cloned().collect(),
             has_proxy: spec.proxy.as_ref().is_some_and(|proxy| proxy.enabled),
-            has_kafka: spec.kafka.as_ref().is_some_and(|kafka| kafka.enabled),
+            has_kafka: self.kafka_port().is_some(),
         }
     }
 }

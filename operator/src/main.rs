@@ -13,6 +13,7 @@ mod report;
 mod run;
 mod steps;
 mod table;
+mod tls;
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::crd::{QueenCluster, RESTART};
+use crate::tls::{self, Tls};
 
 /// The field manager, the reporter of events, and the value of the [`MANAGED_BY`] label.
 pub(crate) const MANAGER: &str = "queen-operator";
@@ -29,6 +30,8 @@ pub(crate) struct Manifests<'a> {
     pub(crate) cluster: &'a QueenCluster,
     /// A pattern like [`POD_HOST`], which may also contain `{node}`.
     pub(crate) pod_host: &'a str,
+    /// The TLS of the pod template.
+    pub(crate) tls: &'a Tls,
 }
 
 impl Manifests<'_> {
@@ -36,17 +39,37 @@ impl Manifests<'_> {
         format!("{}-headless", self.cluster.name_any())
     }
 
-    /// A node's Raft address in group 0, and its HTTP address.
-    pub(crate) fn addresses(self, node: Node) -> (String, String) {
-        let spec = &self.cluster.spec;
-        let host = self
-            .pod_host
-            .replace("{pod}", &self.cluster.rollout_spec().pod_name(node))
-            .replace("{node}", &node.to_string())
+    fn host_of(self, pod: &str) -> String {
+        self.pod_host
+            .replace("{pod}", pod)
             .replace("{service}", &self.headless_name())
             .replace("{namespace}", &self.cluster.namespace().unwrap_or_default())
-            .replace("{domain}", &spec.cluster_domain);
+            .replace("{domain}", &self.cluster.spec.cluster_domain)
+    }
+
+    /// A node's host name, which its certificate must list.
+    pub(crate) fn host(self, node: Node) -> String {
+        self.host_of(&self.cluster.rollout_spec().pod_name(node))
+            .replace("{node}", &node.to_string())
+    }
+
+    /// A node's Raft address in group 0, and its HTTP address.
+    pub(crate) fn addresses(self, node: Node) -> (String, String) {
+        let (spec, host) = (&self.cluster.spec, self.host(node));
         (format!("{host}:{}", spec.raft_port), format!("{host}:{}", spec.port))
+    }
+
+    /// What is wrong with `spec.kafka` or `spec.tls`.
+    pub(crate) fn conflict(self) -> Option<String> {
+        let mut others = self.ports().into_iter().filter(|(name, _)| name != "kafka");
+        if let Some((name, port)) =
+            others.find(|(_, port)| Some(*port) == self.cluster.kafka_port())
+        {
+            return Some(format!("spec.kafka.port {port} is also the port {name}: choose another"));
+        }
+        let mut names = self.cluster.spec.env.iter().map(|variable| &variable.name);
+        let name = names.find(|name| self.tls.is_on() && tls::is_reserved(name))?;
+        Some(format!("{name} cannot be combined with spec.tls: remove it from spec.env"))
     }
 
     fn selector(self) -> BTreeMap<String, String> {
@@ -66,19 +89,26 @@ impl Manifests<'_> {
         json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec})
     }
 
-    /// The name and number of each port: HTTP, then one for each Raft group.
+    /// The name and number of each port for clients.
+    fn client_ports(self) -> Vec<(String, u16)> {
+        let kafka = self.cluster.kafka_port().map(|port| ("kafka".into(), port));
+        [("http".into(), self.cluster.spec.port)].into_iter().chain(kafka).collect()
+    }
+
+    /// The ports for clients, then one for each Raft group.
     fn ports(self) -> Vec<(String, u16)> {
         let spec = &self.cluster.spec;
         let raft = (0..self.cluster.rollout_spec().groups().unwrap_or(1)).map(|group| {
             let name = if group == 0 { "raft".into() } else { format!("raft-{group}") };
             (name, spec.raft_port.saturating_add(group))
         });
-        [("http".into(), spec.port)].into_iter().chain(raft).collect()
+        self.client_ports().into_iter().chain(raft).collect()
     }
 
     pub(crate) fn service(self) -> Value {
-        let ports = [json!({"name": "http", "port": self.cluster.spec.port})];
-        let spec = json!({"selector": self.selector(), "ports": ports});
+        let ports =
+            self.client_ports().into_iter().map(|(name, port)| json!({"name": name, "port": port}));
+        let spec = json!({"selector": self.selector(), "ports": ports.collect::<Value>()});
         self.object("v1", "Service", &self.cluster.name_any(), &spec)
     }
 
@@ -103,20 +133,54 @@ impl Manifests<'_> {
     /// Lets only members reach the Raft ports.
     pub(crate) fn network_policy(self) -> Value {
         let members = json!({"matchLabels": self.selector()});
-        let ports =
-            self.ports().into_iter().map(|(_, port)| json!({"protocol": "TCP", "port": port}));
+        let tcp = |ports: Vec<(String, u16)>| -> Value {
+            ports.into_iter().map(|(_, port)| json!({"protocol": "TCP", "port": port})).collect()
+        };
         let spec = json!({
             "podSelector": members,
             "policyTypes": ["Ingress"],
             "ingress": [
-                {"from": [{"podSelector": members}], "ports": ports.collect::<Value>()},
-                {"ports": [{"protocol": "TCP", "port": self.cluster.spec.port}]},
+                {"from": [{"podSelector": members}], "ports": tcp(self.ports())},
+                {"ports": tcp(self.client_ports())},
             ],
         });
         self.object("networking.k8s.io/v1", "NetworkPolicy", &self.cluster.name_any(), &spec)
     }
 
-    pub(crate) fn stateful_set(self, layout: &Layout) -> Value {
+    /// The listen addresses. They are not hashed, because the IP families are known only once the Service exists.
+    fn listeners(self, has_ipv6: bool) -> Vec<Value> {
+        let any = if has_ipv6 { "[::]" } else { "0.0.0.0" };
+        let listeners = [
+            (has_ipv6 && !self.cluster.sets("QUEEN_BIND_ADDR"))
+                .then(|| ("QUEEN_BIND_ADDR", any.into())),
+            has_ipv6
+                .then(|| ("QUEEN_RAFT_LISTEN", format!("{any}:{}", self.cluster.spec.raft_port))),
+            self.cluster.kafka_port().map(|port| ("QUEEN_KAFKA_ADDR", format!("{any}:{port}"))),
+        ];
+        listeners
+            .into_iter()
+            .flatten()
+            .map(|(name, value)| json!({"name": name, "value": value}))
+            .collect()
+    }
+
+    /// `spec.env` can replace the advertised address, and use `$(POD_NAME)` in it.
+    fn kafka_env(self) -> Vec<Value> {
+        const ADVERTISED: &str = "QUEEN_KAFKA_ADVERTISED_ADDR";
+        let Some(port) = self.cluster.kafka_port() else { return Vec::new() };
+        let mut env = vec![
+            json!({"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}),
+            json!({"name": "QUEEN_KAFKA_EMBEDDED", "value": "true"}),
+        ];
+        if !self.cluster.sets(ADVERTISED) {
+            let address = format!("{}:{port}", self.host_of("$(POD_NAME)"));
+            env.push(json!({"name": ADVERTISED, "value": address}));
+        }
+        env
+    }
+
+    /// `has_ipv6` says whether the members' DNS names have IPv6 addresses.
+    pub(crate) fn stateful_set(self, layout: &Layout, has_ipv6: bool) -> Value {
         let peer = |node| {
             let (raft, http) = self.addresses(node);
             format!("{node}={raft}/{http}")
@@ -126,6 +190,10 @@ impl Manifests<'_> {
         unhashed.extend(layout.joins.then(|| json!({"name": JOIN, "value": "true"})));
         let manager = format!("QueenCluster {}", self.cluster.name_any());
         unhashed.push(json!({"name": "QUEEN_MANAGED_BY", "value": manager}));
+        unhashed.extend(self.listeners(has_ipv6));
+        // The kubelet restarts a node whose log has failed. Not hashed, so that upgrading the operator restarts nothing.
+        let exit = "QUEEN_EXIT_ON_STORAGE_FAILURE";
+        unhashed.extend((!self.cluster.sets(exit)).then(|| json!({"name": exit, "value": "true"})));
         let spec = json!({
             "serviceName": self.headless_name(),
             "replicas": layout.replicas,
@@ -147,7 +215,7 @@ impl Manifests<'_> {
         self.object("apps/v1", "StatefulSet", &self.cluster.name_any(), &spec)
     }
 
-    /// The hash of the pod template, without the variables that matter only to an empty node.
+    /// The hash of the pod template, without the variables that are no reason to restart a running pod.
     pub(crate) fn config_hash(self) -> String {
         let mut template = self.template(Vec::new(), "");
         template.sort_all_objects();
@@ -165,9 +233,12 @@ impl Manifests<'_> {
             ("prometheus.io/port", &port),
             ("prometheus.io/path", "/metrics/prometheus"),
         ]);
+        annotations.extend(self.tls.is_https().then_some(("prometheus.io/scheme", "https")));
         annotations.extend(spec.pod_annotations.iter().map(|(key, value)| (&**key, &**value)));
         annotations.extend(self.cluster.restart().map(|value| (RESTART, &**value)));
+        annotations.extend(self.tls.is_on().then(|| (tls::STAGE, self.tls.mode())));
         annotations.insert(CONFIG_HASH, hash);
+        let volumes = [json!({"name": "tmp", "emptyDir": {}})].into_iter().chain(self.tls.volume());
         let members = json!({"matchLabels": self.selector()});
         let host = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": members});
         let anti_affinity = if spec.pod_anti_affinity == "required" {
@@ -196,7 +267,7 @@ impl Manifests<'_> {
                 "priorityClassName": spec.priority_class_name,
                 "imagePullSecrets": spec.image_pull_secrets,
                 "containers": [self.container(unhashed)],
-                "volumes": [{"name": "tmp", "emptyDir": {}}],
+                "volumes": volumes.collect::<Value>(),
             },
         })
     }
@@ -215,9 +286,22 @@ impl Manifests<'_> {
             json!({"name": "QUEEN_RAFT_NODE_ID", "value": "ordinal"}),
         ]);
         env.extend([RAFT_TOKEN, "QUEEN_RAFT_TOKEN_ACCEPT", "QUEEN_ENCRYPTION_KEY"].map(secret));
+        env.extend(self.tls.env(spec.tls.as_ref().is_some_and(|tls| tls.allow_plaintext)));
+        env.extend(self.kafka_env());
         env.extend(spec.env.iter().map(|variable| json!(variable)));
         let ports = self.ports().into_iter();
         let ports = ports.map(|(name, port)| json!({"name": name, "containerPort": port}));
+        let get = |path: &str| {
+            if self.tls.is_https() {
+                json!({"path": path, "port": "http", "scheme": "HTTPS"})
+            } else {
+                json!({"path": path, "port": "http"})
+            }
+        };
+        let mounts = [
+            json!({"name": "data", "mountPath": DATA_PATH}),
+            json!({"name": "tmp", "mountPath": "/tmp"}),
+        ];
         json!({
             "name": CONTAINER,
             "image": format!("{}:{}", spec.image, spec.version),
@@ -228,7 +312,7 @@ impl Manifests<'_> {
             // Keeps serving until the pod has been removed from the Service's endpoints.
             "lifecycle": {"preStop": {"exec": {"command": ["sleep", "5"]}}},
             // `/health` responds 503 during an election, so it controls only readiness.
-            "readinessProbe": {"httpGet": {"path": "/health", "port": "http"}, "periodSeconds": 5},
+            "readinessProbe": {"httpGet": get("/health"), "periodSeconds": 5},
             "livenessProbe": {
                 "tcpSocket": {"port": "http"},
                 "initialDelaySeconds": 60,
@@ -236,10 +320,7 @@ impl Manifests<'_> {
                 "failureThreshold": 6,
             },
             "securityContext": container_security(),
-            "volumeMounts": [
-                {"name": "data", "mountPath": DATA_PATH},
-                {"name": "tmp", "mountPath": "/tmp"},
-            ],
+            "volumeMounts": mounts.into_iter().chain(self.tls.mount()).collect::<Value>(),
         })
     }
 }
@@ -269,7 +350,11 @@ mod tests {
     use crate::crd::{Status, Variable, example};
 
     fn of(cluster: &QueenCluster) -> Manifests<'_> {
-        Manifests { cluster, pod_host: POD_HOST }
+        Manifests {
+            cluster,
+            pod_host: POD_HOST,
+            tls: Box::leak(Tls::next(cluster.spec.tls.as_ref(), &[]).into()),
+        }
     }
 
     #[test]
@@ -278,7 +363,8 @@ mod tests {
         let before = of(&cluster).config_hash();
         cluster.spec.replicas = 5;
         cluster.spec.storage.size = "1Ti".into();
-        let set = of(&cluster).stateful_set(&Layout { replicas: 1, joins: true, size: "1".into() });
+        let set = of(&cluster)
+            .stateful_set(&Layout { replicas: 1, joins: true, size: "1".into() }, false);
         let template = &set["spec"]["template"];
         assert_eq!(template["metadata"]["annotations"][CONFIG_HASH], before);
         let host = "queen-0.queen-headless.queen.svc.cluster.local";
@@ -303,6 +389,57 @@ mod tests {
         cluster.annotations_mut().clear();
         cluster.status = Some(Status { restart: Some("1".into()), ..Status::default() });
         assert_eq!(of(&cluster).config_hash(), after);
+    }
+
+    fn container(cluster: &QueenCluster, has_ipv6: bool) -> (Value, BTreeMap<String, Value>) {
+        let layout = Layout { replicas: 3, joins: false, size: "1".into() };
+        let set = of(cluster).stateful_set(&layout, has_ipv6);
+        let container = set["spec"]["template"]["spec"]["containers"][0].clone();
+        let env = container["env"].as_array().unwrap().iter();
+        let env =
+            env.map(|it| (it["name"].as_str().unwrap().to_owned(), it["value"].clone())).collect();
+        (container, env)
+    }
+
+    #[test]
+    fn kafka_has_a_port_and_each_pod_advertises_its_own_name() {
+        let mut cluster = example();
+        cluster.spec.kafka =
+            serde_json::from_value(json!({"enabled": true, "port": 9093})).unwrap();
+        let (_, env) = container(&cluster, false);
+        assert_eq!(env["QUEEN_KAFKA_ADDR"], "0.0.0.0:9093");
+        let advertised = "$(POD_NAME).queen-headless.queen.svc.cluster.local:9093";
+        assert_eq!(env["QUEEN_KAFKA_ADVERTISED_ADDR"], advertised);
+        assert_eq!(of(&cluster).service()["spec"]["ports"][1]["port"], 9093);
+        assert_eq!(of(&cluster).network_policy()["spec"]["ingress"][1]["ports"][1]["port"], 9093);
+        assert_eq!(of(&cluster).conflict(), None);
+        cluster.spec.raft_port = 9093;
+        assert!(of(&cluster).conflict().unwrap().contains("spec.kafka.port"));
+    }
+
+    #[test]
+    fn with_ipv6_every_listener_binds_it() {
+        let mut cluster = example();
+        cluster.spec.kafka = serde_json::from_value(json!({"enabled": true})).unwrap();
+        let (_, env) = container(&cluster, true);
+        let names = ["QUEEN_BIND_ADDR", "QUEEN_RAFT_LISTEN", "QUEEN_KAFKA_ADDR"];
+        assert_eq!(names.map(|name| &env[name]), ["[::]", "[::]:7400", "[::]:9092"]);
+        assert!(!container(&cluster, false).1.contains_key("QUEEN_BIND_ADDR"));
+    }
+
+    #[test]
+    fn a_new_cluster_with_tls_requires_it_from_the_start() {
+        let mut cluster = example();
+        cluster.spec.tls = serde_json::from_value(json!({"secretName": "certificates"})).unwrap();
+        let (container, env) = container(&cluster, false);
+        assert_eq!(
+            [&env["QUEEN_RAFT_TLS"], &env["QUEEN_TLS_ALLOW_PLAINTEXT"]],
+            ["require", "false"]
+        );
+        assert_eq!(container["readinessProbe"]["httpGet"]["scheme"], "HTTPS");
+        let name = "QUEEN_RAFT_TLS".into();
+        cluster.spec.env.push(Variable { name, value: Some("off".into()), value_from: None });
+        assert!(of(&cluster).conflict().unwrap().contains("QUEEN_RAFT_TLS"));
     }
 
     #[test]

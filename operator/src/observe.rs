@@ -1,6 +1,6 @@
 //! Reads the state of a cluster from the API server and from its nodes. Nothing is cached, so no step rests on stale objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::SocketAddr;
 
@@ -21,6 +21,7 @@ use crate::crd::{PAUSE, QueenCluster, REPLACE_POD};
 use crate::manifests::{
     CONFIG_HASH, CONTAINER, INSTANCE, JOIN, MANAGED_BY, MANAGER, Manifests, RAFT_TOKEN,
 };
+use crate::tls::{self, Tls};
 
 /// A kind of object that the operator reads or applies.
 pub(crate) trait Kind:
@@ -56,27 +57,51 @@ pub(crate) struct Snapshot {
     pub(crate) uids: BTreeMap<(String, String), String>,
 }
 
+/// Returns the snapshot, and the TLS that the pod template is to have.
 pub(crate) async fn observe(
     client: &Client,
-    manifests: Manifests<'_>,
+    cluster: &QueenCluster,
+    pod_host: &str,
     progress: &mut Progress,
-) -> kube::Result<Snapshot> {
-    let cluster = manifests.cluster;
+) -> kube::Result<(Snapshot, Tls)> {
     let mut reader = Reader { client, cluster, snapshot: Snapshot::default() };
     reader.resource();
     let name = cluster.name_any();
-    reader.snapshot.observed.set = reader.owned(&name).await?.as_ref().map(set_of);
+    let set = reader.owned::<StatefulSet>(&name).await?;
+    reader.snapshot.observed.set = set.as_ref().map(set_of);
+    let mut pods = BTreeMap::new();
+    for node in 1..=MAX_NODES {
+        pods.extend(reader.pod_and_claim(node).await?.map(|pod| (node, pod)));
+    }
+    let template = set.as_ref().and_then(|set| set.spec.as_ref()).map(|spec| {
+        let annotations = spec.template.metadata.as_ref().and_then(|it| it.annotations.as_ref());
+        Tls::of(annotations, spec.template.spec.as_ref())
+    });
+    let existing: Vec<Tls> = template.into_iter().chain(pods.values().map(tls_of)).collect();
+    let tls = Tls::next(cluster.spec.tls.as_ref(), &existing);
+    let manifests = Manifests { cluster, pod_host, tls: &tls };
+    if let Some(conflict) = manifests.conflict() {
+        reader.block(conflict);
+    }
     reader.owned::<Service>(&name).await?;
     reader.owned::<Service>(&manifests.headless_name()).await?;
     reader.owned::<PodDisruptionBudget>(&name).await?;
     reader.owned::<NetworkPolicy>(&name).await?;
     reader.secret().await?;
+    reader.certificates(&tls, &existing).await?;
     let hash = manifests.config_hash();
-    for node in 1..=MAX_NODES {
-        reader.node(node, &hash).await?;
+    for (node, pod) in &pods {
+        reader.pod(*node, pod, &hash);
+        if tls_of(pod).is_https() {
+            reader.snapshot.nodes.tls_names.insert(*node, manifests.host(*node));
+        }
     }
     reader.membership(progress).await;
-    Ok(reader.snapshot)
+    Ok((reader.snapshot, tls))
+}
+
+fn tls_of(pod: &Pod) -> Tls {
+    Tls::of(pod.metadata.annotations.as_ref(), pod.spec.as_ref())
 }
 
 struct Reader<'a> {
@@ -159,15 +184,46 @@ impl Reader<'_> {
         Ok(())
     }
 
-    async fn node(&mut self, node: Node, hash: &str) -> kube::Result<()> {
+    /// Trusts the CAs of every Secret in use, and checks the Secret of the next template.
+    async fn certificates(&mut self, next: &Tls, existing: &[Tls]) -> kube::Result<()> {
+        let in_use = existing.iter().chain([next]).filter(|tls| tls.is_on());
+        for name in in_use.map(|tls| &tls.secret).collect::<BTreeSet<_>>() {
+            let secret = self.cluster.api::<Secret>(self.client).get_opt(name).await?;
+            let data = secret.map(|secret| secret.data.unwrap_or_default());
+            let value = |key: &str| data.as_ref()?.get(key).filter(|value| !value.0.is_empty());
+            let trusted = value(tls::CA).map(|ca| self.snapshot.nodes.trust(&ca.0));
+            let problem = match (tls::KEYS.into_iter().find(|key| value(key).is_none()), trusted) {
+                _ if data.is_none() => {
+                    format!(
+                        "Secret {name} does not exist: create it with the keys {}",
+                        tls::KEYS.join(", ")
+                    )
+                }
+                (Some(key), _) => format!("{key} is missing or empty in Secret {name}"),
+                (None, Some(Err(error))) => {
+                    format!("invalid {} in Secret {name}: {error:#}", tls::CA)
+                }
+                (None, _) => continue,
+            };
+            if *name == next.secret {
+                self.block(problem);
+            }
+        }
+        Ok(())
+    }
+
+    async fn pod_and_claim(&mut self, node: Node) -> kube::Result<Option<Pod>> {
         let spec = &self.snapshot.observed.spec;
         let (pod_name, claim_name) = (spec.pod_name(node), spec.claim_name(node));
         let pod = self.labeled::<Pod>(&pod_name).await?;
         if let Some(claim) = self.labeled(&claim_name).await? {
             self.snapshot.observed.claims.insert(node, claim_of(&claim, pod.as_ref()));
         }
-        let Some(pod) = pod else { return Ok(()) };
-        let seen = pod_of(&pod, hash, Timestamp::now());
+        Ok(pod)
+    }
+
+    fn pod(&mut self, node: Node, pod: &Pod, hash: &str) {
+        let seen = pod_of(pod, hash, Timestamp::now());
         let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()?.parse().ok());
         if let Some(ip) = ip.filter(|_| seen.is_running) {
             self.snapshot.nodes.addresses.insert(node, SocketAddr::new(ip, self.cluster.spec.port));
@@ -176,7 +232,6 @@ impl Reader<'_> {
         let tag = image.and_then(|image| image.split('@').next()?.rsplit(':').next());
         self.snapshot.versions.insert(node, tag.unwrap_or_default().to_owned());
         self.snapshot.observed.pods.insert(node, seen);
-        Ok(())
     }
 
     async fn membership(&mut self, progress: &mut Progress) {

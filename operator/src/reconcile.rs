@@ -94,9 +94,9 @@ async fn attempt(
     let Some(cluster) = cluster.filter(|it| it.metadata.deletion_timestamp.is_none()) else {
         return Ok(None);
     };
-    let manifests = Manifests { cluster: &cluster, pod_host: &context.pod_host };
-    let snapshot = observe(client, manifests, &mut timers.progress).await;
-    let mut snapshot = snapshot.context("cannot read the cluster's objects")?;
+    let observed = observe(client, &cluster, &context.pod_host, &mut timers.progress).await;
+    let (mut snapshot, tls) = observed.context("cannot read the cluster's objects")?;
+    let manifests = Manifests { cluster: &cluster, pod_host: &context.pod_host, tls: &tls };
     if let Some(layout) = layout(&snapshot.observed) {
         match (Actor { client, manifests, snapshot: &snapshot }).apply_all(&layout).await {
             Ok(set) => snapshot.observed.set = Some(set_of(&set)),

@@ -1,7 +1,7 @@
 //! `queen-operator run`: acquires the Lease, then runs the controller until a signal arrives or the Lease is lost.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 use kube::{Api, Client, ResourceExt};
 use kube_lease_manager::LeaseManagerBuilder;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 
@@ -24,15 +24,16 @@ use crate::manifests::{INSTANCE, MANAGED_BY, MANAGER, POD_HOST};
 use crate::metrics::{self, Metrics};
 use crate::reconcile::{Context, reconcile};
 
+const METRICS_PORT: u16 = 8080;
 const LEASE_SECONDS: u64 = 30;
 /// The Lease is renewed this long before it expires.
 const LEASE_GRACE_SECONDS: u64 = 20;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Address for /metrics and /health
-    #[arg(long, default_value = "0.0.0.0:8080")]
-    listen: SocketAddr,
+    /// Address for /metrics and /health [default: port 8080 on all IPv4 and IPv6 addresses]
+    #[arg(long)]
+    listen: Option<SocketAddr>,
     /// Namespace of the Lease
     #[arg(long, env = "POD_NAMESPACE", default_value = NAMESPACE)]
     lease_namespace: String,
@@ -50,8 +51,7 @@ pub(crate) struct Options {
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_max_level(options.log_level).with_writer(std::io::stderr).init();
     let client = Client::try_default().await.context("cannot configure the Kubernetes client")?;
-    let listener = TcpListener::bind(options.listen).await;
-    let listener = listener.with_context(|| format!("cannot listen on {}", options.listen))?;
+    let listener = listen(options.listen, METRICS_PORT).await?;
     let lease = LeaseManagerBuilder::new(client.clone(), MANAGER)
         .with_namespace(&options.lease_namespace)
         .with_identity(&options.identity)
@@ -88,6 +88,15 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     result
 }
 
+/// Without an address, it binds `[::]`, which on Linux accepts both families, or `0.0.0.0` on a kernel without IPv6.
+async fn listen(given: Option<SocketAddr>, port: u16) -> anyhow::Result<TcpListener> {
+    let address = given.unwrap_or_else(|| match TcpSocket::new_v6() {
+        Ok(_) => (Ipv6Addr::UNSPECIFIED, port).into(),
+        Err(_) => (Ipv4Addr::UNSPECIFIED, port).into(),
+    });
+    TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
+}
+
 async fn control(client: Client, options: &Options, metrics: Arc<Metrics>) {
     let pods = watcher::Config::default().labels(&format!("{MANAGED_BY}={MANAGER}"));
     let cluster_of =
@@ -117,4 +126,19 @@ async fn control(client: Client, options: &Options, metrics: Arc<Metrics>) {
         std::future::ready(())
     };
     results.for_each(report).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_default_listener_accepts_both_families() {
+        let listener = listen(None, 0).await.unwrap();
+        for host in ["127.0.0.1", "::1"] {
+            tokio::net::TcpStream::connect((host, listener.local_addr().unwrap().port()))
+                .await
+                .unwrap();
+        }
+    }
 }

@@ -40,10 +40,12 @@ impl Actor<'_> {
     pub(crate) async fn apply_all(&self, layout: &Layout) -> anyhow::Result<StatefulSet> {
         let (name, headless) = (self.manifests.cluster.name_any(), self.manifests.headless_name());
         self.apply::<Service>(&name, self.manifests.service()).await?;
-        self.apply::<Service>(&headless, self.manifests.headless_service()).await?;
+        let service: Service = self.apply(&headless, self.manifests.headless_service()).await?;
+        let families = service.spec.and_then(|spec| spec.ip_families).unwrap_or_default();
+        let has_ipv6 = families.iter().any(|family| family == "IPv6");
         self.apply::<PodDisruptionBudget>(&name, self.manifests.disruption_budget()).await?;
         self.apply::<NetworkPolicy>(&name, self.manifests.network_policy()).await?;
-        self.apply(&name, self.manifests.stateful_set(layout)).await
+        self.apply(&name, self.manifests.stateful_set(layout, has_ipv6)).await
     }
 
     async fn apply<K: Kind>(&self, name: &str, mut object: Value) -> anyhow::Result<K> {

@@ -2,6 +2,7 @@
 
 mod control_plane;
 mod kubelet;
+mod listeners;
 mod load;
 mod rig;
 mod stages;

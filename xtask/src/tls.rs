@@ -30,11 +30,17 @@ impl KeyPair {
 
     /// Issues a server and client certificate for `ip`.
     pub(crate) fn issue(&self, dir: &Path, name: &str, ip: IpAddr) -> anyhow::Result<Self> {
+        self.issue_for(dir, name, &[ip])
+    }
+
+    /// Like [`KeyPair::issue`], for several addresses.
+    pub(crate) fn issue_for(&self, dir: &Path, name: &str, ips: &[IpAddr]) -> anyhow::Result<Self> {
+        let names: Vec<String> = ips.iter().map(|ip| format!("IP:{ip}")).collect();
         Self::generate(dir, name, |openssl| {
             openssl.arg("-CA").arg(&self.certificate).arg("-CAkey").arg(&self.key);
             openssl.args(["-addext", "basicConstraints=critical,CA:FALSE"]);
             openssl.args(["-addext", "extendedKeyUsage=serverAuth,clientAuth"]);
-            openssl.args(["-addext", &format!("subjectAltName=IP:{ip}")]);
+            openssl.args(["-addext", &format!("subjectAltName={}", names.join(","))]);
         })
     }
 

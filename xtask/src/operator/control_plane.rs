@@ -57,7 +57,7 @@ impl ControlPlane {
         plane.launch(&format!(
             "kube-apiserver --etcd-servers=http://{client} --bind-address=127.0.0.1 --advertise-address=127.0.0.1 \
              --secure-port={port} --endpoint-reconciler-type=none --cert-dir=certs --token-auth-file=tokens.csv \
-             --authorization-mode=RBAC --service-cluster-ip-range=10.96.0.0/24 \
+             --authorization-mode=RBAC --service-cluster-ip-range=10.96.0.0/24,fd00:96::/112 \
              --service-account-issuer=https://127.0.0.1 --service-account-key-file=sa.key \
              --service-account-signing-key-file=sa.key"
         ))?;

@@ -2,6 +2,7 @@
 //! and a volume is a directory named after its claim's UID.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,10 +15,11 @@ use serde_json::{Value, json};
 use super::control_plane::{Api, items, text};
 use crate::http::Client;
 use crate::node::{Node, NodeOptions};
-use crate::shell;
+use crate::{shell, tls};
 
 pub(super) const PODS: &str = "/api/v1/namespaces/queen/pods";
 pub(super) const CLAIMS: &str = "/api/v1/namespaces/queen/persistentvolumeclaims";
+const SECRETS: &str = "/api/v1/namespaces/queen/secrets";
 /// The address of a pod is this prefix and its node id.
 pub(super) const NETWORK: &str = "127.0.33.";
 /// The only key of the test's Secret has this value.
@@ -109,26 +111,62 @@ impl Kubelet {
         if !items(claim, "/status/conditions").is_empty() {
             return self.set_status(CLAIMS, claim, bound(requested(claim), &[])).map(drop);
         }
-        let mut env = BTreeMap::from([("HOSTNAME", name)]);
+        let id = name.rsplit('-').next().unwrap_or_default().parse::<u64>()? + 1;
+        let secrets = self.base.join("secrets").join(name);
+        let tls_path = self.mount_secret(pod, &secrets)?;
+        let mut env = BTreeMap::from([("HOSTNAME", name.to_owned())]);
         for variable in items(pod, "/spec/containers/0/env") {
-            match text(variable, "/valueFrom/secretKeyRef/key") {
-                "" => env.insert(text(variable, "/name"), text(variable, "/value")),
-                "QUEEN_RAFT_TOKEN" => env.insert(text(variable, "/name"), RAFT_TOKEN),
-                _ => None,
+            let value = match text(variable, "/valueFrom/secretKeyRef/key") {
+                "" => text(variable, "/value"),
+                "QUEEN_RAFT_TOKEN" => RAFT_TOKEN,
+                _ => continue,
             };
+            // A pod has neither a network nor a file system of its own.
+            let mut value = value
+                .replace("{node}", &id.to_string())
+                .replace("0.0.0.0", &format!("{NETWORK}{id}"));
+            if let Some(path) = tls_path {
+                value = value.replace(path, &secrets.to_string_lossy());
+            }
+            env.insert(text(variable, "/name"), value);
         }
         env.remove("QUEEN_RAFT_DIR").context("the pod has no QUEEN_RAFT_DIR")?;
         let port = env.get("PORT").context("the pod has no PORT")?.parse()?;
-        let ordinal: u64 = name.rsplit('-').next().unwrap_or_default().parse()?;
-        let mut options = NodeOptions::at(address(ordinal + 1, port)?, &self.base, &self.binary);
+        let mut options = NodeOptions::at(address(id, port)?, &self.base, &self.binary);
         options.directory = self.base.join("volumes").join(text(claim, "/metadata/uid"));
         options.log = self.base.join(format!("{name}.log"));
+        let is_https = text(pod, "/spec/containers/0/readinessProbe/httpGet/scheme") == "HTTPS";
+        options.ca = is_https.then(|| secrets.join("ca.crt"));
         let options =
-            env.into_iter().fold(options, |options, (name, value)| options.set(name, value));
+            env.into_iter().fold(options, |options, (name, value)| options.set(name, &value));
         let node = Node::launch(&options)?;
         let container = Container { options, node, healthy_at: None, is_stopping: false };
         self.containers.insert(text(pod, "/metadata/uid").into(), container);
         Ok(())
+    }
+
+    /// Writes the keys of the pod's Secret volume into `directory`, and returns the path at which the pod expects them.
+    fn mount_secret<'p>(
+        &mut self,
+        pod: &'p Value,
+        directory: &Path,
+    ) -> anyhow::Result<Option<&'p str>> {
+        let mut volumes = items(pod, "/spec/volumes").iter();
+        let Some(volume) = volumes.find(|volume| volume.get("secret").is_some()) else {
+            return Ok(None);
+        };
+        let secret = self.api.get(&format!("{SECRETS}/{}", text(volume, "/secret/secretName")))?;
+        fs::create_dir_all(directory)?;
+        for (key, value) in secret.get("data").and_then(Value::as_object).into_iter().flatten() {
+            let encoded = directory.join("encoded");
+            fs::write(&encoded, value.as_str().unwrap_or_default())?;
+            let pem =
+                shell::must(Command::new("base64").arg("-d").arg(encoded), Duration::from_mins(1))?;
+            fs::write(directory.join(key), pem)?;
+        }
+        let mut mounts = items(pod, "/spec/containers/0/volumeMounts").iter();
+        let mount = mounts.find(|mount| mount.get("name") == volume.get("name"));
+        Ok(Some(text(mount.context("the Secret is not mounted")?, "/mountPath")))
     }
 
     /// Restarts a process that has ended, and reports its readiness.
@@ -139,7 +177,13 @@ impl Kubelet {
             (container.node, container.healthy_at) = (Node::launch(&container.options)?, None);
         }
         let address = container.options.address;
-        if Client::new(address, READY_FOR).get("/health").is_ok_and(|it| it.status == 200) {
+        let health = match &container.options.ca {
+            Some(ca) => {
+                tls::call(ca, ("GET", &format!("https://{address}/health"), ""), READY_FOR).ok()
+            }
+            None => Client::new(address, READY_FOR).get("/health").ok(),
+        };
+        if health.is_some_and(|it| it.status == 200) {
             container.healthy_at = Some(Instant::now());
         }
         let is_ready = container.healthy_at.is_some_and(|time| time.elapsed() < READY_FOR);

@@ -34,6 +34,8 @@ pub(super) struct Rig<'a> {
     pub(super) metrics: SocketAddr,
     /// How often the operator has been killed.
     pub(super) kills: u32,
+    /// The directory for the test's files.
+    pub(super) base: PathBuf,
     program: PathBuf,
     kubeconfig: PathBuf,
     log: PathBuf,
@@ -60,6 +62,7 @@ impl<'a> Rig<'a> {
             groups,
             metrics: free_address()?,
             kills: 0,
+            base: base.into(),
             program: program.into(),
             kubeconfig: plane.kubeconfig("operator", token.trim())?,
             log: base.join("operator.log"),

@@ -10,20 +10,20 @@ use serde_json::{Value, json};
 
 use super::control_plane::{items, text, until};
 use super::kubelet::{BAD_TAG, CLAIMS, PODS, RAFT_TOKEN, address};
-use super::load;
 use super::rig::{Rig, patch_line};
+use super::{listeners, load};
 use crate::http::Client;
 use crate::node::free_address;
 use crate::shell;
 
 const LIMIT: Duration = Duration::from_mins(1);
-const SET: &str = "/apis/apps/v1/namespaces/queen/statefulsets/queen";
+pub(super) const SET: &str = "/apis/apps/v1/namespaces/queen/statefulsets/queen";
 /// The node that is made the leader and then replaced.
 const REPLACED_LEADER: u64 = 1;
 
 type Stage = fn(&mut Rig<'_>) -> anyhow::Result<()>;
 
-pub(super) const STAGES: [(&str, Stage); 13] = [
+pub(super) const STAGES: [(&str, Stage); 17] = [
     ("create one node", create),
     ("scale to 3", |rig| scale(rig, 3)),
     ("scale to 5", |rig| scale(rig, 5)),
@@ -33,6 +33,10 @@ pub(super) const STAGES: [(&str, Stage); 13] = [
     ("bad image and rollback", rollback),
     ("grow the volumes", grow),
     ("replace pods", replace),
+    ("memory pressure", memory_pressure),
+    ("IPv6", listeners::ipv6),
+    ("add TLS and Kafka", listeners::add),
+    ("remove TLS and Kafka", listeners::remove),
     ("pause, restart without keys", restart),
     ("delete and recreate", recreate),
     ("commands, metrics, Lease", interfaces),
@@ -42,7 +46,7 @@ pub(super) const STAGES: [(&str, Stage); 13] = [
     }),
 ];
 
-fn ready(rig: &mut Rig<'_>, voters: u64) -> anyhow::Result<Value> {
+pub(super) fn ready(rig: &mut Rig<'_>, voters: u64) -> anyhow::Result<Value> {
     let cluster = rig.wait_phase("Ready", "")?;
     ensure!(
         items(&cluster, "/status/voters").iter().eq(&(1..=voters).collect::<Vec<_>>()),
@@ -118,8 +122,8 @@ fn invalid_specs(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     }
     // Each of these would also remove two nodes if it were valid.
     for (spec, words) in [
-        (r#"{"replicas":1,"kafka":{"enabled":true}}"#, "spec.kafka"),
-        (r#"{"kafka":null,"storage":{"size":"1Mi"}}"#, "cannot shrink"),
+        (r#"{"replicas":1,"proxy":{"enabled":true}}"#, "spec.proxy"),
+        (r#"{"proxy":null,"storage":{"size":"1Mi"}}"#, "cannot shrink"),
         (r#"{"storage":{"size":"1Gi"},"tolerations":[{"operator":"No"}]}"#, "cannot apply"),
         (r#"{"tolerations":[{"misspelled":1}]}"#, "misspelled"),
     ] {
@@ -194,6 +198,29 @@ fn replace(rig: &mut Rig<'_>) -> anyhow::Result<()> {
         ensure!(changed(rig, CLAIMS, &before)? == 1, "another claim was replaced");
     }
     Ok(())
+}
+
+fn memory_pressure(rig: &mut Rig<'_>) -> anyhow::Result<()> {
+    let groups = json!({"name": "QUEEN_RAFT_GROUPS", "value": rig.groups.to_string()});
+    // The test's kubelet has no cgroups, so the limit is a setting. One percent of it is less than an idle node uses.
+    let low = json!({"env": [
+        groups,
+        {"name": "QUEEN_MEMORY_LIMIT_BYTES", "value": (256_u64 << 20).to_string()},
+        {"name": "QUEEN_MEMGUARD_SOFT_PCT", "value": "1"},
+        {"name": "QUEEN_MEMGUARD_HARD_PCT", "value": "2"},
+    ]});
+    rig.patch(&low.to_string())?;
+    rig.wait_phase("Ready", "")?;
+    for node in 1..=3 {
+        let mut client = Client::new(address(node, rig.port)?, LIMIT);
+        until("memory pressure", || {
+            let response =
+                client.call("PUT", "/api/v1/kv/n/k", br#"{"value":1,"ttlSeconds":1}"#)?;
+            Ok(response.json().to_string().contains("memory_pressure"))
+        })?;
+    }
+    rig.patch(&json!({"env": [groups]}).to_string())?;
+    ready(rig, 3).map(drop)
 }
 
 fn restart(rig: &mut Rig<'_>) -> anyhow::Result<()> {
