@@ -9,7 +9,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use queen_cli as client;
 use queen_config::{Environment, Flags, Settings, show};
-use queen_offline::{examine, promote, relayout, restore};
+use queen_offline::{examine, mark_restored, promote, relayout, restore};
 use queen_telemetry::logging;
 
 use crate::{node, start, token};
@@ -90,6 +90,7 @@ fn unused_flags(command: Option<&Command>, flags: &Flags) -> Option<&'static str
         Command::Restore(_)
         | Command::Relayout(_)
         | Command::PromoteDir(_)
+        | Command::MarkRestored(_)
         | Command::Examine(_) => names_node
             .then_some("this command takes its directory as an argument, not --data-dir or --port"),
         _ => (names_node || flags.config.is_some()).then_some(
@@ -142,6 +143,8 @@ enum Command {
     Token(token::Command),
     /// Restore a backup into a data directory, and verify it.
     Restore(restore::Args),
+    /// Make fencing tokens jump in a data directory that was restored from a plain copy.
+    MarkRestored(mark_restored::Args),
     /// Copy the data directory of a stopped node into a layout with a different number of logs.
     Relayout(relayout::Args),
     /// Convert a single-node data directory to a one-member cluster.
@@ -167,6 +170,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
             return Ok(examine::run(&command, &command_settings(&flags)?));
         }
         Some(Command::Restore(args)) => return Ok(restore::run(&args, &command_settings(&flags)?)),
+        Some(Command::MarkRestored(args)) => return Ok(mark_restored::run(&args)),
         Some(Command::PromoteDir(args)) => {
             return Ok(promote::run(&args, &command_settings(&flags)?, node::checkpoint));
         }

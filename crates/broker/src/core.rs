@@ -45,6 +45,8 @@ pub(crate) struct Core {
     pub(crate) checkpoint_bytes: u64,
     pub(crate) seen: Seen,
     pub(crate) clock_monitor: ClockMonitor,
+    /// Set until key versions have jumped after a restore.
+    pub(crate) restored: Option<crate::restored::Mark>,
 }
 
 /// Counters as they were at the last report.
@@ -153,6 +155,11 @@ impl Core {
             metrics.proposals.increment(round.applied);
             self.shared.applied.fetch_add(round.applied, Ordering::AcqRel);
             self.shared.clock.keep_up(self.shared.state.read().last_time());
+        }
+        if let Some(mark) =
+            self.restored.take_if(|_| !self.machine.cycle().is_skipping_key_versions())
+        {
+            mark.remove(self.shared.state.read().kv_version_next());
         }
         if round.role_changed {
             self.role_changed();

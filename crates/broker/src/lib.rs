@@ -23,6 +23,7 @@ mod readiness;
 mod reclaim;
 pub mod recover;
 mod relay;
+pub mod restored;
 pub mod retention;
 mod scrub;
 mod service;

@@ -45,7 +45,7 @@ use crate::space::{Ballast, DiskGate};
 use crate::start_error::StartError;
 use crate::storage::StorageOptions;
 use crate::view_storage::ViewStorage;
-use crate::{checkpoint, recover, relay, verify};
+use crate::{checkpoint, recover, relay, restored, verify};
 
 /// Shared logs are chosen when a directory is made: says so to whoever asks an existing one for others.
 fn tell_layout(wanted: Shards, found: Shards) {
@@ -224,7 +224,15 @@ impl Node {
         let unverified =
             verify::sealed_files(&opened.qlog, storage.verify_bytes, &options.damage_accepted)?;
         let cycle = Cycle::new(&shared.state.read(), filter, options.cycle);
-        let cycle = cycle.with_tallies(shared.tallies.clone());
+        let mut cycle = cycle.with_tallies(shared.tallies.clone());
+        let is_forced = options.cluster.as_ref().is_some_and(|cluster| cluster.force_recover);
+        let restored = restored::Mark::find(&disk, &options.dir, is_forced).map_err(|error| {
+            let path = options.dir.join(restored::NAME);
+            StartError::Directory(format!("{}: {error}", path.display()))
+        })?;
+        if restored.is_some() {
+            cycle.skip_key_versions();
+        }
         let (lookups, questions) = unbounded();
         let (checkpoint_due, due) = bounded(1);
         let (stop_background, background_stopped) = bounded::<()>(0);
@@ -261,6 +269,7 @@ impl Node {
             checkpoint_bytes: options.durable_every_bytes,
             seen: Seen::default(),
             clock_monitor: ClockMonitor::new(recorder),
+            restored,
         };
         let mut jobs = Jobs {
             shared: &shared,

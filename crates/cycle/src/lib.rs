@@ -20,6 +20,7 @@ mod duplicates;
 mod ephemeral;
 mod flags;
 mod input;
+mod key_versions;
 mod kv;
 mod limits;
 mod outcome;
@@ -133,6 +134,7 @@ pub struct Cycle {
     proposed: u64,
     applied: u64,
     frontier: Frontier,
+    skip: key_versions::Skip,
     timeline: clock::Timeline,
     budgets: Budgets,
     /// Whether a write that changes nothing still needs an entry (C6).
@@ -203,6 +205,7 @@ impl Cycle {
             proposed: state.applied().0,
             applied: state.applied().0,
             frontier: Frontier::default(),
+            skip: key_versions::Skip::Done,
             timeline: clock::Timeline::default(),
             budgets: Budgets::default(),
             confirms_leadership: false,
@@ -287,6 +290,10 @@ impl Cycle {
     ) -> Planned {
         let now = stamp.now;
         let mut draft = self.new_draft(state, stamp);
+        if self.plan_skip(state, &mut draft) {
+            self.left_over.extend(inputs);
+            return self.finish_skip(draft);
+        }
         self.compensate_clock(state, &mut draft);
         self.engine.fire_due(now);
         self.expire_filter(state, now);
@@ -476,11 +483,12 @@ impl Cycle {
         let mut requests = std::mem::take(&mut self.requests);
         requests.begin_anew();
         let (timeline, budgets) = (std::mem::take(&mut self.timeline), self.budgets);
-        let default_delay_ms = self.retries.default_delay_ms;
+        let (default_delay_ms, skip) = (self.retries.default_delay_ms, self.skip_after_begin());
         let (tallies, confirms_leadership) = (self.tallies.clone(), self.confirms_leadership);
         *self = Self { confirms_leadership, tallies, ..Self::new(state, filter, self.limits) };
         (self.stopping, self.tickets, self.requests) = (is_stopping, tickets, requests);
         (self.timeline, self.budgets) = (timeline.after_role_change(), budgets);
+        self.skip = skip;
         self.set_default_retry_delay(default_delay_ms);
     }
 

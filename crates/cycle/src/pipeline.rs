@@ -7,7 +7,7 @@
 //! - C6: in a cluster, a write that changes nothing (a failed condition, a duplicate, a lost lease) is answered only after an
 //!   entry planned with it has committed. A deposed leader therefore cannot answer it from stale state.
 
-use queen_model::{Effect, Entry};
+use queen_model::{Effect, Entry, LinkEffect};
 use queen_planner::draft::{Draft, Stamp};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
@@ -71,6 +71,9 @@ impl Cycle {
                 }
                 Effect::PartitionCreate(create) => frontier.next_partition = create.id.0 + 1,
                 Effect::KvPut(put) => frontier.next_key_version = put.version + 1,
+                Effect::Link(LinkEffect::SkipKeyVersions { count }) => {
+                    frontier.next_key_version = entry.kv_version_base.saturating_add(*count);
+                }
                 Effect::CatalogueSet { version } => frontier.catalogue = *version,
                 Effect::DeleteChunk { .. } => frontier.sweep_plan = self.proposed,
                 Effect::Watermark(marks) => {

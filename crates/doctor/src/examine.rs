@@ -20,7 +20,8 @@ use crate::report::{Figures, Findings, Report, Severity, Verdict};
 use crate::start::{self, RecoveryOptions, StoreKind, Target};
 
 /// Files directly in the data directory that belong there; the last is that of a backup, which may be examined as it is.
-const TOP: [&str; 8] = [
+const TOP: [&str; 9] = [
+    "RESTORED",
     "GROUPS",
     "GROUP",
     "queen.lock",
@@ -31,12 +32,13 @@ const TOP: [&str; 8] = [
     "queen-backup.sums",
 ];
 /// What a member of a cluster keeps beside its log, and what says which entries were left out.
-const MEMBER: [&str; 11] = [
+const MEMBER: [&str; 12] = [
     "state.json",
     "committed.json",
     "membership.json",
     "member_holds.json",
     "link_holds.json",
+    "link_gap.json",
     "link.seed",
     "seen.json",
     "version.json",

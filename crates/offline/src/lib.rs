@@ -4,6 +4,7 @@
 pub mod directory;
 pub mod examine;
 mod groups;
+pub mod mark_restored;
 pub mod promote;
 pub mod relayout;
 pub mod restore;

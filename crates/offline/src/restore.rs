@@ -67,6 +67,7 @@ fn restore(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> 
             "the backup is complete, but a node would not start from it ({text}); the restored files are in {growing}"
         )));
     }
+    crate::mark_restored::mark(&growing)?;
     destination.commit()?;
     let files = counted(manifest.members.len() as u64, "file");
     let (scope, bytes) = (scope(&manifest), manifest.bytes());

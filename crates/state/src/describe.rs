@@ -140,6 +140,9 @@ fn meta(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
         fields.push(("linkRole", FieldValue::Text(format!("{:?}", link.role).to_lowercase())));
         fields.push(("linkPosition", number(link.position.index)));
     }
+    if let Some(fence) = scalars.fence {
+        fields.push(("linkFence", FieldValue::Text(format!("{fence:?}").to_lowercase())));
+    }
     Ok(fields)
 }
 

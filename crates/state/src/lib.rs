@@ -41,7 +41,7 @@ pub use digest::{DIGEST_FORMAT, Digest};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use letters::LetterEntry;
-pub use link::begins_following;
+pub use link::{Fence, LINK_NOTE_VERSION, LinkNote, begins_following};
 pub use partition::{Marks, Partition, QueueNumber};
 pub use queue::{DeadLetterRow, Group, Queue, Tally};
 pub use retry::describe_delivery;

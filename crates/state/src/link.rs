@@ -1,10 +1,14 @@
 //! The link to another cluster. It is stored at the end of the scalars row, which is unchanged on a cluster without one.
 
+mod note;
+mod versions;
+
 use queen_model::{Effect, Entry, Link, LinkEffect, LinkRole, LogPosition};
 use queen_record::ids::Micros;
 
 use crate::rows::{PutRow, RowError, TakeRow};
 use crate::tables::State;
+pub use note::{Fence, LINK_NOTE_VERSION, LinkNote};
 
 const ROLES: [LinkRole; 3] = [LinkRole::Standby, LinkRole::Demoted, LinkRole::Promoted];
 
@@ -12,6 +16,11 @@ impl State {
     /// `None` on a cluster that was never a standby and never demoted.
     pub fn link(&self) -> Option<&Link> {
         self.scalars.link.as_ref()
+    }
+
+    /// Set on a demoted cluster that another one has replaced.
+    pub fn fence(&self) -> Option<Fence> {
+        self.scalars.fence
     }
 
     /// Applies the link effects of the entry at `at`.
@@ -36,6 +45,9 @@ impl State {
             (Some(LinkEffect::Demote { id }), link) => {
                 let link = link.get_or_insert_with(|| new(LinkRole::Demoted, *id, at));
                 (link.role, link.since, link.demotion) = (LinkRole::Demoted, at.now, at);
+                if let Some(LinkNote::Fence(fence)) = LinkNote::of(entry) {
+                    self.scalars.fence = Some(fence);
+                }
             }
             (Some(LinkEffect::Promote { former_source }), Some(link)) => {
                 (link.role, link.since) = (LinkRole::Promoted, at.now);
@@ -49,6 +61,9 @@ impl State {
                 (link.role, link.since, link.former_source) = (LinkRole::Promoted, at.now, None);
             }
             _ => {}
+        }
+        if self.link().is_none_or(|link| link.role != LinkRole::Demoted) {
+            self.scalars.fence = None;
         }
         Ok(())
     }
@@ -112,12 +127,21 @@ mod tests {
     use crate::rows::{scalars_from_row, scalars_row};
 
     fn apply(state: &mut State, now: i64, effect: Effect) -> Result<(), String> {
+        apply_noted(state, now, effect, None)
+    }
+
+    fn apply_noted(
+        state: &mut State,
+        now: i64,
+        effect: Effect,
+        note: Option<&LinkNote>,
+    ) -> Result<(), String> {
         let mut bytes = Vec::new();
         let span = queen_model::CommandSpan {
             request: queen_model::NIL,
             first_effect: 0,
             effect_count: 1,
-            outcome: None,
+            outcome: note.map(LinkNote::outcome),
         };
         let (pid_base, kv_version_base) = (PartitionId(1), state.kv_version_next());
         Entry {
@@ -153,6 +177,23 @@ mod tests {
         assert_eq!([link.position, link.copy, link.demotion].map(|at| at.index), [9, 2, 5]);
         assert_eq!(state.kv_version_next(), 11);
         assert!(apply(&mut state, 5, mirrored).is_err());
+    }
+
+    #[test]
+    fn a_fence_survives_a_checkpoint_and_ends_with_the_demotion() {
+        for fence in
+            [Fence::Manual, Fence::Superseded { copied: 0 }, Fence::Superseded { copied: 300 }]
+        {
+            let (mut state, note) = (State::new(), LinkNote::Fence(fence));
+            // A standby's copy of the entry has a no-op in place of the demotion.
+            apply_noted(&mut state, 1, Effect::Noop, Some(&note)).unwrap();
+            assert_eq!(state.fence(), None);
+            apply_noted(&mut state, 2, Effect::Link(LinkEffect::Demote { id: 7 }), Some(&note))
+                .unwrap();
+            assert_eq!(state.fence(), Some(fence));
+            follow(&mut state);
+            assert_eq!(state.fence(), None);
+        }
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl PutRow for Vec<u8> {
 }
 
 /// Reads a stored row from its front.
-pub(crate) struct TakeRow<'a>(&'a [u8]);
+pub(crate) struct TakeRow<'a>(pub(crate) &'a [u8]);
 
 impl<'a> TakeRow<'a> {
     /// Starts behind the version byte.
@@ -498,6 +498,8 @@ pub(crate) struct Scalars {
     /// The catalogue of effects that entries may use.
     pub(crate) catalogue: u32,
     pub(crate) link: Option<queen_model::Link>,
+    /// Only with a link.
+    pub(crate) fence: Option<crate::Fence>,
 }
 
 /// What every build reads.
@@ -519,6 +521,9 @@ pub(crate) fn scalars_row(scalars: &Scalars) -> Vec<u8> {
     if let Some(link) = &scalars.link {
         crate::link::put(&mut row, link);
     }
+    if let Some(fence) = scalars.fence {
+        fence.put(&mut row);
+    }
     row
 }
 
@@ -534,12 +539,16 @@ pub(crate) fn scalars_from_row(row: &[u8]) -> Result<Scalars, RowError> {
         max_created: Micros(take.signed()?),
         catalogue: CATALOGUE_FIRST,
         link: None,
+        fence: None,
     };
     if !take.0.is_empty() {
         scalars.catalogue = take.narrow("catalogue")?;
     }
     if !take.0.is_empty() {
         scalars.link = Some(crate::link::take(&mut take)?);
+    }
+    if !take.0.is_empty() {
+        scalars.fence = Some(crate::Fence::take(&mut take)?);
     }
     take.end()?;
     Ok(scalars)

@@ -83,6 +83,7 @@ impl State {
                 max_created: Micros(0),
                 catalogue: rows::CATALOGUE_FIRST,
                 link: None,
+                fence: None,
             },
             reads: KINDS_VERSION,
             queues: Vec::new(),

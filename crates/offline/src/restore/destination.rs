@@ -20,8 +20,9 @@ use crate::examine::lock;
 const UNPACKING: &str = "restore.unpacking";
 /// The same while its entries are moved up.
 const MOVING: &str = "restore.moving";
-/// The top-level entries of a backup.
-const RESTORED: [&str; 5] = ["qlog", "store", "ENCRYPTION", layout::COUNT_FILE, layout::DIR];
+/// The top-level entries of a restored backup.
+const RESTORED: [&str; 6] =
+    ["qlog", "store", "ENCRYPTION", queen_broker::restored::NAME, layout::COUNT_FILE, layout::DIR];
 
 /// Whether a restore into `dir` is running or was interrupted.
 pub(crate) fn is_unfinished(dir: &Path) -> bool {
