@@ -376,6 +376,48 @@ tests:
               summary: a no longer keeps its log for standbys
               description: "Its disk is above QUEEN_LINK_HOLD_DISK_PCT, or the standby has been silent for QUEEN_LINK_HOLD_S. A standby that is behind may need a new seed."
 
+  - name: a source that returns, and a standby behind the purge point
+    interval: 1m
+    input_series:
+      - { series: 'queen_link_fenced{instance="a"}', values: "0x5 1x10" }
+      - { series: 'queen_link_other_cluster{instance="a", state="writable"}', values: "0x5 1x10" }
+      - { series: 'queen_link_other_cluster{instance="a", state="fenced"}', values: "0x5 1x10" }
+      - { series: 'queen_link_reader_broken{instance="a", reader="dr"}', values: "0x5 1x10" }
+      - { series: 'queen_link_reader_missing_entries{instance="a", reader="dr"}', values: "0x5 40x10" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: QueenClusterFenced, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: QueenClusterFenced
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: "The cluster of a is fenced and rejects writes"
+              description: "Another cluster has taken its place. Move its clients, and see Fencing in docs/standby.md."
+      - { eval_time: 5m, alertname: QueenSplitBrain, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: QueenSplitBrain
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, state: writable }
+            exp_annotations:
+              summary: "The cluster of a and the other cluster both accept writes"
+              description: "Stop one of them, or run queen standby fence on it."
+      - { eval_time: 5m, alertname: QueenFormerSourceFenced, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: QueenFormerSourceFenced
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, state: fenced }
+            exp_annotations:
+              summary: "The former source of a has returned and is fenced"
+              description: "It may hold writes that this cluster lacks. Back it up, and seed it again as a standby."
+      - { eval_time: 5m, alertname: QueenStandbyBroken, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: QueenStandbyBroken
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, reader: dr }
+            exp_annotations:
+              summary: "Standby dr cannot continue from the log of a: 40 entries are purged"
+              description: "Seed it again, or remove it with queen standby forget."
+
   - name: a hold that expires, and one that ends in a switchover
     interval: 1m
     input_series:

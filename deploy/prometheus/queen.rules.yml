@@ -148,6 +148,37 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind"
 
+      - alert: QueenClusterFenced
+        expr: queen_link_fenced == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster of {{ $labels.instance }} is fenced and rejects writes"
+          description: "Another cluster has taken its place. Move its clients, and see Fencing in docs/standby.md."
+
+      - alert: QueenSplitBrain
+        expr: queen_link_other_cluster{state="writable"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster of {{ $labels.instance }} and the other cluster both accept writes"
+          description: "Stop one of them, or run queen standby fence on it."
+
+      - alert: QueenFormerSourceFenced
+        expr: queen_link_other_cluster{state="fenced"} == 1
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "The former source of {{ $labels.instance }} has returned and is fenced"
+          description: "It may hold writes that this cluster lacks. Back it up, and seed it again as a standby."
+
+      - alert: QueenStandbyBroken
+        expr: queen_link_reader_missing_entries and queen_link_reader_broken == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Standby {{ $labels.reader }} cannot continue from the log of {{ $labels.instance }}: {{ $value }} entries are purged"
+          description: "Seed it again, or remove it with queen standby forget."
+
       - alert: QueenStandbyHalted
         expr: queen_link_follower_state{state="halted"} == 1
         for: 1m
@@ -185,7 +216,7 @@ groups:
           summary: "Standby {{ $labels.reader }} has not reported to {{ $labels.instance }} for more than 5 minutes"
           description: "The source keeps its log for QUEEN_LINK_HOLD_S. After that, the standby may need a new seed."
 
-      # An expired hold removes the reader and its series. A switchover does too, but leaves a standby.
+      # On a node of cluster version 7, an expired hold removes the reader and its series. A switchover does too, but leaves a standby.
       - alert: QueenStandbyHoldReleased
         expr: >-
           queen_link_holding == 0

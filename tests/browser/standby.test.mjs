@@ -30,4 +30,13 @@ test("the standby shows its role on every page, and its lag", async (t) => {
 
   assert.equal((await fetch(`${process.env.QUEEN_URL}/api/v1/system/link/promote`, { method: "POST" })).status, 200);
   await shown(dash, "Promoted cluster.");
+  await shown(dash, "The other cluster is fenced. Seed it again to make it a standby.");
+});
+
+test("the former source shows that it is fenced", async (t) => {
+  const dash = await open({ at: process.env.QUEEN_SOURCE_URL });
+  t.after(() => dash.close());
+  await dash.go("system");
+  await shown(dash, "Fenced cluster.");
+  assert.deepEqual(dash.trouble, []);
 });

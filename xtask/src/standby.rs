@@ -1,13 +1,43 @@
-//! `cargo xtask standby`: runs the standby benchmark of `queen-bench` with the published Python client.
+//! Switchovers under the published Python client: a test, and the benchmark of `cargo xtask standby`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
 use crate::args::Args;
-use crate::node;
+use crate::node::{self, Node, NodeOptions};
 use crate::python::{self, Python};
+use crate::shell::{self, Scratch};
+use crate::test::Tally;
+
+const TEST_LIMIT: Duration = Duration::from_mins(4);
+
+/// Runs `switchover.py` against two linked clusters of one node each.
+pub(crate) fn switchover(binary: &Path, client: &Python) -> anyhow::Result<Tally> {
+    let site = |scratch: &Scratch, own: &str, other: &str, is_standby: &str| {
+        let options = NodeOptions::below(scratch.path(), binary)?;
+        let peers = format!("1={own}/{}", options.address);
+        let options = options
+            .set("QUEEN_RAFT_REPLICATOR", "openraft")
+            .set("QUEEN_RAFT_NODE_ID", "1")
+            .set("QUEEN_RAFT_PEERS", &peers)
+            .set("QUEEN_LINK_TOKEN", "the link's token")
+            .set("QUEEN_LINK_HOLD_DISK_PCT", "100")
+            .set("QUEEN_LINK_SOURCE", other)
+            .set("QUEEN_LINK_SOURCE_TOKEN", "the link's token")
+            .set("QUEEN_LINK_STANDBY", is_standby);
+        anyhow::Ok((Node::start(&options)?, options.url()))
+    };
+    let (first, second) = (Scratch::new("source")?, Scratch::new("standby")?);
+    let (one, other) = (node::free_address()?.to_string(), node::free_address()?.to_string());
+    let (_source, source) = site(&first, &one, &other, "false")?;
+    let (_standby, standby) = site(&second, &other, &one, "true")?;
+    let mut command = client.command();
+    command.arg(python::directory().join("switchover.py")).arg(binary).args([source, standby]);
+    shell::must(&mut command, TEST_LIMIT).map(|_| Tally::one(true))
+}
 
 pub(crate) fn standby(mut args: Args) -> anyhow::Result<()> {
     let binary = args.value::<PathBuf>("--binary")?.map_or_else(node::build, Ok)?;

@@ -81,6 +81,7 @@ pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
             }
             parts.run("rolling restart", || crate::restart::run(&binary, &python, 1, 1));
             suite::parts(&mut parts, &binary, &python, is_slow);
+            parts.run("switchover", || crate::standby::switchover(&binary, &python));
             parts.run("Kafka", || crate::kafka::run(&binary, is_slow));
             decode::parts(&mut parts, &binary, &python);
             dashboard::parts(&mut parts, &binary, &python, is_slow);

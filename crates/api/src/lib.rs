@@ -75,8 +75,9 @@ pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals}
 pub use overview::{Label, LabelSummary, Overview, Spread};
 pub use push::{FramedGroup, PushAnswer, PushBatch, PushItem, PushStatus};
 pub use queen_cluster_types::{
-    ClusterRole, Compared, DemotionToken, Digested, FollowerState, FollowerStatus, LinkDetail,
-    LinkError, LinkStatus, PeerStats, ReaderStatus, Refused, Skipped, Traffic,
+    ClusterRole, Compared, DemotionToken, Digested, FenceStatus, FollowerState, FollowerStatus,
+    LinkChange, LinkDetail, LinkError, LinkStatus, OtherCluster, PeerStats, ReaderStatus, Refused,
+    Skipped, Traffic, WriteHold,
 };
 pub use queen_planner::consume::{BatchSettled, BatchStep};
 pub use queen_planner::kafka;

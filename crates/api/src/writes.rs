@@ -10,11 +10,11 @@ use queen_record::ids::{Micros, Tenant, Uuid};
 use crate::{
     AckAnswer, AckItem, Acks, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
     Compared, Configured, CycleAnswer, DeadLetterQuery, DemotionToken, Extended, GroupDeleted,
-    Health, KvOp, KvOutcome, LetterRef, LetterSelect, LinkError, LinkStatus, Members,
+    Health, KvOp, KvOutcome, LetterRef, LetterSelect, LinkChange, LinkError, LinkStatus, Members,
     MembersChange, MembersError, MemoryPressure, PartitionFilter, Place, PopAnswer, PopRequest,
     PushAnswer, PushBatch, QueryCycle, QuietClaim, QuietClaimed, Reads, Registered, Registration,
     Replay, ReplayTo, RequestId, Seek, StuckPartitions, Switches, TimerOp, TimerResult, Trace,
-    Transaction, TransactionAnswer, ephemeral, retries,
+    Transaction, TransactionAnswer, WriteHold, ephemeral, retries,
 };
 
 /// The broker, as the HTTP edge sees it: what changes something, beside the reads.
@@ -383,6 +383,28 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _limit: Duration,
     ) -> impl Future<Output = Result<DemotionToken, LinkError>> + Send {
         async { Err(LinkError::new("unsupported", "this broker does not support a standby")) }
+    }
+
+    /// Fences or unfences the cluster, or removes a standby from its list. Any node can be asked.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    fn change_link(
+        &self,
+        _change: LinkChange,
+        _limit: Duration,
+    ) -> impl Future<Output = Result<(), LinkError>> + Send {
+        async { Err(LinkError::new("unsupported", "this broker does not support a standby")) }
+    }
+
+    /// What to do with a write that got [`CallError::standby`], and has been held for `held` since.
+    fn write_hold(&self, _held: Duration) -> WriteHold {
+        WriteHold::Refuse
+    }
+
+    /// Whether a switchover demoted the cluster within the last `age`.
+    fn was_demoted_within(&self, _age: Duration) -> bool {
+        false
     }
 
     /// Makes a voter the leader. Call it on the current leader.

@@ -89,6 +89,7 @@ pub(crate) fn prepare(
     link.is_standby = seed.is_none() && first.map_or(settings.link_standby, |_| !is_promoted);
     link.name.clone_from(&settings.link_name);
     link.pipeline = usize::try_from(settings.link_pipeline)?;
+    link.client_retry = Duration::from_millis(settings.link_client_retry_ms);
     placement.clone_into(&mut link.placement);
     link.key =
         node.encryption_key.as_ref().map(queen_broker::cipher::EncryptionKey::fingerprint_text);

@@ -208,6 +208,7 @@ impl Machine {
     /// Whether another round should follow at once although nothing arrived.
     pub fn has_work(&self) -> bool {
         self.mirror.as_ref().is_some_and(Mirror::has_work)
+            || self.has_answer()
             || self.is_planning && self.cycle.has_work(&self.state.read())
     }
 
@@ -289,6 +290,12 @@ impl Machine {
         if self.is_draining() { Duration::MAX } else { self.replicator.proposal_delay() }
     }
 
+    /// Whether a leader that waited for the other cluster may now plan writes.
+    fn has_answer(&self) -> bool {
+        let asking = self.mirror.as_ref().filter(|mirror| mirror.is_asking());
+        self.in_flight() == 0 && asking.is_some_and(|mirror| mirror.has_answer(&self.state.read()))
+    }
+
     fn is_draining(&self) -> bool {
         self.cycle.is_draining()
             || self.in_flight() > 0 && self.mirror.as_ref().is_some_and(Mirror::must_drain)
@@ -327,6 +334,9 @@ impl Machine {
         let may_plan = self.replicator.try_begin_round(&mut steps)?;
         self.take_steps(&mut steps, &mut begun.round)?;
         self.steps = steps;
+        if self.has_answer() {
+            self.take_role(true, &mut begun.round);
+        }
         begun.round.answered += self.cycle.release();
         begun.round.is_held = !may_plan || self.is_draining();
         if !begun.round.is_held {
@@ -496,6 +506,9 @@ impl Machine {
             state.begin_digest();
         }
         let state = RwLockWriteGuard::downgrade(state);
+        if let Some(mirror) = &self.mirror {
+            mirror.observe(&state, entry);
+        }
         let mirror = self.mirror.as_mut().filter(|_| is_own && self.has_mirrored);
         let changes_role = mirror.is_some_and(|mirror| mirror.applied(&state, wants_digest(entry)));
         if is_own && !self.has_mirrored {

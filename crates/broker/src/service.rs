@@ -26,10 +26,10 @@ use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, AckItem, Acks, Admission, Api, Backup, CallError, ClusterStats, Compared,
     Configured, CycleAnswer, DemotionToken, Extended, GroupDeleted, Health, KvAction, KvOp,
-    KvOutcome, LetterRef, LetterSelect, LinkError, LinkStatus, Members, MembersChange,
+    KvOutcome, LetterRef, LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange,
     MembersError, PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle,
     Registered, Registration, Replay, ReplayTo, RequestId, Seek, TimerAction, TimerOp, TimerResult,
-    Trace, Transaction, TransactionAnswer,
+    Trace, Transaction, TransactionAnswer, WriteHold,
 };
 use queen_cycle::{
     AckCommand, Command, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand,
@@ -588,13 +588,7 @@ impl Api for Broker {
     }
 
     fn link_status(&self) -> LinkStatus {
-        let _fatal = queen_api::panic::fatal();
-        let single = |_| {
-            let mut status = LinkStatus::default();
-            status.is_leader = true;
-            status
-        };
-        self.standby().map_or_else(single, |standby| standby.status())
+        self.own_link_status()
     }
 
     async fn leader_link_status(&self, limit: Duration) -> Result<LinkStatus, LinkError> {
@@ -613,6 +607,18 @@ impl Api for Broker {
     async fn demote_cluster(&self, limit: Duration) -> Result<DemotionToken, LinkError> {
         let standby = self.standby().map_err(|error| LinkError::new("no_standby", error.text))?;
         fatal_future(pin!(standby.demote(limit))).await
+    }
+
+    async fn change_link(&self, change: LinkChange, limit: Duration) -> Result<(), LinkError> {
+        fatal_future(pin!(self.standby()?.change_link(change, limit))).await
+    }
+
+    fn write_hold(&self, held: Duration) -> WriteHold {
+        self.hold_write(held)
+    }
+
+    fn was_demoted_within(&self, age: Duration) -> bool {
+        self.standby().is_ok_and(|standby| standby.was_demoted_within(age))
     }
 
     fn members(&self) -> Option<Members> {

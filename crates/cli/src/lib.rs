@@ -84,7 +84,7 @@ pub enum Command {
     Timer(timer::Args),
     /// Show the cluster's health, change its members, or transfer the leadership.
     Cluster(cluster::Args),
-    /// Show the link to a standby cluster, switch over to it, or promote it.
+    /// Show the link to a standby cluster, switch over to it, promote it, or fence a former source.
     Standby(standby::Args),
     /// Back up a running node without pausing it.
     Backup(backup::Args),

@@ -10,7 +10,7 @@ use clap::Subcommand;
 
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
-use crate::node::{Connection, Node};
+use crate::node::{Call, Connection, Node};
 use crate::output::print_line;
 use crate::{note, time};
 use link::{Group, Link, Role};
@@ -21,6 +21,7 @@ use link::{Group, Link, Role};
   queen standby status --url http://standby:6632
   queen standby switchover --url http://primary:6632 --to http://standby:6632
   queen standby promote --url http://standby:6632
+  queen standby fence --url http://former-primary:6632
 
 Use switchover while both clusters run: it loses nothing. Use promote when the source is lost. With authentication
 enabled, these commands need the admin role. See docs/standby.md.")]
@@ -45,6 +46,20 @@ enum Action {
     Demote(Change),
     /// Swap the roles of the cluster at --url and its standby, without losing a write.
     Switchover(switchover::Args),
+    /// Make a former source reject writes, even if no standby reads from it.
+    Fence(Change),
+    /// Make a fenced cluster accept writes again. The other cluster then fences itself.
+    Unfence(Change),
+    /// Remove a standby that is gone for good from the list of its source.
+    Forget(Forget),
+}
+
+#[derive(Debug, clap::Args)]
+struct Forget {
+    /// The standby's name in `queen standby status`.
+    name: String,
+    #[command(flatten)]
+    change: Change,
 }
 
 #[derive(Debug, clap::Args)]
@@ -69,6 +84,11 @@ impl Change {
     fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
     }
+
+    fn send(&self, node: &Node, call: &Call, done: &str) -> Result<(), Failure> {
+        link::change(node, call, self.timeout()).map_err(|failed| failed.into_failure("change"))?;
+        print_line(done)
+    }
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
@@ -78,6 +98,23 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         Action::Promote(promotion) => promote(&node, promotion),
         Action::Demote(change) => demote(&node, change),
         Action::Switchover(switchover) => switchover::run(&node, &args.connection, switchover),
+        Action::Fence(change) => {
+            change.confirmation.ask("the cluster will reject all writes")?;
+            change.send(&node, &link::change_call("fence"), "the cluster accepts no writes")
+        }
+        Action::Unfence(change) => {
+            change.confirmation.ask(
+                "this cluster will accept writes, and the other one will fence itself; writes that only the other one has are not copied",
+            )?;
+            change.send(&node, &link::change_call("unfence"), "the cluster accepts writes")
+        }
+        Action::Forget(Forget { name, change }) => {
+            change
+                .confirmation
+                .ask("the source will no longer report this standby or keep its log for it")?;
+            let call = link::change_call("forget").query("name", name);
+            change.send(&node, &call, "the standby is removed from the list")
+        }
     }
 }
 
@@ -102,12 +139,13 @@ fn risk(link: &Link) -> Option<String> {
         let standbys = link.groups.iter().filter(|group| group.role == Role::Standby);
         let lags: Vec<_> = standbys.map(|group| group.labelled(&lag(group))).collect();
         return Some(format!(
-            "writes that this standby has not copied will be lost ({}), and this command does not stop the source",
+            "writes that this standby has not copied will be lost ({}), and the source accepts writes until it hears of the promotion",
             lags.join("; ")
         ));
     }
-    link.has(Role::Demoted).then(|| {
-        "this aborts the switchover: if the standby was promoted, both clusters will accept writes".to_owned()
+    // The promotion of a fenced cluster is refused.
+    link.groups.iter().any(|group| group.role == Role::Demoted && group.fenced.is_none()).then(|| {
+        "this aborts the switchover: if the standby was promoted, it will fence itself, and its writes are not copied".to_owned()
     })
 }
 
@@ -117,7 +155,11 @@ fn lag(group: &Group) -> String {
             format!(
                 "it was {} behind when the source last responded, {age_ms} ms ago",
                 follower.lag()
-            )
+            ) + &follower.missing_entries.map_or_else(String::new, |missing| {
+                format!(
+                    "; the link is broken, because the source has purged {missing} of these entries"
+                )
+            })
         }
         None => {
             "its lag is unknown, because its leader has had no response from the source".to_owned()
@@ -127,10 +169,12 @@ fn lag(group: &Group) -> String {
 
 fn demote(node: &Node, args: &Change) -> Result<(), Failure> {
     args.confirmation.ask("the cluster will reject all writes until its standby is promoted")?;
-    let token =
+    let link::Demoted { token, is_fenced } =
         link::demote(node, args.timeout())?.map_err(|failed| failed.into_failure("demotion"))?;
-    note(
-        "the cluster is demoted: run `queen standby promote --demotion-token TOKEN` on its standby, with this token",
-    );
+    note(if is_fenced {
+        "the cluster is fenced, and already rejects writes: run `queen standby status`"
+    } else {
+        "the cluster is demoted: run `queen standby promote --demotion-token TOKEN` on its standby, with this token"
+    });
     print_line(&token)
 }

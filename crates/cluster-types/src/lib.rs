@@ -10,8 +10,8 @@ mod traffic;
 pub use address::loopback_ip;
 pub use digest::{Compared, Digested};
 pub use link::{
-    ClusterRole, DemotionToken, FollowerState, FollowerStatus, LinkDetail, LinkError, LinkStatus,
-    ReaderStatus,
+    ClusterRole, DemotionToken, FenceStatus, FollowerState, FollowerStatus, LinkChange, LinkDetail,
+    LinkError, LinkStatus, OtherCluster, ReaderStatus, WriteHold,
 };
 pub use skip::{Refused, Skip, Skipped, entry_digest};
 pub use traffic::{PeerStats, Traffic};

@@ -88,13 +88,79 @@ pub struct LinkStatus {
     pub link: Option<LinkDetail>,
     /// Set on a standby and on a demoted cluster.
     pub follower: Option<FollowerStatus>,
+    /// Set on a demoted cluster that another one has replaced.
+    #[serde(default)]
+    pub fence: Option<FenceStatus>,
+    /// On a cluster that accepts writes: what another cluster has just reported, if that needs an operator.
+    #[serde(default)]
+    pub other: Option<OtherCluster>,
+    /// Whether this leader holds writes until it knows that the other cluster was not promoted.
+    #[serde(default)]
+    pub is_asking: bool,
 }
 
 impl LinkStatus {
     /// Whether the cluster is, was or serves a standby.
     pub fn is_linked(&self) -> bool {
-        self.role != ClusterRole::Primary || !self.readers.is_empty()
+        self.role != ClusterRole::Primary || !self.readers.is_empty() || self.other.is_some()
     }
+}
+
+/// Why a cluster is fenced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FenceStatus {
+    /// Whether an operator fenced it. Otherwise it heard of the other cluster's promotion.
+    pub is_manual: bool,
+    /// This cluster's entries before the fence that the promoted cluster lacks, if that is known.
+    pub uncopied: Option<u64>,
+}
+
+/// The other cluster, as one that accepts writes sees it after a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum OtherCluster {
+    /// It accepts writes too.
+    Writable,
+    /// It is fenced, and needs a new seed.
+    Fenced,
+}
+
+impl OtherCluster {
+    /// Every state.
+    pub const ALL: [Self; 2] = [Self::Writable, Self::Fenced];
+
+    /// The name in responses and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Writable => "writable",
+            Self::Fenced => "fenced",
+        }
+    }
+}
+
+/// What to do with a write that a cluster refused because of its role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WriteHold {
+    /// Return the refusal.
+    Refuse,
+    /// A switchover is running: ask again shortly.
+    Wait,
+    /// Repeat the write shortly.
+    Retry,
+}
+
+/// An operator's change of the link, other than a promotion or demotion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LinkChange {
+    /// The cluster refuses writes, whether or not it has a standby.
+    Fence,
+    /// A fenced cluster accepts writes again.
+    Unfence,
+    /// The standby with this name is no longer listed, and no log is kept for it.
+    Forget(String),
 }
 
 /// The replicated part of a link.
@@ -143,6 +209,9 @@ pub struct FollowerStatus {
     pub error: Option<String>,
     /// The source entry at which both clusters' states were last compared, and whether they were equal.
     pub digest: Option<(u64, bool)>,
+    /// Entries that this cluster needs and the source has purged.
+    #[serde(default)]
+    pub missing: Option<u64>,
 }
 
 /// A standby as its source sees it.
@@ -157,13 +226,16 @@ pub struct ReaderStatus {
     pub behind: u64,
     /// Time since it last reported.
     pub idle_ms: u64,
+    /// Set if it cannot continue from this node's log: the entries that it needs and that are purged. 0 means another history.
+    #[serde(default)]
+    pub missing: Option<u64>,
 }
 
 /// Why a promotion or demotion was not done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkError {
-    /// `not_standby`, `behind`, `bad_token`, `no_standby`, `already_standby`, `upgrading`, `unsupported`, `no_leader`, or
-    /// `timeout`, after which it may still be done.
+    /// `not_standby`, `behind`, `bad_token`, `no_standby`, `already_standby`, `fenced`, `unknown_standby`, `upgrading`,
+    /// `unsupported`, `no_leader`, or `timeout`, after which it may still be done.
     pub code: String,
     /// What happened, and what to do.
     pub text: String,

@@ -230,6 +230,8 @@ struct Settings {
             "Name under which the source lists this standby; empty is `standby-` and its ID";
         link_pipeline: u64 = ["QUEEN_LINK_PIPELINE"], "64", (1, 64), "entries",
             "Source entries that a standby has in flight at once";
+        link_client_retry_ms: u64 = ["QUEEN_LINK_CLIENT_RETRY_MS"], "5000", (0, 15_000), "ms",
+            "How long clients avoid a URL after a 503. In a switchover, the former source holds writes until they would try the other cluster again";
     }
     "security" {
         encryption_key: Secret = ["QUEEN_ENCRYPTION_KEY"], "", ANY, "",

@@ -15,11 +15,14 @@ import { watch } from "./watch.js";
  * @property {number | null} lastAnswerMs
  * @property {string | null} error
  * @property {{ index: number, equal: boolean } | null} digest
+ * @property {number} [missingEntries]
  *
- * @typedef {{ name: string, behindEntries: number, idleMs: number }} Reader
+ * @typedef {{ name: string, behindEntries: number, idleMs: number, missingEntries?: number }} Reader
  *
  * @typedef {object} Link The response of `system/link`, or one of its Raft groups.
  * @property {string} role
+ * @property {{ cause: string, uncopiedEntries?: number }} [fenced]
+ * @property {string} [otherCluster]
  * @property {number} [group]
  * @property {Link[]} [groups]
  * @property {string} [name]
@@ -35,6 +38,7 @@ import { watch } from "./watch.js";
 const ROLES = {
   standby: ["Standby cluster", "It copies its source and rejects writes."],
   demoted: ["Demoted cluster", "It rejects writes, and follows its standby once that is promoted."],
+  fenced: ["Fenced cluster", "Another cluster has taken its place. It rejects writes."],
   promoted: ["Promoted cluster", "It accepts writes."],
   mixed: ["Mixed roles", "The Raft groups of this cluster have different roles."],
 };
@@ -45,12 +49,39 @@ const STATES = { following: "good", waiting: "fair", halted: "bad" };
 /** @type {(status: Link) => Link[]} */
 const groupsOf = (status) => status.groups ?? [status];
 
+/** @type {(missing: number) => string} */
+const breakage = (missing) => (missing ? `${count(missing)} entries that it needs are purged` : "it has another history");
+
+/**
+ * The problems of a link that need an operator now.
+ * @param {Link} status
+ */
+function alarms({ fenced, otherCluster, follower, readers = [] }) {
+  const found = [];
+  if (fenced) {
+    const cause = fenced.cause === "operator" ? "An operator fenced it." : "The other cluster was promoted.";
+    const lost = fenced.uncopiedEntries === undefined ? "" : ` It lacks the last ${count(fenced.uncopiedEntries)} entries of this one.`;
+    found.push({ weight: 975, text: "This cluster is fenced", about: `${cause}${lost} Seed this cluster again, or unfence it.` });
+  }
+  if (otherCluster === "writable")
+    found.push({ weight: 980, text: "Both clusters accept writes", about: "Stop or fence one of them." });
+  if (otherCluster === "fenced")
+    found.push({ weight: 885, text: "The other cluster is fenced", about: "Seed it again to make it a standby." });
+  if (follower?.missingEntries)
+    found.push({ weight: 962, text: "The link to the source is broken", about: `Seed this standby again: ${breakage(follower.missingEntries)}.` });
+  for (const { name, missingEntries } of readers) {
+    if (missingEntries !== undefined)
+      found.push({ weight: 960, text: `The link to standby ${name} is broken`, about: `Seed it again: ${breakage(missingEntries)}.` });
+  }
+  return found;
+}
+
 /**
  * The notice above every page. A primary has none.
  * @param {Link | undefined} status
  */
 export function roleNotice(status) {
-  const role = status && ROLES[status.role];
+  const role = status && ROLES[groupsOf(status).some((group) => group.fenced) ? "fenced" : status.role];
   if (!role) return null;
   return h("p", { class: "role", role: "status" }, h("b", null, `${role[0]}.`), ` ${role[1]} `, link("Link status", "system"));
 }
@@ -61,8 +92,11 @@ export function roleNotice(status) {
  */
 export function linkFindings(status) {
   const page = to("system");
-  return (status ? groupsOf(status) : []).flatMap(({ follower, holding }) => {
-    const found = [];
+  return (status ? groupsOf(status) : []).flatMap((group) => {
+    const { follower, holding } = group;
+    /** @type {{ weight: number, text: string, about: string | null, page: string }[]} */
+    const found = alarms(group).map((alarm) => ({ ...alarm, page }));
+    if (found.length > 0) return found;
     if (follower?.state === "halted") found.push({ weight: 960, text: "The standby has halted", about: follower.error, page });
     if (follower?.state === "waiting") found.push({ weight: 890, text: "The standby is not copying", about: follower.error, page });
     if (follower?.digest?.equal === false)
@@ -110,6 +144,7 @@ function group(status) {
   const sinceUs = status.promotedAtUs ?? status.sinceUs;
   return [
     status.group !== undefined && h("h3", null, `Raft group ${status.group}`),
+    alarms(status).map(({ text, about }) => h("p", { class: "alarm", role: "alert" }, `${text}. ${about}`)),
     follower?.error && h("p", { class: "alarm", role: "alert" }, follower.error),
     facts([
       ["Cluster role", status.role],
@@ -141,6 +176,7 @@ function readerTable(readers) {
   const columns = [
     { title: "Standby", cell: (reader) => reader.name },
     { title: "Entries behind", number: true, cell: (reader) => count(reader.behindEntries) },
+    { title: "Entries purged", number: true, cell: (reader) => count(reader.missingEntries ?? 0) },
     { title: "Last report", number: true, cell: (reader) => `${span(reader.idleMs / 1000)} ago` },
   ];
   return table({ label: "Standbys", columns, rows: readers, key: (/** @type {Reader} */ reader) => reader.name, empty: "" });

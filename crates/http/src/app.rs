@@ -362,7 +362,14 @@ impl<A: Api> App<A> {
                 answers: &self.answers,
                 taker,
             };
-            match routes::dispatch(&call, route.clone(), body.clone()).await {
+            let began = tokio::time::Instant::now();
+            let answer = match routes::dispatch(&call, route.clone(), body.clone()).await {
+                Err(refusal) if refusal.is_standby() => {
+                    Box::pin(routes::link::hold(&call, (route, &body), began, refusal)).await
+                }
+                answer => answer,
+            };
+            match answer {
                 // This node lost the lead with the call under way: the next leader knows what came of it.
                 Err(lost) if lost.is_unknown() && may_go_on(parts, route, &mut attempt) => {
                     // A leader that was lost is taken for one until the others have elected.

@@ -385,6 +385,11 @@ impl ApiError {
         self
     }
 
+    /// Whether the cluster refused a write because of its role.
+    pub(crate) fn is_standby(&self) -> bool {
+        matches!(self.shape, Shape::Coded(STANDBY) | Shape::ReasonAsCode(STANDBY, _))
+    }
+
     /// A standby's refusal has the same `code` on every route. Here `error` has that value too, so clients may match on either.
     fn with_standby_code(self) -> Self {
         Self { shape: Shape::ReasonAsCode(STANDBY, STANDBY), ..self }

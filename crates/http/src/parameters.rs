@@ -54,6 +54,9 @@ pub(crate) fn is_destructive(spec: &RouteSpec) -> bool {
                 | Op::SetVoters
                 | Op::PromoteCluster
                 | Op::DemoteCluster
+                | Op::FenceCluster
+                | Op::UnfenceCluster
+                | Op::ForgetStandby
         )
 }
 

@@ -87,6 +87,7 @@ impl Route {
             || matches!(self.spec.op, Op::NodeHistory | Op::QueueHistory | Op::BacklogHistory)
             || matches!(self.spec.op, Op::Page | Op::PageFile)
             || matches!(self.spec.op, Op::Link | Op::PromoteCluster | Op::DemoteCluster)
+            || matches!(self.spec.op, Op::FenceCluster | Op::UnfenceCluster | Op::ForgetStandby)
     }
 
     /// Whether it only looks at the state and the logs, which every member has.
@@ -281,6 +282,9 @@ async fn dispatch_other<A: Api>(
         Op::Link => link::status(call).await,
         Op::PromoteCluster => link::promote(call, &body).await,
         Op::DemoteCluster => link::demote(call).await,
+        Op::FenceCluster => link::fence(call).await,
+        Op::UnfenceCluster => link::unfence(call).await,
+        Op::ForgetStandby => link::forget(call).await,
         Op::Switches => switches::kv_timers(call),
         Op::SetSwitches => switches::set_kv_timers(call, &body).await,
         Op::EphemeralSwitch => switches::ephemeral(call),

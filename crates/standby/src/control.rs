@@ -1,16 +1,19 @@
-//! Promotes and demotes a cluster through any of its nodes. A follower asks its leader over the Raft port.
+//! Promotes, demotes and fences a cluster through any of its nodes. A follower asks its leader over the Raft port.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_cluster_types::{ClusterRole, DemotionToken, LinkError, LinkStatus};
+use queen_cluster_types::{
+    ClusterRole, DemotionToken, LinkChange, LinkError, LinkStatus, OtherCluster, ReaderStatus,
+};
 use queen_raft::remote::Remote;
 use queen_record::ids::Micros;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::Standby;
-use crate::order::{self, Order};
+use crate::order::{self, Order, accepts_writes};
+use crate::protocol::NodeStatus;
 
 /// Starts a request to the leader. A forwarded push starts with its number of parts, which is never this large.
 const PREFIX: &[u8] = b"\xff\xff\xff\xfflink";
@@ -19,10 +22,14 @@ const POLL: Duration = Duration::from_millis(10);
 const READER_IDLE_MAX_MS: u64 = 10_000;
 
 #[derive(Clone, Serialize, Deserialize)]
-enum Control {
+pub(crate) enum Control {
     Status,
     Promote(Option<String>),
     Demote,
+    /// These need a leader of version 8. An older one responds with `upgrading`.
+    Fence(Option<NodeStatus>),
+    Unfence,
+    Forget(String),
 }
 
 type Outcome = Result<LinkStatus, LinkError>;
@@ -64,6 +71,27 @@ impl Standby {
         token.ok_or_else(changed)?.parse()
     }
 
+    /// Fences or unfences the cluster, or removes a standby from its list.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn change_link(&self, change: LinkChange, limit: Duration) -> Result<(), LinkError> {
+        let (control, is_removed) = match change {
+            LinkChange::Fence => (Control::Fence(None), false),
+            LinkChange::Unfence => (Control::Unfence, false),
+            LinkChange::Forget(name) => {
+                let is_removed = !self.queue.is_leading() && self.started()?.holds().forget(&name);
+                (Control::Forget(name), is_removed)
+            }
+            _ => return Err(LinkError::new("unsupported", "this node does not know the change")),
+        };
+        match self.change(&control, limit).await {
+            // The leader need not have the same standbys in its list.
+            Err(error) if is_removed && error.code == "unknown_standby" => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
     /// Returns once this node has applied the change.
     async fn change(&self, control: &Control, limit: Duration) -> Outcome {
         let until = Instant::now() + limit;
@@ -89,7 +117,7 @@ impl Standby {
     }
 
     /// Repeats a request until it has a final result. Every request can be repeated safely.
-    async fn control(&self, control: &Control, until: Instant) -> Outcome {
+    pub(crate) async fn control(&self, control: &Control, until: Instant) -> Outcome {
         let unknown =
             || LinkError::new("timeout", "timeout: the request may still take effect: repeat it");
         let mut may_be_done = false;
@@ -156,14 +184,41 @@ impl Standby {
                 Order::Promote(token.map(|token| token.parse()).transpose()?)
             }
             Control::Demote => Order::Demote,
+            Control::Fence(theirs) => Order::Fence(theirs),
+            Control::Unfence => Order::Unfence,
+            Control::Forget(name) => Order::Forget(name),
         };
         // An order pauses the copying, so one that would be refused is not passed to the core.
         order::effects(&order, (&self.state.read(), &self.options), (Micros(0), 0))?;
         let status = self.status();
-        let is_read = status.readers.iter().any(|reader| reader.idle_ms < READER_IDLE_MAX_MS);
-        if matches!(order, Order::Demote) && status.role != ClusterRole::Demoted && !is_read {
-            let text = "no standby has reported in the last 10 s, so a demotion would leave no cluster that accepts writes";
-            return Err(LinkError::new("no_standby", text));
+        match &order {
+            Order::Demote if status.role != ClusterRole::Demoted => {
+                let can_follow =
+                    |it: &ReaderStatus| it.idle_ms < READER_IDLE_MAX_MS && it.missing.is_none();
+                if !status.readers.iter().any(can_follow) {
+                    let text = "no standby has reported in the last 10 s, so a demotion would leave no cluster that accepts writes; if the standby was promoted, run `queen standby fence`";
+                    return Err(LinkError::new("no_standby", text));
+                }
+                self.announce_demotion().await;
+            }
+            Order::Promote(None)
+                if status.role == ClusterRole::Demoted
+                    && self.peer.lock().other() == Some(OtherCluster::Writable) =>
+            {
+                let text = "the other cluster is promoted and accepts writes, so the switchover cannot be aborted: switch back instead";
+                return Err(LinkError::new("fenced", text));
+            }
+            Order::Forget(name) => {
+                if !self.started()?.holds().forget(name) {
+                    let text = format!("no standby is named {name:?}: see `queen standby status`");
+                    return Err(LinkError::new("unknown_standby", text));
+                }
+                // Only a cluster that accepts writes can tell its other nodes through the log.
+                if !accepts_writes(status.role) {
+                    return Ok(self.status());
+                }
+            }
+            _ => {}
         }
         let lost = |_| LinkError::new("timeout", "the leader changed");
         self.queue.order(order).await.map_err(lost)??;

@@ -1,12 +1,12 @@
-//! The leader of a cluster that accepts writes tests its link to the other cluster, so that a switchover can refuse to start if
-//! this cluster could not follow afterwards.
+//! Every node of a cluster that accepts writes keeps a connection to each node of the other cluster. That shows whether this cluster
+//! could follow after a switchover, and whether the other one was promoted meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use queen_raft::remote::Remote;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use crate::Standby;
 use crate::order::accepts_writes;
@@ -35,33 +35,44 @@ impl Checks {
 }
 
 pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) {
+    let mut changes = standby.changes.subscribe();
     loop {
-        if let Err(problem) = check(&standby, &remote, &address).await {
+        changes.mark_unchanged();
+        let pause = if let Err(problem) = check(&standby, &remote, &address).await {
             standby.failback.lock().0.insert(address.clone(), Err(problem.at(&address)));
-            sleep(CHECK_EVERY).await;
+            if standby.peer.lock().fence.failed(&address) {
+                standby.queue.wake();
+                HEARTBEAT
+            } else {
+                CHECK_EVERY
+            }
         } else {
             standby.failback.lock().0.remove(&address);
-            sleep(HEARTBEAT).await;
-        }
+            CHECK_EVERY
+        };
+        drop(timeout(pause, changes.changed()).await);
     }
 }
 
-/// The link ID while this node leads a cluster that accepts writes. A primary has none yet, and uses 0.
-fn leading_id(standby: &Standby) -> Option<u32> {
-    let is_leading = standby.queue.is_leading();
+/// The link ID while this node's state accepts writes. A primary has none yet, and uses 0.
+fn writing_id(standby: &Standby) -> Option<u32> {
     let (state, options) = (standby.state.read(), &standby.options);
-    (is_leading && accepts_writes(options.role(&state)))
-        .then(|| options.link(&state).map_or(0, |link| link.id))
+    accepts_writes(options.role(&state)).then(|| options.link(&state).map_or(0, |link| link.id))
 }
 
 /// Returns when there is nothing to check. A report without a position holds no log and does not count as a reader.
 async fn check(standby: &Standby, remote: &Remote, address: &str) -> Result<(), Problem> {
-    let Some(id) = leading_id(standby) else { return Ok(()) };
-    let mut channel = protocol::connect(&remote.dialer(), &standby.options, (id, address)).await?;
-    while leading_id(standby).is_some() {
-        protocol::ask(&mut channel, &Request::Report(None), SILENCE_MAX).await?;
+    let Some(id) = writing_id(standby) else { return Ok(()) };
+    let (dialer, node) = (remote.dialer(), Some(standby.node_status()));
+    let mut channel = protocol::connect(&dialer, &standby.options, (id, address), node).await?;
+    while writing_id(standby) == Some(id) {
+        let status =
+            protocol::ask_status(&mut channel, &Request::Report(None), SILENCE_MAX).await?;
         standby.failback.lock().0.insert(address.to_owned(), Ok(()));
-        sleep(CHECK_EVERY).await;
+        standby.hear(&status, Some(address));
+        if let Some(status) = standby.watch(&mut channel, &status, CHECK_EVERY).await? {
+            standby.hear(&status, Some(address));
+        }
     }
     Ok(())
 }

@@ -108,7 +108,9 @@ impl Follower<'_> {
     async fn read_from(&self, address: &str) -> Result<(), Problem> {
         let Standby { options, queue, state, .. } = self.standby;
         let Some(id) = state.read().link().map(|link| link.id) else { return Ok(()) };
-        let mut channel = protocol::connect(&self.remote.dialer(), options, (id, address)).await?;
+        let node = Some(self.standby.node_status());
+        let mut channel =
+            protocol::connect(&self.remote.dialer(), options, (id, address), node).await?;
         match queue.wanted() {
             (_, Wanted::Nothing) => Ok(()),
             (epoch, Wanted::After(after)) => {

@@ -11,14 +11,18 @@
 //! - L2: an entry is checked before it is proposed. One that does not fit stops the link, not the nodes.
 //! - L3: a cluster that is, or is to become, a standby plans nothing of its own until a promotion is applied.
 //! - L4: a demotion is the source's last entry. A standby that has it loses nothing, and the source can follow from there.
+//! - L5: a cluster that hears of a later promotion than its own commits a fence, and asks for one before it first accepts writes.
 #![forbid(unsafe_code)]
 
 mod control;
 mod failback;
+mod fence;
 mod follower;
 mod mirror;
 mod options;
 mod order;
+mod pause;
+mod peer;
 mod probe;
 mod protocol;
 mod queue;
@@ -32,10 +36,13 @@ use parking_lot::{Mutex, RwLock};
 use queen_raft::Cluster;
 use queen_raft::remote::Remote;
 use queen_state::State;
+use tokio::sync::{Notify, watch};
 
 pub use mirror::{Conditions, Mirror};
 pub use options::LinkOptions;
-pub use queen_cluster_types::{ClusterRole, DemotionToken, FollowerState, LinkError, LinkStatus};
+pub use queen_cluster_types::{
+    ClusterRole, DemotionToken, FollowerState, LinkChange, LinkError, LinkStatus, WriteHold,
+};
 pub use queen_raft::remote::{Dialer, Seed};
 pub use seed::seed;
 
@@ -49,7 +56,14 @@ pub struct Standby {
     remote: OnceLock<Remote>,
     progress: Mutex<follower::Progress>,
     probes: Mutex<probe::Probes>,
+    /// Held while the gap is saved.
+    gap_file: tokio::sync::Mutex<()>,
     failback: Mutex<failback::Checks>,
+    peer: Mutex<peer::Peer>,
+    /// Changes with the role that this node has applied, and when it announces a demotion.
+    changes: watch::Sender<()>,
+    /// Notified when this node hears of a later promotion.
+    superseded: Notify,
 }
 
 impl Standby {
@@ -66,7 +80,11 @@ impl Standby {
             remote: OnceLock::new(),
             progress: Mutex::default(),
             probes: Mutex::default(),
+            gap_file: tokio::sync::Mutex::default(),
             failback: Mutex::default(),
+            peer: Mutex::default(),
+            changes: watch::Sender::new(()),
+            superseded: Notify::new(),
         })
     }
 
@@ -90,7 +108,16 @@ impl Standby {
                 "unless it joins a standby, this empty node starts as a primary: a standby needs QUEEN_LINK_STANDBY=true or QUEEN_LINK_SEED"
             );
         }
+        match remote.saved_gap() {
+            Ok(gap) => self.probes.lock().gap = gap,
+            Err(error) => tracing::warn!("cannot read which source entries are missing: {error}"),
+        }
         cluster.enter(|| {
+            if !options.token.is_empty() || !options.sources.is_empty() {
+                self.begin_asking();
+                remote.spawn(fence::limit_asking(self.clone()));
+                remote.spawn(fence::run(self.clone()));
+            }
             if !options.token.is_empty() {
                 remote.spawn(source::serve(
                     self.clone(),

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use queen_cluster_types::LinkError;
 use queen_model::{CommandSpan, Effect, Entry, LINK_VERSION, LinkEffect, LinkRole, LogPosition};
 use queen_record::ids::{Micros, PartitionId, Uuid};
-use queen_state::State;
+use queen_state::{LINK_NOTE_VERSION, LinkNote, State};
 
 use crate::Standby;
-use crate::order::{self, accepts_writes};
+use crate::order::{self, Order, accepts_writes};
 use crate::protocol::{Fetched, Problem};
 use crate::queue::{Reply, Wanted};
 
@@ -36,6 +36,7 @@ struct Frontier {
     position: LogPosition,
     next_partition: PartitionId,
     next_key_version: u64,
+    version: u32,
 }
 
 /// The core thread's side of the link.
@@ -45,6 +46,8 @@ pub struct Mirror {
     frontier: Option<Frontier>,
     /// Set while an entry that changes the role is in flight, with whoever waits for it.
     changing: Option<Vec<Reply>>,
+    /// Whether that entry leaves the role as it is.
+    keeps_role: bool,
     /// Sent in the next round, when the node has taken up its new role.
     done: Vec<Reply>,
     /// When to try to make this cluster a standby.
@@ -54,19 +57,33 @@ pub struct Mirror {
 impl Mirror {
     /// A mirror on a node that does not lead yet.
     pub fn new(standby: Arc<Standby>) -> Self {
-        Self { standby, frontier: None, changing: None, done: Vec::new(), follow_at: None }
+        Self {
+            standby,
+            frontier: None,
+            changing: None,
+            keeps_role: false,
+            done: Vec::new(),
+            follow_at: None,
+        }
     }
 
     /// Starts over on the applied state. Call it when leadership or the role changes. Returns whether this node plans writes.
     pub fn begin(&mut self, state: &State, is_leading: bool) -> bool {
         let Standby { options, queue, .. } = &*self.standby;
         let accepts = accepts_writes(options.role(state));
-        queue.set_role(is_leading, !accepts);
+        if is_leading && !accepts {
+            // A promotion must not wait for a source that is gone.
+            self.standby.peer.lock().fence.stop_asking();
+        }
+        let is_asking = is_leading && accepts && self.standby.must_wait(state);
+        queue.set_role(is_leading, !accepts || is_asking, is_asking);
+        self.standby.changes.send_replace(());
         let link = options.link(state).filter(|_| is_leading);
         self.frontier = link.filter(|link| link.role == LinkRole::Standby).map(|link| Frontier {
             position: link.position,
             next_partition: state.next_partition(),
             next_key_version: state.kv_version_next(),
+            version: state.catalogue(),
         });
         let wanted = link.map_or(Wanted::Nothing, |link| match link.role {
             LinkRole::Standby => Wanted::After(link.position),
@@ -75,9 +92,41 @@ impl Mirror {
         });
         queue.restart(wanted, None);
         self.follow_at = (is_leading && options.is_pending(state)).then_some(Micros(0));
-        self.changing = None;
+        (self.changing, self.keeps_role) = (None, false);
         while !is_leading && queue.take_order().is_some() {}
-        is_leading && accepts
+        is_leading && accepts && !is_asking
+    }
+
+    /// Whether this leader waits for the other cluster before it plans writes.
+    pub fn is_asking(&self) -> bool {
+        self.standby.queue.is_asking()
+    }
+
+    /// Whether that wait is over. Then call [`Mirror::begin`], once no entry is in flight.
+    pub fn has_answer(&self, state: &State) -> bool {
+        self.is_asking() && !self.standby.must_wait(state)
+    }
+
+    /// Call it on every node for each applied entry.
+    pub fn observe(&self, state: &State, entry: &Entry) {
+        let standby = &*self.standby;
+        match entry.effects.iter().rev().find(|effect| **effect != Effect::Noop) {
+            Some(Effect::Link(
+                LinkEffect::Mirrored { .. } | LinkEffect::SkipKeyVersions { .. },
+            )) => {}
+            Some(Effect::Link(effect)) => {
+                standby.peer.lock().pause.applied(effect, state.fence().is_some());
+                standby.forget_other();
+                standby.changes.send_replace(());
+            }
+            _ => {
+                if let (Some(LinkNote::Forget(name)), Some(remote)) =
+                    (LinkNote::of(entry), standby.remote.get())
+                {
+                    remote.holds().forget(&name);
+                }
+            }
+        }
     }
 
     /// How many entries a standby has in flight.
@@ -119,7 +168,7 @@ impl Mirror {
     /// The next entry to propose. Fetched entries come before an order, so that a promotion keeps them.
     pub fn plan(&mut self, state: &State, conditions: Conditions) -> Option<Entry> {
         if let Some(frontier) = self.frontier
-            && let Some(fetched) = self.standby.queue.take_entry()
+            && let Some(mut fetched) = self.standby.queue.take_entry()
         {
             let queue = &self.standby.queue;
             if let Err(problem) = check(&fetched, frontier, conditions) {
@@ -127,6 +176,13 @@ impl Mirror {
                 return None;
             }
             queue.accepted();
+            // The source left out the entry that raised its version if this cluster was not upgraded yet.
+            if frontier.version < conditions.version {
+                let version = conditions.version.min(self.standby.probes.lock().cluster_version());
+                if version > frontier.version {
+                    append(&mut fetched.entry, Effect::CatalogueSet { version });
+                }
+            }
             self.frontier = Some(frontier.after(&fetched));
             return Some(mirrored(fetched));
         }
@@ -148,11 +204,16 @@ impl Mirror {
         }
         let (order, reply) = self.standby.queue.take_order()?;
         let effects = order::effects(&order, (state, &self.standby.options), (conditions.now, id));
+        // While a member is of version 7, a fence is a plain demotion, and each node forgets a standby only when it is told.
+        let note = order.note().filter(|_| conditions.version >= LINK_NOTE_VERSION);
+        let keeps_role = matches!(order, Order::Forget(_))
+            && note.is_some()
+            && accepts_writes(self.standby.options.role(state));
         let result = match effects {
-            Ok(effects) if effects.is_empty() => Ok(()),
+            Ok(effects) if effects.is_empty() && !keeps_role => Ok(()),
             Ok(effects) if is_supported => {
-                self.changing = Some(vec![reply]);
-                return Some(own(state, conditions.now, effects));
+                (self.changing, self.keeps_role) = (Some(vec![reply]), keeps_role);
+                return Some(noted(state, conditions.now, effects, note));
             }
             Ok(_) => Err(LinkError::new(
                 "upgrading",
@@ -180,9 +241,19 @@ impl Mirror {
             self.standby.queue.set_digest(link.copy.index, link.position.index);
         }
         let Some(replies) = self.changing.take() else { return false };
-        let role = self.standby.options.role(state).name();
-        tracing::warn!(role, index = state.applied().0, "the cluster's link role changed");
         self.done.extend(replies);
+        if std::mem::take(&mut self.keeps_role) {
+            return false;
+        }
+        let (role, index) = (self.standby.options.role(state).name(), state.applied().0);
+        tracing::warn!(role, index, "the cluster's link role changed");
+        if let Some(cause) = state.fence() {
+            tracing::error!(
+                ?cause,
+                index,
+                "this cluster is fenced and accepts no writes: run `queen standby status`"
+            );
+        }
         true
     }
 }
@@ -195,6 +266,7 @@ impl Frontier {
                 Effect::PartitionCreate(create) => {
                     self.next_partition = PartitionId(create.id.0 + 1);
                 }
+                Effect::CatalogueSet { version } => self.version = self.version.max(*version),
                 Effect::KvPut(put) => self.next_key_version = put.version + 1,
                 Effect::Link(LinkEffect::SkipKeyVersions { count }) => {
                     self.next_key_version = self.next_key_version.saturating_add(*count);
@@ -256,6 +328,11 @@ fn mirrored(Fetched { index, term, mut entry, .. }: Fetched) -> Entry {
 
 /// An entry that changes the role.
 pub(crate) fn own(state: &State, now: Micros, effects: Vec<LinkEffect>) -> Entry {
+    noted(state, now, effects, None)
+}
+
+/// The same with a note, or an entry that has only the note.
+fn noted(state: &State, now: Micros, effects: Vec<LinkEffect>, note: Option<LinkNote>) -> Entry {
     let now = match effects.last() {
         Some(LinkEffect::Follow { .. }) => state.last_now(),
         _ => now.max(Micros(state.last_time().0 + 1)),
@@ -263,11 +340,18 @@ pub(crate) fn own(state: &State, now: Micros, effects: Vec<LinkEffect>) -> Entry
     let (pid_base, kv_version_base) = (state.next_partition(), state.kv_version_next());
     let mut entry =
         Entry { now, pid_base, kv_version_base, commands: Vec::new(), effects: Vec::new() };
-    if state.catalogue() < LINK_VERSION {
-        append(&mut entry, Effect::CatalogueSet { version: LINK_VERSION });
+    let version = if note.is_some() { LINK_NOTE_VERSION } else { LINK_VERSION };
+    if state.catalogue() < version {
+        append(&mut entry, Effect::CatalogueSet { version });
     }
     for effect in effects {
         append(&mut entry, Effect::Link(effect));
+    }
+    if let Some(note) = note {
+        append(&mut entry, Effect::Noop);
+        if let Some(command) = entry.commands.last_mut() {
+            command.outcome = Some(note.outcome());
+        }
     }
     entry
 }
@@ -308,7 +392,8 @@ mod tests {
     fn an_entry_that_does_not_fit_is_never_proposed() {
         let state = State::new();
         let position = LogPosition { index: 5, term: 1, now: Micros(10) };
-        let frontier = Frontier { position, next_partition: PartitionId(1), next_key_version: 1 };
+        let frontier =
+            Frontier { position, next_partition: PartitionId(1), next_key_version: 1, version: 7 };
         let conditions = Conditions {
             now: Micros(0),
             has_in_flight: false,

@@ -34,6 +34,8 @@ pub struct LinkOptions {
     pub placement: String,
     /// The fingerprint of the encryption key.
     pub key: Option<String>,
+    /// How long clients avoid a node that refused a write.
+    pub client_retry: Duration,
 }
 
 impl Default for LinkOptions {
@@ -50,6 +52,7 @@ impl Default for LinkOptions {
             pipeline: 64,
             placement: String::new(),
             key: None,
+            client_retry: Duration::from_secs(5),
         }
     }
 }

@@ -3,12 +3,10 @@
 use queen_cluster_types::{ClusterRole, DemotionToken, LinkError};
 use queen_model::{LinkEffect, LinkRole, LogPosition};
 use queen_record::ids::Micros;
-use queen_state::State;
+use queen_state::{Fence, LinkNote, State};
 
-use crate::LinkOptions;
-
-/// More key versions than a source can have issued in the entries that its standby missed.
-const KEY_VERSIONS_SKIPPED: u64 = 1 << 32;
+use crate::protocol::NodeStatus;
+use crate::{LinkOptions, fence};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
@@ -20,6 +18,25 @@ pub(crate) enum Order {
         source: String,
         position: LogPosition,
     },
+    /// By an operator, or because of this report of a promotion.
+    Fence(Option<NodeStatus>),
+    Unfence,
+    Forget(String),
+}
+
+impl Order {
+    /// What its entry records besides the effects.
+    pub(crate) fn note(&self) -> Option<LinkNote> {
+        match self {
+            Self::Fence(None) => Some(LinkNote::Fence(Fence::Manual)),
+            Self::Fence(Some(theirs)) => {
+                let copied = theirs.promotion.map_or(0, |promotion| promotion.copied);
+                Some(LinkNote::Fence(Fence::Superseded { copied }))
+            }
+            Self::Forget(name) => Some(LinkNote::Forget(name.clone())),
+            _ => None,
+        }
+    }
 }
 
 /// The effects that carry out an order; none if it is already done. `id` is used if the cluster has none yet.
@@ -29,27 +46,41 @@ pub(crate) fn effects(
     (now, id): (Micros, u32),
 ) -> Result<Vec<LinkEffect>, LinkError> {
     let refuse = |code, text: &str| Err(LinkError::new(code, text));
+    if let Order::Fence(theirs) = order {
+        let link = options.link(state);
+        let is_due = accepts_writes(options.role(state))
+            && theirs.is_none_or(|theirs| fence::supersedes(&theirs, link));
+        let id = link.map_or(id, |link| link.id);
+        return Ok(is_due.then_some(LinkEffect::Demote { id }).into_iter().collect());
+    }
+    let promote = |count| {
+        Ok(vec![LinkEffect::SkipKeyVersions { count }, LinkEffect::Promote { former_source: None }])
+    };
     let Some(link) = options.link(state) else {
         return match order {
             _ if options.is_pending(state) => {
                 refuse("upgrading", "this standby is still starting: retry")
             }
             Order::Demote => Ok(vec![LinkEffect::Demote { id }]),
+            Order::Unfence | Order::Forget(_) => Ok(Vec::new()),
             _ => refuse("not_standby", "this cluster is a primary, not a standby"),
         };
     };
     match (order, link.role) {
-        (Order::Demote, LinkRole::Standby) => {
+        (Order::Demote | Order::Unfence, LinkRole::Standby) => {
             refuse("already_standby", "this cluster is already a standby")
         }
         (Order::Demote, LinkRole::Promoted) => Ok(vec![LinkEffect::Demote { id: link.id }]),
-        (Order::Demote, LinkRole::Demoted) | (Order::Promote(None), LinkRole::Promoted) => {
-            Ok(Vec::new())
-        }
-        (Order::Promote(None), _) => Ok(vec![
-            LinkEffect::SkipKeyVersions { count: KEY_VERSIONS_SKIPPED },
-            LinkEffect::Promote { former_source: None },
-        ]),
+        (Order::Demote, LinkRole::Demoted)
+        | (Order::Promote(None) | Order::Unfence, LinkRole::Promoted)
+        | (Order::Fence(_) | Order::Forget(_), _) => Ok(Vec::new()),
+        // The other cluster has already made the step of a failover, from about the same version.
+        (Order::Unfence, LinkRole::Demoted) => promote(state.versions_lost_in_restore(now)),
+        (Order::Promote(None), _) if state.fence().is_some() => refuse(
+            "fenced",
+            "this cluster is fenced: seed it from the other one, or run `queen standby unfence` to make it the one that accepts writes",
+        ),
+        (Order::Promote(None), _) => promote(state.versions_lost_in_failover(now)),
         (Order::Promote(Some(token)), _) if token.id == link.id => refuse(
             "bad_token",
             "this is the cluster that issued the token: promote the other one with it",

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_model::LinkRole;
-use queen_raft::remote::{Channel, Remote};
+use queen_model::{LinkRole, LogPosition};
+use queen_raft::remote::{Channel, Gap, Remote};
 use queen_record::ids::EntryIndex;
 use queen_state::Keyspace;
-use tokio::time::sleep;
+use tokio::time::{Instant, timeout};
 
 use crate::Standby;
 use crate::protocol::{
@@ -16,16 +16,25 @@ use crate::protocol::{
 };
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// How often the size of a gap is saved while it grows.
+const SAVE_EVERY: Duration = Duration::from_secs(10);
 
-/// The last response of each source node that is connected.
+/// What the source's nodes have responded.
 #[derive(Default)]
-pub(crate) struct Probes(BTreeMap<String, NodeStatus>);
+pub(crate) struct Probes {
+    /// The last response of each one that is connected.
+    nodes: BTreeMap<String, NodeStatus>,
+    pub(crate) answered: Option<Instant>,
+    /// Set while no node that responds has the next entry, and until one does.
+    pub(crate) gap: Option<Gap>,
+    gap_saved: Option<Instant>,
+}
 
 impl Probes {
     /// The addresses, best first. The leader has each entry first.
     pub(crate) fn ranked(&self, addresses: &[String]) -> Vec<String> {
         let rank = |address: &String| {
-            let status = self.0.get(address);
+            let status = self.nodes.get(address);
             status.map(|status| (status.is_leader, status.applied))
         };
         let mut ranked = addresses.to_vec();
@@ -35,14 +44,51 @@ impl Probes {
 
     /// The highest entry that any of them has applied.
     pub(crate) fn newest(&self) -> Option<u64> {
-        self.0.values().map(|status| status.applied).max()
+        self.nodes.values().map(|status| status.applied).max()
+    }
+
+    /// The time of that entry, if the node reports it.
+    pub(crate) fn newest_time(&self) -> Option<i64> {
+        self.nodes.values().map(|status| status.now_us).max().filter(|now| *now > 0)
+    }
+
+    /// The cluster version that the source uses.
+    pub(crate) fn cluster_version(&self) -> u32 {
+        self.nodes.values().map(|status| status.cluster_version).max().unwrap_or(0)
+    }
+
+    pub(crate) fn is_switching(&self) -> bool {
+        self.nodes.values().any(|status| status.is_switching)
+    }
+
+    /// Records a response to a standby at `after`. Returns whether the gap is to be saved.
+    fn record(&mut self, address: &str, status: NodeStatus, after: Option<u64>) -> bool {
+        self.nodes.insert(address.to_owned(), status);
+        self.answered = Some(Instant::now());
+        let missing = self.nodes.values().map(|status| status.missing.unwrap_or(0)).min();
+        let gap = after.zip(missing.filter(|missing| *missing > 0)).map(|(after, missing)| {
+            let mut gap = Gap::default();
+            (gap.after, gap.missing) = (after, missing);
+            gap.source_applied = self.newest().unwrap_or(0);
+            gap.source_now_us = self.newest_time().unwrap_or(0);
+            gap
+        });
+        let before = std::mem::replace(&mut self.gap, gap);
+        let is_due = before.map(|gap| gap.after) != gap.map(|gap| gap.after)
+            || gap.is_some() && self.gap_saved.is_none_or(|at| at.elapsed() >= SAVE_EVERY);
+        if is_due {
+            self.gap_saved = self.answered;
+        }
+        is_due
     }
 }
 
 pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) {
+    let mut changes = standby.changes.subscribe();
     loop {
+        changes.mark_unchanged();
         let Some((id, _)) = position(&standby) else {
-            sleep(HEARTBEAT).await;
+            drop(timeout(REPORT_EVERY, changes.changed()).await);
             continue;
         };
         if let Err(problem) = report(&standby, &remote, (id, &address)).await {
@@ -50,11 +96,11 @@ pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) 
         }
         let reaches_source = {
             let mut probes = standby.probes.lock();
-            probes.0.remove(&address);
-            !probes.0.is_empty()
+            probes.nodes.remove(&address);
+            !probes.nodes.is_empty()
         };
         remote.set_reaches_source(reaches_source);
-        sleep(REPORT_EVERY).await;
+        drop(timeout(REPORT_EVERY, changes.changed()).await);
     }
 }
 
@@ -70,22 +116,40 @@ async fn report(
     remote: &Remote,
     (id, address): (u32, &str),
 ) -> Result<(), Problem> {
-    let mut channel = protocol::connect(&remote.dialer(), &standby.options, (id, address)).await?;
+    let (dialer, node) = (remote.dialer(), Some(standby.node_status()));
+    let mut channel = protocol::connect(&dialer, &standby.options, (id, address), node).await?;
     while let Some((_, after)) = position(standby) {
-        let Response::Node(status) =
-            protocol::ask(&mut channel, &Request::Report(after), SILENCE_MAX).await?
-        else {
-            return Err(Problem::unexpected());
-        };
-        standby.probes.lock().0.insert(address.to_owned(), status);
+        let status =
+            protocol::ask_status(&mut channel, &Request::Report(after), SILENCE_MAX).await?;
+        record(standby, remote, (address, status), after).await;
         remote.set_reaches_source(true);
         if let Some(promoted) = status.promoted_id {
             release_former_standby(standby, remote, promoted);
         }
         compare_digests(standby, remote, &mut channel).await?;
-        sleep(if after.is_some() { REPORT_EVERY } else { HEARTBEAT }).await;
+        let interval = if after.is_some() { REPORT_EVERY } else { HEARTBEAT };
+        if let Some(status) = standby.watch(&mut channel, &status, interval).await? {
+            record(standby, remote, (address, status), after).await;
+        }
     }
     Ok(())
+}
+
+async fn record(
+    standby: &Standby,
+    remote: &Remote,
+    (address, status): (&str, NodeStatus),
+    after: Option<Position>,
+) {
+    standby.hear(&status, Some(address));
+    let after = after.map(|after| LogPosition::from(after).index);
+    if standby.probes.lock().record(address, status, after) {
+        let _turn = standby.gap_file.lock().await;
+        let gap = standby.probes.lock().gap;
+        if let Err(error) = remote.save_gap(gap).await {
+            tracing::warn!("cannot save which source entries are missing: {error}");
+        }
+    }
 }
 
 /// Ends the hold for a cluster that this one now follows. A demoted cluster keeps the hold: the other one still needs the log,

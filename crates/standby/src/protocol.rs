@@ -3,12 +3,15 @@
 //! ```text
 //! batch = scanned u64 | source's applied u64 | its time i64 | entries, each: index u64 | term u64 | entry with its messages
 //! ```
+//!
+//! Version 8 adds fields, which version 7 ignores, and [`Request::Watch`], which goes only to a node that reports version 8.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use queen_model::{Entry, LogPosition};
+use queen_model::{Effect, Entry, LINK_VERSION, LogPosition};
 use queen_raft::remote::{Channel, Dialer, LogItem, decode_entry, encode_entry};
 use queen_record::ids::Micros;
 use serde::{Deserialize, Serialize};
@@ -23,6 +26,8 @@ pub(crate) const PIECE: u8 = 98;
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(250);
 /// How long a standby waits for data from its source.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// How long a node delays its response to [`Request::Watch`].
+pub(crate) const WATCH_MAX: Duration = Duration::from_secs(1);
 
 /// What a standby says about itself when it connects.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,6 +36,9 @@ pub(crate) struct Greeting {
     pub(crate) name: String,
     pub(crate) placement: String,
     pub(crate) key: Option<String>,
+    /// `None` from a node of version 7, and from one that is being seeded.
+    #[serde(default)]
+    pub(crate) node: Option<NodeStatus>,
 }
 
 /// A [`LogPosition`] in JSON.
@@ -63,6 +71,8 @@ pub(crate) enum Request {
     Digest(u64),
     /// The response is `Snapshot`, followed by pieces.
     Snapshot,
+    /// Describes the sender. The response is `Node`, sent when the role changes or after [`WATCH_MAX`].
+    Watch(NodeStatus),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -79,13 +89,46 @@ pub(crate) enum Response {
     Refused(Problem),
 }
 
-/// A source node as it describes itself.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+/// A node as it describes itself. Version 7 sends the first three fields.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the node")]
 pub(crate) struct NodeStatus {
     pub(crate) applied: u64,
     pub(crate) is_leader: bool,
     /// Its link ID, if it was promoted.
     pub(crate) promoted_id: Option<u32>,
+    /// The newest cluster version that it supports, and the one in use.
+    pub(crate) version: u32,
+    pub(crate) cluster_version: u32,
+    /// The time of its last entry.
+    pub(crate) now_us: i64,
+    /// Its link ID. A primary has none.
+    pub(crate) id: Option<u32>,
+    pub(crate) accepts_writes: bool,
+    pub(crate) promotion: Option<Promotion>,
+    pub(crate) is_fenced: bool,
+    /// Whether its cluster is being demoted, or just was.
+    pub(crate) is_switching: bool,
+    /// Time since it last refused a write because of its role.
+    pub(crate) refused_ms: Option<u64>,
+    /// In a response: the entries that the other side needs and this node has purged.
+    pub(crate) missing: Option<u64>,
+}
+
+impl NodeStatus {
+    /// Whether the node supports only version 7.
+    pub(crate) fn is_old(&self) -> bool {
+        self.version <= LINK_VERSION
+    }
+}
+
+/// The last promotion of a cluster.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Promotion {
+    pub(crate) at_us: i64,
+    /// The last source entry that it had copied.
+    pub(crate) copied: u64,
 }
 
 /// Why the link makes no progress.
@@ -123,9 +166,10 @@ pub(crate) async fn connect(
     dialer: &Dialer,
     options: &LinkOptions,
     (id, address): (u32, &str),
+    node: Option<NodeStatus>,
 ) -> Result<Channel, Problem> {
     let (placement, key) = (options.placement.clone(), options.key.clone());
-    let greeting = Greeting { id, name: options.name_of(id), placement, key };
+    let greeting = Greeting { id, name: options.name_of(id), placement, key, node };
     let greeting = serde_json::to_vec(&greeting).map_err(io::Error::from)?;
     Ok(dialer.dial(address, &options.source_token, &greeting).await?)
 }
@@ -146,6 +190,18 @@ pub(crate) async fn ask(
 ) -> Result<Response, Problem> {
     send(channel, request).await?;
     response(&channel.receive(silence_max).await?.1)
+}
+
+/// [`ask`] for a request whose response is `Node`.
+pub(crate) async fn ask_status(
+    channel: &mut Channel,
+    request: &Request,
+    silence_max: Duration,
+) -> Result<NodeStatus, Problem> {
+    match ask(channel, request, silence_max).await? {
+        Response::Node(status) => Ok(status),
+        _ => Err(Problem::unexpected()),
+    }
 }
 
 pub(crate) fn response(body: &[u8]) -> Result<Response, Problem> {
@@ -185,7 +241,7 @@ pub(crate) struct Fetched {
     pub(crate) bytes: usize,
 }
 
-pub(crate) fn put_batch(out: &mut Vec<u8>, marks: Marks, items: &[LogItem]) {
+pub(crate) fn put_batch(out: &mut Vec<u8>, marks: Marks, items: &[LogItem], is_old: bool) {
     out.put_u64_le(marks.scanned);
     out.put_u64_le(marks.applied);
     out.put_i64_le(marks.now.0);
@@ -195,9 +251,21 @@ pub(crate) fn put_batch(out: &mut Vec<u8>, marks: Marks, items: &[LogItem]) {
         {
             out.put_u64_le(item.index);
             out.put_u64_le(item.term);
-            encode_entry(entry, out);
+            encode_entry(
+                is_old.then(|| for_version_7(entry)).flatten().as_ref().unwrap_or(entry),
+                out,
+            );
         }
     }
+}
+
+/// Version 8 adds no effect, so a standby of version 7 can copy every entry except the one that raises the version.
+fn for_version_7(entry: &Entry) -> Option<Arc<Entry>> {
+    let raises = |effect: &Effect| matches!(effect, Effect::CatalogueSet { version: 8 });
+    let at = entry.effects.iter().position(raises)?;
+    let mut entry = entry.clone();
+    *entry.effects.get_mut(at)? = Effect::CatalogueSet { version: LINK_VERSION };
+    Some(Arc::new(entry))
 }
 
 pub(crate) fn read_batch(mut body: Bytes) -> Result<(Marks, Vec<Fetched>), Problem> {

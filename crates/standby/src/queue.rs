@@ -48,6 +48,7 @@ pub(crate) struct Queue {
     has_orders: AtomicBool,
     is_leading: AtomicBool,
     refuses_writes: AtomicBool,
+    is_asking: AtomicBool,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -60,6 +61,7 @@ impl Queue {
             has_orders: AtomicBool::new(false),
             is_leading: AtomicBool::new(false),
             refuses_writes: AtomicBool::new(false),
+            is_asking: AtomicBool::new(false),
             wake,
         }
     }
@@ -72,7 +74,18 @@ impl Queue {
         self.refuses_writes.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_role(&self, is_leading: bool, refuses_writes: bool) {
+    /// Whether this node leads a cluster that accepts writes, and plans none until it has heard from the other cluster.
+    pub(crate) fn is_asking(&self) -> bool {
+        self.is_asking.load(Ordering::Acquire)
+    }
+
+    /// Makes the core thread run a round.
+    pub(crate) fn wake(&self) {
+        (self.wake)();
+    }
+
+    pub(crate) fn set_role(&self, is_leading: bool, refuses_writes: bool, is_asking: bool) {
+        self.is_asking.store(is_asking, Ordering::Release);
         self.is_leading.store(is_leading, Ordering::Release);
         self.refuses_writes.store(is_leading && refuses_writes, Ordering::Release);
     }

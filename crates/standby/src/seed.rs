@@ -51,13 +51,9 @@ async fn choose(
     id: u32,
 ) -> Result<(String, Channel), Problem> {
     let visit = async |address: &str| {
-        let mut channel = protocol::connect(dialer, options, (id, address)).await?;
-        let Response::Node(status) =
-            protocol::ask(&mut channel, &Request::Hold, SILENCE_MAX).await?
-        else {
-            return Err(Problem::unexpected());
-        };
-        Ok(((status.applied, status.is_leader), channel))
+        let mut channel = protocol::connect(dialer, options, (id, address), None).await?;
+        let status = protocol::ask_status(&mut channel, &Request::Hold, SILENCE_MAX).await?;
+        Ok::<_, Problem>(((status.applied, status.is_leader), channel))
     };
     let visits =
         futures_util::future::join_all(options.sources.iter().map(|address| visit(address))).await;

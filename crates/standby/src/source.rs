@@ -6,14 +6,14 @@ use std::time::Duration;
 use queen_model::{LinkRole, LogPosition};
 use queen_raft::remote::{Channel, LogReader, Remote, Visitor};
 use queen_record::ids::EntryIndex;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::Standby;
 use crate::options::default_name;
 use crate::protocol::{
     self, BATCH, Greeting, HEARTBEAT, Marks, NodeStatus, PIECE, Position, Problem, Request,
-    Response,
+    Response, WATCH_MAX,
 };
 
 const CONNECTIONS_MAX: usize = 256;
@@ -42,6 +42,7 @@ pub(crate) async fn serve(
             greeting,
             channel,
             is_verified: false,
+            changes: standby.changes.subscribe(),
         };
         remote.spawn(async move {
             session.run().await;
@@ -84,10 +85,16 @@ struct Session {
     channel: Channel,
     /// Whether the standby has reported a position that is in this log.
     is_verified: bool,
+    /// Changed if this node's role is newer than its last response.
+    changes: watch::Receiver<()>,
 }
 
 impl Session {
     async fn run(mut self) {
+        // Before the greeting is checked: a promotion counts even if the clusters' settings differ by now.
+        if let Some(node) = &self.greeting.node {
+            self.standby.hear(node, None);
+        }
         loop {
             let response = match self.respond().await {
                 Ok(Some(response)) => response,
@@ -112,6 +119,9 @@ impl Session {
         let request = serde_json::from_slice(&body).map_err(|_| {
             Problem::Waiting("the source does not know this request: upgrade it".into())
         })?;
+        if let (Request::Report(after), None) = (&request, &self.greeting.node) {
+            self.hear_version_7(after.is_some());
+        }
         self.check_greeting()?;
         Ok(Some(match request {
             Request::Report(after) => {
@@ -125,6 +135,11 @@ impl Session {
                 self.hold(applied).await?;
                 self.node_status()
             }
+            Request::Watch(node) => {
+                self.standby.hear(&node, None);
+                drop(timeout(WATCH_MAX, self.changes.changed()).await);
+                self.node_status()
+            }
             Request::Resume(demotion) => Response::Resume(self.resume(demotion.into())?),
             Request::Digest(index) => {
                 let digest = self.remote.digest(EntryIndex(index));
@@ -133,6 +148,19 @@ impl Session {
             Request::Stream(after) => return self.stream(after.into()).await.map(|()| None),
             Request::Snapshot => return self.snapshot().await.map(|()| None),
         }))
+    }
+
+    /// A node of version 7 does not describe itself, but only a cluster that is no standby reports without a position.
+    fn hear_version_7(&self, has_position: bool) {
+        let id = self.greeting.id;
+        let mut node = NodeStatus { id: Some(id).filter(|id| *id != 0), ..NodeStatus::default() };
+        if id == 0 {
+            (node.is_leader, node.accepts_writes, node.applied) = (true, true, u64::MAX);
+        } else if !has_position && self.remote.holds().has(id) {
+            // It was a standby of this cluster. If this one was never demoted, that was a failover.
+            node.promoted_id = self.standby.state.read().link().is_none().then_some(id);
+        }
+        self.standby.hear(&node, None);
     }
 
     fn check_greeting(&self) -> Result<(), Problem> {
@@ -162,26 +190,30 @@ impl Session {
     /// Holds the log only for a standby that can continue from it, because a demotion relies on the holds.
     async fn report(&mut self, after: LogPosition) -> Result<(), Problem> {
         let mut log = self.remote.log();
-        if after.index < log.purged() {
-            return Ok(());
-        }
         // A follower cannot verify a position that it has not reached, and must keep its log from there.
-        let is_behind =
-            after.index > self.remote.applied().borrow().0 && !self.standby.queue.is_leading();
-        if !is_behind && !self.is_verified {
-            self.is_verified = self.check_position(&mut log, after).await.is_ok();
+        if after.index > self.remote.applied().borrow().0 && !self.standby.queue.is_leading() {
+            return self.hold(after.index).await;
         }
-        if is_behind || self.is_verified { self.hold(after.index).await } else { Ok(()) }
+        if !self.is_verified || after.index < log.purged() {
+            match self.check_position(&mut log, after).await {
+                Ok(()) => self.is_verified = true,
+                Err(Problem::Halted(_)) => {
+                    let Greeting { id, name, .. } = &self.greeting;
+                    let recorded = self.remote.holds().report_broken(*id, name, after.index).await;
+                    return recorded.map_err(Problem::Waiting);
+                }
+                // The standby's stream gets the same problem, and shows it.
+                Err(_) => return Ok(()),
+            }
+        }
+        self.hold(after.index).await
     }
 
-    fn node_status(&self) -> Response {
-        let state = self.standby.state.read();
-        let link = self.standby.options.link(&state).filter(|link| !link.refuses_writes());
-        Response::Node(NodeStatus {
-            applied: state.applied().0,
-            is_leader: self.standby.queue.is_leading(),
-            promoted_id: link.map(|link| link.id),
-        })
+    fn node_status(&mut self) -> Response {
+        self.changes.mark_unchanged();
+        let hold = self.remote.holds().get(self.greeting.id);
+        let missing = hold.and_then(|hold| hold.missing(self.remote.log().purged()));
+        Response::Node(NodeStatus { missing, ..self.standby.node_status() })
     }
 
     /// Where this cluster has the entry that demoted the other one.
@@ -233,7 +265,7 @@ impl Session {
     async fn stream(&mut self, after: LogPosition) -> Result<(), Problem> {
         let (mut log, mut applied) = (self.remote.log(), self.remote.applied());
         self.check_position(&mut log, after).await?;
-        let mut scanned = after.index;
+        let (mut scanned, is_old) = (after.index, self.greeting.node.is_none_or(|it| it.is_old()));
         loop {
             let last = applied.borrow_and_update().0;
             let items = log.read(scanned, last, BATCH_BYTES).await.map_err(unreadable)?;
@@ -242,7 +274,7 @@ impl Session {
                 let state = self.standby.state.read();
                 Marks { scanned, applied: state.applied().0, now: state.last_now() }
             };
-            self.channel.send(BATCH, |out| protocol::put_batch(out, marks, &items)).await?;
+            self.channel.send(BATCH, |out| protocol::put_batch(out, marks, &items, is_old)).await?;
             if scanned >= last && matches!(timeout(HEARTBEAT, applied.changed()).await, Ok(Err(_)))
             {
                 return Ok(());

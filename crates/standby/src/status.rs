@@ -1,25 +1,40 @@
 //! One node's view of the link.
 
 use queen_cluster_types::{
-    DemotionToken, FollowerState, FollowerStatus, LinkDetail, LinkStatus, ReaderStatus,
+    DemotionToken, FenceStatus, FollowerState, FollowerStatus, LinkDetail, LinkStatus, ReaderStatus,
 };
 use queen_model::{Link, LinkRole};
+use queen_state::Fence;
 
 use crate::Standby;
 use crate::order::accepts_writes;
 use crate::protocol::Problem;
 use crate::queue::Wanted;
 
-fn millis(duration: std::time::Duration) -> u64 {
+pub(crate) fn millis(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn fence_status(link: &Link, fence: Fence) -> FenceStatus {
+    let mut status = FenceStatus::default();
+    status.is_manual = fence == Fence::Manual;
+    if let Fence::Superseded { copied: copied @ 1.. } = fence {
+        status.uncopied = link.demotion.index.saturating_sub(1).checked_sub(copied);
+    }
+    status
 }
 
 impl Standby {
     /// The link as this node sees it, from memory only.
     pub fn status(&self) -> LinkStatus {
-        let (role, link, applied) = {
+        let (role, link, fence, applied) = {
             let state = self.state.read();
-            (self.options.role(&state), self.options.link(&state).cloned(), state.applied().0)
+            (
+                self.options.role(&state),
+                self.options.link(&state).cloned(),
+                state.fence(),
+                state.applied().0,
+            )
         };
         let mut status = LinkStatus::default();
         (status.role, status.is_leader) = (role, self.queue.is_leading());
@@ -27,15 +42,21 @@ impl Standby {
         if status.is_leader && accepts_writes(role) && !self.options.sources.is_empty() {
             status.failback_error = self.failback.lock().error();
         }
-        if let Some(holds) = self.remote.get().map(queen_raft::remote::Remote::holds) {
-            for (hold, idle) in holds.list() {
+        status.is_asking = self.queue.is_asking();
+        status.other = self.peer.lock().other().filter(|_| accepts_writes(role));
+        status.fence = link.as_ref().zip(fence).map(|(link, fence)| fence_status(link, fence));
+        if let Some(remote) = self.remote.get() {
+            let holds = remote.holds().list();
+            let purged = if holds.is_empty() { 0 } else { remote.log().purged() };
+            status.is_holding = holds.iter().any(|(hold, _)| hold.is_held());
+            for (hold, idle) in holds {
                 let mut reader = ReaderStatus::default();
+                reader.missing = hold.missing(purged);
                 (reader.name, reader.after) = (hold.name, hold.after);
                 (reader.behind, reader.idle_ms) =
                     (applied.saturating_sub(hold.after), millis(idle));
                 status.readers.push(reader);
             }
-            status.is_holding = !status.readers.is_empty() && holds.are_honoured();
         }
         status.follower = (!accepts_writes(role)).then(|| self.follower_status(link.as_ref()));
         status.link = link.map(|link| self.detail(link));
@@ -56,6 +77,13 @@ impl Standby {
 
     fn follower_status(&self, link: Option<&Link>) -> FollowerStatus {
         let mut status = FollowerStatus::default();
+        let (gap, newest, newest_time, probed) = {
+            let probes = self.probes.lock();
+            let gap =
+                probes.gap.filter(|gap| link.is_some_and(|it| it.position.index == gap.after));
+            (gap, probes.newest(), probes.newest_time(), probes.answered)
+        };
+        status.missing = gap.map(|gap| gap.missing);
         if !self.queue.is_leading() {
             return status;
         }
@@ -70,6 +98,17 @@ impl Standby {
             None if progress.source.is_none() => waiting("connecting to the source"),
             problem => problem,
         };
+        // The source need not respond again for this to be known.
+        let problem = match (problem, gap) {
+            (Some(_), Some(gap)) => Some(Problem::Halted(format!(
+                "the source has purged {} entries that the standby needs, from entry {} on",
+                gap.missing,
+                gap.after + 1
+            ))),
+            (problem, _) => problem,
+        };
+        let is_halted = matches!(problem, Some(Problem::Halted(_)));
+        status.missing = status.missing.filter(|_| is_halted);
         status.state = match problem {
             None => FollowerState::Following,
             Some(Problem::Halted(_)) => FollowerState::Halted,
@@ -77,10 +116,18 @@ impl Standby {
         };
         status.error = problem.map(|problem| problem.to_string());
         (status.source, status.entries) = (progress.source.clone(), progress.entries);
-        status.last_answer_ms = progress.answered.map(|at| millis(at.elapsed()));
+        // A halted standby gets no batches, so its lag comes from the responses to its reports.
+        let answered = progress.answered.max(probed.filter(|_| is_halted));
+        status.last_answer_ms = answered.map(|at| millis(at.elapsed()));
         status.digest = progress.digest;
         if let (Some(link), Wanted::After(fetched)) = (link, wanted) {
-            let (marks, position) = (progress.marks, link.position);
+            let (mut marks, position) = (progress.marks, link.position);
+            if is_halted {
+                marks.applied =
+                    newest.or(gap.map(|gap| gap.source_applied)).unwrap_or(marks.applied);
+                marks.now.0 =
+                    newest_time.or(gap.map(|gap| gap.source_now_us)).unwrap_or(marks.now.0);
+            }
             let is_drained = position == fetched && self.queue.rejected().is_none();
             let done = if is_drained { marks.scanned.max(position.index) } else { position.index };
             (status.scanned, status.source_applied) = (marks.scanned, marks.applied);

@@ -80,6 +80,8 @@ impl Cluster {
                 ("QUEEN_RAFT_LISTEN", format!("127.0.0.1:{}", ports.raft)),
                 ("QUEEN_LINK_TOKEN", "the link's token".to_owned()),
                 ("QUEEN_LINK_HOLD_DISK_PCT", "100".to_owned()),
+                // As in `tests/python/standby.py`.
+                ("QUEEN_LINK_CLIENT_RETRY_MS", "1000".to_owned()),
                 ("QUEEN_LINK_SOURCE", sources.clone()),
                 ("QUEEN_LINK_SOURCE_TOKEN", "the link's token".to_owned()),
                 ("QUEEN_LINK_STANDBY", is_standby.to_string()),

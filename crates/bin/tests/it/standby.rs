@@ -1,11 +1,14 @@
 //! A standby cluster and its source, as real processes.
 
+mod broken;
 mod copying;
 mod faults;
+mod fence;
 mod groups;
 mod seed;
 mod site;
 mod switchover;
+mod tokens;
 
 use site::Site;
 

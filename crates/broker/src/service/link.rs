@@ -1,8 +1,9 @@
 //! The link to another cluster, and reads of keys on a standby.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use queen_api::{CallError, KvOp, KvOutcome, LinkError};
+use queen_api::{CallError, KvOp, KvOutcome, LinkError, LinkStatus, WriteHold};
 use queen_model::Flag;
 use queen_planner::draft::{Draft, Stamp};
 use queen_planner::kv::{self, KvOverlay};
@@ -16,6 +17,23 @@ impl Broker {
         let text =
             "this is a single node, not a standby: a link needs QUEEN_RAFT_REPLICATOR=openraft";
         self.shared.lifecycle.standby.get().ok_or_else(|| LinkError::new("not_standby", text))
+    }
+
+    pub(super) fn own_link_status(&self) -> LinkStatus {
+        let _fatal = queen_api::panic::fatal();
+        let single = |_| {
+            let mut status = LinkStatus::default();
+            status.is_leader = true;
+            status
+        };
+        self.standby().map_or_else(single, |standby| standby.status())
+    }
+
+    /// A node that stops holds nothing.
+    pub(super) fn hold_write(&self, held: Duration) -> WriteHold {
+        let _fatal = queen_api::panic::fatal();
+        let standby = self.standby().ok().filter(|_| !self.shared.lifecycle.is_stopping());
+        standby.map_or(WriteHold::Refuse, |standby| standby.write_hold(held))
     }
 
     /// Reads keys from the applied state, because a standby's core plans nothing.

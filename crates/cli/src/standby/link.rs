@@ -72,6 +72,8 @@ pub(super) struct Group {
     #[serde(rename = "group")]
     pub(super) number: Option<u64>,
     pub(super) role: Role,
+    pub(super) fenced: Option<Fenced>,
+    pub(super) other_cluster: Option<String>,
     #[serde(default)]
     pub(super) configured_source: Vec<String>,
     pub(super) failback_error: Option<String>,
@@ -96,6 +98,36 @@ pub(super) struct Reader {
     pub(super) name: String,
     pub(super) behind_entries: u64,
     pub(super) idle_ms: u64,
+    pub(super) missing_entries: Option<u64>,
+}
+
+impl Reader {
+    /// Why it cannot continue from the source's log.
+    pub(super) fn breakage(&self) -> Option<String> {
+        Some(match self.missing_entries? {
+            0 => "it has another history than this cluster".to_owned(),
+            missing => format!("{missing} entries that it needs are purged"),
+        })
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Fenced {
+    cause: String,
+    uncopied_entries: Option<u64>,
+}
+
+impl Fenced {
+    pub(super) fn text(&self) -> String {
+        match (&*self.cause, self.uncopied_entries) {
+            ("operator", _) => "by an operator".to_owned(),
+            (_, None) => "because the other cluster was promoted".to_owned(),
+            (_, Some(count)) => {
+                format!("because the other cluster was promoted without its last {count} entries")
+            }
+        }
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -113,6 +145,7 @@ pub(super) struct Follower {
     pub(super) last_answer_ms: Option<u64>,
     pub(super) error: Option<String>,
     pub(super) digest: Option<Digest>,
+    pub(super) missing_entries: Option<u64>,
 }
 
 impl Follower {
@@ -177,14 +210,28 @@ impl Failed {
     }
 }
 
-/// Returns the token. The outer error is a response that cannot be read.
-pub(super) fn demote(node: &Node, timeout: Duration) -> Result<Result<String, Failed>, Failure> {
+/// A request without a body that changes the link.
+pub(super) fn change_call(action: &str) -> Call {
+    Call::bare_post(&["api", "v1", "system", "link", action])
+}
+
+/// The result of a demotion.
+pub(super) struct Demoted {
+    pub(super) token: String,
+    pub(super) is_fenced: bool,
+}
+
+/// The outer error is a response that cannot be read.
+pub(super) fn demote(node: &Node, timeout: Duration) -> Result<Result<Demoted, Failed>, Failure> {
     #[derive(Deserialize)]
-    struct Demoted {
+    struct Token {
         token: String,
     }
-    match change(node, &Call::bare_post(&["api", "v1", "system", "link", "demote"]), timeout) {
-        Ok(reply) => Ok(Ok(reply.read::<Demoted>()?.token)),
+    match change(node, &change_call("demote"), timeout) {
+        Ok(reply) => Ok(Ok(Demoted {
+            token: reply.read::<Token>()?.token,
+            is_fenced: reply.read::<Link>()?.groups.iter().any(|group| group.fenced.is_some()),
+        })),
         Err(failed) => Ok(Err(failed)),
     }
 }
@@ -200,8 +247,8 @@ pub(super) fn promote(
     Ok(change(node, &call, timeout).map(drop))
 }
 
-/// Both changes are idempotent, so they are retried until the timeout.
-fn change(node: &Node, call: &Call, timeout: Duration) -> Result<Reply, Failed> {
+/// Every change can be repeated, so it is retried until the timeout.
+pub(super) fn change(node: &Node, call: &Call, timeout: Duration) -> Result<Reply, Failed> {
     let (started, mut is_uncertain) = (Instant::now(), false);
     loop {
         let limit = timeout.saturating_sub(started.elapsed()).clamp(RETRY_INTERVAL, REQUEST_MAX);

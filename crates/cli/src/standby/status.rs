@@ -1,6 +1,6 @@
 //! `queen standby status`.
 
-use super::link::{Group, Link, Role, status_call};
+use super::link::{Fenced, Follower, Group, Link, Role, status_call};
 use crate::failure::Failure;
 use crate::node::Node;
 use crate::output::Output;
@@ -56,11 +56,17 @@ fn properties(group: &Group) -> Vec<(&'static str, String)> {
     let known = [
         ("Raft group", group.number.map(|number| number.to_string())),
         ("role", Some(group.role.name().to_owned())),
+        ("fenced", group.fenced.as_ref().map(Fenced::text)),
+        ("other cluster", group.other_cluster.clone()),
         ("name", follower.and(group.name.clone())),
         ("state", follower.map(|follower| follower.state.clone())),
         ("source node", follower.and_then(|follower| follower.source.clone())),
         ("last source entry", group.position.as_ref().map(|position| position.index.to_string())),
         ("lag", answered.map(|(follower, _)| follower.lag())),
+        (
+            "purged at the source",
+            follower.and_then(|it| it.missing_entries).map(|count| format!("{count} entries")),
+        ),
         ("last response", answered.map(|(_, age_ms)| format!("{age_ms} ms ago"))),
         ("state comparison", digest),
         ("failback error", group.failback_error.clone()),
@@ -74,18 +80,44 @@ fn properties(group: &Group) -> Vec<(&'static str, String)> {
             "{}: {} entries behind, reported {} ms ago",
             reader.name, reader.behind_entries, reader.idle_ms
         );
-        ("standby", text)
+        (
+            "standby",
+            reader.breakage().map_or(text.clone(), |cause| format!("{text}; broken: {cause}")),
+        )
     });
     known.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(readers).collect()
 }
 
 fn problem(group: &Group) -> Option<String> {
-    if let Some(follower) = &group.follower {
-        return follower.problem();
+    if let Some(fenced) = &group.fenced {
+        return Some(format!(
+            "this cluster is fenced {}: back it up and seed it from the other cluster, or run `queen standby unfence`",
+            fenced.text()
+        ));
+    }
+    if let Some(other) = &group.other_cluster {
+        return Some(if other == "fenced" {
+            "the other cluster is fenced, and is not a standby of this one: seed it again"
+                .to_owned()
+        } else {
+            "the other cluster accepts writes too: stop one of them, or run `queen standby fence` on it".to_owned()
+        });
+    }
+    if let Some(problem) = group.follower.as_ref().and_then(Follower::problem) {
+        return Some(problem);
+    }
+    if let Some((reader, cause)) = group.readers.iter().find_map(|it| Some((it, it.breakage()?))) {
+        return Some(format!(
+            "the link to standby {} is broken: {cause}, and it is {} entries behind; seed it again, or remove it with `queen standby forget`",
+            reader.name, reader.behind_entries
+        ));
+    }
+    if group.follower.is_some() {
+        return None;
     }
     if group.holding == Some(false) {
         return Some(
-            "the log is no longer held for standbys, so one that is behind may need a new seed"
+            "the log is no longer held for standbys, so one that is behind may need a new seed; remove one that is gone with `queen standby forget`"
                 .to_owned(),
         );
     }

@@ -73,7 +73,7 @@ pub(super) fn run(source: &Node, connection: &Connection, args: &Args) -> Result
 
     let abort = format!("abort with `queen standby promote --url {from}`");
     let paused = Instant::now();
-    let token =
+    let link::Demoted { token, .. } =
         link::demote(source, args.change.timeout())?.map_err(|Failed { text, is_uncertain }| {
             Failure::said(if is_uncertain || is_resumed || groups > 1 {
                 format!("{text}; {from} may be demoted: run this command again, or {abort}")

@@ -1,7 +1,8 @@
-//! `/api/v1/system/link`: the link to a standby or source cluster, promotion and demotion.
+//! `/api/v1/system/link`: the link to a standby or source cluster, promotion, demotion and fencing.
 //!
 //! The broker reaches the leader of each Raft group itself, so these requests are never forwarded over HTTP.
 
+mod hold;
 mod token;
 mod view;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, RETRY_AFTER};
-use queen_api::{Api, ClusterRole, LinkError, LinkStatus};
+use queen_api::{Api, ClusterRole, LinkChange, LinkError, LinkStatus};
 use queen_record::ids::Tenant;
 use serde::Serialize;
 
@@ -19,6 +20,7 @@ use crate::call::Call;
 use crate::error::{Answer, ApiError};
 use crate::routes::schemas::ErrorResponse;
 use crate::{warning, wire};
+pub(crate) use hold::hold;
 use token::PromoteClusterRequest;
 pub(crate) use view::LinkResponse;
 use view::{LinkFailure, LinkView, Outcome};
@@ -66,7 +68,8 @@ pub(super) async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
 /// The cluster stops copying and accepts writes. Any node takes the request, and repeating it changes nothing.
 ///
 /// - With the `token` of the source's demotion, the standby first waits for every entry of the source, so nothing is lost.
-/// - **Without a token, writes that the standby has not copied are lost**, and the source is not stopped.
+/// - **Without a token, writes that the standby has not copied are lost**. The source fences itself once either cluster
+///   reaches the other.
 /// - On a demoted cluster, a request without a token aborts the switchover.
 ///
 /// ```json
@@ -79,7 +82,7 @@ pub(super) async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
     responses(
         (status = 200, body = LinkResponse, description = "The leader accepts writes, and this node has applied the promotion"),
         (status = 400, body = ErrorResponse, description = "`bad_token`, or an unknown field or parameter. Nothing was changed"),
-        (status = 409, body = ErrorResponse, description = "`not_standby`, or `behind`: the token's entries did not arrive in time"),
+        (status = 409, body = ErrorResponse, description = "`not_standby`; `fenced`; or `behind`: the token's entries did not arrive in time"),
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
         (status = 503, body = ErrorResponse, description = "`no_leader` or `retry`"),
         (status = 504, body = ErrorResponse, description = "`timeout`: the promotion may still complete"),
@@ -99,7 +102,7 @@ pub(super) async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<A
 /// Demote a cluster for a switchover.
 ///
 /// The cluster refuses writes from now on. Promote its standby with the `token` of the response; this cluster then follows the
-/// promoted one. Any node takes the request, and repeating it returns the same token.
+/// promoted one. Any node takes the request, and repeating it returns the same token. A fenced cluster is already demoted.
 #[utoipa::path(
     post, path = "/api/v1/system/link/demote", tag = "cluster",
     params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
@@ -131,6 +134,85 @@ pub(super) async fn demote<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiErro
     respond(join_all(outcomes).await)
 }
 
+/// Fence a cluster.
+///
+/// The cluster refuses writes from now on, whether or not a standby is reading. Use it on a former source that cannot reach its
+/// promoted standby. Any node takes the request. It changes nothing on a standby, or on a cluster that is demoted or fenced.
+#[utoipa::path(
+    post, path = "/api/v1/system/link/fence", tag = "cluster",
+    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    responses(
+        (status = 200, body = LinkResponse, description = "The cluster accepts no writes"),
+        (status = 409, body = ErrorResponse, description = "`not_standby`: the node is not part of a cluster; or `upgrading`"),
+        (status = 503, body = ErrorResponse, description = "`no_leader` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
+    ),
+)]
+pub(super) async fn fence<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    respond(change(call, &LinkChange::Fence).await?)
+}
+
+/// Lift the fence of a cluster.
+///
+/// The cluster is promoted and accepts writes. **If the other cluster accepts writes too, it fences itself**, and the writes that only
+/// it has are not copied. Any node takes the request, and repeating it changes nothing.
+#[utoipa::path(
+    post, path = "/api/v1/system/link/unfence", tag = "cluster",
+    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    responses(
+        (status = 200, body = LinkResponse, description = "The cluster accepts writes"),
+        (status = 409, body = ErrorResponse, description = "`already_standby`, `not_standby` or `upgrading`"),
+        (status = 503, body = ErrorResponse, description = "`no_leader` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
+    ),
+)]
+pub(super) async fn unfence<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    respond(change(call, &LinkChange::Unfence).await?)
+}
+
+/// Remove a standby from the list of its source.
+///
+/// The source no longer reports the standby or keeps its log for it. A standby that still runs is listed again with its next report.
+#[utoipa::path(
+    post, path = "/api/v1/system/link/forget", tag = "cluster",
+    params(
+        ("name" = String, Query, description = "The standby's name in `readers`"),
+        ("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000"),
+    ),
+    responses(
+        (status = 200, body = LinkResponse, description = "The status"),
+        (status = 400, body = ErrorResponse, description = "`name` is missing"),
+        (status = 409, body = ErrorResponse, description = "`unknown_standby`, `not_standby` or `upgrading`"),
+        (status = 503, body = ErrorResponse, description = "`no_leader` or `retry`"),
+        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
+    ),
+)]
+pub(super) async fn forget<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let name = call.query.filled("name")?;
+    let name = name.ok_or_else(|| {
+        ApiError::bad_request("name is required: see `readers` in the link's status")
+    })?;
+    let mut outcomes = change(call, &LinkChange::Forget(name.into_owned())).await?;
+    // A standby without QUEEN_LINK_NAME has another name in each Raft group.
+    if outcomes.iter().any(Result::is_ok) {
+        for (outcome, api) in outcomes.iter_mut().zip(groups(call)?) {
+            if outcome.as_ref().is_err_and(|error| error.code == "unknown_standby") {
+                *outcome = Ok(LinkView::of(api.link_status()));
+            }
+        }
+    }
+    respond(outcomes)
+}
+
+async fn change<A: Api>(call: &Call<'_, A>, change: &LinkChange) -> Result<Vec<Outcome>, ApiError> {
+    let (groups, limit) = (groups(call)?, limit(call, CHANGE_TIMEOUT_MS)?);
+    let outcomes = groups.iter().map(|api| async move {
+        api.change_link(change.clone(), limit).await?;
+        Ok(LinkView::of(api.link_status()))
+    });
+    Ok(join_all(outcomes).await)
+}
+
 /// `raft.link` of `/health`. That route is public, so the demotion token is left out.
 pub(crate) fn health<A: Api>(call: &Call<'_, A>) -> Option<LinkResponse> {
     let statuses: Vec<_> = call.gate.all().ok()?.iter().map(|api| api.link_status()).collect();
@@ -142,10 +224,12 @@ pub(crate) fn health<A: Api>(call: &Call<'_, A>) -> Option<LinkResponse> {
 
 async fn demotable(api: &impl Api, limit: Duration) -> Outcome {
     let status = api.leader_link_status(limit).await?;
-    let is_read = status.readers.iter().any(|reader| reader.idle_ms <= READER_IDLE_MS_MAX);
+    let is_read = status
+        .readers
+        .iter()
+        .any(|reader| reader.idle_ms <= READER_IDLE_MS_MAX && reader.missing.is_none());
     if !is_read && matches!(status.role, ClusterRole::Primary | ClusterRole::Promoted) {
-        let text =
-            "no standby has read this Raft group in the last 10 seconds: nothing was changed";
+        let text = "no standby has read this Raft group in the last 10 seconds: nothing was changed; if the standby was promoted, run `queen standby fence`";
         return Err(LinkError::new("no_standby", text));
     }
     Ok(LinkView::of(status))

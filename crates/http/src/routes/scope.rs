@@ -43,6 +43,7 @@ impl Scope {
             | Op::SetVoters | Op::RemoveMember | Op::CompareMembers | Op::TransferLeader
             | Op::Switches | Op::SetSwitches | Op::EphemeralSwitch | Op::SetEphemeralSwitch
             | Op::NodeHistory | Op::StatusOverview | Op::SystemMetrics | Op::WorkerMetrics
+            | Op::FenceCluster | Op::UnfenceCluster | Op::ForgetStandby
             | Op::Link | Op::PromoteCluster | Op::DemoteCluster | Op::Metrics | Op::Prometheus => Self::Node,
         }
     }

@@ -3,6 +3,7 @@
 //! The messages on such a connection belong to the `standby` crate. It cannot vote, append or forward.
 
 mod channel;
+mod gap;
 mod handshake;
 mod holds;
 mod log;
@@ -27,6 +28,7 @@ use super::snapshot::Snapshot;
 pub use super::snapshot::seed::Seed;
 use super::types::{Raft, Vote};
 pub use channel::Channel;
+pub use gap::Gap;
 pub use handshake::Dialer;
 pub(super) use handshake::admit;
 pub use holds::{Hold, Holds};

@@ -3,12 +3,14 @@
 //! 1. Clients work on both clusters while planned switchovers move the primary role back and forth. One judge sees all responses,
 //!    so every rule of `judge.rs` must hold across switchovers: nothing is lost, repeated or reordered.
 //! 2. The primary loses its power under load, and the standby is promoted without a token.
-//! 3. The former primary is wiped, and seeded from the new one.
+//! 3. The former primary returns, and must fence itself (`returning.rs`).
+//! 4. It is wiped, and seeded from the new one.
 //!
 //! Throughout, `history.rs` checks that a standby holds a prefix of its source.
 
 mod history;
 mod link;
+mod returning;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +40,8 @@ pub fn linked_happenings() -> impl Iterator<Item = &'static str> {
         "switchovers under faults",
         "fault cut link",
         "promotions that lost entries",
+        "sources fenced at their start",
+        "sources fenced after a cut",
         "seeded",
         "copies compared",
     ]
@@ -93,6 +97,7 @@ impl Pair {
         self.switch_under_faults(plan).await?;
         if self.judge().violations().is_empty() {
             self.fail_over().await?;
+            self.return_source().await?;
             self.seed().await?;
         }
         Ok(())

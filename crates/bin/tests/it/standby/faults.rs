@@ -1,6 +1,6 @@
 //! Wrong settings, lost nodes and replaced sources: the standby stops with a reason, or continues, and never diverges.
 
-use super::{PURGING, configured, is_slow, linked};
+use super::{PURGING, configured, linked};
 use crate::{queen, text};
 
 #[test]
@@ -64,12 +64,14 @@ fn a_restored_source_halts_the_standby() {
     standby.wait_state("halted");
     standby.wait_messages(6);
     assert!(standby.metrics().contains("queen_link_follower_state{state=\"halted\"} 1\n"));
+    source.wait_link(|link| link["readers"][0]["broken"] == true);
+    assert!(source.queen("standby status").failed().contains("another history"));
     let (status, refused) = source.call(0, "POST", super::DEMOTE, "");
     assert_eq!((status, &refused["code"]), (409, &serde_json::json!("no_standby")), "{refused}");
 }
 
 #[test]
-fn the_hold_survives_a_restart_of_the_source_and_then_expires() {
+fn the_hold_survives_a_restart_of_the_source() {
     let (mut source, mut standby) = linked(1, &PURGING);
     // The log is purged behind a standby that keeps up.
     let copied = source.push_until_purged(0, 0);
@@ -82,18 +84,6 @@ fn the_hold_survives_a_restart_of_the_source_and_then_expires() {
     assert!(source.purged() <= position);
     standby.start();
     standby.wait_messages(copied + 100);
-    if !is_slow() {
-        return;
-    }
-
-    let position = standby.wait_state("following")["position"]["index"].as_u64().unwrap();
-    standby.kill();
-    source.kill();
-    source.set("QUEEN_LINK_HOLD_S", "1");
-    source.start();
-    source.push_until_purged(copied + 100, position + 20);
-    standby.start();
-    assert_eq!(standby.wait_error("seed"), "halted");
 }
 
 #[test]

@@ -7,10 +7,10 @@ use super::switchover::switch;
 use super::{LINK, PROMOTE, configured, linked};
 use crate::program::call_at;
 
-const TENANT: &str = "x-queen-tenant: 7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21\r\n";
+pub(super) const TENANT: &str = "x-queen-tenant: 7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21\r\n";
 
 /// The default tenant is in group 1.
-const TWO_GROUPS: [(&str, &str); 4] = [
+pub(super) const TWO_GROUPS: [(&str, &str); 4] = [
     ("QUEEN_RAFT_GROUPS", "2"),
     ("QUEEN_TENANT_GROUPS", "7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21=0"),
     ("QUEEN_TENANCY_HEADER", "true"),

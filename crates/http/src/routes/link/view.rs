@@ -1,7 +1,7 @@
 //! The link's status as JSON.
 
 use hyper::StatusCode;
-use queen_api::{ClusterRole, FollowerStatus, LinkError, LinkStatus};
+use queen_api::{ClusterRole, FollowerStatus, LinkError, LinkStatus, OtherCluster};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -96,6 +96,15 @@ pub(crate) struct LinkView {
     role: &'static str,
     /// Whether this is the leader's view.
     leader: bool,
+    /// Set on a demoted cluster that another one has replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fenced: Option<LinkFence>,
+    /// On a cluster that accepts writes: `writable` if the other cluster does too, or `fenced`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    other_cluster: Option<&'static str>,
+    /// True while a restarted leader holds writes, to learn whether the other cluster was promoted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    asking: Option<bool>,
     /// `QUEEN_LINK_SOURCE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     configured_source: Option<Vec<String>>,
@@ -138,10 +147,18 @@ impl LinkView {
             after: reader.after,
             behind_entries: reader.behind,
             idle_ms: reader.idle_ms,
+            broken: reader.missing.is_some(),
+            missing_entries: reader.missing,
         });
         let view = Self {
             role: status.role.name(),
             leader: status.is_leader,
+            fenced: status.fence.map(|fence| LinkFence {
+                cause: if fence.is_manual { "operator" } else { "promotion" },
+                uncopied_entries: fence.uncopied,
+            }),
+            other_cluster: status.other.map(OtherCluster::name),
+            asking: status.is_asking.then_some(true),
             configured_source: Some(status.configured_source).filter(|list| !list.is_empty()),
             failback_error: status.failback_error,
             readers: has_readers.then(|| readers.collect()),
@@ -182,6 +199,21 @@ pub(crate) struct LinkReader {
     behind_entries: u64,
     /// Time since the standby last reported.
     idle_ms: u64,
+    /// Whether it cannot continue from this node's log, and needs a new seed.
+    broken: bool,
+    /// If it is broken, the entries that it needs and that are purged. 0 means that it has another history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing_entries: Option<u64>,
+}
+
+#[derive(Clone, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LinkFence {
+    /// `promotion` of the other cluster, or `operator`.
+    cause: &'static str,
+    /// This cluster's entries that the promoted one lacks, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uncopied_entries: Option<u64>,
 }
 
 /// The last source entry that was applied.
@@ -213,6 +245,9 @@ pub(crate) struct LinkFollower {
     /// Why the state is `waiting` or `halted`.
     error: Option<String>,
     digest: Option<LinkDigest>,
+    /// Entries that this cluster needs and the source has purged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing_entries: Option<u64>,
 }
 
 impl LinkFollower {
@@ -227,6 +262,7 @@ impl LinkFollower {
             last_answer_ms: follower.last_answer_ms,
             entries: follower.entries,
             error: follower.error,
+            missing_entries: follower.missing,
             digest: follower.digest.map(|(index, equal)| LinkDigest { index, equal }),
         }
     }

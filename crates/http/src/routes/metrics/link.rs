@@ -1,6 +1,8 @@
 //! Series about the link between a standby and its source. A cluster without a link has none.
 
-use queen_api::{Api, ClusterRole, FollowerState, FollowerStatus, LinkStatus, ReaderStatus};
+use queen_api::{
+    Api, ClusterRole, FollowerState, FollowerStatus, LinkStatus, OtherCluster, ReaderStatus,
+};
 use queen_record::ids::Tenant;
 
 use super::queues::{One, Series};
@@ -16,6 +18,18 @@ fn add_status(series: &mut Series, status: &LinkStatus) {
     let roles =
         ClusterRole::ALL.map(|role| labelled("role", role.name(), u8::from(role == status.role)));
     series.gauge("queen_link_role", "1 for the current role of the cluster", roles.into());
+    series.single(
+        "queen_link_fenced",
+        "1 if the cluster refuses writes because another one has replaced it",
+        u8::from(status.fence.is_some()),
+    );
+    let others = OtherCluster::ALL
+        .map(|other| labelled("state", other.name(), u8::from(Some(other) == status.other)));
+    series.gauge(
+        "queen_link_other_cluster",
+        "1 if this cluster accepts writes, and the other one reports this state",
+        others.into(),
+    );
     if let Some(link) = &status.link {
         series.single(
             "queen_link_position_index",
@@ -49,6 +63,11 @@ fn add_follower(series: &mut Series, follower: &FollowerStatus) {
         "queen_link_entries_total",
         "Source entries that this node has copied",
         vec![(Tenant::DEFAULT, Vec::new(), follower.entries)],
+    );
+    series.single(
+        "queen_link_missing_entries",
+        "Entries that this standby needs and the source has purged",
+        follower.missing.unwrap_or(0),
     );
     // Only the leader knows the rest, and a lag of 0 would look healthy.
     if follower.state == FollowerState::Idle {
@@ -85,6 +104,18 @@ fn add_readers(series: &mut Series, readers: &[ReaderStatus]) {
         "queen_link_reader_behind_entries",
         "Entries that a standby has not committed",
         readers.iter().map(|reader| labelled("reader", &reader.name, reader.behind)).collect(),
+    );
+    let broken = |it: &ReaderStatus| labelled("reader", &it.name, u8::from(it.missing.is_some()));
+    series.gauge(
+        "queen_link_reader_broken",
+        "1 if a standby cannot continue from this node's log",
+        readers.iter().map(broken).collect(),
+    );
+    let missing = |it: &ReaderStatus| labelled("reader", &it.name, it.missing.unwrap_or(0));
+    series.gauge(
+        "queen_link_reader_missing_entries",
+        "Entries that a standby needs and this node has purged",
+        readers.iter().map(missing).collect(),
     );
     let idle = |reader: &ReaderStatus| labelled("reader", &reader.name, seconds(reader.idle_ms));
     series.gauge(

@@ -1,0 +1,93 @@
+//! Fencing tokens after a restore or a forced recovery.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::site::Site;
+use crate::cluster::trio::{until_taken, wait_healthy};
+use crate::commands::run;
+use crate::program::{Program, call_at};
+use crate::{queen, text};
+
+const GROUPS: [(&str, &str); 1] = [("QUEEN_RAFT_GROUPS", "2")];
+
+fn lock(address: &str) -> u64 {
+    let body = r#"[{"op":"acquire","name":"n","ttlSeconds":600}]"#;
+    let granted = until_taken(address, "POST", "/api/v1/locks", body);
+    let token = serde_json::from_str::<Value>(&granted).unwrap()["results"][0]["token"].as_u64();
+    token.unwrap_or_else(|| panic!("{granted}"))
+}
+
+fn offline(arguments: &[&str]) {
+    let done = queen(arguments, &[]);
+    assert!(done.status.success(), "{}{}", text(&done.stdout), text(&done.stderr));
+}
+
+fn name(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+#[test]
+fn every_restore_of_a_backup_issues_higher_tokens() {
+    for settings in [&[][..], &GROUPS] {
+        let home = tempfile::tempdir().unwrap();
+        let backup = home.path().join("backup.tar");
+        let node = Program::start(&home.path().join("first"), settings).unwrap();
+        let key = r#"{"value":1,"forever":true}"#;
+        until_taken(node.address(), "PUT", "/api/v1/kv/space/key", key);
+        let taken =
+            run(&format!("http://{}", node.address()), &["backup", "--to", name(&backup)], b"");
+        assert_eq!(taken.code, Some(0), "{taken:?}");
+        let mut last = lock(node.address());
+        drop(node);
+        for dir in ["second", "third"].map(|dir| home.path().join(dir)) {
+            offline(&["restore", "--from", name(&backup), "--to", name(&dir)]);
+            let node = Program::start(&dir, settings).unwrap();
+            let token = lock(node.address());
+            assert!(token > last && token < 1 << 53, "{token} after {last}");
+            let stale = json!([{"op": "release", "name": "n", "token": last}]).to_string();
+            let (_, refused) = call_at(node.address(), "", ("POST", "/api/v1/locks", &stale));
+            assert!(refused.contains(r#""released":false"#), "{refused}");
+            // The jump is in the log, and is made once.
+            node.kill();
+            let node = Program::start(&dir, settings).unwrap();
+            let put = until_taken(node.address(), "PUT", "/api/v1/kv/space/key", key);
+            assert_eq!(serde_json::from_str::<Value>(&put).unwrap()["version"], token + 1);
+            last = token;
+        }
+    }
+}
+
+#[test]
+fn a_plain_copy_issues_higher_tokens_once_it_is_marked() {
+    let home = tempfile::tempdir().unwrap();
+    let (dir, copy) = (home.path().join("data"), home.path().join("copy"));
+    Program::start(&dir, &[]).unwrap().stop();
+    assert!(Command::new("cp").arg("-a").args([&dir, &copy]).status().unwrap().success());
+    let node = Program::start(&dir, &[]).unwrap();
+    let before = lock(node.address());
+    for wrong in [&*dir, home.path(), &home.path().join("absent")] {
+        assert_eq!(queen(&["mark-restored", name(wrong)], &[]).status.code(), Some(1), "{wrong:?}");
+    }
+    offline(&["mark-restored", name(&copy)]);
+    offline(&["doctor", name(&copy)]);
+    assert!(lock(Program::start(&copy, &[]).unwrap().address()) > before);
+}
+
+#[test]
+fn a_forced_recovery_issues_higher_tokens() {
+    let mut site = Site::new(0, 3, &[]);
+    site.start();
+    site.push(0..1);
+    site.wait_messages(1);
+    site.kill_node(0);
+    wait_healthy(&site.http(1));
+    let before = lock(&site.http(1));
+    site.kill_node(1);
+    site.kill_node(2);
+    site.set("QUEEN_RAFT_FORCE_RECOVER", "1");
+    site.start_node(0);
+    assert!(lock(&site.http(0)) > before);
+}
