@@ -32,6 +32,25 @@ test("a queue is made", async () => {
   assert.equal((await queue("made.here")).name, "made.here");
 });
 
+test("the options cannot be edited before they are loaded", async () => {
+  let load;
+  const held = new Promise((resolve) => {
+    load = resolve;
+  });
+  await dash.go("queues");
+  await page.route(/resources\/queues\/made\.here/, (route) => held.then(() => route.continue()));
+  await dash.go("queues", "made.here");
+  await page.getByRole("heading", { name: "made.here", level: 1 }).waitFor();
+  const editor = page.getByRole("button", { name: "Edit options" });
+  const isOffered = await editor.isVisible();
+  load();
+  await page.unrouteAll({ behavior: "wait" });
+  assert.equal(isOffered, false);
+  await editor.click();
+  await dialog().waitFor();
+  await page.keyboard.press("Escape");
+});
+
 test("only changed options are sent, and null for a default", async () => {
   await api("POST", "api/v1/configure", { queue: "made.here", options: { retryLimit: 9, leaseTime: 77 } });
   await dash.go("queues");

@@ -55,12 +55,12 @@ export function open(root, [queue], life) {
   const work = flow(hour);
   const waits = delay(hour);
   let row;
+  // The editor shows the current options, so it cannot open before they are loaded.
+  const editor = button("Edit options", () => edit(queue, editable(row), refresh));
+  editor.hidden = true;
   const actions = [
     button("Push message", () => push({ queue }, refresh), "main"),
-    button(
-      "Edit options",
-      () => row && edit(queue, editable(row), refresh),
-    ),
+    editor,
     button("Delete", () => remove(queue, row), "danger"),
   ];
   const links = h("span", null, link("Browse messages", "messages", queue), " · ", link("Browse dead letters", "dead-letters", queue));
@@ -82,6 +82,7 @@ export function open(root, [queue], life) {
       const [, ...others] = actions;
       const isGone = state.failure ? state.failure.status === 404 || sections[0].hidden : false;
       for (const each of [links, ...others, ...sections]) each.hidden = isGone;
+      editor.hidden ||= !row;
       if (state.failure) return;
       const { pending, processing } = row.messages;
       samples.push({ at: Date.now(), waiting: pending + processing, leased: processing });
