@@ -98,6 +98,7 @@ pub(super) fn add(rig: &mut Rig<'_>) -> anyhow::Result<()> {
 }
 
 /// Requires that a node's Kafka metadata lists the address of every pod.
+#[expect(clippy::big_endian_bytes, reason = "the byte order of the Kafka protocol")]
 fn check_kafka_brokers(node: u64, port: u16) -> anyhow::Result<()> {
     // Metadata version 1, without a client ID and with no topics.
     const REQUEST: [u8; 18] = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0];

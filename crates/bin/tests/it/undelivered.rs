@@ -164,6 +164,7 @@ fn a_follower_returns_the_lease_of_a_response_that_is_cut_off() {
 }
 
 /// Sends `GET path` as stream 1 of a new HTTP/2 connection, and reads frames until one has the given type and flags.
+#[expect(clippy::big_endian_bytes, reason = "the byte order of HTTP/2")]
 fn http2_get(address: &str, path: &str, (kind, flags): (u8, u8)) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();

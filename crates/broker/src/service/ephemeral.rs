@@ -66,7 +66,9 @@ impl EphemeralQueues for Broker {
     fn ephemeral_give_back(&self, pop: &Pop, leases: &[Delivered]) {
         // A node that no longer leads has no leases.
         drop(act(&self.shared, |engine, now| {
-            leases.iter().for_each(|message| engine.give_back(now, pop, message));
+            for message in leases {
+                engine.give_back(now, pop, message);
+            }
         }));
     }
 
