@@ -79,7 +79,7 @@ pub(super) fn of_transaction(
     cycle: Option<&CycleDone>,
 ) -> Outcome {
     let mut out = Vec::new();
-    put_list(&mut out, acks, put_ack);
+    put_list(&mut out, acks, |out, ack| put_ack(out, *ack));
     put_list(&mut out, parts, |out, part| put_list(out, part, put_verdict));
     put_results(&mut out, kv);
     put_timers(&mut out, timers);
@@ -104,7 +104,7 @@ pub(super) fn of_acks(results: &[AckDoneItem]) -> Option<Outcome> {
         out.put_u32_le(u32::try_from(run.len()).unwrap_or(u32::MAX));
         out.put_u8(result.is_err().into());
         match result {
-            Ok(done) => put_ack(out, done),
+            Ok(done) => put_ack(out, *done),
             Err(error) => put_blob(out, error.as_bytes()),
         }
     });
@@ -125,7 +125,7 @@ pub(super) fn acks(outcome: &Outcome) -> Option<Vec<AckDoneItem>> {
     })
 }
 
-fn put_ack(out: &mut Vec<u8>, ack: &AckDone) {
+fn put_ack(out: &mut Vec<u8>, ack: AckDone) {
     let flags = [ack.lease_released, ack.dead_lettered, ack.noop].into_iter().enumerate();
     out.put_u8(flags.map(|(at, is_set)| u8::from(is_set) << at).sum());
 }

@@ -227,7 +227,9 @@ async fn equally_slow_disks_cause_no_election() {
     // The leader's disk is always the slowest, so the followers commit without it.
     for slow_ms in [100, 400, 2000, 8000] {
         world.slow_disk(leader.node, slow_ms * 3 / 2);
-        followers.iter().for_each(|follower| world.slow_disk(*follower, slow_ms));
+        for follower in followers {
+            world.slow_disk(follower, slow_ms);
+        }
         tokio::join!(latency(&leader, 10), latency(&leader, 10));
     }
     for node in world.nodes() {
