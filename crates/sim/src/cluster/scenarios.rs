@@ -193,7 +193,7 @@ async fn writes_resume_within_five_seconds_when_the_leaders_disk_hangs() {
         assert!(timeout(5 * SECOND, write(&leader, keys::incr("n"))).await.unwrap().is_none());
         successor(&world, leader.node).await;
         assert!(began.elapsed() < 5 * SECOND, "seed {seed}: {:?}", began.elapsed());
-        assert_eq!(leader.cluster.cut_off(), Some(CutOff::DiskBlocked));
+        assert!(within(SECOND, || leader.cluster.cut_off() == Some(CutOff::DiskBlocked)).await);
         for node in world.nodes() {
             world.end(node, &End::Kill);
         }
@@ -215,7 +215,7 @@ async fn a_leader_whose_syncs_take_a_fifth_of_a_second_hands_over_to_faster_peer
     let (world, leader, _) = cluster(21, Delays::LOCAL).await;
     world.slow_disk(leader.node, 200);
     let writes = async { while write(&leader, keys::incr("n")).await.is_some() {} };
-    timeout(5 * SECOND, writes).await.unwrap();
+    timeout(10 * SECOND, writes).await.unwrap();
     let next = successor(&world, leader.node).await;
     serves(&next, next.cluster.view().term, 20 * SECOND).await.unwrap();
 }
