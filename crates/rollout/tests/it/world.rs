@@ -182,6 +182,7 @@ impl World {
     /// Lets Kubernetes make one transition for a node.
     pub(crate) fn advance(&mut self, node: Node) {
         let uid = self.uid();
+        let has_quorum = self.has_majority(|node| self.responds(node));
         let Observed { set, pods, claims, .. } = &mut self.seen;
         set.take_if(|set| set.is_terminating);
         let Some(set) = set else { return };
@@ -207,7 +208,7 @@ impl World {
         } else {
             pod.is_running = self.pod_templates[&node] != BAD;
             let is_member = self.members[0].contains_key(&node);
-            let is_ready = pod.is_running && is_member && !self.down.contains(&node);
+            let is_ready = has_quorum && pod.is_running && is_member && !self.down.contains(&node);
             pod.ready_seconds = is_ready.then(|| pod.ready_seconds.map_or(0, |time| time + 1));
         }
     }
