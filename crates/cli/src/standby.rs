@@ -150,16 +150,19 @@ fn risk(link: &Link) -> Option<String> {
 }
 
 fn lag(group: &Group) -> String {
-    match group.follower.as_ref().and_then(|follower| Some((follower, follower.last_answer_ms?))) {
+    let follower = group.follower.as_ref();
+    if let Some((follower, missing)) = follower.and_then(|it| Some((it, it.missing_entries?))) {
+        return format!(
+            "the link is broken: it was {} behind, and the source has purged {missing} of these entries",
+            follower.lag()
+        );
+    }
+    match follower.and_then(|follower| Some((follower, follower.last_answer_ms?))) {
         Some((follower, age_ms)) => {
             format!(
                 "it was {} behind when the source last responded, {age_ms} ms ago",
                 follower.lag()
-            ) + &follower.missing_entries.map_or_else(String::new, |missing| {
-                format!(
-                    "; the link is broken, because the source has purged {missing} of these entries"
-                )
-            })
+            )
         }
         None => {
             "its lag is unknown, because its leader has had no response from the source".to_owned()

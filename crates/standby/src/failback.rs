@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_raft::remote::Remote;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Standby;
 use crate::order::accepts_writes;
@@ -38,6 +38,7 @@ pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) 
     let mut changes = standby.changes.subscribe();
     loop {
         changes.mark_unchanged();
+        let began = Instant::now();
         let pause = if let Err(problem) = check(&standby, &remote, &address).await {
             standby.failback.lock().0.insert(address.clone(), Err(problem.at(&address)));
             if standby.peer.lock().fence.failed(&address) {
@@ -50,7 +51,7 @@ pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) 
             standby.failback.lock().0.remove(&address);
             CHECK_EVERY
         };
-        drop(timeout(pause, changes.changed()).await);
+        drop(timeout_at(began + pause, changes.changed()).await);
     }
 }
 
@@ -64,7 +65,11 @@ fn writing_id(standby: &Standby) -> Option<u32> {
 async fn check(standby: &Standby, remote: &Remote, address: &str) -> Result<(), Problem> {
     let Some(id) = writing_id(standby) else { return Ok(()) };
     let (dialer, node) = (remote.dialer(), Some(standby.node_status()));
-    let mut channel = protocol::connect(&dialer, &standby.options, (id, address), node).await?;
+    // A lost attempt must be repeated while a restarted source still waits to be told of a promotion.
+    let connect =
+        timeout(SILENCE_MAX, protocol::connect(&dialer, &standby.options, (id, address), node));
+    let late = |_| Problem::Unreachable(format!("no response within {SILENCE_MAX:?}"));
+    let mut channel = connect.await.map_err(late)??;
     while writing_id(standby) == Some(id) {
         let status =
             protocol::ask_status(&mut channel, &Request::Report(None), SILENCE_MAX).await?;

@@ -97,7 +97,7 @@ impl Pair {
         self.switch_under_faults(plan).await?;
         if self.judge().violations().is_empty() {
             self.fail_over().await?;
-            self.return_source().await?;
+            self.return_source(plan.seed).await?;
             self.seed().await?;
         }
         Ok(())

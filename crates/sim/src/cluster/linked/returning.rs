@@ -16,8 +16,8 @@ use crate::cluster::world::{End, World};
 use crate::cluster::{begin_clients, live, within};
 use crate::rng::Rng;
 
-/// A connection attempt that is lost takes 5 s, and the next one follows after 1 s.
-const HEAR_MAX: Duration = Duration::from_secs(9);
+/// A lost connection attempt takes 3 s. The next one and the fence take some round trips more.
+const HEAR_MAX: Duration = Duration::from_secs(7);
 
 /// Clients of one cluster. Their judge only counts, because the clusters' histories differ.
 struct Load {
@@ -49,19 +49,19 @@ impl Drop for Load {
 }
 
 impl Pair {
-    /// `self.standby` is the former source. It is down before and after.
-    pub(super) async fn return_source(&mut self) -> Result<(), String> {
+    /// `self.standby` is the former source. It is down before and after. Six consecutive seeds cover every case.
+    pub(super) async fn return_source(&mut self, seed: u64) -> Result<(), String> {
         let mut link = Linking::to(&self.primary, &self.history);
         // Its new entries are in no other history.
         link.history = None;
         // Each direction must be enough: with one of these settings missing, only one cluster can connect.
-        match self.rng.below(3) {
+        match seed % 3 {
             0 => link.options.sources.clear(),
             1 => link.options.token.clear(),
             _ => {}
         }
         self.standby.link(&link, None);
-        let is_cut_off = self.rng.below(2) == 0;
+        let is_cut_off = seed % 2 == 1;
         if is_cut_off {
             self.cut_apart();
         }
