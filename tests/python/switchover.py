@@ -1,6 +1,6 @@
 """Swaps the roles of two clusters twice under the published client, which lists both and keeps its default settings.
 
-    switchover.py QUEEN SOURCE_URL STANDBY_URL
+    switchover.py QUEEN SOURCE_URL... STANDBY_URL...
 
 Nothing is retried here. The script fails if a call does, or if a message is delivered twice or waits for its lease.
 """
@@ -65,7 +65,7 @@ async def main(program, urls):
         goal = len(acked) + 100
         await until(lambda: len(acked) >= goal, tasks)
 
-    for source, standby in (urls, reversed(urls)):
+    for source, standby in ((urls[0], urls[-1]), (urls[-1], urls[0])):
         await progress()
         arguments = ["standby", "switchover", "--yes", "--url", source, "--to", standby]
         command = await asyncio.create_subprocess_exec(program, *arguments)

@@ -55,3 +55,10 @@ pub(crate) fn mark(root: &Path) -> Result<(), Failure> {
             .map_err(said(&dir, "cannot be marked as restored"))
     })
 }
+
+/// Removes the marks from a directory that may be incomplete.
+pub(crate) fn unmark(root: &Path) -> Result<(), Failure> {
+    let dirs = (0..).map(|group| layout::group_dir(root, group)).take_while(|dir| dir.is_dir());
+    let mut marks = dirs.map(|dir| dir.join(queen_broker::restored::NAME)).filter(|it| it.exists());
+    marks.try_for_each(|mark| std::fs::remove_file(&mark).map_err(said(&mark, "cannot be removed")))
+}

@@ -54,6 +54,8 @@ fn restore(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> 
     // The settings first: a wrong key costs no copy.
     doctor::target(&growing, environment)?;
     let _lock = take_dir(&growing)?;
+    // An interrupted restore may have marked the files already, and the mark is no part of the backup.
+    crate::mark_restored::unmark(&growing)?;
     let manifest = unpack(&args.from, &growing).inspect_err(|_| {
         // What was unpacked is gone on with; of what was no backup nothing is left. This fails where there is something.
         drop(std::fs::remove_dir(&growing));

@@ -12,6 +12,7 @@ use crate::program::{Program, call_at};
 use crate::{queen, text};
 
 const GROUPS: [(&str, &str); 1] = [("QUEEN_RAFT_GROUPS", "2")];
+const FIXTURE_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
 fn lock(address: &str) -> u64 {
     let body = r#"[{"op":"acquire","name":"n","ttlSeconds":600}]"#;
@@ -90,4 +91,18 @@ fn a_forced_recovery_issues_higher_tokens() {
     site.set("QUEEN_RAFT_FORCE_RECOVER", "1");
     site.start_node(0);
     assert!(lock(&site.http(0)) > before);
+}
+
+#[test]
+fn tokens_jump_in_the_backups_of_every_release() {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures");
+    for release in ["a530ce5", "931a046"] {
+        let home = tempfile::tempdir().unwrap();
+        let (archive, dir) = (fixtures.join(release).join("backup.tar.gz"), home.path().join("d"));
+        let mut unpack = Command::new("tar");
+        assert!(unpack.arg("-xzf").arg(archive).current_dir(&home).status().unwrap().success());
+        offline(&["restore", "--from", name(&home.path().join("backup.tar")), "--to", name(&dir)]);
+        let node = Program::start(&dir, &[("QUEEN_ENCRYPTION_KEY", FIXTURE_KEY)]).unwrap();
+        assert!(lock(node.address()) > 1 << 32, "{release}");
+    }
 }
