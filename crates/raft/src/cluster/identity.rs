@@ -479,6 +479,15 @@ impl Identity {
 
     /// Whether a directory may be what was seen before; what is new of it is kept.
     fn saw(&self, disk: DiskId, now: Sighting) -> Result<bool, FilesError> {
+        // Only a new start is written, so the usual handshake does not wait for a disk that hangs.
+        let mut known = self.seen.lock().clone();
+        match note(&mut known, disk, now) {
+            Noted::Start => self.saw_start(disk, now),
+            noted => Ok(noted == Noted::Known),
+        }
+    }
+
+    fn saw_start(&self, disk: DiskId, now: Sighting) -> Result<bool, FilesError> {
         let _writing = self.writing.lock();
         let named = self.named();
         let forget = |seen: &mut BTreeMap<DiskId, Sighting>| {

@@ -181,7 +181,10 @@ impl Monitor {
 
     fn check_cut_off(&self, view: &View, leader_since: Option<Instant>) {
         let lease = self.caller.timing.lease();
-        let now = if self.store.disk_watch.blocking_for() > Some(lease) {
+        let disk = &self.store.disk_watch;
+        // The next leader will need a vote stored here, whether or not its request has arrived.
+        let blocked = if leader_since.is_some() { disk.blocking_for() } else { disk.busy_for() };
+        let now = if blocked > Some(lease) {
             Some(CutOff::DiskBlocked)
         } else if let Some(since) = leader_since {
             let leader = view.leader.filter(|_| !view.is_leader).zip(*self.store.heard.lock());

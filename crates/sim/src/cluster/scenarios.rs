@@ -201,6 +201,17 @@ async fn writes_resume_within_five_seconds_when_the_leaders_disk_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_has_handed_over_blames_its_disk_even_if_no_vote_request_arrives() {
+    let (world, leader, followers) = cluster(24, ZONES).await;
+    for follower in followers {
+        world.watchers.net.firewall(follower, leader.node);
+    }
+    world.hang_disk(leader.node, 60 * SECOND);
+    assert!(write(&leader, keys::incr("n")).await.is_none());
+    assert!(within(SECOND, || leader.cluster.cut_off() == Some(CutOff::DiskBlocked)).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_majority_with_working_disks_commits() {
     let (world, _, _) = cluster(20, ZONES).await;
     for disk in [BadDisk::Hung, BadDisk::Slow] {

@@ -87,3 +87,20 @@ fn a_leader_plans_when_a_majority_of_each_set_is_named() {
     check(&[&[1, 2, 3], &[1, 4]], &[1, 2], false);
     check(&[&[1, 2, 3], &[1, 4]], &[1, 2, 4], true);
 }
+
+/// Every handshake makes this check, so a node whose disk hangs could otherwise not even hand over its leadership.
+#[test]
+fn a_known_directory_is_checked_while_a_write_is_blocked() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(queen_io::RealDisk));
+    let store = super::super::store::tests::open_on(disk.clone(), dir.path(), drop);
+    let files = Files::open(disk, dir.path()).unwrap();
+    let identity = Identity::open(1, files, store.shared().clone()).unwrap();
+    assert!(identity.saw(DiskId(2), SEEN).unwrap());
+    let older = Sighting { boot: Boot { count: 2, nonce: 20 }, ..SEEN };
+    let (done, checked) = std::sync::mpsc::channel();
+    std::thread::scope(|scope| {
+        let _writing = identity.writing.lock();
+        scope.spawn(|| done.send([SEEN, older].map(|now| identity.saw(DiskId(2), now).unwrap())));
+        assert_eq!(checked.recv_timeout(Duration::from_secs(20)), Ok([true, false]));
+    });
+}
