@@ -82,6 +82,10 @@ pub(crate) async fn ready_to_read(shared: &Shared, limit: Duration) -> Result<()
     if is_refusing(cluster) || shared.lifecycle.failed.lock().is_some() {
         return Err(CallError::NoLeader);
     }
+    // A follower applies nothing while its disk is stalled, so the leader serves the read sooner.
+    if cluster.disk_stall().is_some() && !shared.lifecycle.is_leading() {
+        return Err(CallError::NoLeader);
+    }
     match tokio::time::timeout(limit, cluster.ready_to_read()).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => Err(CallError::NoLeader),

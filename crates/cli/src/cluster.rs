@@ -148,6 +148,11 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
         }
     }
     output.flush()?;
+    if is_cut_off {
+        note(
+            "the node at --url cannot reach the leader, so this is only its own view: use another node for the leader's",
+        );
+    }
     if view.change_in_flight {
         note("a membership change is in progress; if it was interrupted, run its command again");
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::NoopRecorder;
+use queen_api::Api;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::{
     BrokerOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness, ScrubPace, SpaceLimits,
@@ -73,6 +74,13 @@ impl Served {
             }),
         ));
         Self { node, address, runtime, stop }
+    }
+
+    /// Whether a read goes to the leader without waiting for this node to catch up.
+    pub(super) fn forwards_reads(&self) -> bool {
+        let (api, limit) = (self.node.api(), Duration::from_secs(20));
+        let may_read = async { tokio::time::timeout(limit, api.may_read(2 * limit)).await };
+        self.runtime.block_on(may_read) == Ok(false)
     }
 
     pub(super) fn url(&self) -> String {

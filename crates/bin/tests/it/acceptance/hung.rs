@@ -41,7 +41,7 @@ fn expect_status(members: &Members, hung: usize) {
     for node in members.nodes.values() {
         let status = run(&node.url(), &["cluster", "status"], b"");
         let named = format!("degraded: node {} is not serving: {DISK_PROBLEM}", hung + 1);
-        assert!(status.failed().contains(&named), "{status:?}");
+        assert!(status.code == Some(1) && status.said.contains(&named), "{status:?}");
         assert_eq!(status.out.matches("healthy").count(), 2, "{status:?}");
     }
 }
@@ -83,6 +83,11 @@ fn a_follower_whose_syncs_block_is_reported_and_delays_no_write() {
     let hung = members.volumes[follower].hang(Hang::Syncs);
     assert_eq!(members.nodes[&leader].push("second", "x").0, 201);
     expect_status(&members, follower);
+    assert!(members.nodes[&follower].forwards_reads());
+    let (path, to) =
+        ("/api/v1/system/raft/transfer-leader", format!(r#"{{"id":{}}}"#, follower + 1));
+    let (status, response) = members.nodes[&leader].ask("POST", path, &to);
+    assert_eq!((status, &response["code"]), (409, &"voter_behind".into()), "{response}");
     drop(hung);
     wait_until_healthy(&members.nodes[&follower]);
     assert_eq!(members.leader(), leader);

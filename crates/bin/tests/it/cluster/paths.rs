@@ -83,7 +83,8 @@ fn a_follower_that_cannot_connect_to_the_leader_says_so_and_refuses_requests() {
         }
         for through in [leader, follower] {
             let status = run(&format!("http://{}", direct(through)), &["cluster", "status"], b"");
-            let said = status.failed();
+            let said = &status.said;
+            assert_eq!(status.code, Some(1), "{status:?}");
             let named = format!("node {} is not serving: this node hears the leader", follower + 1);
             assert!(said.contains(&named) || through == follower, "{status:?}");
             assert!(status.out.contains(port), "{status:?}");

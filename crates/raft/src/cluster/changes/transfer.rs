@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::member::{Cluster, View};
+use super::super::member::{Cluster, MemberView, View};
 use super::{CHECK_EVERY, NotChanged, Rules, not};
 
 /// How long a transfer waits for the entries in flight.
@@ -35,6 +35,19 @@ impl Cluster {
             return Ok(());
         }
         check(&view, to, self.rules)?;
+        // A voter whose disk is blocked still responds to heartbeats, and may lack only a few entries.
+        let is_synced = async {
+            let has_log = |it: &MemberView| it.node == to && it.matched >= Some(view.last);
+            while !self.view().members.iter().any(has_log) {
+                tokio::time::sleep(CHECK_EVERY).await;
+            }
+        };
+        if tokio::time::timeout(self.rules.live_within, is_synced).await.is_err() {
+            return not(
+                "voter_behind",
+                format!("node {to} is not syncing the log: check its disk"),
+            );
+        }
         tracing::info!(to, "leadership transfer requested");
         self.at_rest(self.give_lead(to)).await;
         let elected = async {
