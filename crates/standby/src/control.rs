@@ -196,7 +196,7 @@ impl Standby {
                 let can_follow =
                     |it: &ReaderStatus| it.idle_ms < READER_IDLE_MAX_MS && it.missing.is_none();
                 if !status.readers.iter().any(can_follow) {
-                    let text = "no standby has reported in the last 10 s, so a demotion would leave no cluster that accepts writes; if the standby was promoted, run `queen standby fence`";
+                    let text = "no standby with a working link has reported in the last 10 s, so a demotion would leave no cluster that accepts writes; if the standby was promoted, run `queen standby fence`";
                     return Err(LinkError::new("no_standby", text));
                 }
                 self.announce_demotion().await;

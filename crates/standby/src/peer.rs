@@ -19,13 +19,13 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Peer {
     pub(crate) fence: fence::Watch,
     pub(crate) pause: pause::Pause,
-    /// When the other cluster's leader last reported a role that needs an operator.
-    other: Option<(Instant, OtherCluster)>,
+    /// When the other cluster's leader last reported a role that needs an operator, and that cluster's ID.
+    other: Option<(Instant, OtherCluster, Option<u32>)>,
 }
 
 impl Peer {
     pub(crate) fn other(&self) -> Option<OtherCluster> {
-        self.other.filter(|(at, _)| at.elapsed() < REPORT_AGE_MAX).map(|(_, other)| other)
+        self.other.filter(|(at, ..)| at.elapsed() < REPORT_AGE_MAX).map(|(_, other, _)| other)
     }
 }
 
@@ -70,10 +70,13 @@ impl Standby {
         if is_current && (theirs.accepts_writes || theirs.promoted_id.is_some()) {
             // Until a switchover, that is the normal role of a standby's source.
             if link.is_none_or(|link| link.role != LinkRole::Standby) {
-                peer.other = Some((Instant::now(), OtherCluster::Writable));
+                peer.other = Some((Instant::now(), OtherCluster::Writable, theirs.id));
             }
         } else if is_current && theirs.is_fenced {
-            peer.other = Some((Instant::now(), OtherCluster::Fenced));
+            peer.other = Some((Instant::now(), OtherCluster::Fenced, theirs.id));
+        } else if theirs.is_leader {
+            // It has become a standby.
+            peer.other.take_if(|(_, other, id)| *other == OtherCluster::Fenced && *id == theirs.id);
         }
         let is_superseded = is_writer && fence::supersedes(theirs, link);
         if is_superseded {

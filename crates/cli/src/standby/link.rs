@@ -122,9 +122,9 @@ impl Fenced {
     pub(super) fn text(&self) -> String {
         match (&*self.cause, self.uncopied_entries) {
             ("operator", _) => "by an operator".to_owned(),
-            (_, None) => "because the other cluster was promoted".to_owned(),
+            (_, None | Some(0)) => "because the other cluster was promoted".to_owned(),
             (_, Some(count)) => {
-                format!("because the other cluster was promoted without its last {count} entries")
+                format!("because the other cluster was promoted; entries not copied: {count}")
             }
         }
     }

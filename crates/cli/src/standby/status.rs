@@ -97,7 +97,7 @@ fn problem(group: &Group) -> Option<String> {
     }
     if let Some(other) = &group.other_cluster {
         return Some(if other == "fenced" {
-            "the other cluster is fenced, and is not a standby of this one: seed it again"
+            "the other cluster is fenced: check it with `queen standby status`, and seed it again if it stays fenced"
                 .to_owned()
         } else {
             "the other cluster accepts writes too: stop one of them, or run `queen standby fence` on it".to_owned()

@@ -129,4 +129,6 @@ fn a_source_that_is_fenced_before_the_promotion_becomes_the_standby() {
     standby.push(2..3);
     source.wait_messages(3);
     assert!(source.wait_state("following")["fenced"].is_null());
+    let link = standby.wait_link(|link| link["readers"][0]["behindEntries"] == 0);
+    assert!(link["otherCluster"].is_null(), "{link}");
 }
