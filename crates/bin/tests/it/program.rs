@@ -100,6 +100,10 @@ impl Program {
     pub(crate) fn signal(&self, signal: rustix::process::Signal) {
         let id = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(id, signal).unwrap();
+        if signal == rustix::process::Signal::STOP {
+            // The threads of the process run on until each has taken the signal.
+            rustix::process::waitpid(Some(id), rustix::process::WaitOptions::UNTRACED).unwrap();
+        }
     }
 
     /// Waits until it logs a line with this text, or ends.
@@ -141,6 +145,11 @@ impl Drop for Program {
         let _ended = self.child.kill();
         let _ended = self.child.wait();
     }
+}
+
+/// Closes a connection now. A drop alone does not, while another test's child process still has a copy of the descriptor.
+pub(crate) fn close(stream: &TcpStream) {
+    stream.shutdown(std::net::Shutdown::Both).unwrap();
 }
 
 /// Asks whoever listens there; the status and the body.

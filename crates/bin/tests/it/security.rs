@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::program::Program;
+use crate::program::{Program, close};
 
 fn start(dir: &Path, variables: &[(&str, &str)]) -> (Program, Client) {
     let node = Program::start(dir, variables).unwrap();
@@ -249,6 +249,7 @@ fn a_client_that_left_holds_nothing_and_the_others_are_served() {
                 stream
             })
             .collect();
+    parked.iter().for_each(close);
     drop(parked);
     push(&mut client, &[item("q", "p", "1", &json!(1))]);
     // None of those who left may have taken it; one that was not noticed yet gives it back.

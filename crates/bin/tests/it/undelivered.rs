@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::cluster::trio::Trio;
-use crate::program::Program;
+use crate::program::{Program, close};
 
 /// Far shorter than the leases, which last 60 s or more.
 const WAIT: &str = "wait=true&timeout=20000";
@@ -81,7 +81,7 @@ fn closed_polls_keep_nothing(address: &str, signal: impl Fn(Signal)) {
         }
         signal(Signal::STOP);
         let poll = |_| send(address, "GET", &format!("{POP}&{WAIT}"), "");
-        drop((0..100).map(poll).collect::<Vec<_>>());
+        (0..100).map(poll).collect::<Vec<_>>().iter().for_each(close);
         signal(Signal::CONT);
         if !is_early {
             push_one(&mut client, &round.to_string());
