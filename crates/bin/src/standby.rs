@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use queen_broker::NodeOptions;
 use queen_broker::standby::{ClusterRole, Dialer, LinkOptions, Seed};
-use queen_config::{Replicator, Settings};
+use queen_config::{MoreSettings, Replicator, Settings};
 use queen_io::{Disk, RealDisk};
 use queen_raft::Member;
 use serde_json::Value;
@@ -89,7 +89,8 @@ pub(crate) fn prepare(
     link.is_standby = seed.is_none() && first.map_or(settings.link_standby, |_| !is_promoted);
     link.name.clone_from(&settings.link_name);
     link.pipeline = usize::try_from(settings.link_pipeline)?;
-    link.client_retry = Duration::from_millis(settings.link_client_retry_ms);
+    let more = MoreSettings::parse(boot.environment)?;
+    link.client_retry = Duration::from_millis(more.link_client_retry_ms);
     placement.clone_into(&mut link.placement);
     link.key =
         node.encryption_key.as_ref().map(queen_broker::cipher::EncryptionKey::fingerprint_text);

@@ -230,8 +230,6 @@ struct Settings {
             "Name under which the source lists this standby; empty is `standby-` and its ID";
         link_pipeline: u64 = ["QUEEN_LINK_PIPELINE"], "64", (1, 64), "entries",
             "Source entries that a standby has in flight at once";
-        link_client_retry_ms: u64 = ["QUEEN_LINK_CLIENT_RETRY_MS"], "5000", (0, 15_000), "ms",
-            "How long clients avoid a URL after a 503. In a switchover, the former source holds writes until they would try the other cluster again";
     }
     "security" {
         encryption_key: Secret = ["QUEEN_ENCRYPTION_KEY"], "", ANY, "",
@@ -486,6 +484,10 @@ struct Settings {
 /// The settings that [`Settings`] cannot take, because a new field would break code that constructs it.
 #[non_exhaustive]
 struct MoreSettings {
+    "switchover" {
+        link_client_retry_ms: u64 = ["QUEEN_LINK_CLIENT_RETRY_MS"], "5000", (0, 15_000), "ms",
+            "How long clients avoid a URL after a 503. In a switchover, the former source holds writes until they would try the other cluster again";
+    }
     "supervision" {
         exit_on_storage_failure: bool = ["QUEEN_EXIT_ON_STORAGE_FAILURE"], "false", ANY, "",
             "Exit with code 74 when a write or sync fails for a reason other than a full disk, so that a supervisor restarts the node. With false, the node keeps running and responds 503";
