@@ -35,9 +35,8 @@ impl Checks {
 }
 
 pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) {
-    let mut changes = standby.changes.subscribe();
     loop {
-        changes.mark_unchanged();
+        let seen = standby.changes.count();
         let began = Instant::now();
         let pause = if let Err(problem) = check(&standby, &remote, &address).await {
             standby.failback.lock().0.insert(address.clone(), Err(problem.at(&address)));
@@ -51,7 +50,7 @@ pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) 
             standby.failback.lock().0.remove(&address);
             CHECK_EVERY
         };
-        drop(timeout_at(began + pause, changes.changed()).await);
+        drop(timeout_at(began + pause, standby.changes.after(seen)).await);
     }
 }
 

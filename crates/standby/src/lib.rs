@@ -14,6 +14,7 @@
 //! - L5: a cluster that hears of a later promotion than its own commits a fence, and asks for one before it first accepts writes.
 #![forbid(unsafe_code)]
 
+mod changes;
 mod control;
 mod failback;
 mod fence;
@@ -36,7 +37,7 @@ use parking_lot::{Mutex, RwLock};
 use queen_raft::Cluster;
 use queen_raft::remote::Remote;
 use queen_state::State;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 pub use mirror::{Conditions, Mirror};
 pub use options::LinkOptions;
@@ -61,7 +62,7 @@ pub struct Standby {
     failback: Mutex<failback::Checks>,
     peer: Mutex<peer::Peer>,
     /// Changes with the role that this node has applied, and when it announces a demotion.
-    changes: watch::Sender<()>,
+    changes: changes::Changes,
     /// Notified when this node hears of a later promotion.
     superseded: Notify,
 }
@@ -83,7 +84,7 @@ impl Standby {
             gap_file: tokio::sync::Mutex::default(),
             failback: Mutex::default(),
             peer: Mutex::default(),
-            changes: watch::Sender::new(()),
+            changes: changes::Changes::default(),
             superseded: Notify::new(),
         })
     }

@@ -77,7 +77,7 @@ impl Mirror {
         }
         let is_asking = is_leading && accepts && self.standby.must_wait(state);
         queue.set_role(is_leading, !accepts || is_asking, is_asking);
-        self.standby.changes.send_replace(());
+        self.standby.changes.announce();
         let link = options.link(state).filter(|_| is_leading);
         self.frontier = link.filter(|link| link.role == LinkRole::Standby).map(|link| Frontier {
             position: link.position,
@@ -117,7 +117,7 @@ impl Mirror {
             Some(Effect::Link(effect)) => {
                 standby.peer.lock().pause.applied(effect, state.fence().is_some());
                 standby.forget_other();
-                standby.changes.send_replace(());
+                standby.changes.announce();
             }
             _ => {
                 if let (Some(LinkNote::Forget(name)), Some(remote)) =

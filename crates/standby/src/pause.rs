@@ -101,7 +101,7 @@ impl Standby {
     /// Tells the standbys that a demotion follows.
     pub(crate) async fn announce_demotion(&self) {
         self.peer.lock().pause.announced = Some(Instant::now());
-        self.changes.send_replace(());
+        self.changes.announce();
         sleep(ANNOUNCEMENT).await;
     }
 }

@@ -84,11 +84,10 @@ impl Probes {
 }
 
 pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) {
-    let mut changes = standby.changes.subscribe();
     loop {
-        changes.mark_unchanged();
+        let seen = standby.changes.count();
         let Some((id, _)) = position(&standby) else {
-            drop(timeout(REPORT_EVERY, changes.changed()).await);
+            drop(timeout(REPORT_EVERY, standby.changes.after(seen)).await);
             continue;
         };
         if let Err(problem) = report(&standby, &remote, (id, &address)).await {
@@ -100,7 +99,7 @@ pub(crate) async fn run(standby: Arc<Standby>, remote: Remote, address: String) 
             !probes.nodes.is_empty()
         };
         remote.set_reaches_source(reaches_source);
-        drop(timeout(REPORT_EVERY, changes.changed()).await);
+        drop(timeout(REPORT_EVERY, standby.changes.after(seen)).await);
     }
 }
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_model::{LinkRole, LogPosition};
-use queen_raft::remote::{Channel, LogReader, Remote, Visitor};
+use queen_raft::remote::{Channel, Hold, LogReader, Remote, Visitor};
 use queen_record::ids::EntryIndex;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
 use crate::Standby;
@@ -42,7 +42,7 @@ pub(crate) async fn serve(
             greeting,
             channel,
             is_verified: false,
-            changes: standby.changes.subscribe(),
+            changes_seen: standby.changes.count(),
         };
         remote.spawn(async move {
             session.run().await;
@@ -68,7 +68,9 @@ pub(crate) async fn hold_for_former_source(standby: Arc<Standby>, remote: Remote
         };
         if let Some((id, after)) = due.filter(|_| due != held) {
             held = due;
-            if !remote.holds().has(id)
+            // A lagging node of that cluster may have reported a position from before its promotion, which is listed as broken.
+            let is_due = |hold: Hold| !hold.is_held() && after >= remote.log().purged();
+            if remote.holds().get(id).is_none_or(is_due)
                 && let Err(error) = remote.holds().report(id, &default_name(id), after).await
             {
                 tracing::warn!("{error}");
@@ -85,8 +87,8 @@ struct Session {
     channel: Channel,
     /// Whether the standby has reported a position that is in this log.
     is_verified: bool,
-    /// Changed if this node's role is newer than its last response.
-    changes: watch::Receiver<()>,
+    /// The number of role changes that the last response included.
+    changes_seen: u64,
 }
 
 impl Session {
@@ -137,7 +139,7 @@ impl Session {
             }
             Request::Watch(node) => {
                 self.standby.hear(&node, None);
-                drop(timeout(WATCH_MAX, self.changes.changed()).await);
+                drop(timeout(WATCH_MAX, self.standby.changes.after(self.changes_seen)).await);
                 self.node_status()
             }
             Request::Resume(demotion) => Response::Resume(self.resume(demotion.into())?),
@@ -210,7 +212,7 @@ impl Session {
     }
 
     fn node_status(&mut self) -> Response {
-        self.changes.mark_unchanged();
+        self.changes_seen = self.standby.changes.count();
         let hold = self.remote.holds().get(self.greeting.id);
         let missing = hold.and_then(|hold| hold.missing(self.remote.log().purged()));
         Response::Node(NodeStatus { missing, ..self.standby.node_status() })

@@ -136,8 +136,10 @@ impl Holds {
         let is_news = {
             let mut table = self.table.lock();
             let before = table.holds.get(&id).cloned();
-            // Every node of a standby reports, also one that lags behind the others.
-            let is_lagging = |hold: &Hold| after < hold.after && self.idle(hold) < REPORTING_MAX;
+            // Every node of a standby reports, also one that lags behind the others. It must not end their hold while they are cut off.
+            let is_lagging = |hold: &Hold| {
+                after < hold.after && (hold.is_held() || self.idle(hold) < REPORTING_MAX)
+            };
             if is_broken && before.as_ref().is_some_and(is_lagging) {
                 return Ok(());
             }
@@ -311,6 +313,9 @@ mod tests {
         holds.report(1, "dr", 10).await.unwrap();
         holds.report_broken(1, "dr", 2).await.unwrap();
         assert_eq!(holds.get(1).unwrap().missing(5), None, "that was a node that lags");
+        tokio::time::advance(2 * REPORTING_MAX).await;
+        holds.report_broken(1, "dr", 2).await.unwrap();
+        assert_eq!(holds.floor(0).await, 9, "the other nodes may only be cut off");
         holds.report_broken(1, "dr", 10).await.unwrap();
         holds.report_broken(2, "standby-00000002", 3).await.unwrap();
         assert_eq!((holds.floor(0).await, holds.get(1).unwrap().missing(15)), (u64::MAX, Some(5)));
