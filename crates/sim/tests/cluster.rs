@@ -88,3 +88,12 @@ fn a_sync_that_is_left_out_is_noticed() {
 fn a_demoted_cluster_keeps_its_log_for_the_former_source() {
     check(&run_linked(&Plan { seconds: 20, ..plan(141) }));
 }
+
+#[test]
+fn the_same_seed_gives_the_same_linked_run() {
+    let run = || {
+        let report = run_linked(&Plan { seconds: 3, ..plan(4) });
+        (report.digest.1, report.counts)
+    };
+    assert_eq!(run(), run());
+}
