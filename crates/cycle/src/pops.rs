@@ -275,7 +275,7 @@ impl Cycle {
             let pinned = name.map(|name| Place::Partition(group, name.into()));
             let places = pinned.into_iter().chain([Place::Group(group)]);
             for place in places {
-                let Some(token) = self.waiters.first(&place) else { continue };
+                let Some(token) = self.first_waiter(&place) else { continue };
                 match self.attempt(state, reader, draft, token) {
                     Attempt::Taken => {}
                     Attempt::Nothing => self.park_or_answer(state, draft.now(), token),

@@ -388,3 +388,17 @@ fn an_entry_out_of_order_is_a_node_local_failure_without_advice_to_skip_it() {
         leader.machine.try_round(leader.now, &mut || 1, &mut Vec::new()).err().unwrap().to_string();
     assert!(failure.contains("APPLY FAILED NODE-LOCAL") && !failure.contains("SKIP"), "{failure}");
 }
+
+#[test]
+fn a_parked_pop_whose_caller_left_does_not_use_up_the_wake_of_the_next() {
+    let mut leader = Leader::new();
+    leader.push("p", "1");
+    leader.settle();
+    let _held = leader.pop(false, false);
+    leader.settle();
+    let (left, mut waiting) = (leader.pop(false, true), leader.pop(false, true));
+    drop(left);
+    leader.ack("p", "1", AckStatus::Retry);
+    leader.settle();
+    assert_eq!(waiting.try_recv().unwrap().unwrap().claims.len(), 1);
+}

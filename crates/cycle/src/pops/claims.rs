@@ -94,11 +94,7 @@ impl Cycle {
     ) -> Option<Attempt> {
         // Out of the table while it is worked on; nothing below looks for it there.
         let Some(mut pop) = self.pops.remove(&token) else { return Some(Attempt::Taken) };
-        if pop.reply.is_closed() {
-            self.pops.insert(token, pop);
-            self.forget_pop(token);
-            return Some(Attempt::Taken);
-        }
+        // A caller that has just left still claims. `grant` gives the claims back, which wakes the next waiter.
         if let PopTarget::Queue(queue) = &pop.request.target {
             // The group may have been deleted, with its queue or alone, while the pop was parked.
             let plan = self.proposed + 1;
