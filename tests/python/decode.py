@@ -282,7 +282,7 @@ class Directory:
 
     def read_log(self, log):
         place = os.path.join(self.qlog, log)
-        names = sorted(os.listdir(place))
+        names = sorted(name for name in os.listdir(place) if not name.endswith(".tmp"))
         seq = 0
         for name in names:
             need(re.fullmatch(r"r\d{8}\.(qlog|qidx|qhsh)", name), f"unknown in {log}: {name}")
