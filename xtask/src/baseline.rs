@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use crate::args::Args;
 use crate::shell::{self, Scratch};
 
 /// Names a ready binary of the first release. With `_` and a commit in upper case, it names one of that release.
@@ -26,14 +25,14 @@ pub(crate) const FIRST: Release = Release { commit: "a530ce5", version: 6 };
 /// Oldest first.
 pub(crate) const RELEASES: [Release; 2] = [FIRST, Release { commit: "931a046", version: 7 }];
 
-/// The release that `--release` names, if the option is given.
-pub(crate) fn chosen(args: &mut Args) -> anyhow::Result<Option<Release>> {
-    let find = |commit: String| {
+impl std::str::FromStr for Release {
+    type Err = anyhow::Error;
+
+    fn from_str(commit: &str) -> anyhow::Result<Self> {
         RELEASES.into_iter().find(|release| release.commit == commit).with_context(|| {
             format!("unknown release {commit:?}: use {}", RELEASES.map(|it| it.commit).join(" or "))
         })
-    };
-    args.value("--release")?.map(find).transpose()
+    }
 }
 
 /// The path of a released binary: `given`, else the one in the environment, else a build cached in the target directory.

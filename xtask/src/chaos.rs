@@ -11,7 +11,7 @@ mod state;
 mod three;
 pub(crate) mod upgrade;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
-use crate::args::Args;
 use crate::cluster::RAFT_PORTS;
 use crate::device::{Device, FileSystem};
 use crate::node::{self, Node, NodeOptions};
@@ -69,34 +68,58 @@ impl Default for ChaosOptions {
     }
 }
 
+/// Kill nodes under load and cut their power at random
+///
+/// One node needs --kill, --power or both. Three nodes run in network namespaces, and are killed, stopped, paused, partitioned,
+/// slowed and replaced.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Kill the node (one node only; three are always killed)
+    #[arg(long)]
+    kill: bool,
+    /// Cut the power of a simulated disk
+    #[arg(long)]
+    power: bool,
+    /// File system of that disk: xfs, ext4 or ext4-nojournal [default: ext4]
+    #[arg(long, value_name = "NAME", requires = "power")]
+    fs: Option<FileSystem>,
+    /// Nodes: 1 or 3
+    #[arg(long, default_value_t = 1)]
+    nodes: u32,
+    /// Raft groups
+    #[arg(long, default_value_t = 1)]
+    groups: u16,
+    /// With three nodes, inject only these faults
+    #[arg(long, value_name = "FAULT", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Duration of the faults
+    #[arg(long, default_value_t = ChaosOptions::default().seconds)]
+    seconds: u64,
+    /// Seed of the random choices [default: random]
+    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
+    seed: u64,
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    binary: Option<PathBuf>,
+}
+
 /// The command.
-pub(crate) fn chaos(mut args: Args) -> anyhow::Result<()> {
-    let mut options = ChaosOptions::default();
-    let (has_kills, has_power_cuts) = (args.flag("--kill"), args.flag("--power"));
-    if let Some(name) = args.value::<String>("--fs")? {
-        ensure!(has_power_cuts, "--fs goes with --power");
-        options.file_system = name.parse()?;
-    }
-    options.seconds = args.value("--seconds")?.unwrap_or(options.seconds);
-    options.seed = args.value("--seed")?.unwrap_or(options.seed);
-    options.nodes = args.value("--nodes")?.unwrap_or(options.nodes);
-    options.groups = args.value("--groups")?.unwrap_or(options.groups);
-    let only: Option<String> = args.value("--only")?;
-    options.only = only.iter().flat_map(|names| names.split(',').map(str::to_owned)).collect();
-    let other: Option<std::path::PathBuf> = args.value("--binary")?;
-    args.end()?;
+pub(crate) fn chaos(args: Args) -> anyhow::Result<()> {
+    let Args { kill: has_kills, power: has_power_cuts, nodes, groups, only, seconds, seed, .. } =
+        args;
+    let file_system = args.fs.unwrap_or(FileSystem::Ext4);
+    let options =
+        ChaosOptions { has_kills, has_power_cuts, file_system, seconds, seed, nodes, groups, only };
     ensure!(matches!(options.nodes, 1 | 3), "--nodes is 1 or 3");
     ensure!((1..=RAFT_PORTS).contains(&options.groups), "--groups is 1 to {RAFT_PORTS}");
     if options.nodes == 1 {
         ensure!(options.groups == 1, "--groups goes with --nodes 3");
-        (options.has_kills, options.has_power_cuts) = (has_kills, has_power_cuts);
         ensure!(has_kills || has_power_cuts, "say --kill, --power or both");
         ensure!(options.only.is_empty(), "--only goes with --nodes 3");
     } else {
         ensure!(!has_kills, "three nodes are always killed");
-        options.has_power_cuts = has_power_cuts;
     }
-    let binary = other.map_or_else(node::build, Ok)?;
+    let binary = args.binary.map_or_else(node::build, Ok)?;
     let tally = run(&binary, &options)?;
     ensure!(tally.failed == 0, "chaos found something wrong");
     Ok(())

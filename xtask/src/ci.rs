@@ -3,15 +3,20 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::args::Args;
 use crate::{node, operator, scripts, shell, test, tidy};
 
 const STEP_LIMIT: Duration = Duration::from_hours(1);
 
+/// Check formatting, lints, tidy and docs, then run the tests; changes no files
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Skip the tests
+    #[arg(long)]
+    no_test: bool,
+}
+
 /// Runs every step until one fails; prints one line per step.
-pub(crate) fn ci(mut args: Args) -> anyhow::Result<()> {
-    let is_tested = !args.flag("--no-test");
-    args.end()?;
+pub(crate) fn ci(args: &Args) -> anyhow::Result<()> {
     step("format", || cargo(&["fmt", "--all", "--check"]))?;
     let lints = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
     step("lints", || cargo(&lints))?;
@@ -27,15 +32,14 @@ pub(crate) fn ci(mut args: Args) -> anyhow::Result<()> {
         command.env("RUSTDOCFLAGS", "-D warnings");
         must(command.args(["doc", "--workspace", "--no-deps", "--quiet"]))
     })?;
-    if is_tested {
-        test::test(Args::new(std::iter::empty()))?;
+    if !args.no_test {
+        test::test(test::Args::default())?;
     }
     Ok(())
 }
 
 /// Formats, and applies what clippy can apply by itself.
-pub(crate) fn fix(args: Args) -> anyhow::Result<()> {
-    args.end()?;
+pub(crate) fn fix() -> anyhow::Result<()> {
     let lints = ["clippy", "--fix", "--workspace", "--all-targets", "--allow-dirty", "--quiet"];
     step("lints", || cargo(&lints))?;
     step("format", || cargo(&["fmt", "--all"]))?;

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
-use crate::args::Args;
 use crate::cluster::Cluster;
 use crate::node;
 use crate::python::{self, Python};
@@ -26,24 +25,24 @@ const DRAIN_LIMIT: Duration = Duration::from_mins(4);
 /// A pause that begins or ends this long after a kill is explained by it.
 const FELT_S: f64 = 10.0;
 
-/// What to do.
+/// Run two workloads through the published client while the leader of three nodes is killed repeatedly
+#[derive(clap::Args)]
 pub(crate) struct ClientsOptions {
+    /// Duration of the workloads
+    #[arg(long, default_value_t = 600)]
     pub(crate) seconds: u64,
-    /// Seconds between two kills of the leader.
+    /// Seconds between two kills of the leader; at least 5
+    #[arg(long, default_value_t = 20)]
     pub(crate) every: u64,
+    /// Seed of the random choices [default: random]
+    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
     pub(crate) seed: u64,
 }
 
 /// The command.
-pub(crate) fn clients(mut args: Args) -> anyhow::Result<()> {
-    let options = ClientsOptions {
-        seconds: args.value("--seconds")?.unwrap_or(600),
-        every: args.value("--every")?.unwrap_or(20),
-        seed: args.value("--seed")?.unwrap_or_else(Rng::fresh_seed),
-    };
-    args.end()?;
+pub(crate) fn clients(options: &ClientsOptions) -> anyhow::Result<()> {
     ensure!(options.every >= 5, "a leader is killed every 5 s at most");
-    let tally = run(&node::build()?, &Python::set_up()?, &options)?;
+    let tally = run(&node::build()?, &Python::set_up()?, options)?;
     ensure!(tally.failed == 0, "the clients found something wrong");
     Ok(())
 }

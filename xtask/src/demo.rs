@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-use crate::args::Args;
 use crate::node::{self, Node, NodeOptions};
 use crate::python::{self, Python};
 use crate::shell::{self, Running, Scratch, must};
@@ -25,12 +24,18 @@ const STALL_LIMIT: Duration = Duration::from_mins(3);
 const GROUPS: [&str; 2] = ["boards", "billing"];
 const ROLES: usize = 1 + GROUPS.len();
 
+/// Send a month of flight departures through the published client, killing the node midway
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Send only the first N departures
+    #[arg(long, value_name = "N")]
+    lines: Option<usize>,
+}
+
 /// The command.
-pub(crate) fn demo(mut args: Args) -> anyhow::Result<()> {
-    let lines = args.value("--lines")?;
-    args.end()?;
+pub(crate) fn demo(args: &Args) -> anyhow::Result<()> {
     let (binary, python) = (node::build()?, Python::set_up()?);
-    let tally = run(&binary, &python, lines)?;
+    let tally = run(&binary, &python, args.lines)?;
     ensure!(tally.failed == 0, "the demo found {} things wrong", tally.failed);
     Ok(())
 }

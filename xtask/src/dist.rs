@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::args::Args;
 use crate::{pgo, shell};
 
 const LIMIT: Duration = Duration::from_mins(5);
@@ -42,11 +41,17 @@ const VERSIONED: [(&str, &[&str]); 7] = [
 /// The heading of what no version has yet.
 const UNRELEASED: &str = "## Unreleased";
 
+/// Build the release archive with the shipped binary, manual pages, completions, docs, checksum and SBOM
+#[derive(clap::Args, Default)]
+pub(crate) struct Args {
+    /// Use this profile instead of recording one from the benchmarks
+    #[arg(long, value_name = "FILE")]
+    profile_data: Option<PathBuf>,
+}
+
 /// The command.
-pub(crate) fn dist(mut args: Args) -> anyhow::Result<()> {
-    let profile = args.value("--profile-data")?;
-    args.end()?;
-    for file in make(profile)? {
+pub(crate) fn dist(args: Args) -> anyhow::Result<()> {
+    for file in make(args.profile_data)? {
         println!("{} {}", fs::metadata(&file)?.len(), file.display());
     }
     Ok(())
@@ -157,11 +162,19 @@ fn bill_of_materials(version: &str) -> anyhow::Result<Value> {
     }))
 }
 
+/// Update the changelog and the versions of the broker and operator, then commit and tag
+#[derive(clap::Args)]
+pub(crate) struct ReleaseArgs {
+    /// The new version, such as 1.4.0
+    version: String,
+    /// Build the packages and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
 /// Gives what is unreleased a version: changelog, manifests, image tags, commit and tag. With `--dry-run` it makes the packages and says the rest.
-pub(crate) fn release(mut args: Args) -> anyhow::Result<()> {
-    let version = args.word().context("which version?")?;
-    let is_dry = args.flag("--dry-run");
-    args.end()?;
+pub(crate) fn release(args: ReleaseArgs) -> anyhow::Result<()> {
+    let ReleaseArgs { version, dry_run: is_dry } = args;
     let numbers: Vec<&str> = version.split('.').collect();
     ensure!(
         numbers.len() == 3 && numbers.iter().all(|number| number.parse::<u32>().is_ok()),
@@ -178,7 +191,7 @@ pub(crate) fn release(mut args: Args) -> anyhow::Result<()> {
     let released = named(&changes, &heading)?;
     let versioned = versioned(&self::version()?, &version)?;
     if is_dry {
-        dist(Args::new(std::iter::empty()))?;
+        dist(Args::default())?;
         println!(
             "{tag} would be the commit after {}",
             git(&["log", "-1", "--format=%h %s"])?.trim()

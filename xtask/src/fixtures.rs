@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 use self::checks::Checks;
-use crate::args::Args;
 use crate::baseline::{self, RELEASES, Release};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::node::{self, Node, NodeOptions};
@@ -70,14 +69,28 @@ const FIXTURES: [(Fixture, &str, u64); 8] = [
     (Fixture::Standby, "standby", 7),
 ];
 
+/// Open and check the data directories and the backups written by each released commit
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    binary: Option<PathBuf>,
+    /// Regenerate the fixtures of --release
+    #[arg(long, requires = "release", conflicts_with = "binary")]
+    generate: bool,
+    /// Released commit: a530ce5 or 931a046
+    #[arg(long, value_name = "COMMIT", requires = "generate")]
+    release: Option<Release>,
+    /// Use this binary of the release instead of building it
+    #[arg(long, value_name = "PATH", requires = "generate")]
+    baseline: Option<PathBuf>,
+}
+
 /// The command.
-pub(crate) fn fixtures(mut args: Args) -> anyhow::Result<()> {
+pub(crate) fn fixtures(args: Args) -> anyhow::Result<()> {
     let mut tested = RELEASES.to_vec();
-    let binary = if args.flag("--generate") {
-        let given = args.value("--baseline")?;
-        let release = baseline::chosen(&mut args)?.context("--generate needs --release COMMIT")?;
-        args.end()?;
-        let released = baseline::binary(release, given)?;
+    let binary = if let Some(release) = args.release.filter(|_| args.generate) {
+        let released = baseline::binary(release, args.baseline)?;
         for (fixture, archive) in archives(release) {
             generate::generate(fixture, (release, &released), &archive)
                 .with_context(|| archive.display().to_string())?;
@@ -85,9 +98,7 @@ pub(crate) fn fixtures(mut args: Args) -> anyhow::Result<()> {
         tested.retain(|other| other.version <= release.version);
         released
     } else {
-        let given = args.value("--binary")?;
-        args.end()?;
-        given.map_or_else(|| node::tested("queen"), Ok)?
+        args.binary.map_or_else(|| node::tested("queen"), Ok)?
     };
     let Tally { passed, failed } = run_of(&tested, &binary);
     ensure!(failed == 0, "{failed} fixtures failed");

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use crate::args::Args;
 use crate::device::{self, Device, FileSystem};
 use crate::node;
 use crate::rng::Rng;
@@ -73,18 +72,28 @@ impl Rig<'_> {
     }
 }
 
+/// Check that logs, checkpoints, votes, snapshots and backups survive the loss of the disk's cache
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Test only this file system: xfs, ext4 or ext4-nojournal
+    #[arg(long, value_name = "NAME")]
+    fs: Option<FileSystem>,
+    /// Run only these cases
+    #[arg(long, value_name = "CASE", value_delimiter = ',', value_parser = CASES.map(|(name, _)| name))]
+    only: Vec<String>,
+    /// Seed of the random choices [default: random]
+    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
+    seed: u64,
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    binary: Option<PathBuf>,
+}
+
 /// The command.
-pub(crate) fn flush(mut args: Args) -> anyhow::Result<()> {
-    let kind = args.value::<String>("--fs")?.map(|name| name.parse()).transpose()?;
-    let only: Option<String> = args.value("--only")?;
-    let seed = args.value("--seed")?.unwrap_or_else(Rng::fresh_seed);
-    let given: Option<PathBuf> = args.value("--binary")?;
-    args.end()?;
-    let all = CASES.map(|(name, _)| name);
-    let cases = only.as_ref().map_or(all.to_vec(), |names| names.split(',').collect());
-    for name in &cases {
-        ensure!(all.contains(name), "unknown case {name:?}: use {}", all.join(", "));
-    }
+pub(crate) fn flush(args: Args) -> anyhow::Result<()> {
+    let Args { fs: kind, only, seed, binary: given } = args;
+    let mut cases = CASES.map(|(name, _)| name).to_vec();
+    cases.retain(|name| only.is_empty() || only.iter().any(|it| it == name));
     device::check_available()?;
     let binary = given.map_or_else(|| node::tested("queen"), Ok)?;
     let kinds = kind.map_or(FileSystem::ALL.to_vec(), |kind| vec![kind]);

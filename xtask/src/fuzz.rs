@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail};
 use serde_json::Value;
 
-use crate::args::Args;
 use crate::shell::{self, capture, tail};
 use crate::test::Tally;
 
@@ -38,17 +37,25 @@ const FLAGS: &[&str] = &[
     "--cfg=fuzzing",
 ];
 
+/// Run the targets in `fuzz/`; a failure prints the path of its input
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Targets to run [default: all]
+    targets: Vec<String>,
+    /// Duration of each target
+    #[arg(long, default_value_t = SECONDS)]
+    seconds: u64,
+    /// Targets that run at the same time
+    #[arg(long, default_value_t = jobs())]
+    jobs: usize,
+}
+
 /// The command.
-pub(crate) fn fuzz(mut args: Args) -> anyhow::Result<()> {
-    let seconds = args.value("--seconds")?.unwrap_or(SECONDS);
-    let jobs = args.value("--jobs")?.unwrap_or_else(jobs);
+pub(crate) fn fuzz(args: Args) -> anyhow::Result<()> {
+    let Args { targets: wanted, seconds, jobs } = args;
     let known = targets()?;
-    let mut wanted = Vec::new();
-    while let Some(word) = args.word() {
-        if !known.contains(&word) {
-            bail!("no target {word:?}; there are {}", known.join(", "));
-        }
-        wanted.push(word);
+    if let Some(word) = wanted.iter().find(|word| !known.contains(word)) {
+        bail!("no target {word:?}; there are {}", known.join(", "));
     }
     let wanted = if wanted.is_empty() { known } else { wanted };
     let Tally { failed, .. } = build(&wanted)?.run_all(&wanted, seconds, jobs)?;

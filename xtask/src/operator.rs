@@ -18,7 +18,6 @@ use anyhow::{Context, anyhow};
 use self::control_plane::{Api, ControlPlane};
 use self::kubelet::Kubelet;
 use self::rig::{Rig, Shared};
-use crate::args::Args;
 use crate::node;
 use crate::shell::{self, Scratch};
 use crate::test::Tally;
@@ -33,12 +32,20 @@ pub(crate) fn cargo() -> anyhow::Result<Command> {
     Ok(command)
 }
 
+/// Test the Kubernetes operator under load against a real control plane, with processes as pods
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Raft groups
+    #[arg(long, default_value_t = 1)]
+    groups: u16,
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    binary: Option<PathBuf>,
+}
+
 /// The command.
-pub(crate) fn operator(mut args: Args) -> anyhow::Result<()> {
-    let (binary, groups) = (args.value::<PathBuf>("--binary")?, args.value("--groups")?);
-    args.end()?;
-    let given = binary.map(std::fs::canonicalize).transpose().context("cannot find --binary")?;
-    let tally = run(&given.map_or_else(|| node::tested("queen"), Ok)?, groups.unwrap_or(1))?;
+pub(crate) fn operator(args: Args) -> anyhow::Result<()> {
+    let tally = run(&args.binary.map_or_else(|| node::tested("queen"), Ok)?, args.groups)?;
     println!("{} passed, 0 failed", tally.passed);
     Ok(())
 }

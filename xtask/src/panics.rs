@@ -2,18 +2,23 @@
 
 use std::time::Duration;
 
-use crate::args::Args;
 use crate::shell;
 use crate::test::Tally;
 
 /// Includes a build with link-time optimization.
 const LIMIT: Duration = Duration::from_hours(1);
 
+/// Check that a panic fails one request in a handler, and aborts the node elsewhere
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Use the dev profile instead of the shipped one
+    #[arg(long)]
+    dev: bool,
+}
+
 /// The command: the shipped profile, unless `--dev` is given.
-pub(crate) fn panics(mut args: Args) -> anyhow::Result<()> {
-    let profile = if args.flag("--dev") { "dev" } else { "dist" };
-    args.end()?;
-    run(profile).map(drop)
+pub(crate) fn panics(args: &Args) -> anyhow::Result<()> {
+    run(if args.dev { "dev" } else { "dist" }).map(drop)
 }
 
 /// Builds the example in a Cargo profile and runs it.

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use crate::args::Args;
 use crate::shell;
 
 const LIMIT: Duration = Duration::from_mins(30);
@@ -23,11 +22,17 @@ const TRAINING: [&str; 3] = [
     "push-1 push-100 push-pop-ack --nodes 3 --seconds 0.5",
 ];
 
+/// Build the shipped binary, `target/pgo/queen`, with profile-guided optimization
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Use this profile instead of recording one from the benchmarks
+    #[arg(long, value_name = "FILE")]
+    profile_data: Option<PathBuf>,
+}
+
 /// The command.
-pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
-    let profile = args.value("--profile-data")?;
-    args.end()?;
-    println!("{}", build(profile)?.binary.display());
+pub(crate) fn run(args: Args) -> anyhow::Result<()> {
+    println!("{}", build(args.profile_data)?.binary.display());
     Ok(())
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use crate::args::Args;
 use crate::cluster::{Cluster, MEMBERS};
 use crate::node;
 use crate::python::{self, Python};
@@ -18,14 +17,24 @@ use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_mins(6);
 
+/// Restart three nodes in turn under the published Python client; no call may fail
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Restarts of each node
+    #[arg(long, default_value_t = 3)]
+    rounds: u32,
+    /// Raft groups
+    #[arg(long, default_value_t = 1)]
+    groups: u16,
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    binary: Option<PathBuf>,
+}
+
 /// The command.
-pub(crate) fn restart(mut args: Args) -> anyhow::Result<()> {
-    let (rounds, groups) = (args.value("--rounds")?, args.value("--groups")?);
-    let binary = args.value::<PathBuf>("--binary")?;
-    args.end()?;
-    let given = binary.map(fs::canonicalize).transpose().context("cannot find --binary")?;
-    let binary = given.map_or_else(|| node::tested("queen"), Ok)?;
-    run(&binary, &Python::set_up()?, rounds.unwrap_or(3), groups.unwrap_or(1)).map(drop)
+pub(crate) fn restart(args: Args) -> anyhow::Result<()> {
+    let binary = args.binary.map_or_else(|| node::tested("queen"), Ok)?;
+    run(&binary, &Python::set_up()?, args.rounds, args.groups).map(drop)
 }
 
 /// Restarts every node `rounds` times.

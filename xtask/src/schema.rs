@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde_json::json;
 
-use crate::args::Args;
 use crate::http::Client;
 use crate::node::{self, Node, NodeOptions};
 use crate::python::Python;
@@ -35,11 +34,17 @@ include-name = "POST /api/v1/system/ephemeral"
 enabled = false
 "#;
 
+/// Send requests generated from the OpenAPI document to a real node
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Duration of the run
+    #[arg(long, default_value_t = SECONDS)]
+    seconds: u64,
+}
+
 /// The command.
-pub(crate) fn schema(mut args: Args) -> anyhow::Result<()> {
-    let seconds = args.value("--seconds")?.unwrap_or(SECONDS);
-    args.end()?;
-    let Tally { passed, failed } = run(&node::build()?, seconds)?;
+pub(crate) fn schema(args: &Args) -> anyhow::Result<()> {
+    let Tally { passed, failed } = run(&node::build()?, args.seconds)?;
     println!("{passed} generated calls passed, {failed} failed");
     ensure!(failed == 0, "the node and its description disagree");
     Ok(())

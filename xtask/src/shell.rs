@@ -16,6 +16,11 @@ pub(crate) fn root() -> PathBuf {
     here.parent().unwrap_or(here).to_path_buf()
 }
 
+/// Parses a path on the command line. The result is absolute, and the file exists.
+pub(crate) fn existing_path(text: &str) -> std::io::Result<PathBuf> {
+    fs::canonicalize(text)
+}
+
 /// A `cargo` to add arguments to, started in the workspace.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

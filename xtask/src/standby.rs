@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use crate::args::Args;
 use crate::node::{self, Node, NodeOptions};
 use crate::python::{self, Python};
 use crate::shell::{self, Scratch};
@@ -38,14 +37,35 @@ pub(crate) fn switchover(binary: &Path, client: &Python) -> anyhow::Result<Tally
     command.arg(python::directory().join("switchover.py")).arg(binary).args([source, standby]);
     shell::must(&mut command, TEST_LIMIT).map(|_| Tally::one(true))
 }
+/// Measure a standby's lag and a switchover's write pause
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    binary: Option<PathBuf>,
+    /// Nodes of each cluster [default: 3]
+    #[arg(long)]
+    nodes: Option<u32>,
+    /// Duration of the load
+    #[arg(long)]
+    seconds: Option<u32>,
+    /// Round-trip time of the link [default: 50]
+    #[arg(long, value_name = "MS")]
+    rtt_ms: Option<u32>,
+}
 
-pub(crate) fn standby(mut args: Args) -> anyhow::Result<()> {
-    let binary = args.value::<PathBuf>("--binary")?.map_or_else(node::build, Ok)?;
+pub(crate) fn standby(args: Args) -> anyhow::Result<()> {
+    let binary = args.binary.map_or_else(node::build, Ok)?;
     let beside = binary.with_file_name("queen-bench");
     let bench = if beside.is_file() { beside } else { node::released("queen-bench")? };
     let client = Python::set_up()?.command();
     let mut command = Command::new(bench);
-    command.arg("standby").arg("--binary").arg(std::path::absolute(binary)?).args(args.rest());
+    command.arg("standby").arg("--binary").arg(binary);
+    for (flag, value) in
+        [("--nodes", args.nodes), ("--seconds", args.seconds), ("--rtt-ms", args.rtt_ms)]
+    {
+        command.args(value.map(|value| format!("{flag}={value}")));
+    }
     command.arg("--").arg(client.get_program()).arg(python::directory().join("standby.py"));
     command.envs(client.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let status = command.status().context("cannot run queen-bench")?;

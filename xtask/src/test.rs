@@ -1,13 +1,13 @@
 //! `cargo xtask test`: everything that can fail, one line per part, and the sum at the end.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use crate::args::Args;
 use crate::chaos::{self, ChaosOptions};
 use crate::clients::{self, ClientsOptions};
 use crate::python::Python;
@@ -45,13 +45,24 @@ impl Tally {
     }
 }
 
+/// Run the workspace tests, the client's tests, the browser tests, the independent decoder and a short demo
+#[derive(clap::Args, Default)]
+pub(crate) struct Args {
+    /// Add fuzzing, the full demo, chaos and schema tests
+    #[arg(long)]
+    slow: bool,
+    /// Run only the parts whose name contains WORD
+    #[arg(long, value_name = "WORD")]
+    only: Option<String>,
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    binary: Option<PathBuf>,
+}
+
 /// Runs all parts, also after one that failed; or only those whose name holds a word.
-pub(crate) fn test(mut args: Args) -> anyhow::Result<()> {
-    let is_slow = args.flag("--slow");
-    let mut parts = Parts { sum: Tally::default(), only: args.value("--only")? };
-    let given = args.value("--binary")?.map(std::fs::canonicalize::<String>).transpose();
-    let given = given.map_err(|error| anyhow::anyhow!("cannot find --binary: {error}"))?;
-    args.end()?;
+pub(crate) fn test(args: Args) -> anyhow::Result<()> {
+    let Args { slow: is_slow, only, binary: given } = args;
+    let mut parts = Parts { sum: Tally::default(), only };
     parts.run("workspace tests", || workspace_tests(is_slow));
     parts.run("documentation examples", doc_tests);
     if is_slow {

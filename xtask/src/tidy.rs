@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-use crate::args::Args;
 use crate::{node, shell};
 
 /// A rule broken somewhere.
@@ -34,12 +33,18 @@ impl Finding {
     }
 }
 
+/// Check layers, dependencies and file rules
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Also check the generated docs
+    #[arg(long)]
+    docs: bool,
+}
+
 /// The command.
-pub(crate) fn tidy(mut args: Args) -> anyhow::Result<()> {
-    let with_docs = args.flag("--docs");
-    args.end()?;
+pub(crate) fn tidy(args: &Args) -> anyhow::Result<()> {
     check()?;
-    if with_docs {
+    if args.docs {
         check_generated(&node::tested("queen")?)?;
     }
     Ok(())

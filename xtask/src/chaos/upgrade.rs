@@ -13,7 +13,6 @@ use serde_json::Value;
 
 use super::load::{self, Load, Shared};
 use super::{SHOWN_MAX, oracle, state, three};
-use crate::args::Args;
 use crate::cluster::{Cluster, MEMBERS};
 use crate::rng::Rng;
 use crate::shell::Scratch;
@@ -33,12 +32,26 @@ const SETTINGS: [(&str, &str); 4] = [
     ("QUEEN_RAFT_PURGE_HOLD_S", "2"),
 ];
 
+/// Test a rolling upgrade under load from each released commit
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Released commit: a530ce5 or 931a046
+    #[arg(long, value_name = "COMMIT")]
+    release: Option<baseline::Release>,
+    /// Use this binary of the release instead of building it
+    #[arg(long, value_name = "PATH")]
+    baseline: Option<PathBuf>,
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    binary: Option<PathBuf>,
+    /// Seed of the random choices [default: random]
+    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
+    seed: u64,
+}
+
 /// The command.
-pub(crate) fn upgrade(mut args: Args) -> anyhow::Result<()> {
-    let (old, new) = (args.value("--baseline")?, args.value::<PathBuf>("--binary")?);
-    let seed = args.value("--seed")?.unwrap_or_else(Rng::fresh_seed);
-    let release = baseline::chosen(&mut args)?;
-    args.end()?;
+pub(crate) fn upgrade(args: Args) -> anyhow::Result<()> {
+    let Args { release, baseline: old, binary: new, seed } = args;
     let new = new.map_or_else(node::build, Ok)?;
     if old.is_some() {
         return run(&baseline::binary(release.unwrap_or(baseline::FIRST), old)?, &new, seed)

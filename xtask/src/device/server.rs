@@ -19,7 +19,6 @@ use fuser::{
 
 use super::cache::CachedImage;
 use super::{DEVICE_DIR, DEVICE_FILE, IMAGE, IMAGE_BYTES, LIMIT, MOUNT_DIR};
-use crate::args::Args;
 use crate::rng::Rng;
 use crate::shell::must;
 
@@ -27,10 +26,15 @@ const FILE: INodeNo = INodeNo(2);
 /// Attributes never change.
 const TTL: Duration = Duration::from_hours(24);
 
-/// The command. Its argument is the directory of the image and the mount points.
-pub(crate) fn serve(mut args: Args) -> anyhow::Result<()> {
-    let base = PathBuf::from(args.word().context("the directory of the image is missing")?);
-    args.end()?;
+/// Serve a simulated disk; started by the other commands
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// The directory of the image and the mount points
+    base: PathBuf,
+}
+
+/// The command.
+pub(crate) fn serve(Args { base }: &Args) -> anyhow::Result<()> {
     let image = File::options().read(true).write(true).open(base.join(IMAGE))?;
     let server = Server(Arc::new(Mutex::new(CachedImage::new(image))));
     let session = fuser::spawn_mount(server.clone(), base.join(DEVICE_DIR), &Config::default())
