@@ -43,3 +43,6 @@ pub const SUMS: &str = "queen-backup.sums";
 
 /// Bytes read and written at once.
 const PIECE: usize = 256 << 10;
+
+#[cfg(test)]
+mod tests;

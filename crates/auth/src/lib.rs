@@ -241,4 +241,6 @@ fn warn_of(options: &AuthOptions, keys: &Keys) {
 }
 
 #[cfg(test)]
+extern crate self as queen_auth;
+#[cfg(test)]
 mod tests;

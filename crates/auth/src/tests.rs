@@ -1,5 +1,8 @@
 //! Tokens of other hands: signed by the reference library or forged, judged with a clock that stands.
 
+mod jwks;
+mod providers;
+
 use std::time::Duration;
 
 use base64::Engine;

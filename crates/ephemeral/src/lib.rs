@@ -36,3 +36,6 @@ pub use limits::{GivenOptions, Limits};
 pub use queue::{Outcome, Verdict};
 pub use rate::Rates;
 pub use ring::Delivered;
+
+#[cfg(test)]
+mod tests;

@@ -46,3 +46,8 @@ pub use retry::{
 
 /// The key namespace that holds the permits of locks and semaphores.
 pub const LOCK_NAMESPACE: &str = "queen-locks";
+
+#[cfg(test)]
+extern crate self as queen_model;
+#[cfg(test)]
+mod tests;

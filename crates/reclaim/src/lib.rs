@@ -24,3 +24,6 @@ mod view;
 pub use policy::{Fate, Options};
 pub use reclaimer::{Partitions, Pass, Reclaimer};
 pub use view::StateView;
+
+#[cfg(test)]
+mod tests;

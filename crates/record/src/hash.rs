@@ -31,6 +31,15 @@ pub fn checksum(bytes: &[u8]) -> u64 {
 }
 
 /// The checksum of bytes that arrive in pieces; equal to [`checksum`] of their concatenation.
+///
+/// ```
+/// use queen_record::hash::{Checksum, checksum};
+///
+/// let mut sum = Checksum::new();
+/// sum.update(b"order-");
+/// sum.update(b"8891");
+/// assert_eq!(sum.value(), checksum(b"order-8891"));
+/// ```
 #[derive(Clone)]
 pub struct Checksum(Xxh3Default);
 

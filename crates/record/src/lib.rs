@@ -25,3 +25,6 @@ pub mod record;
 pub mod scan;
 pub mod seal;
 pub mod side;
+
+#[cfg(test)]
+mod tests;

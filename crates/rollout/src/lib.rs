@@ -24,3 +24,6 @@ pub use observed::{Claim, Group, Member, Memory, Node, Observed, Pod, Replacemen
 pub use progress::Progress;
 pub use quantity::bytes_of;
 pub use spec::{MAX_NODES, Spec};
+
+#[cfg(test)]
+mod tests;

@@ -25,6 +25,12 @@ pub fn iso0(out: &mut Vec<u8>, time: Micros) {
 }
 
 /// Appends the time with milliseconds; finer digits are cut.
+///
+/// ```
+/// let mut out = b"at ".to_vec();
+/// queen_time::iso3(&mut out, queen_record::ids::Micros(1_790_072_130_123_999));
+/// assert_eq!(out, b"at 2026-09-22T10:15:30.123Z");
+/// ```
 pub fn iso3(out: &mut Vec<u8>, time: Micros) {
     let micros = seconds(out, time);
     out.push(b'.');

@@ -23,6 +23,16 @@ const ZONES: &[(&str, i64)] = &[
 /// Reads a time as RFC 3339, `date`, `psql`, Python or JavaScript write it, or as Unix time. `None` for anything else.
 ///
 /// A time without a zone is UTC. The `+` of an offset may have become a space in a query string. Digits below the microsecond are cut.
+///
+/// ```
+/// use queen_record::ids::Micros;
+/// use queen_time::parse;
+///
+/// let time = Some(Micros(1_790_072_130_000_000));
+/// assert_eq!(parse("2026-09-22T12:15:30+02:00"), time);
+/// assert_eq!(parse("1790072130"), time);
+/// assert_eq!(parse("20260922"), None);
+/// ```
 #[must_use]
 pub fn parse(text: &str) -> Option<Micros> {
     let text = Some(text.trim()).filter(|text| text.len() <= TEXT_BYTES_MAX)?;

@@ -1,5 +1,0 @@
-//! Authentication against a local identity provider.
-#![cfg(test)]
-
-mod jwks;
-mod providers;

@@ -1,0 +1,19 @@
+//! Tests of the queue logs on a simulated disk.
+
+mod appends;
+mod bounded;
+mod common;
+mod crash;
+mod create;
+mod damage;
+mod entries;
+mod follow;
+mod model;
+mod reclaim;
+mod refuse;
+mod restart;
+mod rolls;
+mod scrub;
+mod search;
+mod shortage;
+mod truncate;

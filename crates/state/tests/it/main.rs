@@ -1,0 +1,5 @@
+//! Tests of the state through its public interface.
+
+mod cut;
+mod marks;
+mod streams;
