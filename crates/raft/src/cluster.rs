@@ -7,8 +7,8 @@
 //! ```
 //!
 //! The library runs on a small runtime of its own, so that requests never delay a heartbeat. What it touches of the outside
-//! is behind seams, so that a simulation runs whole clusters on one thread: the disk, the network (`link.rs`), time and
-//! chance (`runtime.rs`), and who runs the writer.
+//! is behind seams, so that a simulation runs whole clusters on one thread: the disk, the network, time and
+//! chance (the `raft-net` crate), and who runs the writer.
 
 mod address;
 mod agree;
@@ -20,10 +20,8 @@ mod disk_watch;
 mod errands;
 mod failover;
 mod files;
-mod group;
 mod hint;
 mod identity;
-mod link;
 mod machine;
 mod member;
 mod monitor;
@@ -39,13 +37,13 @@ mod server;
 mod snapshot;
 mod start;
 mod store;
-mod throttle;
 mod timing;
-mod transport;
 mod types;
 mod unsent;
 mod wire;
 mod writer;
+
+use queen_raft_net::{link, throttle, transport};
 
 pub use agree::{Compared, Digested};
 pub use alone::promote;
@@ -54,12 +52,12 @@ pub use changes::{Change, NotChanged};
 pub use errands::{Errands, NotRun};
 pub use files::{DIR, FilesError, STATE, check_files};
 pub(crate) use files::{Files, SKIPPED_BYTES, is_membership, is_own, own_text, read_json};
-pub use group::Group;
 pub use identity::DiskId;
 pub use link::{Link, Listen, Network};
 pub use member::{Cluster, MemberView, View};
 pub use network::{PeerStats, Traffic};
 pub use purge::LogRetention;
+pub use queen_raft_net::Group;
 pub use reach::CutOff;
 pub use replicator::{ClusterReplicator, WINDOW_ENTRIES_MAX};
 pub use routes::Owners;

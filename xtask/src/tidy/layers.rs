@@ -31,7 +31,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("clock", &["io", "model"]),
     ("history", &[]),
     ("reclaim", &["planner", "qlog"]),
-    ("raft", &["archive", "cluster-types", "qlog", "tls"]),
+    ("raft-net", &["cluster-types", "tls"]),
+    ("raft", &["archive", "qlog", "raft-net"]),
     ("standby", &["raft", "state"]),
     ("lookup", &["api", "cipher", "qlog"]),
     ("cycle", &["lookup"]),
@@ -40,19 +41,25 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("doctor", &["broker"]),
     ("relayout", &["doctor"]),
     ("dash", &["history"]),
-    ("http", &["archive", "auth", "dash", "groups", "time", "tls"]),
+    ("traffic", &["api", "history"]),
+    ("http-core", &["groups", "time", "tls", "traffic"]),
+    ("http-state", &["http-core"]),
+    ("http-admin", &["archive", "http-core"]),
+    ("http-monitor", &["http-admin"]),
+    ("http", &["dash", "http-monitor", "http-state"]),
     ("kafka-wire", &[]),
     ("kafka-coordinator", &["kafka-wire"]),
     ("kafka", &["access", "kafka-coordinator", "tls"]),
     ("front", &["broker", "http", "kafka"]),
     ("config", &["auth", "cipher", "groups", "qlog", "tls"]),
     ("host", &["api", "config", "memory"]),
-    ("telemetry", &["host", "http"]),
+    ("telemetry", &["host", "traffic"]),
     ("cli", &["archive", "kafka-wire", "time", "tls"]),
     ("offline", &["cli", "config", "relayout"]),
     ("bin", &["front", "offline", "telemetry"]),
     ("sim", &["doctor"]),
-    ("bench", &["kafka-wire", "tls"]),
+    ("testkit", &[]),
+    ("bench", &["kafka-wire", "testkit", "tls"]),
     ("rollout", &[]),
 ];
 
@@ -111,7 +118,7 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
         format!("crates/{here}/Cargo.toml")
     };
     let allowed = if here == "xtask" {
-        Some([].as_slice())
+        Some(["testkit"].as_slice())
     } else {
         LAYERS.iter().find(|(layer, _)| *layer == here).map(|(_, allowed)| *allowed)
     };

@@ -137,7 +137,7 @@ impl Comparer {
             if let Some(right) = compared.majority_against(own) {
                 return Some(format!(
                     "the state of this node has diverged: after entry {} it differs from nodes {right:?}. It has \
-                     stopped serving: replace it, see docs/cluster.md",
+                     stopped serving: replace it, see docs/cluster-membership.md",
                     own.index
                 ));
             }

@@ -1,15 +1,13 @@
 //! Authentication between members.
 //!
-//! - A1: both ends prove that they know the token, and neither sends it (`proof.rs`). The dialer proves first, so a stranger
+//! - A1: both ends prove that they know the token, and neither sends it ([`queen_raft_net::proof`]). The dialer proves first, so a stranger
 //!   who connects gets nothing to test guesses against.
 //! - A2: a proof is valid for one connection, one direction and one pair of node IDs.
 //! - A3: the token travels in clear only to or from a build of cluster version 6, and never once the cluster version is 7
 //!   (`fallback.rs`).
-//! - A4: a connection does not outlive the token that it proved by more than a grace period (`tokens.rs`).
+//! - A4: a connection does not outlive the token that it proved by more than a grace period ([`queen_raft_net::tokens`]).
 
 mod fallback;
-mod proof;
-mod tokens;
 
 use std::sync::Arc;
 
@@ -18,9 +16,9 @@ use queen_tls::PeerTls;
 use super::Group;
 
 pub(crate) use fallback::{Fallback, Stage};
-pub(crate) use proof::{Nonce, Role, Transcript, nonce};
-pub(crate) use tokens::Token;
-pub use tokens::{EmptyToken, Tokens};
+pub(crate) use queen_raft_net::proof::{Nonce, Role, Transcript, nonce};
+pub(crate) use queen_raft_net::tokens::Token;
+pub use queen_raft_net::tokens::{EmptyToken, Tokens};
 
 /// How a member protects its Raft port. Start from the default and set fields.
 #[derive(Clone, Default)]

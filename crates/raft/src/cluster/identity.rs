@@ -18,13 +18,12 @@
 mod bind;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
+pub use queen_raft_net::DiskId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -39,47 +38,6 @@ const SEEN_MAX: usize = 64;
 
 /// How often it is written down how far others have come.
 const KEEP_EVERY: Duration = Duration::from_secs(10);
-
-/// A directory's own name.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct DiskId(pub u128);
-
-impl fmt::Display for DiskId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
-impl fmt::Debug for DiskId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl FromStr for DiskId {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let digits = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let number = digits.then(|| u128::from_str_radix(text, 16).ok()).flatten();
-        number.map(Self).ok_or_else(|| format!("{text:?} is not a valid directory ID"))
-    }
-}
-
-impl TryFrom<String> for DiskId {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<DiskId> for String {
-    fn from(id: DiskId) -> Self {
-        id.to_string()
-    }
-}
 
 impl Wire for DiskId {
     fn put(&self, out: &mut Vec<u8>) {

@@ -2,19 +2,16 @@
 //!
 //! - T1: replication, heartbeats, forwarded writes and snapshots use separate connections, so a heartbeat never waits
 //!   behind data.
-//! - T2: a request times out when the peer shows no progress, however large the request is (`connection.rs`).
+//! - T2: a request times out when the peer shows no progress, however large the request is ([`connection`]).
 //! - T3: cancelling a request does not cancel the connection attempt that it started, and a cancelled vote or heartbeat
 //!   leaves its connection for the next request (`dial.rs`).
 //! - T4: a frame of version 7 goes only to a peer that announced that version in its greeting.
 
 mod append;
 mod client;
-mod connection;
 mod dial;
-mod frame;
 mod handshake;
 mod peer;
-mod stats;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,6 +20,8 @@ use std::sync::atomic::AtomicU64;
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use parking_lot::Mutex;
+pub(crate) use queen_raft_net::PIPELINE_VERSION;
+use queen_raft_net::connection;
 
 use super::auth::{Fallback, Tokens};
 use super::identity::Identity;
@@ -34,18 +33,17 @@ use super::transport::Transport;
 use super::types::Types;
 pub(crate) use client::Peers;
 use dial::Pool;
-pub(crate) use frame::{FrameDecoder, FrameEncoder, frame, kind, read_frame, write_frame};
 #[cfg(test)]
 pub(crate) use handshake::OLD_BUILD_REFUSAL;
 pub(crate) use peer::Peer;
-pub(crate) use stats::{Channel, Meter, NetworkStats};
-pub use stats::{PeerStats, Traffic};
+pub use queen_cluster_types::{PeerStats, Traffic};
+pub(crate) use queen_raft_net::frame::{
+    FrameDecoder, FrameEncoder, frame, kind, read_frame, write_frame,
+};
+pub(crate) use queen_raft_net::stats::{Channel, Meter, NetworkStats};
 
 /// What a connection begins with.
 pub(crate) const MAGIC: [u8; 8] = *b"QNRAFT2\0";
-
-/// The cluster version that introduced pipelining, heartbeat frames and progress frames.
-pub(crate) const PIPELINE_VERSION: u32 = 7;
 
 /// Who calls, and with what right.
 #[derive(Clone)]

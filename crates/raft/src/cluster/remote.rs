@@ -2,7 +2,6 @@
 //!
 //! The messages on such a connection belong to the `standby` crate. It cannot vote, append or forward.
 
-mod channel;
 mod gap;
 mod handshake;
 mod holds;
@@ -27,12 +26,12 @@ use super::runtime;
 use super::snapshot::Snapshot;
 pub use super::snapshot::seed::Seed;
 use super::types::{Raft, Vote};
-pub use channel::Channel;
 pub use gap::Gap;
 pub use handshake::Dialer;
 pub(super) use handshake::admit;
 pub use holds::{Hold, Holds};
 pub use log::{LogItem, LogReader, decode_entry, encode_entry};
+pub use queen_raft_net::channel::Channel;
 
 /// Authenticated connections that wait for [`Remote::listen`]'s receiver.
 const WAITING_MAX: usize = 16;

@@ -138,7 +138,7 @@ pub enum ClusterError {
     /// The store holds entries that were applied without a cluster.
     #[error(
         "{} is missing, but the store has applied entry {applied}: this is a single-node directory or a restored \
-         backup, or the file was lost. If other cluster members are running, replace this node (docs/cluster.md). \
+         backup, or the file was lost. If other cluster members are running, replace this node (docs/cluster-membership.md). \
          Otherwise convert the directory with `queen promote-dir`, or start with QUEEN_RAFT_FORCE_RECOVER set to \
          this node's ID",
         path.display()

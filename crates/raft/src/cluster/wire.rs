@@ -1,8 +1,6 @@
-//! Bytes between nodes: frames, and the messages in them.
+//! The messages between nodes. [`queen_raft_net::frame`] has the frames around them.
 //!
 //! ```text
-//! frame      = body_len u32 | XXH3_64(body) u64 | body            body at most 512 MiB
-//! body       = kind u8 | message                                  or 13 and a zstd frame of that, at most 64 KiB
 //! vote       = term u64 | node u64 | committed u8
 //! log id     = term u64 | index u64                               opt = u8 0 or 1, then it
 //! entry      = log id | 0 (blank)
@@ -18,36 +16,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{BufMut, Bytes};
 use openraft::entry::RaftEntry;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use queen_model::{AppendPayload, Effect, Entry};
+pub(crate) use queen_raft_net::codec::{
+    WireError, blob_of, list, put_blob, text_of, u8_of, u32_of, u64_of,
+};
+use queen_raft_net::codec::{bool_of, length};
 
 use super::types::{Command, LogEntry, LogId, Member, Membership, Payload, Types, Vote, log_id};
-
-/// Bytes of a frame's body at most: the largest entry and its messages.
-pub(crate) const BODY_BYTES_MAX: usize = 512 << 20;
-/// Bytes of a frame before its body.
-pub(crate) const HEAD_LEN: usize = 12;
-
-/// Why bytes are no message.
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub(crate) enum WireError {
-    #[error("the message ends early")]
-    Short,
-    #[error("the message has {0} trailing bytes")]
-    Long(usize),
-    #[error("{what} {found} is unknown")]
-    Unknown { what: &'static str, found: u64 },
-    #[error("cannot decode an entry: {0}")]
-    Entry(String),
-    #[error("a string is not UTF-8")]
-    Text,
-    #[error("invalid membership: {0}")]
-    Membership(String),
-}
 
 type Result<T> = std::result::Result<T, WireError>;
 
@@ -61,65 +41,6 @@ pub(crate) trait Wire: Sized {
         let value = Self::read(&mut bytes)?;
         if bytes.is_empty() { Ok(value) } else { Err(WireError::Long(bytes.len())) }
     }
-}
-
-pub(crate) fn u8_of(from: &mut Bytes) -> Result<u8> {
-    from.try_get_u8().map_err(|_| WireError::Short)
-}
-
-pub(crate) fn u32_of(from: &mut Bytes) -> Result<u32> {
-    from.try_get_u32_le().map_err(|_| WireError::Short)
-}
-
-pub(crate) fn u64_of(from: &mut Bytes) -> Result<u64> {
-    from.try_get_u64_le().map_err(|_| WireError::Short)
-}
-
-fn bool_of(from: &mut Bytes) -> Result<bool> {
-    match u8_of(from)? {
-        0 => Ok(false),
-        1 => Ok(true),
-        found => Err(WireError::Unknown { what: "flag", found: found.into() }),
-    }
-}
-
-pub(crate) fn put_blob(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.put_u32_le(length(bytes.len()));
-    out.put_slice(bytes);
-}
-
-pub(crate) fn blob_of(from: &mut Bytes) -> Result<Bytes> {
-    let len = u32_of(from)? as usize;
-    if len > from.len() {
-        return Err(WireError::Short);
-    }
-    Ok(from.split_to(len))
-}
-
-pub(crate) fn text_of(from: &mut Bytes) -> Result<String> {
-    let bytes = blob_of(from)?;
-    String::from_utf8(bytes.to_vec()).map_err(|_| WireError::Text)
-}
-
-/// As many items as said; each has at least `least` bytes.
-pub(crate) fn list<T>(
-    from: &mut Bytes,
-    least: usize,
-    mut item: impl FnMut(&mut Bytes) -> Result<T>,
-) -> Result<Vec<T>> {
-    let count = u32_of(from)? as usize;
-    if count > from.len() / least.max(1) {
-        return Err(WireError::Short);
-    }
-    let mut items = Vec::with_capacity(count);
-    for _ in 0..count {
-        items.push(item(from)?);
-    }
-    Ok(items)
-}
-
-fn length(len: usize) -> u32 {
-    u32::try_from(len).unwrap_or_else(|_| panic!("{len} bytes passed a limit of 4 GiB"))
 }
 
 impl Wire for Vote {

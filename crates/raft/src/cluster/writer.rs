@@ -81,7 +81,7 @@ enum Failure {
     #[error(
         "the leader's entries after {last} conflict with those that this node has applied, up to {applied}: \
          acknowledged writes differ between the two. Stop the cluster, keep all data directories, and see \
-         docs/cluster.md"
+         docs/cluster-recovery.md"
     )]
     CarriedOut { last: EntryIndex, applied: EntryIndex },
 }

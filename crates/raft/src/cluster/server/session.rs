@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
+use queen_raft_net::frame::BODY_BYTES_MAX;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 use tokio_util::codec::FramedRead;
@@ -17,7 +18,6 @@ use tokio_util::codec::FramedRead;
 use super::Server;
 use crate::cluster::link::Link;
 use crate::cluster::network::{Channel, FrameDecoder, frame, kind, read_frame, write_frame};
-use crate::cluster::wire::BODY_BYTES_MAX;
 
 /// Count and bytes of requests being processed, beyond which no more are read. Twice a leader's window.
 const PENDING_COUNT_MAX: usize = 256;

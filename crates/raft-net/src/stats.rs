@@ -1,6 +1,5 @@
 //! Round-trip times and traffic counters per peer.
 
-pub use queen_cluster_types::{PeerStats, Traffic};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::pin::Pin;
@@ -10,10 +9,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use queen_cluster_types::{PeerStats, Traffic};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use crate::cluster::link::Link;
+use crate::link::Link;
 
 /// Round-trip samples kept per peer. Their minimum estimates the network delay without queueing.
 const SAMPLES_MAX: usize = 16;
@@ -22,11 +22,14 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The purpose of a connection. The numbers are sent to peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Channel {
+pub enum Channel {
     /// Heartbeats, votes, read barriers, pings and digests.
     Control = 0,
+    /// Appends.
     Replication = 1,
+    /// Requests that a follower passes to the leader.
     Forward = 2,
+    /// Snapshot transfers.
     Snapshot = 3,
 }
 
@@ -34,7 +37,7 @@ impl Channel {
     const NAMES: [&str; 4] = ["control", "replication", "forward", "snapshot"];
 
     /// Unknown channels of later versions count as control traffic.
-    pub(crate) fn from_code(code: u8) -> Self {
+    pub fn from_code(code: u8) -> Self {
         let known = [Self::Replication, Self::Forward, Self::Snapshot];
         known.into_iter().find(|channel| *channel as u8 == code).unwrap_or(Self::Control)
     }
@@ -42,7 +45,7 @@ impl Channel {
 
 /// The measurements of all peers.
 #[derive(Default)]
-pub(crate) struct NetworkStats {
+pub struct NetworkStats {
     peers: Mutex<BTreeMap<u64, Arc<PeerCounters>>>,
 }
 
@@ -57,13 +60,14 @@ struct PeerCounters {
 
 impl NetworkStats {
     /// Wraps a link so that its bytes are counted for `node`.
-    pub(crate) fn meter(&self, node: u64, link: Box<dyn Link>) -> (Box<dyn Link>, Arc<Meter>) {
+    pub fn meter(&self, node: u64, link: Box<dyn Link>) -> (Box<dyn Link>, Arc<Meter>) {
         let channel = AtomicU8::new(Channel::Control as u8);
         let meter = Arc::new(Meter { peer: self.counters(node), channel });
         (Box::new(MeteredLink { link, meter: meter.clone() }), meter)
     }
 
-    pub(crate) fn record_round_trip(&self, node: u64, took: Duration) {
+    /// Adds a round-trip sample.
+    pub fn record_round_trip(&self, node: u64, took: Duration) {
         let peer = self.counters(node);
         let mut samples = peer.round_trips.lock();
         if samples.len() == SAMPLES_MAX {
@@ -72,22 +76,25 @@ impl NetworkStats {
         samples.push_back((Instant::now(), took));
     }
 
-    pub(crate) fn round_trip(&self, node: u64) -> Option<Duration> {
+    /// The shortest recent round trip to `node`.
+    pub fn round_trip(&self, node: u64) -> Option<Duration> {
         let (peer, now) = (self.counters(node), Instant::now());
         let samples = peer.round_trips.lock();
         samples.iter().filter(|(at, _)| now - *at < SAMPLE_AGE_MAX).map(|(_, took)| *took).min()
     }
 
     /// When the last round trip to `node` completed.
-    pub(crate) fn responded_at(&self, node: u64) -> Option<Instant> {
+    pub fn responded_at(&self, node: u64) -> Option<Instant> {
         self.counters(node).round_trips.lock().back().map(|(at, _)| *at)
     }
 
-    pub(crate) fn replicated_at(&self, node: u64) -> Option<Instant> {
+    /// When `node` last reported that entries are arriving.
+    pub fn replicated_at(&self, node: u64) -> Option<Instant> {
         *self.counters(node).replicated_at.lock()
     }
 
-    pub(crate) fn of(&self, node: u64) -> PeerStats {
+    /// The measurements of one peer.
+    pub fn of(&self, node: u64) -> PeerStats {
         let peer = self.counters(node);
         let channels = Channel::NAMES.into_iter().zip(peer.sent.iter().zip(&peer.received));
         let traffic = channels.map(|(channel, (sent, received))| Traffic {
@@ -99,7 +106,7 @@ impl NetworkStats {
     }
 
     /// The traffic of all peers, including former members, so that the sums never decrease.
-    pub(crate) fn total(&self) -> Vec<Traffic> {
+    pub fn total(&self) -> Vec<Traffic> {
         let mut total =
             Channel::NAMES.map(|channel| Traffic { channel, sent_bytes: 0, received_bytes: 0 });
         for peer in self.peers.lock().values() {
@@ -119,18 +126,19 @@ impl NetworkStats {
 }
 
 /// Attributes the bytes of one connection to a peer and a channel.
-pub(crate) struct Meter {
+pub struct Meter {
     peer: Arc<PeerCounters>,
     channel: AtomicU8,
 }
 
 impl Meter {
-    pub(crate) fn set_channel(&self, channel: Channel) {
+    /// Counts further bytes for `channel`.
+    pub fn set_channel(&self, channel: Channel) {
         self.channel.store(channel as u8, Ordering::Relaxed);
     }
 
     /// Records that the peer is receiving what this connection sends.
-    pub(super) fn record_progress(&self) {
+    pub(crate) fn record_progress(&self) {
         if self.channel.load(Ordering::Relaxed) == Channel::Replication as u8 {
             *self.peer.replicated_at.lock() = Some(Instant::now());
         }

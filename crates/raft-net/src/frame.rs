@@ -1,4 +1,9 @@
-//! Frames between members: their kinds, encoding and decoding. The layout is in `wire.rs`.
+//! Frames between members: their kinds, encoding and decoding.
+//!
+//! ```text
+//! frame = body_len u32 | XXH3_64(body) u64 | body            body at most 512 MiB
+//! body  = kind u8 | message                                  or 13 and a zstd frame of that, at most 64 KiB
+//! ```
 
 use std::cell::RefCell;
 use std::io;
@@ -10,60 +15,72 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::codec::Decoder;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::wire::{BODY_BYTES_MAX, HEAD_LEN};
+/// Bytes of a frame's body at most: the largest entry and its messages.
+pub const BODY_BYTES_MAX: usize = 512 << 20;
+/// Bytes of a frame before its body.
+pub const HEAD_LEN: usize = 12;
 
 /// Memory reserved ahead of the bytes received, at most.
 const RESERVE_BYTES_MAX: usize = 1 << 20;
 
 /// What a frame holds.
-pub(crate) mod kind {
+pub mod kind {
     /// Starts a connection with the token in clear, or without one.
-    pub(crate) const HELLO: u8 = 1;
-    pub(crate) const APPEND: u8 = 2;
-    pub(crate) const VOTE: u8 = 3;
-    pub(crate) const PRE_VOTE: u8 = 4;
-    pub(crate) const TRANSFER: u8 = 5;
+    pub const HELLO: u8 = 1;
+    /// Entries to append.
+    pub const APPEND: u8 = 2;
+    /// A vote request.
+    pub const VOTE: u8 = 3;
+    /// Asks whether a vote would be granted.
+    pub const PRE_VOTE: u8 = 4;
+    /// A leadership transfer.
+    pub const TRANSFER: u8 = 5;
     /// Whether the member holds anything of a cluster.
-    pub(crate) const FOUNDED: u8 = 6;
-    pub(crate) const SNAPSHOT: u8 = 7;
-    pub(crate) const SNAPSHOT_HEAD: u8 = 8;
-    pub(crate) const SNAPSHOT_PIECE: u8 = 9;
-    pub(crate) const SNAPSHOT_END: u8 = 10;
+    pub const FOUNDED: u8 = 6;
+    /// Starts a snapshot transfer.
+    pub const SNAPSHOT: u8 = 7;
+    /// Describes the snapshot.
+    pub const SNAPSHOT_HEAD: u8 = 8;
+    /// A piece of the snapshot.
+    pub const SNAPSHOT_PIECE: u8 = 9;
+    /// Ends the snapshot.
+    pub const SNAPSHOT_END: u8 = 10;
     /// The digest of the member's rows after an entry.
-    pub(crate) const DIGEST: u8 = 11;
+    pub const DIGEST: u8 = 11;
     /// The entry that a read has to wait for.
-    pub(crate) const READ_INDEX: u8 = 12;
+    pub const READ_INDEX: u8 = 12;
     /// A frame's kind and message, compressed.
-    pub(crate) const PACKED: u8 = 13;
+    pub const PACKED: u8 = 13;
     /// Calls that a member hands to its leader.
-    pub(crate) const ERRANDS: u8 = 14;
+    pub const ERRANDS: u8 = 14;
     /// Names the connection's channel (u8) and asks for [`PROGRESS`] frames. It has no response. Version 7.
-    pub(crate) const CHANNEL: u8 = 15;
+    pub const CHANNEL: u8 = 15;
     /// An append without entries whose response does not wait for the disk. Version 7.
-    pub(crate) const HEARTBEAT: u8 = 16;
+    pub const HEARTBEAT: u8 = 16;
     /// Starts a connection on which the token is proved. Version 7.
-    pub(crate) const OPEN: u8 = 17;
+    pub const OPEN: u8 = 17;
     /// The dialer's proof and greeting. Version 7.
-    pub(crate) const PROOF: u8 = 18;
+    pub const PROOF: u8 = 18;
     /// Starts the connection of a standby cluster. Version 7.
-    pub(crate) const LINK_OPEN: u8 = 19;
+    pub const LINK_OPEN: u8 = 19;
     /// Whether a standby's member can connect to the source. Version 7.
-    pub(crate) const REACHES_SOURCE: u8 = 20;
-    pub(crate) const ANSWER: u8 = 64;
+    pub const REACHES_SOURCE: u8 = 20;
+    /// The response to a request.
+    pub const ANSWER: u8 = 64;
     /// The call failed: a text.
-    pub(crate) const ERROR: u8 = 65;
+    pub const ERROR: u8 = 65;
     /// The token is another one, or the caller looks for somebody else: a text.
-    pub(crate) const REFUSED: u8 = 66;
+    pub const REFUSED: u8 = 66;
     /// The caller is no member of its cluster any more: a text.
-    pub(crate) const REMOVED: u8 = 67;
+    pub const REMOVED: u8 = 67;
     /// The server is still receiving a request (u8 1) or processing one (0). Version 7.
-    pub(crate) const PROGRESS: u8 = 68;
+    pub const PROGRESS: u8 = 68;
     /// The listener's nonce. Version 7.
-    pub(crate) const CHALLENGE: u8 = 69;
+    pub const CHALLENGE: u8 = 69;
 }
 
 /// A frame of this kind with this message.
-pub(crate) fn frame(kind: u8, message: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+pub fn frame(kind: u8, message: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = vec![0; HEAD_LEN];
     out.push(kind);
     message(&mut out);
@@ -88,14 +105,14 @@ thread_local! {
 
 /// Builds request frames. It keeps the last compressed one, because a leader sends the same append to every follower.
 #[derive(Default)]
-pub(crate) struct FrameEncoder {
+pub struct FrameEncoder {
     /// The frame before and after compression.
     last: Mutex<(Bytes, Bytes)>,
 }
 
 impl FrameEncoder {
     /// A frame of this kind with this message, compressed if that is worth it.
-    pub(super) fn encode(&self, kind: u8, message: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+    pub fn encode(&self, kind: u8, message: impl FnOnce(&mut Vec<u8>)) -> Bytes {
         let plain = Bytes::from(frame(kind, message));
         let body = plain.slice(HEAD_LEN..);
         if !(COMPRESS_MIN..=PACK_MAX).contains(&body.len()) {
@@ -121,16 +138,19 @@ fn unpack(packed: &[u8]) -> Option<Bytes> {
 }
 
 /// Writes encoded frames and flushes them, because a TLS stream buffers.
-pub(crate) async fn write_frame<W: AsyncWriteExt + Unpin>(
-    to: &mut W,
-    bytes: &[u8],
-) -> io::Result<()> {
+///
+/// # Errors
+/// The connection failed.
+pub async fn write_frame<W: AsyncWriteExt + Unpin>(to: &mut W, bytes: &[u8]) -> io::Result<()> {
     to.write_all(bytes).await?;
     to.flush().await
 }
 
 /// Reads a frame: its kind and its message.
-pub(crate) async fn read_frame<R: AsyncReadExt + Unpin>(
+///
+/// # Errors
+/// The connection failed, or the frame is corrupt or larger than `bytes_max`.
+pub async fn read_frame<R: AsyncReadExt + Unpin>(
     from: &mut R,
     bytes_max: usize,
 ) -> io::Result<(u8, Bytes)> {
@@ -147,7 +167,7 @@ pub(crate) async fn read_frame<R: AsyncReadExt + Unpin>(
 }
 
 /// Decodes frames from a buffer. Unlike [`read_frame`], a cancelled read loses no bytes.
-pub(crate) struct FrameDecoder;
+pub struct FrameDecoder;
 
 impl Decoder for FrameDecoder {
     type Item = (u8, Bytes);

@@ -15,13 +15,13 @@ use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use crate::cluster::link::Link;
+use crate::link::Link;
 
 /// How long a connection stays usable after its token was dropped, so that requests in flight can finish.
-pub(crate) const GRACE: Duration = Duration::from_secs(10);
+const GRACE: Duration = Duration::from_secs(10);
 
 /// One secret. It is empty on a node without authentication.
-pub(crate) struct Token {
+pub struct Token {
     secret: String,
     mac: Hmac<Sha256>,
     is_current: AtomicBool,
@@ -38,30 +38,32 @@ impl Token {
         })
     }
 
-    pub(crate) fn secret(&self) -> &str {
+    /// The token itself, for a peer of cluster version 6.
+    pub fn secret(&self) -> &str {
         &self.secret
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether authentication is off.
+    pub fn is_empty(&self) -> bool {
         self.secret.is_empty()
     }
 
     /// Whether new connections of this node use it.
-    pub(crate) fn is_current(&self) -> bool {
+    pub fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Relaxed)
     }
 
     /// Compares in constant time.
-    pub(crate) fn equals(&self, given: &[u8]) -> bool {
+    pub fn equals(&self, given: &[u8]) -> bool {
         self.mac().verify(&keyed(given).finalize().into_bytes()).is_ok()
     }
 
-    pub(super) fn mac(&self) -> Hmac<Sha256> {
+    pub(crate) fn mac(&self) -> Hmac<Sha256> {
         self.mac.clone()
     }
 
     /// Wraps a link that proved this token. Reading from it fails once the token has expired.
-    pub(crate) fn guard(self: &Arc<Self>, link: Box<dyn Link>) -> Box<dyn Link> {
+    pub fn guard(self: &Arc<Self>, link: Box<dyn Link>) -> Box<dyn Link> {
         Box::new(Guarded { link, token: self.clone() })
     }
 }
@@ -132,12 +134,12 @@ impl Tokens {
     }
 
     /// The token that this node proves when it connects.
-    pub(crate) fn current(&self) -> Arc<Token> {
+    pub fn current(&self) -> Arc<Token> {
         self.0.lock().current.clone()
     }
 
     /// The accepted token that passes `check`.
-    pub(crate) fn find(&self, check: impl Fn(&Token) -> bool) -> Option<Arc<Token>> {
+    pub fn find(&self, check: impl Fn(&Token) -> bool) -> Option<Arc<Token>> {
         self.0.lock().all().find(|token| check(token)).cloned()
     }
 }

@@ -13,16 +13,17 @@ use hmac::{Hmac, Mac};
 use rand::Rng;
 use sha2::Sha256;
 
-use super::Token;
-use crate::cluster::runtime::Chance;
+use crate::tasks::Chance;
+use crate::tokens::Token;
 
 const LABEL: &[u8] = b"queen raft token proof 1";
 const TAG_LEN: usize = 32;
 
-pub(crate) type Nonce = [u8; 32];
+/// A random value that is used for one connection.
+pub type Nonce = [u8; 32];
 
 /// From a cryptographic generator, or from the seed in a simulation.
-pub(crate) fn nonce() -> Nonce {
+pub fn nonce() -> Nonce {
     let mut nonce = Nonce::default();
     Chance.fill_bytes(&mut nonce);
     nonce
@@ -30,30 +31,37 @@ pub(crate) fn nonce() -> Nonce {
 
 /// The end that makes a proof.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Role {
+pub enum Role {
+    /// The end that connected.
     Dialer = 1,
+    /// The end that accepted.
     Listener = 2,
 }
 
 /// The values that tie a proof to one connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Transcript {
-    pub(crate) dialer: u64,
-    pub(crate) listener: u64,
-    pub(crate) nonce: Nonce,
-    pub(crate) is_tls: bool,
-    pub(crate) challenge: Nonce,
+pub struct Transcript {
+    /// The dialer's node ID.
+    pub dialer: u64,
+    /// The listener's node ID.
+    pub listener: u64,
+    /// The dialer's nonce.
+    pub nonce: Nonce,
+    /// Whether the connection uses TLS.
+    pub is_tls: bool,
+    /// The listener's nonce, or the keying material of the TLS session.
+    pub challenge: Nonce,
 }
 
 impl Transcript {
     /// Appends `message` with its proof.
-    pub(crate) fn sign(&self, token: &Token, role: Role, message: &[u8], out: &mut Vec<u8>) {
+    pub fn sign(&self, token: &Token, role: Role, message: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(&self.mac(token, role, message).finalize().into_bytes());
         out.extend_from_slice(message);
     }
 
     /// The message, if its proof is valid. Compares in constant time.
-    pub(crate) fn verify(&self, token: &Token, role: Role, signed: &Bytes) -> Option<Bytes> {
+    pub fn verify(&self, token: &Token, role: Role, signed: &Bytes) -> Option<Bytes> {
         let (tag, message) = signed.split_at_checked(TAG_LEN)?;
         self.mac(token, role, message).verify_slice(tag).ok()?;
         Some(signed.slice(TAG_LEN..))
@@ -75,8 +83,8 @@ impl Transcript {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Tokens;
     use super::*;
+    use crate::tokens::Tokens;
 
     #[test]
     fn a_proof_is_valid_for_one_token_role_transcript_and_message() {

@@ -27,11 +27,13 @@ impl Group {
         Self { number, count }
     }
 
-    pub(crate) fn is_only(self) -> bool {
+    /// Whether the node has no other group.
+    pub fn is_only(self) -> bool {
         self.count <= 1
     }
 
-    pub(crate) fn put(self, out: &mut Vec<u8>) {
+    /// Appends the prefix of a first frame.
+    pub fn put(self, out: &mut Vec<u8>) {
         if !self.is_only() {
             out.extend_from_slice(PREFIX);
             out.extend_from_slice(&[self.number, self.count]);
@@ -39,14 +41,14 @@ impl Group {
     }
 
     /// Removes the prefix from a first frame.
-    pub(crate) fn take(body: &mut Bytes) -> Self {
+    pub fn take(body: &mut Bytes) -> Self {
         let Some(&[number, count, ..]) = body.strip_prefix(PREFIX) else { return Self::default() };
         body.advance(PREFIX.len() + 2);
         Self { number, count }
     }
 
     /// Why this member refuses node `from`, which belongs to `theirs`.
-    pub(crate) fn mismatch(self, from: u64, theirs: Self) -> Option<String> {
+    pub fn mismatch(self, from: u64, theirs: Self) -> Option<String> {
         if theirs.count != self.count {
             return Some(format!(
                 "node {from} has QUEEN_RAFT_GROUPS={}, but the node that it called has {}: it must be equal on all nodes",
@@ -62,7 +64,7 @@ impl Group {
     }
 
     /// Why this member refuses a standby that belongs to `theirs`. One that names no group is checked by its greeting.
-    pub(crate) fn link_mismatch(self, theirs: Self) -> Option<String> {
+    pub fn link_mismatch(self, theirs: Self) -> Option<String> {
         (!theirs.is_only() && theirs != self).then(|| {
             format!(
                 "the standby's group {} of {} reached the Raft port of group {} of {}: use the same QUEEN_RAFT_GROUPS \

@@ -12,22 +12,23 @@ use queen_tls::rustls::{self, ConnectionCommon};
 use queen_tls::{PeerMode, PeerTls, starts_with_handshake};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::auth::Nonce;
-use super::link::{Link, Listen, Network};
+use crate::link::{Link, Listen, Network};
+use crate::proof::Nonce;
 
 const EXPORTER_LABEL: &[u8] = b"EXPERIMENTAL queen raft token";
-/// The reasons for refusing a connection of the wrong kind.
-pub(crate) const TLS_REQUIRED: &str =
+/// The reason for refusing a connection without TLS.
+pub const TLS_REQUIRED: &str =
     "the connection has no TLS, but the receiving node has QUEEN_RAFT_TLS=require";
 const TLS_OFF: &str = "the connection uses TLS, but the receiving node has QUEEN_RAFT_TLS=off";
 
 /// A link that is ready for the first frame.
-pub(crate) struct Opened {
-    pub(crate) link: Box<dyn Link>,
+pub struct Opened {
+    /// The stream.
+    pub link: Box<dyn Link>,
     /// Keying material that only the two ends of this TLS session have.
-    pub(crate) binding: Option<Nonce>,
+    pub binding: Option<Nonce>,
     /// Why the listener must refuse the link.
-    pub(crate) refusal: Option<&'static str>,
+    pub refusal: Option<&'static str>,
 }
 
 impl Opened {
@@ -37,24 +38,33 @@ impl Opened {
 }
 
 /// The second step. A TLS failure is an error of kind `InvalidData`.
-pub(crate) type Opening = BoxFuture<'static, io::Result<Opened>>;
+pub type Opening = BoxFuture<'static, io::Result<Opened>>;
 
+/// How a member opens links.
 #[derive(Clone)]
-pub(crate) enum Transport {
+pub enum Transport {
+    /// TCP, with TLS if it is configured.
     Tcp(Option<Arc<PeerTls>>),
+    /// The caller's network.
     Custom(Arc<dyn Network>),
 }
 
 impl Transport {
-    pub(crate) fn dials_tls(&self) -> bool {
+    /// Whether outgoing connections use TLS.
+    pub fn dials_tls(&self) -> bool {
         matches!(self, Self::Tcp(Some(tls)) if tls.mode() != PeerMode::Accept)
     }
 
-    pub(crate) fn requires_tls(&self) -> bool {
+    /// Whether incoming connections must use TLS.
+    pub fn requires_tls(&self) -> bool {
         matches!(self, Self::Tcp(Some(tls)) if tls.mode() == PeerMode::Require)
     }
 
-    pub(crate) async fn connect(&self, address: &str) -> io::Result<Opening> {
+    /// The first step of a connection to `address`.
+    ///
+    /// # Errors
+    /// The connection cannot be made.
+    pub async fn connect(&self, address: &str) -> io::Result<Opening> {
         let tls = match self {
             Self::Tcp(tls) => tls.clone().filter(|_| self.dials_tls()),
             Self::Custom(network) => return Ok(plain(network.connect(address).await?)),
@@ -67,7 +77,11 @@ impl Transport {
         })
     }
 
-    pub(crate) async fn listen(&self, address: SocketAddr) -> io::Result<Listener> {
+    /// Listens on `address`.
+    ///
+    /// # Errors
+    /// The address cannot be bound.
+    pub async fn listen(&self, address: SocketAddr) -> io::Result<Listener> {
         Ok(match self {
             Self::Tcp(tls) => Listener::Tcp(TcpListener::bind(address).await?, tls.clone()),
             Self::Custom(network) => Listener::Custom(network.listen(address).await?),
@@ -75,13 +89,20 @@ impl Transport {
     }
 }
 
-pub(crate) enum Listener {
+/// Accepts the links of a [`Transport`].
+pub enum Listener {
+    /// A TCP socket.
     Tcp(TcpListener, Option<Arc<PeerTls>>),
+    /// A listener of the caller's network.
     Custom(Box<dyn Listen>),
 }
 
 impl Listener {
-    pub(crate) async fn accept(&mut self) -> io::Result<Opening> {
+    /// The first step of the next incoming connection.
+    ///
+    /// # Errors
+    /// The socket failed.
+    pub async fn accept(&mut self) -> io::Result<Opening> {
         match self {
             Self::Tcp(listener, tls) => {
                 let (stream, from) = TcpListener::accept(listener).await?;
@@ -145,8 +166,8 @@ fn binding<Data>(session: &ConnectionCommon<Data>) -> io::Result<Nonce> {
 mod tests {
     use tokio::io::AsyncWriteExt;
 
-    use super::super::network::{frame, kind};
     use super::*;
+    use crate::frame::{frame, kind};
 
     #[tokio::test]
     async fn a_frame_that_begins_like_a_tls_record_is_plaintext() {

@@ -18,27 +18,30 @@ use tokio::io::AsyncWrite;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::FramedRead;
 
-use super::{Channel, FrameDecoder, Meter, PIPELINE_VERSION, frame, kind};
-use crate::cluster::auth::Token;
-use crate::cluster::identity::DiskId;
-use crate::cluster::link::Link;
+use crate::frame::{FrameDecoder, frame, kind};
+use crate::link::Link;
+use crate::stats::{Channel, Meter};
+use crate::tokens::Token;
+use crate::{DiskId, PIPELINE_VERSION};
 
 /// The bandwidth assumed for a peer that reports no progress: 1 Mbit/s.
 const ASSUMED_BYTES_PER_MS: u64 = 125;
 
 /// What the greeting established about the other end.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Remote {
+pub struct Remote {
     /// Its data directory.
-    pub(super) disk: DiskId,
+    pub disk: DiskId,
     /// The directory that the membership named for it at the time.
-    pub(super) expected: Option<DiskId>,
+    pub expected: Option<DiskId>,
     /// The highest cluster version that both ends support.
-    pub(super) version: u32,
+    pub version: u32,
 }
 
-pub(super) struct Connection {
-    pub(super) remote: Remote,
+/// A connection to a member.
+pub struct Connection {
+    /// The other end.
+    pub remote: Remote,
     link: FramedRead<Box<dyn Link>, FrameDecoder>,
     meter: Arc<Meter>,
     token: Arc<Token>,
@@ -56,7 +59,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(
+    /// Wraps a link whose handshake proved `token`.
+    pub fn new(
         (link, meter): (Box<dyn Link>, Arc<Meter>),
         remote: Remote,
         token: Arc<Token>,
@@ -78,7 +82,7 @@ impl Connection {
     }
 
     /// Queues a request. [`Connection::receive`] writes it.
-    pub(super) fn send(&mut self, channel: Channel, request: Bytes) {
+    pub fn send(&mut self, channel: Channel, request: Bytes) {
         if self.channel.replace(channel) != Some(channel) {
             self.meter.set_channel(channel);
             if self.is_pipelined() {
@@ -95,7 +99,10 @@ impl Connection {
     }
 
     /// Writes queued requests and returns the next response. Cancel safe. After an error the connection is unusable.
-    pub(super) async fn receive(&mut self, idle_max: Duration) -> io::Result<(u8, Bytes)> {
+    ///
+    /// # Errors
+    /// The connection failed, or the peer showed no progress for `idle_max`.
+    pub async fn receive(&mut self, idle_max: Duration) -> io::Result<(u8, Bytes)> {
         loop {
             let deadline = self.progress_at + idle_max + self.transfer_allowance();
             let read = timeout_at(deadline, poll_fn(|cx| self.poll_frame(cx))).await;
@@ -118,17 +125,17 @@ impl Connection {
     }
 
     /// Whether the connection is open and has no request in flight, once late responses are discarded.
-    pub(super) fn is_reusable(&mut self) -> bool {
+    pub fn is_reusable(&mut self) -> bool {
         self.has_current_token() && self.discard_late_responses() && self.in_flight.is_empty()
     }
 
     /// False after a rotation. The connection then finishes its requests and takes no new ones.
-    pub(super) fn has_current_token(&self) -> bool {
+    pub fn has_current_token(&self) -> bool {
         self.token.is_current()
     }
 
     /// Drops the responses to cancelled requests that have arrived. Returns whether the connection is still open.
-    pub(super) fn discard_late_responses(&mut self) -> bool {
+    pub fn discard_late_responses(&mut self) -> bool {
         while let Some(read) = self.link.next().now_or_never() {
             match read {
                 Some(Ok((kind::PROGRESS, _))) => {}
@@ -145,29 +152,29 @@ impl Connection {
     }
 
     /// Whether the connection is idle, or only waits for the response to a cancelled control request.
-    pub(super) fn is_worth_keeping(&self) -> bool {
+    pub fn is_worth_keeping(&self) -> bool {
         let is_sent = self.unwritten.is_empty() && !self.needs_flush;
         let is_idle_soon = self.channel == Some(Channel::Control) && is_sent;
         !self.is_closed && self.has_current_token() && (self.in_flight.is_empty() || is_idle_soon)
     }
 
     /// Whether the peer processes requests concurrently and reports progress.
-    pub(super) fn is_pipelined(&self) -> bool {
+    pub fn is_pipelined(&self) -> bool {
         self.remote.version >= PIPELINE_VERSION
     }
 
     /// Count and bytes of the requests that have no response yet.
-    pub(super) fn in_flight(&self) -> (usize, usize) {
+    pub fn in_flight(&self) -> (usize, usize) {
         (self.in_flight.len(), self.in_flight_bytes)
     }
 
     /// Time since the last request or response.
-    pub(super) fn idle_for(&self) -> Duration {
+    pub fn idle_for(&self) -> Duration {
         self.progress_at.elapsed()
     }
 
     /// Returns the link of a new connection, for an exchange with a protocol of its own.
-    pub(super) fn into_link(self, channel: Channel) -> Box<dyn Link> {
+    pub fn into_link(self, channel: Channel) -> Box<dyn Link> {
         self.meter.set_channel(channel);
         self.link.into_inner()
     }
@@ -203,8 +210,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, DuplexStream, duplex};
     use tokio::time::sleep;
 
-    use super::super::NetworkStats;
     use super::*;
+    use crate::stats::NetworkStats;
 
     const IDLE_MAX: Duration = Duration::from_secs(2);
 
@@ -213,7 +220,7 @@ mod tests {
         let remote = Remote { disk: DiskId(1), expected: None, version };
         // It buffers like a TLS stream.
         let link = Box::new(BufWriter::with_capacity(2 << 20, near));
-        let token = crate::Tokens::new("", "").current();
+        let token = crate::tokens::Tokens::new("", "").current();
         let mut connection = Connection::new(NetworkStats::default().meter(1, link), remote, token);
         connection.send(Channel::Replication, vec![0; 1_000_000].into());
         (connection, far)

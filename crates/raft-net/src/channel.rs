@@ -8,8 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::codec::Decoder;
 
-use crate::cluster::link::Link;
-use crate::cluster::network::{FrameDecoder, frame};
+use crate::frame::{FrameDecoder, frame};
+use crate::link::Link;
 
 const WRITE_SILENCE_MAX: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 64 << 10;
@@ -21,7 +21,8 @@ pub struct Channel {
 }
 
 impl Channel {
-    pub(super) fn new(link: Box<dyn Link>) -> Self {
+    /// Wraps a link whose handshake is complete.
+    pub fn new(link: Box<dyn Link>) -> Self {
         Self { link, received: BytesMut::new() }
     }
 
