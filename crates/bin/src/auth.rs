@@ -7,8 +7,8 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use queen_access::RoleGrants;
 use queen_auth::{Authenticator, Keeper, RoleNames};
-use queen_config::Settings;
-use queen_config::auth::{authenticator, options};
+use queen_config::NodeSettings;
+use queen_config::auth::{auth_options, new_authenticator};
 use queen_http::AccessOptions;
 use tokio::runtime::Runtime;
 
@@ -20,11 +20,11 @@ pub(crate) struct Auth(Option<(Authenticator, Option<Keeper>)>);
 impl Auth {
     /// # Errors
     /// Settings that nobody can be let in with; the text is that of the FATAL line.
-    pub(crate) fn open(settings: &Settings) -> anyhow::Result<Self> {
+    pub(crate) fn open(settings: &NodeSettings) -> anyhow::Result<Self> {
         if !settings.jwt_enabled {
             return Ok(Self(None));
         }
-        Ok(Self(Some(authenticator(settings).context("JWT_ENABLED is true")?)))
+        Ok(Self(Some(new_authenticator(settings).context("JWT_ENABLED is true")?)))
     }
 
     /// Begins to read published keys, if there are any.
@@ -41,7 +41,7 @@ impl Auth {
 ///
 /// # Errors
 /// The file of role grants cannot be read, or is invalid.
-pub(crate) fn access(settings: &Settings) -> anyhow::Result<AccessOptions> {
+pub(crate) fn access(settings: &NodeSettings) -> anyhow::Result<AccessOptions> {
     let mut access = AccessOptions::default();
     if !settings.jwt_enabled {
         return Ok(access);
@@ -52,19 +52,19 @@ pub(crate) fn access(settings: &Settings) -> anyhow::Result<AccessOptions> {
 }
 
 /// The roles of `JWT_ROLE_GRANTS_FILE`, if it is set.
-pub(crate) fn role_grants(settings: &Settings) -> anyhow::Result<RoleGrants> {
+pub(crate) fn role_grants(settings: &NodeSettings) -> anyhow::Result<RoleGrants> {
     match &*settings.jwt_role_grants_file {
         "" => Ok(RoleGrants::default()),
         path => read_role_grants(settings).with_context(|| format!("JWT_ROLE_GRANTS_FILE={path}")),
     }
 }
 
-fn read_role_grants(settings: &Settings) -> anyhow::Result<RoleGrants> {
+fn read_role_grants(settings: &NodeSettings) -> anyhow::Result<RoleGrants> {
     let (file, mut text) = (File::open(&settings.jwt_role_grants_file)?, String::new());
     let bytes = file.take(ROLE_GRANTS_BYTES_MAX + 1).read_to_string(&mut text)?;
     ensure!(bytes as u64 <= ROLE_GRANTS_BYTES_MAX, "the file is larger than 16 MiB");
     let roles = RoleGrants::parse(&text)?;
-    let RoleNames { admin, read_write, read_only, write_only } = options(settings).role_names;
+    let RoleNames { admin, read_write, read_only, write_only } = auth_options(settings).role_names;
     for name in [admin, read_write, read_only, write_only] {
         ensure!(
             !roles.has(&name),
@@ -84,16 +84,16 @@ mod tests {
     const RSA: &str = include_str!("../../auth/tests/keys/rsa-a.pub.pem");
     const ED: &str = include_str!("../../auth/tests/keys/ed.pub.pem");
 
-    fn read(pairs: &[(&str, &str)]) -> Result<Settings, String> {
+    fn read(pairs: &[(&str, &str)]) -> Result<NodeSettings, String> {
         let all = pairs.iter().chain(&[("JWT_ENABLED", "true")]);
         let all = all.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Settings::read(&Environment::new(all).unwrap()).map_err(|error| format!("{error:#}"))
+        NodeSettings::read(&Environment::new(all).unwrap()).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
     fn where_nothing_is_set_the_defaults_count() {
-        let settings = Settings::read(&Environment::new([]).unwrap()).unwrap();
-        assert!(options(&settings) == AuthOptions::default());
+        let settings = NodeSettings::read(&Environment::new([]).unwrap()).unwrap();
+        assert!(auth_options(&settings) == AuthOptions::default());
     }
 
     #[test]
@@ -113,7 +113,7 @@ mod tests {
             let settings = read(pairs).unwrap_or_else(|error| panic!("{pairs:?}: {error}"));
             assert!(Auth::open(&settings).unwrap().0.is_some(), "{pairs:?}");
         }
-        let off = Settings::read(&Environment::new([]).unwrap()).unwrap();
+        let off = NodeSettings::read(&Environment::new([]).unwrap()).unwrap();
         assert!(Auth::open(&off).unwrap().0.is_none());
     }
 
@@ -144,12 +144,12 @@ mod tests {
     fn the_list_of_open_paths() {
         let open = |text| {
             let pairs = [("JWT_SECRET", "s"), ("JWT_SKIP_PATHS", text)];
-            options(&read(&pairs).unwrap()).skip_paths
+            auth_options(&read(&pairs).unwrap()).skip_paths
         };
         assert_eq!(open("/health, /metrics/ ,,"), ["/health", "/metrics/"]);
         assert_eq!(open(""), [""; 0]);
         let settings = read(&[("JWT_SECRET", "s")]).unwrap();
         let default = ["/health", "/metrics/prometheus", "/metrics", "/"];
-        assert_eq!(options(&settings).skip_paths, default);
+        assert_eq!(auth_options(&settings).skip_paths, default);
     }
 }

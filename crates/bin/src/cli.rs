@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use queen_cli as client;
-use queen_config::{Environment, Flags, Settings, show};
+use queen_config::{Environment, Flags, NodeSettings, show};
 use queen_offline::{examine, mark_restored, promote, relayout, restore};
 use queen_telemetry::logging;
 
@@ -85,7 +85,7 @@ const SETTINGS: &str = "Broker settings";
 fn unused_flags(command: Option<&Command>, flags: &Flags) -> Option<&'static str> {
     let names_node = flags.port.is_some() || flags.data_dir.is_some();
     match command? {
-        Command::Config { markdown: false } => None,
+        Command::Config { markdown: false, markdown_dir: None } => None,
         Command::Token(_) => names_node.then_some("this command does not use --data-dir or --port"),
         Command::Restore(_)
         | Command::Relayout(_)
@@ -113,9 +113,12 @@ fn command_settings(flags: &Flags) -> anyhow::Result<Environment> {
 enum Command {
     /// Print every setting with its effective value, source, default, unit and description.
     Config {
-        /// Print the reference page (docs/config.md) instead, without effective values.
+        /// Print the documentation of all settings instead, without effective values.
         #[arg(long)]
         markdown: bool,
+        /// Write that documentation to DIR/config.md and DIR/config-reference.md.
+        #[arg(long, value_name = "DIR", conflicts_with = "markdown")]
+        markdown_dir: Option<PathBuf>,
     },
     /// Print the OpenAPI document, as served at /api/v1/openapi.json.
     Api {
@@ -178,7 +181,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
             return Ok(relayout::run(&args, &command_settings(&flags)?));
         }
         Some(Command::Token(command)) => {
-            let settings = command_settings(&flags).and_then(|given| Settings::parse(&given));
+            let settings = command_settings(&flags).and_then(|given| NodeSettings::parse(&given));
             match settings.and_then(|settings| token::create(&command, &settings)) {
                 Ok(token) => print(&format!("{token}\n"))?,
                 Err(error) => {
@@ -189,8 +192,8 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         }
         None => {
             let environment = Environment::of_process(&flags)?;
-            let settings = queen_host::memory::fitted_settings(&environment)?;
-            logging::start(&settings)?;
+            let settings = queen_host::memory::read_settings(&environment)?;
+            logging::init(&settings)?;
             queen_telemetry::panics::abort_on_panic();
             return start::run(&settings, &environment, node::open);
         }
@@ -205,25 +208,31 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
             written
                 .with_context(|| format!("cannot write the manual pages to {}", dir.display()))?;
         }
-        Some(Command::Api { markdown_dir: Some(dir), .. }) => write_api_pages(&dir)?,
+        Some(Command::Api { markdown_dir: Some(dir), .. }) => {
+            write_pages(&dir, queen_http::api_pages())?
+        }
         Some(Command::Api { markdown: true, .. }) => print(&queen_http::api_markdown())?,
         Some(Command::Api { markdown: false, .. }) => print(&queen_http::api_document())?,
-        Some(Command::Config { markdown: true }) => print(&show::markdown())?,
-        Some(Command::Config { markdown: false }) => {
+        Some(Command::Config { markdown_dir: Some(dir), .. }) => write_pages(&dir, show::pages())?,
+        Some(Command::Config { markdown: true, .. }) => print(&show::markdown())?,
+        Some(Command::Config { markdown: false, .. }) => {
             let environment = command_settings(&flags)?;
-            let settings = queen_host::memory::fitted_settings(&environment)?;
+            let settings = queen_host::memory::read_settings(&environment)?;
             crate::auth::access(&settings)?;
             for warning in crate::warnings::ineffective(&settings, &environment) {
                 client::note(&warning);
             }
-            print(&show::table(&settings, &environment))?;
+            print(&show::effective(&settings, &environment))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn write_api_pages(dir: &Path) -> anyhow::Result<()> {
-    for (name, page) in queen_http::api_pages() {
+fn write_pages(
+    dir: &Path,
+    pages: impl IntoIterator<Item = (impl AsRef<Path>, String)>,
+) -> anyhow::Result<()> {
+    for (name, page) in pages {
         let file = dir.join(name);
         std::fs::create_dir_all(file.parent().unwrap_or(dir))
             .and_then(|()| std::fs::write(&file, page))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use metrics::Recorder;
 use queen_broker::Broker;
-use queen_config::{Environment, Settings, kafka};
+use queen_config::{Environment, NodeSettings, kafka};
 use queen_http::Gate;
 use queen_kafka::{Address, Options, Security, Server};
 use tokio::net::TcpListener;
@@ -43,7 +43,7 @@ impl Kafka {
     /// # Errors
     /// The threads cannot be started, or the port cannot be bound.
     pub(crate) fn bind(
-        settings: &Settings,
+        settings: &NodeSettings,
         environment: &Environment,
         parts: Parts<'_>,
     ) -> anyhow::Result<Self> {
@@ -52,7 +52,7 @@ impl Kafka {
             settings.kafka_threads.0.unwrap_or((cores as u64 / 2).clamp(1, THREADS_DEFAULT_MAX));
         let runtime = runtime::build_named("queen-kafka", threads, parts.hooks);
         let runtime = runtime.context("QUEEN_KAFKA_THREADS: cannot start the threads")?;
-        let (host, port) = kafka::listen(settings)?;
+        let (host, port) = kafka::listen_address(settings)?;
         let listener = runtime.block_on(crate::start::bind_to(&host, port));
         let listener =
             listener.with_context(|| format!("cannot listen on QUEEN_KAFKA_ADDR={host}:{port}"))?;
@@ -100,15 +100,17 @@ impl Drop for Kafka {
     }
 }
 
-fn options(settings: &Settings, environment: &Environment) -> anyhow::Result<Options> {
+fn options(settings: &NodeSettings, environment: &Environment) -> anyhow::Result<Options> {
     let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
     let address = |(host, port)| Address { host, port };
-    let memory = queen_host::memory::limit_bytes(settings)
-        .filter(|_| !environment.is_filled("QUEEN_KAFKA_INFLIGHT_BYTES"));
+    let memory =
+        settings.memory_limit().filter(|_| !environment.is_filled("QUEEN_KAFKA_INFLIGHT_BYTES"));
     let mut options = Options::default();
-    options.advertised = address(kafka::advertised(settings)?);
-    options.peers =
-        kafka::peers(settings)?.into_iter().map(|(id, peer)| (id, address(peer))).collect();
+    options.advertised = address(kafka::advertised_address(settings)?);
+    options.peers = kafka::peer_addresses(settings)?
+        .into_iter()
+        .map(|(id, peer)| (id, address(peer)))
+        .collect();
     options.default_partitions = settings.kafka_default_partitions.try_into()?;
     options.auto_create = settings.kafka_auto_create;
     options.join_delay = Duration::from_millis(settings.kafka_join_delay_ms);

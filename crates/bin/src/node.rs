@@ -22,7 +22,7 @@ use queen_broker::{
     RetentionOptions, ScrubPace, SpaceLimits, StartError, StorageOptions, StoreScrubPace,
 };
 use queen_config::Environment;
-use queen_config::{MoreSettings, Replicator, Settings, show};
+use queen_config::{NodeSettings, Replicator};
 use queen_groups::Placement;
 use queen_http::Gate;
 use queen_io::{RealDisk, SystemClock};
@@ -53,10 +53,6 @@ pub(crate) struct OpenNode {
 pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     queen_memory::bound();
     let (settings, placement) = (boot.settings, boot.settings.placement()?);
-    let more = MoreSettings::parse(boot.environment)?;
-    for (area, line) in show::more_areas(&more) {
-        tracing::info!("{area}: {line}");
-    }
     crate::standby::check(settings)?;
     let (root, lock) = queen_offline::directory::acquire(Path::new(&settings.dir))?;
     let (tokens, token_reload) = tokens::start(settings)?;
@@ -74,12 +70,12 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     boot.hooks.set(idle, Arc::new(|| {}));
     let hooks: Vec<_> = nodes.iter().map(Node::memory_pressure_hook).collect();
     let publish = move |pressure| hooks.iter().for_each(|hook| hook(pressure));
-    let guard = queen_host::memory::start_guard(settings, &*boot.recorder, publish)
+    let guard = queen_host::memory::spawn_guard(settings, &*boot.recorder, publish)
         .context("cannot start the memory guard")?;
     Ok(OpenNode {
         nodes,
         placement,
-        exits_on_storage_failure: more.exit_on_storage_failure,
+        exits_on_storage_failure: settings.exit_on_storage_failure,
         _lock: lock,
         _memory_guard: guard,
         _token_reload: token_reload,
@@ -142,7 +138,7 @@ fn open_group(
 /// Starts one group without its edges and stops it: everything in its logs is in the checkpoint then.
 pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Result<()> {
     queen_memory::bound();
-    let mut settings = Settings::read(environment)?;
+    let mut settings = NodeSettings::read(environment)?;
     dir.to_str()
         .ok_or_else(|| anyhow::anyhow!("{} is not UTF-8", dir.display()))?
         .clone_into(&mut settings.dir);
@@ -210,7 +206,7 @@ fn advise(dir: &Path) {
 }
 
 /// What the node is a member of.
-fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOptions>> {
+fn cluster(settings: &NodeSettings, dir: &Path) -> anyhow::Result<Option<ClusterOptions>> {
     if settings.replicator == Replicator::Local {
         return Ok(None);
     }
@@ -251,7 +247,7 @@ fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOpti
 
 /// A node that goes on alone while its cluster goes on without it makes two histories of one.
 fn check_others_gone(
-    settings: &Settings,
+    settings: &NodeSettings,
     node: u64,
     peers: &BTreeMap<u64, Member>,
 ) -> anyhow::Result<()> {
@@ -275,27 +271,27 @@ fn check_others_gone(
                 |Health { raft }| raft.leader || raft.groups.iter().any(|it| it.leader)
             ),
             "QUEEN_RAFT_FORCE_RECOVER is set, but node {other} at {} is running and has a leader, so the cluster \
-             is still available. Replace this node (docs/cluster.md), or stop the other nodes first",
+             is still available. Replace this node (docs/cluster-membership.md), or stop the other nodes first",
             member.http
         );
     }
     Ok(())
 }
 
-fn storage(settings: &Settings) -> StorageOptions {
+fn storage(settings: &NodeSettings) -> StorageOptions {
     let mut storage = StorageOptions::default();
     storage.verify_bytes = settings.verify_bytes.0;
     storage.verify_bytes_per_second = settings.verify_kb_per_s << 10;
     storage.dlq_max_rows = settings.dlq_max_rows;
     storage.dlq_max_bytes = settings.dlq_max_bytes;
     storage.dlq_max_age_s = settings.dlq_max_age_s;
-    storage.memory_limit_bytes = queen_host::memory::limit_bytes(settings);
+    storage.memory_limit_bytes = settings.memory_limit();
     storage.log_keep_bytes = settings.log_keep_bytes;
     storage.member_hold_percent = settings.member_hold_disk_pct.0;
     storage
 }
 
-fn options(settings: &Settings, dir: PathBuf) -> anyhow::Result<NodeOptions> {
+fn options(settings: &NodeSettings, dir: PathBuf) -> anyhow::Result<NodeOptions> {
     let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
     let small = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
     let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use queen_broker::NodeOptions;
 use queen_broker::standby::{ClusterRole, Dialer, LinkOptions, Seed};
-use queen_config::{MoreSettings, Replicator, Settings};
+use queen_config::{NodeSettings, Replicator};
 use queen_io::{Disk, RealDisk};
 use queen_raft::Member;
 use serde_json::Value;
@@ -18,7 +18,7 @@ const PEER_POLL: Duration = Duration::from_millis(200);
 const PEER_POLLS_PER_WARNING: u64 = 50;
 
 /// Refuses settings with which a link cannot work.
-pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
     let (sources, seed) = (sources(settings, 0)?, settings.link_seed.0);
     let is_standby = settings.link_standby || seed.is_some();
     let is_used = is_standby || !sources.is_empty() || settings.link_token.text().is_some();
@@ -49,15 +49,14 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
 }
 
 /// The source's addresses for one group.
-fn sources(settings: &Settings, group: u64) -> anyhow::Result<Vec<String>> {
+fn sources(settings: &NodeSettings, group: u64) -> anyhow::Result<Vec<String>> {
     let of_group = |address: &str| {
         let (host, port) =
             address.rsplit_once(':').filter(|_| !address.contains(['/', '=', ' ']))?;
         let port = port.parse::<u16>().ok()?.checked_add(u16::try_from(group).ok()?)?;
         (!host.is_empty()).then(|| format!("{host}:{port}"))
     };
-    let listed =
-        settings.link_source.split(',').map(str::trim).filter(|address| !address.is_empty());
+    let listed = settings.link_source.items();
     let addresses = listed.map(|address| {
         of_group(address).with_context(|| {
             format!("QUEEN_LINK_SOURCE has {address:?}: list Raft addresses, such as a:7400,b:7400,c:7400")
@@ -89,8 +88,7 @@ pub(crate) fn prepare(
     link.is_standby = seed.is_none() && first.map_or(settings.link_standby, |_| !is_promoted);
     link.name.clone_from(&settings.link_name);
     link.pipeline = usize::try_from(settings.link_pipeline)?;
-    let more = MoreSettings::parse(boot.environment)?;
-    link.client_retry = Duration::from_millis(more.link_client_retry_ms);
+    link.client_retry = Duration::from_millis(settings.link_client_retry_ms);
     placement.clone_into(&mut link.placement);
     link.key =
         node.encryption_key.as_ref().map(queen_broker::cipher::EncryptionKey::fingerprint_text);
@@ -121,7 +119,7 @@ pub(crate) fn prepare(
 }
 
 /// Waits until every other node has responded. A seed node that lost its disk must rejoin its cluster, not start another.
-fn are_peers_empty(settings: &Settings, node: u64) -> anyhow::Result<bool> {
+fn are_peers_empty(settings: &NodeSettings, node: u64) -> anyhow::Result<bool> {
     for (id, peer) in settings.peers.0.iter().filter(|(id, _)| **id != node) {
         for polls in 1.. {
             let body = crate::tls::peer_health(settings, &peer.http)?;

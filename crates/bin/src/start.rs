@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use metrics::Recorder;
 use queen_broker::{Broker as RealBroker, End};
-use queen_config::{Environment, Replicator, Settings, show};
+use queen_config::{Environment, NodeSettings, Replicator, show};
 use queen_front::serve;
 use queen_history::History;
 use queen_history::queues::QueueHistory;
@@ -83,7 +83,7 @@ pub(crate) trait Broker {
 
 /// What a node is opened with.
 pub(crate) struct Boot<'a> {
-    pub(crate) settings: &'a Settings,
+    pub(crate) settings: &'a NodeSettings,
     pub(crate) environment: &'a Environment,
     /// Where the node registers its series.
     pub(crate) recorder: Arc<dyn Recorder + Send + Sync>,
@@ -101,7 +101,7 @@ pub(crate) struct Boot<'a> {
 /// # Errors
 /// The start is refused; the text is that of the FATAL line.
 pub(crate) fn run<B: Broker>(
-    settings: &Settings,
+    settings: &NodeSettings,
     environment: &Environment,
     open: impl FnOnce(&Boot<'_>) -> anyhow::Result<B>,
 ) -> anyhow::Result<ExitCode> {
@@ -122,9 +122,9 @@ pub(crate) fn run<B: Broker>(
 }
 
 /// Logs what this node runs with.
-fn announce(settings: &Settings, environment: &Environment) {
+fn announce(settings: &NodeSettings, environment: &Environment) {
     info!(version = env!("CARGO_PKG_VERSION"), server = %settings.server_id, "starting queen");
-    for (area, line) in show::areas(settings) {
+    for (area, line) in show::log_lines(settings) {
         info!("{area}: {line}");
     }
     let ineffective = crate::warnings::ineffective(settings, environment);
@@ -135,7 +135,7 @@ fn announce(settings: &Settings, environment: &Environment) {
 
 /// The pieces that live as long as the node.
 struct Node<'a> {
-    settings: &'a Settings,
+    settings: &'a NodeSettings,
     environment: &'a Environment,
     auth: Auth,
     hooks: Hooks,
@@ -289,7 +289,7 @@ impl Node<'_> {
 
 /// A history. Only once the broker is open: before, the directory might have been another process's.
 fn remembered<T>(
-    settings: &Settings,
+    settings: &NodeSettings,
     name: &str,
     open: impl FnOnce(&Path, u32) -> std::io::Result<T>,
 ) -> Option<Arc<T>> {
@@ -305,7 +305,7 @@ fn remembered<T>(
     }
 }
 
-async fn bind(settings: &Settings) -> anyhow::Result<TcpListener> {
+async fn bind(settings: &NodeSettings) -> anyhow::Result<TcpListener> {
     let (host, port) = (&*settings.bind_addr.0, settings.port);
     let port_number = u16::try_from(port).context("PORT is above 65535")?;
     let refused = || format!("cannot listen on QUEEN_BIND_ADDR={host} PORT={port}");
@@ -336,7 +336,7 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
 }
 
 /// Limits of the listener that leave the logs their file descriptors, and the Kafka listener's share of the connections.
-fn serve_options(settings: &Settings) -> (ServeOptions, u32) {
+fn serve_options(settings: &NodeSettings) -> (ServeOptions, u32) {
     let for_kafka = if settings.kafka_embedded { settings.kafka_connections_max } else { 0 };
     let wanted = u32::try_from(settings.connections_max + for_kafka).unwrap_or(u32::MAX);
     let is_member = settings.replicator != Replicator::Local;
@@ -354,21 +354,21 @@ fn serve_options(settings: &Settings) -> (ServeOptions, u32) {
     (options, for_kafka)
 }
 
-fn drain(settings: &Settings) -> Duration {
+fn drain(settings: &NodeSettings) -> Duration {
     if settings.replicator == Replicator::Local { SINGLE_DRAIN } else { MEMBER_DRAIN }
 }
 
-fn load_limits(settings: &Settings) -> LoadLimits {
+fn load_limits(settings: &NodeSettings) -> LoadLimits {
     let mut limits = LoadLimits::default();
-    limits.memory_bytes = queen_host::memory::limit_bytes(settings);
+    limits.memory_bytes = settings.memory_limit();
     limits.heavy_reads_max = u32::try_from(settings.heavy_reads_max).unwrap_or(u32::MAX);
     limits.parked_pops_max = u32::try_from(settings.parked_pops_max).unwrap_or(u32::MAX);
     limits
 }
 
 /// The names that the node may be asked under: those that are set, and with them its cluster's.
-fn hosts(settings: &Settings) -> Vec<String> {
-    let own = settings.allowed_hosts.split(',').map(str::trim).filter(|name| !name.is_empty());
+fn hosts(settings: &NodeSettings) -> Vec<String> {
+    let own = settings.allowed_hosts.items();
     let mut hosts: Vec<String> = own.map(str::to_ascii_lowercase).collect();
     if !hosts.is_empty() {
         let peers = settings.peers.0.values().filter_map(|peer| peer.http.rsplit_once(':'));
@@ -378,7 +378,7 @@ fn hosts(settings: &Settings) -> Vec<String> {
 }
 
 fn app_options(
-    settings: &Settings,
+    settings: &NodeSettings,
     stats: Arc<HttpStats>,
     metrics: &Arc<NodeMetrics>,
 ) -> AppOptions {
@@ -417,7 +417,7 @@ fn app_options(
     }
 }
 
-fn kv_rates(settings: &Settings) -> KvRates {
+fn kv_rates(settings: &NodeSettings) -> KvRates {
     let rate = |per_second: u64, burst: u64| {
         let number = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
         Rate { per_second: number(per_second), burst: number(burst) }
@@ -521,13 +521,13 @@ mod tests {
         }
     }
 
-    fn settings() -> Settings {
+    fn settings() -> NodeSettings {
         let pairs = [("PORT", "0"), ("QUEEN_BIND_ADDR", "127.0.0.1"), ("QUEEN_HTTP_THREADS", "1")];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Settings::read(&Environment::new(pairs).unwrap()).unwrap()
+        NodeSettings::read(&Environment::new(pairs).unwrap()).unwrap()
     }
 
-    fn node(settings: &Settings) -> Node<'_> {
+    fn node(settings: &NodeSettings) -> Node<'_> {
         let hooks = Hooks::default();
         let runtime = runtime::build(1, &hooks).unwrap();
         let auth = Auth::open(settings).unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use metrics::{NoopRecorder, Recorder};
-use queen_config::{Replicator, Settings};
+use queen_config::{NodeSettings, Replicator};
 use queen_http::HttpTls;
 use queen_tls::{PeerTls, Reload, ServerTls, reload_every};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -23,7 +23,7 @@ const HEALTH_BYTES_MAX: u64 = 1 << 20;
 /// # Errors
 /// A file cannot be used; the text names it and its setting.
 pub(crate) fn start(
-    settings: &Settings,
+    settings: &NodeSettings,
     recorder: &dyn Recorder,
     runtime: &Runtime,
 ) -> anyhow::Result<HttpTls> {
@@ -32,12 +32,12 @@ pub(crate) fn start(
     let keep_current = |configuration: Arc<dyn Reload>| {
         runtime.spawn(reload_every(configuration, Duration::from_millis(settings.tls_reload_ms)));
     };
-    if let Some((pair, clients)) = queen_config::tls::http(settings)? {
+    if let Some((pair, clients)) = queen_config::tls::for_http(settings)? {
         let clients = ServerTls::open("http", pair, clients, HttpTls::PROTOCOLS, recorder)?;
         keep_current(clients.clone());
         tls.clients = Some(clients);
     }
-    if let Some(options) = queen_config::tls::peers(settings)? {
+    if let Some(options) = queen_config::tls::for_peers(settings)? {
         let peers = PeerTls::open(options, recorder)?;
         keep_current(peers.clone());
         tls.peers = Some(peers);
@@ -58,10 +58,13 @@ pub(crate) fn start(
 ///
 /// # Errors
 /// A node is running there, but it requires TLS and this node cannot connect with TLS.
-pub(crate) fn peer_health(settings: &Settings, address: &str) -> anyhow::Result<Option<String>> {
+pub(crate) fn peer_health(
+    settings: &NodeSettings,
+    address: &str,
+) -> anyhow::Result<Option<String>> {
     // Without metrics, because a node that has no TLS is expected to fail the first attempt.
-    let tls =
-        queen_config::tls::peers(settings)?.map(|options| PeerTls::open(options, &NoopRecorder));
+    let tls = queen_config::tls::for_peers(settings)?
+        .map(|options| PeerTls::open(options, &NoopRecorder));
     let tls = tls.transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start a thread for the health check")?;

@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use queen_access::{ALL_TENANTS, GrantSpec, Grants, RoleGrants};
 use queen_auth::{Accepted, Algorithm, SigningAlgorithm};
-use queen_config::Settings;
+use queen_config::NodeSettings;
 use serde_json::{Map, Value, json};
 
 const KEY_BYTES_MAX: u64 = 1 << 20;
@@ -59,7 +59,7 @@ pub(crate) struct Create {
 }
 
 /// Returns the token.
-pub(crate) fn create(command: &Command, settings: &Settings) -> anyhow::Result<String> {
+pub(crate) fn create(command: &Command, settings: &NodeSettings) -> anyhow::Result<String> {
     let Command::Create(args) = command;
     let claims = claims(args, settings)?;
     let configured = configured_algorithm(settings);
@@ -81,7 +81,7 @@ pub(crate) fn create(command: &Command, settings: &Settings) -> anyhow::Result<S
 }
 
 /// `None` for `auto`.
-fn configured_algorithm(settings: &Settings) -> Option<SigningAlgorithm> {
+fn configured_algorithm(settings: &NodeSettings) -> Option<SigningAlgorithm> {
     match settings.jwt_algorithm.0 {
         Accepted::One(algorithm) => Some(algorithm.into()),
         Accepted::Auto => settings.jwt_algorithm.1,
@@ -114,7 +114,7 @@ fn sign_with_key(
     }
 }
 
-fn claims(args: &Create, settings: &Settings) -> anyhow::Result<Value> {
+fn claims(args: &Create, settings: &NodeSettings) -> anyhow::Result<Value> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let mut claims = json!({"sub": args.subject, "iat": now, "exp": now + args.expires_in});
     for (name, value) in [("iss", &settings.jwt_issuer), ("aud", &settings.jwt_audience)] {
@@ -161,7 +161,7 @@ fn set(claims: &mut Value, (setting, name): (&str, &str), value: Value) -> anyho
 /// The role as the broker's settings spell it.
 fn role_name<'a>(
     role: &'a str,
-    settings: &'a Settings,
+    settings: &'a NodeSettings,
     custom: &RoleGrants,
 ) -> anyhow::Result<&'a str> {
     let built_in = [

@@ -1,11 +1,11 @@
 //! Warnings about the settings. A start logs them and `queen config` prints them.
 
 use queen_auth::{Accepted, SigningAlgorithm};
-use queen_config::{Environment, Settings};
+use queen_config::{Environment, NodeSettings};
 use queen_http::SubscribeDefault;
 
 /// Settings that parse but do not have the effect that they suggest.
-pub(crate) fn ineffective(settings: &Settings, environment: &Environment) -> Vec<String> {
+pub(crate) fn ineffective(settings: &NodeSettings, environment: &Environment) -> Vec<String> {
     let mut warnings = Vec::new();
     let mode = &settings.subscription_mode;
     if SubscribeDefault::known(mode).is_none() {
@@ -32,9 +32,9 @@ pub(crate) fn ineffective(settings: &Settings, environment: &Environment) -> Vec
 }
 
 /// Settings that suggest a protection that the node does not have.
-fn authentication(settings: &Settings) -> Option<String> {
+fn authentication(settings: &NodeSettings) -> Option<String> {
     if settings.jwt_enabled {
-        let options = queen_config::auth::options(settings);
+        let options = queen_config::auth::auth_options(settings);
         let is_secret_only = match options.algorithm {
             Accepted::One(only) => SigningAlgorithm::from(only).uses_secret(),
             Accepted::Auto => false,
@@ -70,7 +70,7 @@ mod tests {
 
     fn warning(pairs: &[(&str, &str)]) -> Option<String> {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        authentication(&Settings::read(&Environment::new(pairs).unwrap()).unwrap())
+        authentication(&NodeSettings::read(&Environment::new(pairs).unwrap()).unwrap())
     }
 
     #[test]

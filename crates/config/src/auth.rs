@@ -6,7 +6,9 @@ use queen_auth::{
     Accepted, Algorithm, AuthOptions, Authenticator, JwksOptions, Keeper, RoleNames, discovery_url,
 };
 
-use crate::Settings;
+use crate::NodeSettings;
+#[expect(deprecated, reason = "the paths of an earlier release")]
+pub use crate::compat::{authenticator, options};
 
 /// A token with an unknown key has published keys read again, at most this often.
 const UNKNOWN_KEY_PAUSE: Duration = Duration::from_secs(5);
@@ -15,16 +17,18 @@ const UNKNOWN_KEY_PAUSE: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// The settings are invalid, or the system has no root certificates for an https URL.
-pub fn authenticator(settings: &Settings) -> anyhow::Result<(Authenticator, Option<Keeper>)> {
-    let (mut authenticator, keeper) = Authenticator::new(options(settings))?;
+pub fn new_authenticator(
+    settings: &NodeSettings,
+) -> anyhow::Result<(Authenticator, Option<Keeper>)> {
+    let (mut authenticator, keeper) = Authenticator::new(auth_options(settings))?;
     if let Some(only) = settings.jwt_algorithm.1 {
         authenticator = authenticator.with_algorithm(only)?;
     }
     Ok((authenticator.with_claims(&settings.jwt_grants_claim, &settings.jwt_tenant_claim), keeper))
 }
 
-pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
-    let options = options(settings);
+pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
+    let options = auth_options(settings);
     let narrowed = settings.jwt_algorithm.1.map_or(Ok(()), |only| options.check_algorithm(only));
     match options.check() {
         // The other error names the algorithm of the setting instead of `auto`.
@@ -36,7 +40,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
 
 /// The issuer's discovery document, if the keys come from there: no key is set, and the algorithm does not need a secret.
 /// HS256 counts as unset, because it is the default.
-fn discovery(settings: &Settings) -> Option<String> {
+fn discovery(settings: &NodeSettings) -> Option<String> {
     let has_key = settings.jwt_secret.text().is_some()
         || settings.jwt_public_key.text().is_some()
         || !settings.jwt_jwks_url.is_empty();
@@ -46,7 +50,7 @@ fn discovery(settings: &Settings) -> Option<String> {
 }
 
 /// The settings of authentication, whether it is on or not.
-pub fn options(settings: &Settings) -> AuthOptions {
+pub fn auth_options(settings: &NodeSettings) -> AuthOptions {
     let filled = |text: &String| if text.is_empty() { None } else { Some(text.clone()) };
     let discovery = discovery(settings);
     let algorithm = match settings.jwt_algorithm.0 {
@@ -59,7 +63,6 @@ pub fn options(settings: &Settings) -> AuthOptions {
         timeout: Duration::from_millis(settings.jwt_jwks_timeout_ms),
         unknown_key_pause: UNKNOWN_KEY_PAUSE,
     });
-    let skip_paths = settings.jwt_skip_paths.split(',').map(str::trim);
     AuthOptions {
         algorithm,
         secret: settings
@@ -81,6 +84,6 @@ pub fn options(settings: &Settings) -> AuthOptions {
             read_only: settings.jwt_role_read_only.clone(),
             write_only: settings.jwt_role_write_only.clone(),
         },
-        skip_paths: skip_paths.filter(|path| !path.is_empty()).map(str::to_owned).collect(),
+        skip_paths: settings.jwt_skip_paths.items().map(str::to_owned).collect(),
     }
 }

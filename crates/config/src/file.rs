@@ -75,7 +75,7 @@ fn collect(
         let Some(name) = spellings.iter().find(|name| is_setting(name)) else {
             bail!("unknown setting {path:?}; {}", hint(key, &spellings));
         };
-        let is_list = TABLE.iter().any(|row| row.is_list() && row.names.contains(&&**name));
+        let is_list = TABLE.iter().any(|row| row.is_list && row.names.contains(&&**name));
         ensure!(is_list || value.as_array().is_none(), "{path} takes one value, not a list");
         let text = text_of(value).with_context(|| {
             format!("{path} must be a string, an integer, a boolean or a list of them")

@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use anyhow::{Context, bail, ensure};
 
-use crate::{Environment, KafkaSasl, Replicator, Settings, TABLE};
+#[expect(deprecated, reason = "the paths of an earlier release")]
+pub use crate::compat::{advertised, kafka_peers as peers, listen};
+use crate::{Environment, KafkaSasl, NodeSettings, Replicator, TABLE};
 
 const PORT: u16 = 9092;
 
@@ -36,7 +38,7 @@ fn reachable(text: &str) -> Option<Address> {
 ///
 /// # Errors
 /// The setting is not an address.
-pub fn listen(settings: &Settings) -> anyhow::Result<Address> {
+pub fn listen_address(settings: &NodeSettings) -> anyhow::Result<Address> {
     match &*settings.kafka_addr {
         "" => Ok((settings.bind_addr.0.clone(), PORT)),
         text => address(text).with_context(|| {
@@ -49,7 +51,7 @@ pub fn listen(settings: &Settings) -> anyhow::Result<Address> {
 ///
 /// # Errors
 /// The setting is missing, or clients could not connect to it.
-pub fn advertised(settings: &Settings) -> anyhow::Result<Address> {
+pub fn advertised_address(settings: &NodeSettings) -> anyhow::Result<Address> {
     let text = &settings.kafka_advertised_addr;
     reachable(text).with_context(|| {
         format!(
@@ -63,9 +65,9 @@ pub fn advertised(settings: &Settings) -> anyhow::Result<Address> {
 ///
 /// # Errors
 /// The list is malformed.
-pub fn peers(settings: &Settings) -> anyhow::Result<BTreeMap<u64, Address>> {
+pub fn peer_addresses(settings: &NodeSettings) -> anyhow::Result<BTreeMap<u64, Address>> {
     let mut peers = BTreeMap::new();
-    for part in settings.kafka_peers.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+    for part in settings.kafka_peers.items() {
         let peer = part
             .split_once('=')
             .and_then(|(id, text)| Some((id.trim().parse().ok()?, reachable(text)?)));
@@ -77,7 +79,7 @@ pub fn peers(settings: &Settings) -> anyhow::Result<BTreeMap<u64, Address>> {
     Ok(peers)
 }
 
-pub(crate) fn check(settings: &Settings, environment: &Environment) -> anyhow::Result<()> {
+pub(crate) fn check(settings: &NodeSettings, environment: &Environment) -> anyhow::Result<()> {
     if !settings.kafka_embedded {
         return Ok(());
     }
@@ -95,8 +97,8 @@ pub(crate) fn check(settings: &Settings, environment: &Environment) -> anyhow::R
         "QUEEN_KAFKA_SASL={} needs JWT_ENABLED=true: the password of a Kafka client is a token",
         settings.kafka_sasl
     );
-    listen(settings)?;
-    let (own, mut all) = (advertised(settings)?, peers(settings)?);
+    listen_address(settings)?;
+    let (own, mut all) = (advertised_address(settings)?, peer_addresses(settings)?);
     if settings.replicator == Replicator::Local {
         return Ok(());
     }
@@ -126,17 +128,17 @@ pub(crate) fn check(settings: &Settings, environment: &Environment) -> anyhow::R
 mod tests {
     use super::*;
 
-    fn read(more: &[(&str, &str)]) -> Result<Settings, String> {
+    fn read(more: &[(&str, &str)]) -> Result<NodeSettings, String> {
         let base =
             [("QUEEN_KAFKA_EMBEDDED", "true"), ("QUEEN_KAFKA_ADVERTISED_ADDR", "[::1]:9092")];
         let pairs =
             base.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Settings::read(&Environment::new(pairs).unwrap()).map_err(|error| format!("{error:#}"))
+        NodeSettings::read(&Environment::new(pairs).unwrap()).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
     fn a_bad_value_refuses_the_start_and_is_named() {
-        assert_eq!(advertised(&read(&[]).unwrap()).unwrap(), ("::1".to_owned(), 9092));
+        assert_eq!(advertised_address(&read(&[]).unwrap()).unwrap(), ("::1".to_owned(), 9092));
         for (name, value) in [
             ("QUEEN_KAFKA_ADVERTISED_ADDR", ""),
             ("QUEEN_KAFKA_ADVERTISED_ADDR", "0.0.0.0:9092"),

@@ -6,6 +6,8 @@
 
 pub mod auth;
 mod choices;
+#[deprecated(since = "0.2.0", note = "use `NodeSettings` and the functions that take it")]
+pub mod compat;
 mod file;
 mod groups;
 pub mod kafka;
@@ -20,9 +22,11 @@ mod units;
 mod values;
 
 pub use choices::{ClientAuth, KafkaSasl, RaftTls};
+#[expect(deprecated, reason = "the paths of an earlier release")]
+pub use compat::Settings;
 pub use source::{Environment, Flags};
 pub use values::{
-    Algorithm, ByteBudget, Filter, Host, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,
+    Algorithm, ByteBudget, Filter, Host, List, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,
     Percent, Replicator, Secret, ServerId, Shards, SkipList, Threads, is_address,
 };
 
@@ -32,13 +36,18 @@ use anyhow::{Context, anyhow, bail};
 use queen_cipher::EncryptionKey;
 use queen_cluster_types::loopback_ip;
 
+pub use table::NodeSettings;
 use table::{ANY, Setting, TABLE};
-pub use table::{MoreSettings, Settings};
 
-impl Settings {
+impl NodeSettings {
     /// Seconds after which an unused partition is removed; `None` for never.
     pub fn cleanup_age_s(&self) -> Option<u64> {
         self.cleanup_enabled.then(|| self.cleanup_seconds.0.unwrap_or(self.cleanup_days * 86_400))
+    }
+
+    /// The memory limit in bytes, if there is one.
+    pub fn memory_limit(&self) -> Option<u64> {
+        Some(self.memory_limit_bytes).filter(|bytes| *bytes > 0)
     }
 
     /// Reads and checks all settings.
@@ -50,7 +59,6 @@ impl Settings {
         settings.raft_token.1 = environment.file_of("QUEEN_RAFT_TOKEN");
         settings.raft_token_accept.1 = environment.file_of("QUEEN_RAFT_TOKEN_ACCEPT");
         settings.check(environment)?;
-        MoreSettings::parse(environment)?;
         Ok(settings)
     }
 
@@ -156,10 +164,10 @@ impl Settings {
 mod tests {
     use super::*;
 
-    fn read(pairs: &[(&str, &str)]) -> Result<Settings, String> {
+    fn read(pairs: &[(&str, &str)]) -> Result<NodeSettings, String> {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let environment = Environment::new(pairs).unwrap();
-        Settings::read(&environment).map_err(|error| format!("{error:#}"))
+        NodeSettings::read(&environment).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
@@ -182,9 +190,7 @@ mod tests {
         assert_eq!((settings.port, settings.max_body_bytes), (6632, 64 << 20));
         assert_eq!(settings.dir, "/var/lib/queen/raft");
         assert_eq!(settings.shards.0, 0);
-        let more = MoreSettings::parse(&Environment::new([]).unwrap()).unwrap();
-        assert!(!more.exit_on_storage_failure);
-        assert_eq!(settings.shown().len() + more.shown().len(), TABLE.len());
+        assert!(!settings.exit_on_storage_failure);
     }
 
     #[test]
@@ -368,11 +374,11 @@ mod tests {
         assert!(!error.contains("s3cr3t"), "{error}");
         let pairs = [("QUEEN_ENCRYPTION_KEY".to_owned(), "s3cr3t-key".to_owned())];
         let environment = Environment::new(pairs).unwrap();
-        let settings = Settings::parse(&environment).unwrap();
-        let shown = show::table(&settings, &environment);
+        let settings = NodeSettings::parse(&environment).unwrap();
+        let shown = show::effective(&settings, &environment);
         assert!(!shown.contains("s3cr3t") && shown.contains("<set:10 chars>"), "{shown}");
         assert!(!format!("{settings:?}").contains("s3cr3t"));
-        let unset = show::table(&read(&[]).unwrap(), &Environment::new([]).unwrap());
+        let unset = show::effective(&read(&[]).unwrap(), &Environment::new([]).unwrap());
         assert!(unset.contains("<unset>"));
     }
 }

@@ -2,13 +2,14 @@
 
 use std::fmt::Write;
 
-use crate::{ANY, Environment, MoreSettings, Setting, Settings, TABLE};
+#[expect(deprecated, reason = "the paths of an earlier release")]
+pub use crate::compat::{areas, table};
+use crate::table::Tier;
+use crate::{ANY, Environment, NodeSettings, Setting, TABLE};
 
 /// Every setting with its effective value, and where that comes from.
-pub fn table(settings: &Settings, environment: &Environment) -> String {
-    let mut shown = settings.shown();
-    // `Settings::read` has already refused an invalid value.
-    shown.extend(MoreSettings::parse(environment).iter().flat_map(MoreSettings::shown));
+pub fn effective(settings: &NodeSettings, environment: &Environment) -> String {
+    let shown = settings.shown();
     let rows = TABLE.iter().zip(&shown).map(|(row, value)| {
         [
             name(row),
@@ -16,7 +17,11 @@ pub fn table(settings: &Settings, environment: &Environment) -> String {
             environment.source(row.name()).to_owned(),
             row.default.to_owned(),
             row.unit.to_owned(),
-            row.meaning.to_owned(),
+            if row.is_list {
+                format!("{} (comma-separated)", row.meaning)
+            } else {
+                row.meaning.to_owned()
+            },
         ]
     });
     let mut table = comfy_table::Table::new();
@@ -30,11 +35,23 @@ pub fn table(settings: &Settings, environment: &Environment) -> String {
     table.trim_fmt() + "\n"
 }
 
-/// The reference page: one section per area, without values of this process.
+/// The documentation of all settings, without values of this process: the [`pages`] as one text.
 pub fn markdown() -> String {
-    let mut text = String::from(include_str!("introduction.md"));
-    let mut area = "";
-    for row in TABLE {
+    pages().into_iter().map(|(_, page)| page).collect::<Vec<_>>().join("\n")
+}
+
+/// The file name and text of each page of the documentation.
+pub fn pages() -> Vec<(&'static str, String)> {
+    vec![
+        ("config.md", page(Tier::Basic, include_str!("introduction.md"))),
+        ("config-reference.md", page(Tier::Advanced, include_str!("reference.md"))),
+    ]
+}
+
+/// The settings of one tier, with a section per area.
+fn page(tier: Tier, introduction: &str) -> String {
+    let (mut text, mut area) = (introduction.to_owned(), "");
+    for row in TABLE.iter().filter(|row| row.tier == tier) {
         if row.area != area {
             area = row.area;
             push(&mut text, format_args!("\n## {area}\n\n"));
@@ -46,6 +63,7 @@ pub fn markdown() -> String {
         let takes = match (row.accepts, row.range) {
             ("", ANY) => "number".to_owned(),
             ("", (min, max)) => format!("{min} to {max}"),
+            (accepts, _) if row.is_list => format!("{accepts}, comma-separated"),
             (accepts, _) => accepts.to_owned(),
         };
         let (names, unit, meaning) = (names.join(", "), row.unit, row.meaning);
@@ -55,19 +73,9 @@ pub fn markdown() -> String {
 }
 
 /// One line per area for the boot log.
-pub fn areas(settings: &Settings) -> Vec<(&'static str, String)> {
-    lines(TABLE.iter().zip(settings.shown()))
-}
-
-/// The lines of the boot log that follow those of [`areas`].
-pub fn more_areas(more: &MoreSettings) -> Vec<(&'static str, String)> {
-    let shown = more.shown();
-    lines(TABLE.iter().skip(TABLE.len() - shown.len()).zip(shown))
-}
-
-fn lines(rows: impl Iterator<Item = (&'static Setting, String)>) -> Vec<(&'static str, String)> {
+pub fn log_lines(settings: &NodeSettings) -> Vec<(&'static str, String)> {
     let mut lines: Vec<(&'static str, String)> = Vec::new();
-    for (row, value) in rows {
+    for (row, value) in TABLE.iter().zip(settings.shown()) {
         if lines.last().is_none_or(|(area, _)| *area != row.area) {
             lines.push((row.area, String::new()));
         }
@@ -101,16 +109,20 @@ mod tests {
     #[test]
     fn all_three_forms_name_every_setting() {
         let environment = Environment::new([]).unwrap();
-        let settings = Settings::read(&environment).unwrap();
-        let more = more_areas(&MoreSettings::parse(&environment).unwrap());
-        let lines: String =
-            areas(&settings).into_iter().chain(more).map(|(_, line)| line + "\n").collect();
-        for row in TABLE {
-            let name = row.names[0];
-            assert!(table(&settings, &environment).contains(name), "{name}");
-            assert!(markdown().contains(&format!("`{name}`")), "{name}");
+        let settings = NodeSettings::read(&environment).unwrap();
+        let lines: String = log_lines(&settings).into_iter().map(|(_, line)| line + "\n").collect();
+        let (table, page) = (effective(&settings, &environment), markdown());
+        for name in TABLE.iter().map(Setting::name) {
+            assert!(table.contains(name), "{name}");
+            assert_eq!(page.matches(&format!("\n| `{name}`")).count(), 1, "{name}");
             assert!(lines.contains(&format!("{name}=")), "{name}");
         }
-        assert_eq!(areas(&settings).len(), 17);
+        assert_eq!(log_lines(&settings).len(), 19);
+    }
+
+    #[test]
+    fn the_first_page_stays_short() {
+        let rows = pages()[0].1.lines().filter(|line| line.starts_with("| `")).count();
+        assert!((20..=30).contains(&rows), "{rows} basic settings");
     }
 }

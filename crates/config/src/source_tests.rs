@@ -2,16 +2,16 @@
 
 use std::fs;
 
-use crate::{Environment, Flags, Settings};
+use crate::{Environment, Flags, NodeSettings};
 
-fn load(pairs: &[(&str, &str)], flags: &Flags) -> Result<(Settings, Environment), String> {
+fn load(pairs: &[(&str, &str)], flags: &Flags) -> Result<(NodeSettings, Environment), String> {
     let variables = pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
     let loaded = Environment::load(variables, flags)
-        .and_then(|sources| Ok((Settings::read(&sources)?, sources)));
+        .and_then(|sources| Ok((NodeSettings::read(&sources)?, sources)));
     loaded.map_err(|error| format!("{error:#}"))
 }
 
-fn one(name: &str, value: &str) -> Result<(Settings, String), String> {
+fn one(name: &str, value: &str) -> Result<(NodeSettings, String), String> {
     load(&[(name, value)], &Flags::default())
         .map(|(settings, sources)| (settings, sources.warnings().join("\n")))
 }
@@ -31,7 +31,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
     let variables = [("PORT", "2"), ("POP_DEFAULT_TIMEOUT_MS", "5"), ("HOSTNAME", "b")];
     let (settings, sources) = load(&variables, &Flags { port: Some(3), ..flags }).unwrap();
     assert_eq!((settings.port, settings.default_timeout_ms, settings.log_keep), (3, 5, 7));
-    assert_eq!((&*settings.server_id.0, &*settings.allowed_hosts), ("a", "x,y"));
+    assert_eq!((&*settings.server_id.0, &*settings.allowed_hosts.to_string()), ("a", "x,y"));
     assert_eq!(settings.dir, dir.path().join("d").to_str().unwrap());
     assert_eq!(
         ["PORT", "DEFAULT_TIMEOUT", "JWT_ENABLED"].map(|name| sources.source(name)),
@@ -168,4 +168,30 @@ fn a_shared_secret_keeps_its_bytes() {
     let (settings, warnings) = one("JWT_SECRET", "\"s3cr3t\"\r").unwrap();
     assert_eq!(settings.jwt_secret.text(), Some("\"s3cr3t\"\r"));
     assert!(warnings.contains("JWT_SECRET") && !warnings.contains("s3cr3t"));
+}
+
+#[test]
+fn the_file_takes_an_array_for_the_lists_and_no_other_setting() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("queen.toml");
+    let takes_array = |name: &&str| {
+        fs::write(&path, format!("{name} = ['a', 'b']")).unwrap();
+        crate::file::settings(&path).is_ok_and(|found| found[*name] == "a,b")
+    };
+    let lists: Vec<_> = crate::TABLE.iter().map(crate::Setting::name).filter(takes_array).collect();
+    let expected = "JWT_SKIP_PATHS QUEEN_ALLOWED_HOSTS QUEEN_LINK_SOURCE QUEEN_DAMAGE_ACCEPTED QUEEN_RAFT_PEERS \
+                    QUEEN_TENANT_GROUPS QUEEN_RAFT_APPLY_SKIP QUEEN_KAFKA_PEERS";
+    assert_eq!(lists.join(" "), expected);
+}
+
+#[test]
+#[expect(deprecated, reason = "it tests the paths of an earlier release")]
+fn the_released_settings_type_keeps_its_values() {
+    let pairs = [("QUEEN_SERVER_ID", "a"), ("QUEEN_LINK_CLIENT_RETRY_MS", "7"), ("PORT", "8")];
+    let (current, environment) = load(&pairs, &Flags::default()).unwrap();
+    let released = crate::Settings::read(&environment).unwrap();
+    let table = crate::show::table(&released, &environment);
+    assert_eq!(table, crate::show::effective(&current, &environment));
+    let changed = crate::Settings { jwt_skip_paths: "/a, /b".to_owned(), ..released };
+    assert_eq!(crate::auth::options(&changed).skip_paths, ["/a", "/b"]);
 }

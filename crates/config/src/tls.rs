@@ -3,12 +3,14 @@
 use anyhow::{bail, ensure};
 use queen_tls::{ClientCertificates, KeyPairFiles, PeerMode, PeerOptions, PemFile};
 
-use crate::{ClientAuth, RaftTls, Replicator, Settings};
+#[expect(deprecated, reason = "the paths of an earlier release")]
+pub use crate::compat::{http, tls_peers as peers};
+use crate::{ClientAuth, NodeSettings, RaftTls, Replicator};
 
 /// Rejects contradictory settings. Reads no files.
-pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
-    let is_tls_only = http(settings)?.is_some() && !settings.tls_allow_plaintext;
-    peers(settings)?;
+pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
+    let is_tls_only = for_http(settings)?.is_some() && !settings.tls_allow_plaintext;
+    for_peers(settings)?;
     let connects_with_tls = matches!(mode(settings), Some(PeerMode::Prefer | PeerMode::Require));
     let has_peers = settings.replicator != Replicator::Local
         && !(settings.peers.0.is_empty() && settings.raft_listen.is_empty());
@@ -25,7 +27,9 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// A setting is given without one that it needs.
-pub fn http(settings: &Settings) -> anyhow::Result<Option<(KeyPairFiles, ClientCertificates)>> {
+pub fn for_http(
+    settings: &NodeSettings,
+) -> anyhow::Result<Option<(KeyPairFiles, ClientCertificates)>> {
     let authorities = file("QUEEN_TLS_CLIENT_CA_FILE", &settings.tls_client_ca_file);
     let Some(pair) = http_pair(settings)? else {
         ensure!(
@@ -46,7 +50,7 @@ pub fn http(settings: &Settings) -> anyhow::Result<Option<(KeyPairFiles, ClientC
 ///
 /// # Errors
 /// A setting is given without one that it needs.
-pub fn peers(settings: &Settings) -> anyhow::Result<Option<PeerOptions>> {
+pub fn for_peers(settings: &NodeSettings) -> anyhow::Result<Option<PeerOptions>> {
     let own = pair(
         ("QUEEN_RAFT_TLS_CERT_FILE", &settings.raft_tls_cert_file),
         ("QUEEN_RAFT_TLS_KEY_FILE", &settings.raft_tls_key_file),
@@ -81,7 +85,7 @@ pub fn peers(settings: &Settings) -> anyhow::Result<Option<PeerOptions>> {
     }))
 }
 
-fn mode(settings: &Settings) -> Option<PeerMode> {
+fn mode(settings: &NodeSettings) -> Option<PeerMode> {
     match settings.raft_tls {
         RaftTls::Off => None,
         RaftTls::Auto => (!settings.raft_tls_ca_file.is_empty()).then_some(PeerMode::Require),
@@ -91,7 +95,7 @@ fn mode(settings: &Settings) -> Option<PeerMode> {
     }
 }
 
-fn http_pair(settings: &Settings) -> anyhow::Result<Option<KeyPairFiles>> {
+fn http_pair(settings: &NodeSettings) -> anyhow::Result<Option<KeyPairFiles>> {
     pair(
         ("QUEEN_TLS_CERT_FILE", &settings.tls_cert_file),
         ("QUEEN_TLS_KEY_FILE", &settings.tls_key_file),
@@ -128,12 +132,12 @@ mod tests {
     const MEMBER: &str = "QUEEN_RAFT_REPLICATOR=openraft QUEEN_RAFT_PEERS=1=a:1/a:2,2=b:1/b:2";
     const CA: &str = "QUEEN_RAFT_TLS_CA_FILE=ca";
 
-    fn read(parts: &[&str]) -> Result<Settings, String> {
+    fn read(parts: &[&str]) -> Result<NodeSettings, String> {
         let pairs = parts.iter().flat_map(|part| part.split(' ')).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap();
             (name.to_owned(), value.to_owned())
         });
-        Settings::read(&Environment::new(pairs).unwrap()).map_err(|error| error.to_string())
+        NodeSettings::read(&Environment::new(pairs).unwrap()).map_err(|error| error.to_string())
     }
 
     #[test]

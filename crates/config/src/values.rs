@@ -19,6 +19,8 @@ pub(crate) trait Parse: Sized + fmt::Display {
     const TAKES_EMPTY: bool = false;
     /// Whether it may be read from a file.
     const IS_SECRET: bool = false;
+    /// Whether it has several items, separated by commas.
+    const IS_LIST: bool = false;
 
     /// Reads the text; the error says what is wrong with it, without the variable's name.
     fn parse(text: &str, range: (u64, u64)) -> Result<Self, String>;
@@ -72,7 +74,40 @@ macro_rules! shown {
     )* };
 }
 
-shown!(Host, ServerId, Threads, Shards, Filter);
+shown!(List, Host, ServerId, Threads, Shards, Filter);
+
+/// Items of text, separated by commas. It is shown as it was written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct List(String);
+
+impl List {
+    /// The items that are not empty, without the spaces around them.
+    pub fn items(&self) -> impl Iterator<Item = &str> {
+        self.0.split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+}
+
+impl From<String> for List {
+    fn from(text: String) -> Self {
+        Self(text)
+    }
+}
+
+impl From<List> for String {
+    fn from(list: List) -> Self {
+        list.0
+    }
+}
+
+impl Parse for List {
+    const ACCEPTS: &'static str = "text";
+    const TAKES_EMPTY: bool = true;
+    const IS_LIST: bool = true;
+
+    fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
+        Ok(Self(text.to_owned()))
+    }
+}
 
 /// A host name or address without a port; an IPv6 address without its brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -368,7 +403,8 @@ impl fmt::Display for OwnNumber {
 pub struct SkipList(pub Vec<Skip>);
 
 impl Parse for SkipList {
-    const ACCEPTS: &'static str = "`[gN/]index:digest`, comma-separated";
+    const ACCEPTS: &'static str = "`[gN/]index:digest`";
+    const IS_LIST: bool = true;
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         crate::groups::parse_skips(text, 0).map(Self)
@@ -390,7 +426,8 @@ impl fmt::Display for SkipList {
 pub struct LogFiles(pub Vec<String>);
 
 impl Parse for LogFiles {
-    const ACCEPTS: &'static str = "`q7/r00000003.qlog`, comma-separated";
+    const ACCEPTS: &'static str = "`q7/r00000003.qlog`";
+    const IS_LIST: bool = true;
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
@@ -426,7 +463,8 @@ pub struct Peer {
 pub struct Peers(pub BTreeMap<u64, Peer>);
 
 impl Parse for Peers {
-    const ACCEPTS: &'static str = "`id=raft-address/http-address`, comma-separated";
+    const ACCEPTS: &'static str = "`id=raft-address/http-address`";
+    const IS_LIST: bool = true;
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         let mut peers = BTreeMap::new();

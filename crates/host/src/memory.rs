@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use metrics::Recorder;
 use queen_api::MemoryPressure;
-use queen_config::{Environment, Settings};
+use queen_config::{Environment, NodeSettings};
 
+#[expect(deprecated, reason = "the paths of an earlier release")]
+pub use crate::compat::{fitted_settings, limit_bytes, start_guard};
 use crate::usage::{anonymous_bytes, approximate};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -21,14 +23,14 @@ const HEADROOM_MIB: u64 = 48;
 ///
 /// # Errors
 /// A setting is invalid.
-pub fn fitted_settings(environment: &Environment) -> anyhow::Result<Settings> {
-    let mut settings = Settings::read(environment)?;
+pub fn read_settings(environment: &Environment) -> anyhow::Result<NodeSettings> {
+    let mut settings = NodeSettings::read(environment)?;
     fit(&mut settings, environment, cgroup::limit_bytes());
     Ok(settings)
 }
 
-fn fit(settings: &mut Settings, environment: &Environment, cgroup_bytes: Option<u64>) {
-    let Some(limit) = limit_bytes(settings).into_iter().chain(cgroup_bytes).min() else { return };
+fn fit(settings: &mut NodeSettings, environment: &Environment, cgroup_bytes: Option<u64>) {
+    let Some(limit) = settings.memory_limit().into_iter().chain(cgroup_bytes).min() else { return };
     settings.memory_limit_bytes = limit;
     let mib = limit >> 20;
     let hard_pct = 100 - (100 * HEADROOM_MIB).div_ceil(mib.max(1)).min(25);
@@ -46,11 +48,6 @@ fn fit(settings: &mut Settings, environment: &Environment, cgroup_bytes: Option<
             *value = (*value).min(max.max(1));
         }
     }
-}
-
-/// The memory limit, if there is one.
-pub fn limit_bytes(settings: &Settings) -> Option<u64> {
-    Some(settings.memory_limit_bytes).filter(|bytes| *bytes > 0)
 }
 
 #[derive(Clone, Copy)]
@@ -75,8 +72,8 @@ impl Thresholds {
 ///
 /// # Errors
 /// Its thread cannot be started.
-pub fn start_guard(
-    settings: &Settings,
+pub fn spawn_guard(
+    settings: &NodeSettings,
     recorder: &dyn Recorder,
     publish: impl Fn(MemoryPressure) + Send + 'static,
 ) -> std::io::Result<Option<Sender<()>>> {
@@ -87,7 +84,7 @@ pub fn start_guard(
         metrics::gauge!(limit).set(approximate(settings.memory_limit_bytes));
         metrics::gauge!(pressure)
     });
-    let Some(limit_bytes) = limit_bytes(settings) else { return Ok(None) };
+    let Some(limit_bytes) = settings.memory_limit() else { return Ok(None) };
     let (soft_pct, hard_pct) = (settings.memory_soft_pct, settings.memory_hard_pct);
     if limit_bytes < 32 << 20 {
         tracing::warn!(
@@ -141,7 +138,7 @@ mod tests {
             [("QUEEN_MEMORY_LIMIT_BYTES", "999999999999"), ("QUEEN_RAFT_ADMIT_MAX_MB", "99")];
         let environment =
             Environment::new(pairs.map(|(name, value)| (name.into(), value.into()))).unwrap();
-        let mut settings = Settings::read(&environment).unwrap();
+        let mut settings = NodeSettings::read(&environment).unwrap();
         fit(&mut settings, &environment, None);
         assert_eq!(settings.log_cache_mb, 512);
         assert_eq!((settings.memory_soft_pct, settings.memory_hard_pct), (80, 90));

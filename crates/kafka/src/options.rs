@@ -26,7 +26,7 @@ impl Address {
     }
 }
 
-/// The settings. `docs/config.md` describes them under the prefix `QUEEN_KAFKA_`.
+/// The settings. `docs/config-reference.md` describes them under the prefix `QUEEN_KAFKA_`.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {

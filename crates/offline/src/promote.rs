@@ -25,7 +25,7 @@ use crate::groups;
 
 Stop the node and take a backup first: the conversion cannot be undone. If payloads are encrypted, set
 QUEEN_ENCRYPTION_KEY. Afterwards, start the node with QUEEN_RAFT_REPLICATOR=openraft, QUEEN_RAFT_NODE_ID set to the same
-ID, and QUEEN_RAFT_PEERS. Start the other nodes empty with QUEEN_RAFT_JOIN=true, and add them (docs/cluster.md).
+ID, and QUEEN_RAFT_PEERS. Start the other nodes empty with QUEEN_RAFT_JOIN=true, and add them (docs/cluster-membership.md).
 
 If the command is interrupted, run it again.
 

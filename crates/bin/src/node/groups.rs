@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use queen_api::Api;
 use queen_broker::{Node, NodeOptions, StorageOptions};
-use queen_config::Settings;
+use queen_config::NodeSettings;
 use queen_groups::{Placement, layout, raft_address};
 use queen_raft::{Member, SecurityOptions};
 
@@ -63,7 +63,7 @@ pub(super) fn open(
 }
 
 /// New groups form like a new cluster, so the settings must describe the cluster as it is now.
-fn check_growth(settings: &Settings, first: Option<&Node>) -> anyhow::Result<()> {
+fn check_growth(settings: &NodeSettings, first: Option<&Node>) -> anyhow::Result<()> {
     let members = first.and_then(|node| node.api().members());
     // A node that has not joined yet gets all of its groups from the cluster.
     let Some(members) = members.filter(|members| !members.members.is_empty()) else {
@@ -87,7 +87,7 @@ fn check_growth(settings: &Settings, first: Option<&Node>) -> anyhow::Result<()>
 
 /// Gives a group its ports, and its share of the budgets that the settings state for the whole process.
 pub(super) fn fit(
-    settings: &Settings,
+    settings: &NodeSettings,
     (options, storage): (&mut NodeOptions, &mut StorageOptions),
     (group, count): (usize, usize),
 ) -> anyhow::Result<()> {

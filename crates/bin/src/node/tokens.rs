@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use anyhow::Context;
-use queen_config::{Replicator, Secret, Settings};
+use queen_config::{NodeSettings, Replicator, Secret};
 use queen_raft::Tokens;
 use tracing::{info, warn};
 
@@ -18,7 +18,7 @@ type Pair = (String, String);
 ///
 /// # Errors
 /// The thread cannot be started.
-pub(super) fn start(settings: &Settings) -> anyhow::Result<(Tokens, Sender<()>)> {
+pub(super) fn start(settings: &NodeSettings) -> anyhow::Result<(Tokens, Sender<()>)> {
     let (token, accept) = (settings.raft_token.clone(), settings.raft_token_accept.clone());
     let text = |secret: &Secret| secret.text().unwrap_or_default().to_owned();
     let active = (text(&token), text(&accept));

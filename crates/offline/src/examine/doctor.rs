@@ -9,7 +9,7 @@ use queen_cli::failure::Failure;
 use queen_cli::output::Output;
 use queen_cli::table::{Column, Table, or_dash};
 use queen_cli::watch::watched;
-use queen_config::{Environment, Settings};
+use queen_config::{Environment, NodeSettings};
 use queen_doctor::{
     Figures, Finding, Progress, RecoveryOptions, Report, Severity, Stage, StoreKind, Target,
     Verdict, examine_with,
@@ -58,7 +58,7 @@ pub(super) fn run(args: &Args, environment: &Environment) -> Result<ExitCode, Fa
 /// The settings are wrong.
 pub(crate) fn target(dir: &Path, environment: &Environment) -> Result<Target, Failure> {
     let said = |error: anyhow::Error| Failure::said(queen_cli::fatal::text(&error));
-    let settings = Settings::read(environment).map_err(said)?;
+    let settings = NodeSettings::read(environment).map_err(said)?;
     Ok(Target {
         dir: dir.to_path_buf(),
         store: StoreKind::Lmdb,
@@ -98,7 +98,7 @@ pub(crate) fn examine_watched(
     group: usize,
 ) -> std::io::Result<Report> {
     let skips = environment.skips_in(group).map_err(std::io::Error::other)?;
-    let settings = Settings::read(environment).map_err(std::io::Error::other)?;
+    let settings = NodeSettings::read(environment).map_err(std::io::Error::other)?;
     let progress = Progress::new();
     let shown = progress.clone();
     watched(
