@@ -2,7 +2,13 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN rustup component add llvm-tools && cargo xtask pgo
+# With --build-arg PGO=false, the broker is compiled once, without profile-guided optimization, and is slower.
+ARG PGO=true
+RUN case "$PGO" in \
+      true) rustup component add llvm-tools && cargo xtask pgo && cp target/pgo/queen /queen ;; \
+      false) cargo build --locked --profile dist --package queen && cp target/dist/queen /queen ;; \
+      *) echo "PGO must be true or false, not $PGO" >&2; exit 1 ;; \
+    esac
 
 FROM debian:bookworm-slim
 # curl runs the health check.
@@ -11,7 +17,7 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --system --uid 10001 --home-dir /var/lib/queen --create-home queen \
  && install -d -o queen -g queen -m 0700 /var/lib/queen/raft
-COPY --from=build /src/target/pgo/queen /usr/local/bin/queen
+COPY --from=build /queen /usr/local/bin/queen
 USER queen
 ENV QUEEN_RAFT_DIR=/var/lib/queen/raft
 # Exit with code 74 after a failed write or sync. Run the container with a restart policy.

@@ -49,7 +49,7 @@ tests:
           - exp_labels: { severity: critical, instance: a, job: queen }
             exp_annotations:
               summary: a has had no contact with a quorum for 45s
-              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
+              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster-recovery.md."
       - eval_time: 2m
         alertname: QueenDown
         exp_alerts:
@@ -72,21 +72,21 @@ tests:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
               summary: a has had no contact with a quorum for 30s
-              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
+              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster-recovery.md."
       - eval_time: 75s
         alertname: QueenNoQuorum
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
               summary: a has had no contact with a quorum for 2s
-              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
+              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster-recovery.md."
       - eval_time: 90s
         alertname: QueenNoQuorum
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
               summary: a has had no contact with a quorum for 17s
-              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
+              description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster-recovery.md."
       - { eval_time: 105s, alertname: QueenNoQuorum, exp_alerts: [] }
 
   - name: a restart in a healthy cluster, and a node that is waiting to be added

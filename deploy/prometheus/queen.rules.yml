@@ -22,7 +22,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has had no contact with a quorum for {{ $value | humanizeDuration }}"
-          description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster.md."
+          description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster-recovery.md."
 
       - alert: QueenGroupWithoutLeader
         expr: max without (instance, role) (queen_raft_role{role="leader", group!=""}) == 0

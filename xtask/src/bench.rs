@@ -39,7 +39,7 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     if !has("--bin") {
         words.extend(["--bin".into(), pgo::build(None)?.binary.into()]);
     }
-    drive(&pgo::driver()?, words)
+    drive(&pgo::build_package("queen-bench", "dist")?, words)
 }
 
 fn drive(driver: &Path, args: impl IntoIterator<Item = impl Into<OsString>>) -> anyhow::Result<()> {

@@ -10,7 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::{pgo, shell};
+use crate::tidy::{files, versions};
+use crate::{pgo, readme, shell};
 
 const LIMIT: Duration = Duration::from_mins(5);
 /// Files and directories beside the program.
@@ -26,18 +27,6 @@ const BESIDE: [&str; 8] = [
 ];
 const SHELLS: [(&str, &str); 3] =
     [("bash", "queen.bash"), ("zsh", "_queen"), ("fish", "queen.fish")];
-/// Where the program's version stands.
-const MANIFEST: &str = "Cargo.toml";
-/// The other files that state the version, each with the text before it. The operator is a workspace of its own.
-const VERSIONED: [(&str, &[&str]); 7] = [
-    ("operator/Cargo.toml", &["name = \"queen-operator\"\nversion = \""]),
-    ("operator/Cargo.lock", &["name = \"queen-operator\"\nversion = \""]),
-    ("deploy/operator/install.yaml", &["queen-operator:"]),
-    ("deploy/operator/Dockerfile", &["queen-operator:"]),
-    ("deploy/operator/example.yaml", &["  version: "]),
-    ("deploy/kubernetes/queen.yaml", &["queen:"]),
-    ("docs/operator.md", &["queen:", "queen-operator:"]),
-];
 /// The heading of what no version has yet.
 const UNRELEASED: &str = "## Unreleased";
 
@@ -47,32 +36,39 @@ pub(crate) struct Args {
     /// Use this profile instead of recording one from the benchmarks
     #[arg(long, value_name = "FILE")]
     profile_data: Option<PathBuf>,
+    /// Build once, without profile-guided optimization; the binary is slower
+    #[arg(long, conflicts_with = "profile_data")]
+    no_pgo: bool,
 }
 
 /// The command.
 pub(crate) fn dist(args: Args) -> anyhow::Result<()> {
-    for file in make(args.profile_data)? {
+    for file in make(args)? {
         println!("{} {}", fs::metadata(&file)?.len(), file.display());
     }
     Ok(())
 }
 
 /// Makes all files; where they are.
-fn make(profile: Option<PathBuf>) -> anyhow::Result<Vec<PathBuf>> {
+fn make(args: Args) -> anyhow::Result<Vec<PathBuf>> {
     let (version, triple) = (version()?, pgo::rustc_field("host")?);
-    let pgo::Built { binary: program, profile } = pgo::build(profile)?;
-    let told = shell::must(Command::new(&program).arg("--version"), LIMIT)?;
-    ensure!(told.trim().ends_with(&format!(" {version}")), "the program is {told}, not {version}");
+    let (program, profile) = if args.no_pgo {
+        (pgo::build_package("queen", "dist")?, None)
+    } else {
+        let built = pgo::build(args.profile_data)?;
+        (built.binary, Some(fs::read(built.profile)?))
+    };
     let name = format!("queen-{version}-{triple}");
     let out = shell::target()?.join("packages");
     let stage = out.join(&name);
     drop(fs::remove_dir_all(&stage));
     fs::create_dir_all(stage.join("completions"))?;
     fs::copy(&program, stage.join("queen"))?;
-    for path in BESIDE {
-        let mut copy = Command::new("cp");
-        shell::must(copy.arg("-r").arg(shell::root().join(path)).arg(&stage), LIMIT)?;
-    }
+    // Only tracked files: running the examples leaves others behind.
+    let tracked = git(&[&["ls-files", "-z", "--"], &BESIDE[..]].concat())?;
+    let mut copy = Command::new("cp");
+    copy.current_dir(shell::root()).arg("--parents").args(tracked.split_terminator('\0'));
+    shell::must(copy.arg(&stage), LIMIT)?;
     for (shell, file) in SHELLS {
         let text = shell::must(Command::new(&program).args(["completions", shell]), LIMIT)?;
         fs::write(stage.join("completions").join(file), text)?;
@@ -82,14 +78,35 @@ fn make(profile: Option<PathBuf>) -> anyhow::Result<Vec<PathBuf>> {
     fs::write(&bill, format!("{:#}\n", bill_of_materials(&version)?))?;
     let archive = out.join(format!("{name}.tar.gz"));
     pack(&out, &name, &archive)?;
+    check(&archive, &name, &version).with_context(|| format!("{} is broken", archive.display()))?;
     let mut sum = Command::new("sha256sum");
     sum.current_dir(&out).arg(format!("{name}.tar.gz")).arg(format!("{name}.cdx.json"));
     let sums = out.join(format!("{name}.sha256"));
     fs::write(&sums, shell::must(&mut sum, LIMIT)?)?;
     // Two training runs give different profiles, so only this file lets others build the same binary.
     let kept = out.join(format!("{name}.profdata"));
-    fs::write(&kept, fs::read(profile)?)?;
-    Ok(vec![archive, bill, sums, kept])
+    let mut made = vec![archive, bill, sums];
+    if let Some(profile) = profile {
+        fs::write(&kept, profile)?;
+        made.push(kept);
+    } else if kept.exists() {
+        fs::remove_file(kept)?;
+    }
+    Ok(made)
+}
+
+/// Unpacks the archive, and runs the examples of its README with its binary.
+fn check(archive: &Path, name: &str, version: &str) -> anyhow::Result<()> {
+    let scratch = shell::Scratch::new("dist")?;
+    shell::must(Command::new("tar").current_dir(scratch.path()).arg("-xzf").arg(archive), LIMIT)?;
+    let unpacked = scratch.path().join(name);
+    let program = unpacked.join("queen");
+    let told = shell::must(Command::new(&program).arg("--version"), LIMIT)?;
+    ensure!(told.trim() == format!("queen {version}"), "the program is {told}, not {version}");
+    let tally = readme::run_page(&program, &unpacked.join("README.md"))?;
+    ensure!(tally.failed == 0, "the examples of its README failed");
+    println!("the README's examples work from the unpacked archive");
+    Ok(())
 }
 
 /// The same files in the same order, at the time of the commit and of nobody: so the same bytes.
@@ -102,17 +119,16 @@ fn pack(out: &Path, name: &str, archive: &Path) -> anyhow::Result<()> {
 }
 
 fn version() -> anyhow::Result<String> {
-    let manifest = fs::read_to_string(shell::root().join(MANIFEST))?;
-    let line = manifest.lines().find_map(|line| line.strip_prefix("version = \""));
-    let version = line.and_then(|rest| rest.strip_suffix('"')).context("no version")?;
-    Ok(version.to_owned())
+    Ok(versions::current(&files::read(&shell::root())?)?.to_owned())
 }
 
 /// Every crate that the program is made of, in the words of `CycloneDX`.
 fn bill_of_materials(version: &str) -> anyhow::Result<Value> {
     let mut asked = shell::cargo();
     let platform = pgo::rustc_field("host")?;
-    asked.args(["metadata", "--format-version", "1", "--locked", "--filter-platform", &platform]);
+    // The output includes standard error, where cargo would report its downloads.
+    asked.args(["metadata", "--quiet", "--format-version", "1", "--locked"]);
+    asked.args(["--filter-platform", &platform]);
     let told: Value = serde_json::from_str(&shell::must(&mut asked, LIMIT)?)?;
     let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
     let text = |value: &Value, name: &str| {
@@ -189,7 +205,6 @@ pub(crate) fn release(args: ReleaseArgs) -> anyhow::Result<()> {
     let date = git(&["log", "-1", "--format=%cs"])?;
     let heading = format!("## {version}, {}", date.trim());
     let released = named(&changes, &heading)?;
-    let versioned = versioned(&self::version()?, &version)?;
     if is_dry {
         dist(Args::default())?;
         println!(
@@ -204,13 +219,9 @@ pub(crate) fn release(args: ReleaseArgs) -> anyhow::Result<()> {
         "there are changes without a commit"
     );
     fs::write(&path, released)?;
-    for (file, text) in versioned {
-        fs::write(shell::root().join(file), text)?;
+    for file in versions::set(files::read(&shell::root())?, &version) {
+        fs::write(shell::root().join(file.name), file.text)?;
     }
-    let manifest = shell::root().join(MANIFEST);
-    let text = fs::read_to_string(&manifest)?;
-    let before = format!("version = \"{}\"", self::version()?);
-    fs::write(&manifest, text.replacen(&before, &format!("version = \"{version}\""), 1))?;
     shell::must(shell::cargo().args(["update", "--workspace", "--quiet"]), LIMIT)?;
     git(&["commit", "--all", "--message", &format!("Version {version}")])?;
     git(&["tag", "--annotate", &tag, "--message", &heading])?;
@@ -218,21 +229,6 @@ pub(crate) fn release(args: ReleaseArgs) -> anyhow::Result<()> {
         "{tag} is made. `git push --follow-tags` publishes it, `cargo xtask dist` makes its packages"
     );
     Ok(())
-}
-
-/// The files of [`VERSIONED`], with the version `new` in place of `old`.
-fn versioned(old: &str, new: &str) -> anyhow::Result<BTreeMap<&'static str, String>> {
-    let mut files = BTreeMap::new();
-    for (file, prefixes) in VERSIONED {
-        let mut text = fs::read_to_string(shell::root().join(file)).context(file)?;
-        for prefix in prefixes {
-            let before = format!("{prefix}{old}");
-            ensure!(text.contains(&before), "{file} does not contain {before:?}");
-            text = text.replace(&before, &format!("{prefix}{new}"));
-        }
-        files.insert(file, text);
-    }
-    Ok(files)
 }
 
 /// The changelog with a name for what is unreleased, and room above it.
@@ -258,18 +254,6 @@ mod tests {
         let packages = shell::metadata().unwrap()["packages"].as_array().unwrap();
         let program = packages.iter().find(|package| package["name"] == "queen").unwrap();
         assert_eq!(program["version"], version().unwrap());
-    }
-
-    #[test]
-    fn a_release_sets_the_version_of_the_operator() {
-        let files = versioned(&version().unwrap(), "98.7.6").unwrap();
-        assert!(files["operator/Cargo.toml"].contains("\nversion = \"98.7.6\"\n"));
-        assert!(files["deploy/operator/install.yaml"].contains("image: queen-operator:98.7.6\n"));
-        // Dependencies that happen to have the same version keep it.
-        assert_eq!(files["operator/Cargo.lock"].matches("98.7.6").count(), 1);
-        assert!(
-            versioned("98.7.6", "99.0.0").unwrap_err().to_string().contains("operator/Cargo.toml")
-        );
     }
 
     #[test]

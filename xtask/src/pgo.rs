@@ -53,33 +53,36 @@ pub(crate) fn build(profile: Option<PathBuf>) -> anyhow::Result<Built> {
         None => train(&dir)?,
     };
     eprintln!("building the broker with the profile");
-    let binary = compile(&dir.join("optimized"), &format!("-Cprofile-use={}", profile.display()))?;
+    let binary = compile(&dir, &format!("-Cprofile-use={}", profile.display()))?;
     let shipped = dir.join("queen");
     fs::copy(binary, &shipped).with_context(|| format!("cannot write {}", shipped.display()))?;
     Ok(Built { binary: shipped, profile })
 }
 
-/// Builds the load driver.
-pub(crate) fn driver() -> anyhow::Result<PathBuf> {
+/// Builds the program of a package with a Cargo profile and without PGO, and returns its path.
+pub(crate) fn build_package(package: &str, profile: &str) -> anyhow::Result<PathBuf> {
     let mut cargo = shell::cargo();
-    cargo.args(["build", "--locked", "--profile", "dist", "--package", "queen-bench"]);
+    cargo.args(["build", "--locked", "--profile", profile, "--package", package]);
     ensure!(cargo.status().context("cannot run cargo")?.success(), "the build failed");
-    Ok(shell::target()?.join("dist/queen-bench"))
+    Ok(shell::target()?.join(profile).join(package))
 }
 
 /// Returns a profile of the current sources. The last one is reused if the instrumented binary has not changed.
 fn train(dir: &Path) -> anyhow::Result<PathBuf> {
     let merger = profdata()?;
+    // The driver counts the traffic of a cluster with it.
+    shell::need(&[("ss", "iproute2")])?;
     let (samples, profile) = (dir.join("samples"), dir.join("queen.profdata"));
     eprintln!("building the instrumented broker");
     let flag = format!("-Cprofile-generate={}", samples.display());
-    let binary = compile(&dir.join("instrumented"), &flag)?;
+    let binary = compile(dir, &flag)?;
     if profile.is_file()
         && fs::metadata(&profile)?.modified()? > fs::metadata(&binary)?.modified()?
     {
         return Ok(profile);
     }
-    let driver = driver()?;
+    // Training counts which code runs, so the driver needs no link-time optimization.
+    let driver = build_package("queen-bench", "release")?;
     if samples.is_dir() {
         fs::remove_dir_all(&samples)?;
     }
@@ -96,7 +99,10 @@ fn train(dir: &Path) -> anyhow::Result<PathBuf> {
     Ok(profile)
 }
 
-fn compile(target: &Path, flag: &str) -> anyhow::Result<PathBuf> {
+/// Both builds share a directory, so build scripts and macros are compiled once. They need the same Cargo profile, because it
+/// is part of the symbol names by which the recorded profile is matched.
+fn compile(dir: &Path, flag: &str) -> anyhow::Result<PathBuf> {
+    let target = &dir.join("build");
     let host = rustc_field("host")?;
     let mut cargo = shell::cargo();
     // With `--target`, the flag does not apply to build scripts and macros.

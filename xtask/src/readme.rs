@@ -1,4 +1,4 @@
-//! The `curl` lines of README.md, run as they stand there against a fresh node on another port.
+//! Runs the `curl` and `queen` examples of README.md against a fresh node on another port.
 
 use std::fs;
 use std::path::Path;
@@ -15,17 +15,30 @@ use crate::test::Tally;
 const ADDRESS: &str = "localhost:6632";
 
 /// What the lines have to print, in this order.
-const PRINTED: [&str; 2] = [r#""status":"queued""#, r#""data":{"orderId":1}"#];
+const PRINTED: [&str; 3] = [r#""status":"queued""#, r#""data":{"orderId":1}"#, r#"{"orderId":2}"#];
 
 /// Runs them; counts what they printed.
 pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
-    let text = fs::read_to_string(shell::root().join("README.md"))?;
+    run_page(binary, &shell::root().join("README.md"))
+}
+
+/// The same for a copy of the README.
+pub(crate) fn run_page(binary: &Path, page: &Path) -> anyhow::Result<Tally> {
+    let text = fs::read_to_string(page)?;
     let lines = script(&text).context("README.md has no shell block with curl lines")?;
     let scratch = Scratch::new("readme")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;
-    let lines = lines.replace(ADDRESS, &options.address.to_string());
-    let done = capture(Command::new("sh").args(["-euc", &lines]), Duration::from_mins(2))?;
+    let mut lines = lines.replace(ADDRESS, &options.address.to_string());
+    // The line with flags starts the broker, which is running already.
+    for command in text.lines().filter_map(|line| line.strip_prefix("queen ")) {
+        if !command.starts_with("--") {
+            lines.extend(["\"$0\" ", command, "\n"]);
+        }
+    }
+    let mut sh = Command::new("sh");
+    sh.args(["-euc", &lines]).arg(binary).env("QUEEN_URL", options.url());
+    let done = capture(&mut sh, Duration::from_mins(2))?;
     node.stop()?;
     let (mut tally, mut rest) = (Tally::one(done.status.success()), &*done.text);
     for wanted in PRINTED {

@@ -2,8 +2,10 @@
 
 pub(crate) mod files;
 mod layers;
+mod targets;
 mod traps;
 mod unused;
+pub(crate) mod versions;
 mod words;
 
 use std::collections::BTreeMap;
@@ -55,6 +57,8 @@ pub(crate) fn check() -> anyhow::Result<()> {
     let files = files::read(&shell::root())?;
     let mut findings = layers::check(shell::metadata()?, &files)?;
     findings.extend(files::check(&files));
+    findings.extend(targets::check(shell::metadata()?, &files)?);
+    findings.extend(versions::check(&files)?);
     findings.extend(unused::check(&files));
     findings.extend(words::check(&files));
     findings.extend(traps::check(&files));
@@ -68,12 +72,12 @@ const API_DIR: &str = "docs/api";
 fn generated(binary: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let run = |command: &mut Command| shell::must(command.env_clear(), Duration::from_mins(1));
     let scratch = shell::Scratch::new("docs")?;
-    run(Command::new(binary).args(["api", "--markdown-dir"]).arg(scratch.path().join("docs")))?;
-    let mut pages: BTreeMap<_, _> =
-        files::read(scratch.path())?.into_iter().map(|file| (file.name, file.text)).collect();
-    let settings = run(Command::new(binary).args(["config", "--markdown"]))?;
-    pages.insert("docs/config.md".to_owned(), settings);
-    Ok(pages)
+    for subject in ["api", "config"] {
+        run(Command::new(binary)
+            .args([subject, "--markdown-dir"])
+            .arg(scratch.path().join("docs")))?;
+    }
+    Ok(files::read(scratch.path())?.into_iter().map(|file| (file.name, file.text)).collect())
 }
 
 /// The pages in [`API_DIR`] that the program does not generate.
