@@ -1,5 +1,5 @@
-//! Bytes as an `Authorization` header, and as header and claims of a token that is signed: accepted only when another
-//! library finds the signature good.
+//! Bytes as an `Authorization` header, and as header and claims of a token that is signed: accepted only if `ring`
+//! verifies the signature. The broker verifies with jsonwebtoken and RustCrypto, which share no code with it.
 #![no_main]
 
 use std::pin::pin;
@@ -8,15 +8,22 @@ use std::task::{Context, Poll, Waker};
 use std::time::SystemTime;
 
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderValue};
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, crypto};
 use libfuzzer_sys::fuzz_target;
-use queen_http::{Accepted, AuthOptions, Authenticator};
+use queen_auth::{Accepted, AuthOptions, Authenticator};
+use ring::{hmac, signature};
 
 const SECRET: &str = "a secret that only this target has";
 const RSA_PUBLIC: &str = include_str!("../../crates/auth/tests/keys/rsa-a.pub.pem");
+
+/// The same key as PKCS #1 DER, the form that `ring` takes.
+static RSA_DER: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let pem = include_str!("../../crates/auth/tests/keys/rsa-a.pkcs1.pub.pem");
+    let body: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
+    STANDARD.decode(body).expect("it is PEM")
+});
 
 static AUTHENTICATOR: LazyLock<Authenticator> = LazyLock::new(|| {
     let options = AuthOptions {
@@ -37,8 +44,8 @@ fuzz_target!(|bytes: &[u8]| {
         return;
     };
     let signed = format!("{header}.{claims}");
-    let key = EncodingKey::from_secret(SECRET.as_bytes()).expect("it is not empty");
-    let signature = crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).expect("a known kind");
+    let key = hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes());
+    let signature = BASE64.encode(hmac::sign(&key, signed.as_bytes()));
     judge(format!("Bearer {signed}.{signature}").as_bytes());
 });
 
@@ -54,14 +61,26 @@ fn judge(value: &[u8]) {
     if verdict.is_ok() {
         let token = value.to_str().expect("accepted").split_whitespace().last().expect("accepted");
         let (signed, signature) = token.rsplit_once('.').expect("accepted");
-        let secret = DecodingKey::from_secret(SECRET.as_bytes()).expect("it is not empty");
-        let rsa = DecodingKey::from_rsa_pem(RSA_PUBLIC.as_bytes()).expect("it is a key");
-        let is_good = |key, algorithm| {
-            crypto::verify(signature, signed.as_bytes(), key, algorithm).unwrap_or(false)
-        };
-        let of_secret = [Algorithm::HS256, Algorithm::HS384, Algorithm::HS512];
-        let of_rsa = [Algorithm::RS256, Algorithm::RS384, Algorithm::RS512];
-        let by_secret = of_secret.into_iter().any(|algorithm| is_good(&secret, algorithm));
-        assert!(by_secret || of_rsa.into_iter().any(|algorithm| is_good(&rsa, algorithm)));
+        let signature = BASE64.decode(signature).expect("accepted");
+        assert!(is_valid(signed.as_bytes(), &signature));
     }
+}
+
+/// Whether one of the two keys signed the message, with any algorithm for that key.
+fn is_valid(message: &[u8], tag: &[u8]) -> bool {
+    let by_secret = [hmac::HMAC_SHA256, hmac::HMAC_SHA384, hmac::HMAC_SHA512]
+        .into_iter()
+        .any(|hash| hmac::verify(&hmac::Key::new(hash, SECRET.as_bytes()), message, tag).is_ok());
+    let rsa = [
+        &signature::RSA_PKCS1_2048_8192_SHA256,
+        &signature::RSA_PKCS1_2048_8192_SHA384,
+        &signature::RSA_PKCS1_2048_8192_SHA512,
+        &signature::RSA_PSS_2048_8192_SHA256,
+        &signature::RSA_PSS_2048_8192_SHA384,
+        &signature::RSA_PSS_2048_8192_SHA512,
+    ];
+    by_secret
+        || rsa.into_iter().any(|scheme| {
+            signature::UnparsedPublicKey::new(scheme, &*RSA_DER).verify(message, tag).is_ok()
+        })
 }
