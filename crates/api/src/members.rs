@@ -115,7 +115,7 @@ pub enum MembersChange {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct MembersError {
-    /// The code that callers go by, as `docs/cluster.md` lists them.
+    /// The code that callers go by, as `docs/cluster-membership.md` lists them.
     pub code: &'static str,
     /// What to do about it, for a person.
     pub text: String,

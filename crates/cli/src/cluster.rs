@@ -32,7 +32,7 @@ const COLUMNS: &[Column] = &[
 /// Longer than a failover takes with the default settings.
 const ELECTION_WAIT: Duration = Duration::from_secs(4);
 
-const NO_LEADER: &str = "the cluster has no leader: restart the nodes that are down, and see \"A majority is down\" in docs/cluster.md";
+const NO_LEADER: &str = "the cluster has no leader: restart the nodes that are down, and see \"A majority is down\" in docs/cluster-recovery.md";
 
 /// The arguments of `queen cluster`.
 #[derive(Debug, clap::Args)]

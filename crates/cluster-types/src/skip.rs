@@ -60,7 +60,7 @@ impl fmt::Display for Refused {
             f,
             "APPLY FAILED DETERMINISTIC: entry {index} of term {term}, {command}, effect {effect}: {error}. A \
              restart will fail on the same entry. If all nodes report this digest, set \
-             QUEEN_RAFT_APPLY_SKIP={index}:{digest} on each of them to skip the entry; see docs/cluster.md"
+             QUEEN_RAFT_APPLY_SKIP={index}:{digest} on each of them to skip the entry; see docs/cluster-recovery.md"
         )
     }
 }

@@ -1,4 +1,4 @@
-//! `queen cluster add`, `remove` and `replace`: the procedures of `docs/cluster.md` with their safety checks.
+//! `queen cluster add`, `remove` and `replace`: the procedures of `docs/cluster-membership.md` with their safety checks.
 
 use super::procedure::{Addresses, Procedure};
 use super::view::{Member, View};
