@@ -3,10 +3,15 @@
 //! Each group is a complete broker. A tenant belongs to exactly one, so no protocol spans groups.
 #![forbid(unsafe_code)]
 
+mod gate;
 pub mod layout;
 mod placement;
+mod state;
 
+pub use gate::Gate;
 pub use placement::{GROUPS_MAX, InvalidPlacement, Placement, RECORD_TENANT, tenant_named};
+#[doc(hidden)]
+pub use state::{GroupState, Record};
 
 /// The Raft address of a group, given that of group 0. `None` if the text has no port, or the sum is above 65535.
 pub fn raft_address(base: &str, group: usize) -> Option<String> {

@@ -5,8 +5,8 @@
 use std::fmt::Display;
 use std::future::Future;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,28 +14,33 @@ use hyper::StatusCode;
 use hyper::body::Body;
 use hyper::http::request::Parts;
 use queen_api::{Admission, Api, CallError, Health, Place};
+use queen_groups::Gate;
+use queen_http_core::attempt::{self, Attempt};
+use queen_http_core::body::{self, BodyBudget, BodyLimit, gzip};
+use queen_http_core::budget::{AnswerBudget, Taker};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::guard::{self, Guard, LoadLimits};
+use queen_http_core::options::AppOptions;
+use queen_http_core::peers::Peers;
+use queen_http_core::query::Query;
+use queen_http_core::route::rules::{ErrorFormat, Groups, Load, Locality, Retry};
+use queen_http_core::route::{Matched, Route};
+use queen_http_core::warning;
 
-use crate::attempt::{self, Attempt};
-use crate::authorize::{AccessOptions, Caller};
-use crate::body::{self, BodyBudget, BodyLimit, gzip};
-use crate::budget::{AnswerBudget, Taker};
-use crate::call::Call;
+use crate::authorize::{self, AccessOptions, Caller};
 use crate::delivery::forwarded::{self, Deliveries};
-use crate::error::{Answer, ApiError};
-use crate::forward::{Forwarder, NotForwarded};
-use crate::gate::Gate;
-use crate::guard::{self, Guard, LoadLimits};
+use crate::dispatch::{Handlers, disabled_first};
+use crate::forward::{NotForwarded, forward};
 use crate::link::{Link, Phase};
-use crate::options::AppOptions;
 use crate::origin;
-use crate::query::Query;
-use crate::routes::{self, Op, Route, ephemeral, members, pop, switches};
 use crate::server::overflow::Overflowed;
-use crate::stats::{self};
-use crate::warning;
 
 /// How long a call waits for a leader: longer than an election takes, shorter than clients do.
 const LEADER_WAIT: Duration = Duration::from_secs(8);
+
+/// How long another member may take to respond to a request that does not wait for messages.
+const ANSWER_MAX: Duration = Duration::from_mins(2);
 
 /// How long pops may still be answered when the node stops.
 const POP_GRACE: Duration = Duration::from_millis(500);
@@ -69,13 +74,15 @@ const HELD: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct App<A> {
     pub(crate) gate: Arc<Gate<A>>,
+    /// Built by the server, so that the crate that calls [`App::new`] does not compile all handlers too.
+    handlers: OnceLock<Handlers<A>>,
     pub(crate) access: AccessOptions,
     managed_by: Option<String>,
     has_kafka: bool,
     pub(crate) options: AppOptions,
     bodies: BodyBudget,
     answers: AnswerBudget,
-    pub(crate) forwarder: Forwarder,
+    pub(crate) peers: Peers,
     pub(crate) tls: crate::HttpTls,
     pub(crate) warnings: warning::Publisher,
     pub(crate) guard: Guard,
@@ -87,7 +94,7 @@ pub struct App<A> {
 /// A call whose body is there.
 pub(crate) struct Carried<'a> {
     pub(crate) parts: &'a Parts,
-    pub(crate) route: &'a Route,
+    pub(crate) matched: &'a Matched,
     pub(crate) group: usize,
     pub(crate) body: Bytes,
     pub(crate) caller: &'a Caller,
@@ -108,16 +115,17 @@ impl<A: Api> App<A> {
     #[must_use]
     pub fn new(gate: Arc<Gate<A>>, options: AppOptions) -> Self {
         let bodies = BodyBudget::new(options.body_bytes_max);
-        let (answers, forwarder) = (AnswerBudget::default(), Forwarder::default());
+        let (answers, peers) = (AnswerBudget::default(), Peers::default());
         Self {
             gate,
+            handlers: OnceLock::new(),
             access: AccessOptions::default(),
             managed_by: None,
             has_kafka: false,
             options,
             bodies,
             answers,
-            forwarder,
+            peers,
             tls: crate::HttpTls::default(),
             warnings: warning::Publisher::default(),
             guard: Guard::default(),
@@ -151,19 +159,21 @@ impl<A: Api> App<A> {
     }
 
     /// Serves a request of an authorized caller. Once the server stops, no body is waited for.
-    pub(crate) async fn serve(
+    pub(crate) async fn handle(
         &self,
         parts: &mut Parts,
         body: &mut axum::body::Body,
-        (route, caller): (Route, Caller),
+        (matched, caller): (&Matched, &Caller),
         link: Link,
     ) -> Result<Answer, ApiError> {
-        let _parked = pop::is_about(route.spec.op).then(|| self.guard.park(parts));
+        let is_poll = matched.route.rules.long_poll.is_some();
+        let is_overflow = parts.extensions.get::<Overflowed>().is_some();
+        let _parked = is_poll.then(|| self.guard.park(parts, is_overflow));
         let taker = &link.activity.taker;
         let body = (body, gzip::take_header(&mut parts.headers));
         // A long poll would keep its connection through the whole drain.
-        let from = if pop::is_about(route.spec.op) { Phase::Draining } else { Phase::Finishing };
-        let answer = self.answer(parts, (route, &caller), body, taker, link.reached(from)).await;
+        let from = if is_poll { Phase::Draining } else { Phase::Finishing };
+        let answer = self.answer(parts, (matched, caller), body, taker, link.reached(from)).await;
         if let Some(audit) = &caller.audit {
             audit
                 .set_status(answer.as_ref().map_or_else(ApiError::status, |ok| ok.status().into()));
@@ -177,7 +187,7 @@ impl<A: Api> App<A> {
     async fn answer<B>(
         &self,
         parts: &Parts,
-        (route, caller): (Route, &Caller),
+        (matched, caller): (&Matched, &Caller),
         (body, is_gzip): (B, bool),
         taker: &Arc<Taker>,
         stopping: impl Future<Output = ()> + Send,
@@ -187,20 +197,21 @@ impl<A: Api> App<A> {
         B::Error: Display,
     {
         if attempt::is_forwarded(&parts.headers) {
-            stats::add(&self.options.stats.taken_over, 1);
+            queen_traffic::add(&self.options.stats.taken_over, 1);
         }
-        if route.is_change() && !origin::may_change(parts) {
+        let (route, rules) = (matched.route, &matched.route.rules);
+        if rules.is_change() && !origin::may_change(parts) {
             return Err(ApiError::cross_site());
         }
-        members::check_tenant(route.spec.op, caller.tenant)?;
+        authorize::check_tenant(route, caller.tenant)?;
         let pressure = self.gate.api().map(A::memory_pressure).unwrap_or_default();
-        if let Err(refused) = guard::check_memory(route.spec, pressure) {
+        if let Err(refused) = guard::check_memory(rules.load, pressure) {
             let bytes = self.expected(&body)?;
             return Err(Box::pin(Self::refuse(refused, body, bytes)).await);
         }
         // Before the body is read: where it goes decides what is done with it.
         // Checked first: if the gate opened later, a tenant's request would reach group 0.
-        if let (Err(loading), false) = (self.gate.all(), route.is_local()) {
+        if let (Err(loading), false) = (self.gate.all(), rules.locality == Locality::ThisNode) {
             let error = ApiError::from(loading);
             return Err(if attempt::is_forwarded(&parts.headers) {
                 error.unplaced()
@@ -211,30 +222,32 @@ impl<A: Api> App<A> {
         let placement = self.gate.placement();
         let group = match placement {
             Some(placement) => {
-                Box::pin(self.group_for(placement, &parts.headers, &route, caller.tenant)).await?
+                Box::pin(self.group_for(placement, &parts.headers, rules, caller.tenant)).await?
             }
             None => Some(0),
         };
-        let (fan_out, group) = (placement.filter(|_| group.is_none()), group.unwrap_or(0));
-        let wait = Self::leader_wait(parts, &route);
-        let leader = match route.spec.op {
+        let (fan_out, group) = match (group, rules.groups) {
+            (None, Groups::All(kind)) => (placement.zip(Some(kind)), 0),
+            _ => (None, group.unwrap_or(0)),
+        };
+        let wait = Self::leader_wait(parts, route);
+        let leader = match rules.locality {
             _ if fan_out.is_some() => None,
-            Op::Membership => {
-                if let Some(answer) = Box::pin(self.look(parts, &route, group)).await {
+            Locality::LeaderIfAny => {
+                if let Some(answer) = Box::pin(self.look(parts, route, group)).await {
                     return Ok(answer);
                 }
                 None
             }
-            _ => self.leader(parts, (&route, group), wait).await?,
+            _ => self.leader(parts, (route, group), wait).await?,
         };
         let most = self.options.body_bytes_max;
         let limit = BodyLimit {
-            bytes_max: if route.is_change() { most } else { most.min(QUESTION_BYTES_MAX) },
+            bytes_max: if rules.is_change() { most } else { most.min(QUESTION_BYTES_MAX) },
             timeout: self.options.body_timeout,
         };
         let mut stopping = pin!(stopping);
-        let is_write =
-            matches!(route.spec.op, Op::Push | Op::Transaction | Op::TransactionAndPop | Op::Cycle);
+        let is_write = rules.needs_admission();
         let is_admitted = is_write && leader.is_none();
         let mut admission = None;
         // Taken before the body is read: what has to wait, or is refused, waits in the socket and costs no memory.
@@ -258,14 +271,14 @@ impl<A: Api> App<A> {
         if let Some(audit) = &caller.audit {
             audit.set_body(&body);
         }
-        let carried = Carried { parts, route: &route, group, body, caller, taker };
-        if let Some(placement) = fan_out {
-            return Box::pin(self.fan_out(placement, carried)).await;
+        let carried = Carried { parts, matched, group, body, caller, taker };
+        if let Some(fan_out) = fan_out {
+            return Box::pin(self.fan_out(fan_out, carried)).await;
         }
         let admitted = Admitted { is_write, has_room: is_admitted, room: admission };
-        if !pop::is_about(route.spec.op) {
+        let Some(poll) = rules.long_poll else {
             return self.carry_out(carried, (leader, wait), admitted, stopping).await;
-        }
+        };
         // Whoever leads answers those who wait, but not when that is another node, or becomes one now.
         let never = pin!(std::future::pending());
         let stopped = async {
@@ -275,12 +288,14 @@ impl<A: Api> App<A> {
         tokio::select! {
             biased;
             answer = self.carry_out(carried, (leader, wait), admitted, never) => answer,
-            () = stopped => pop::nothing(route.spec.op, &Query::new(parts.uri.query())),
+            () = stopped => (poll.empty)(&Query::new(parts.uri.query())),
         }
     }
 
     pub(crate) fn leader_wait(parts: &Parts, route: &Route) -> Duration {
-        members::leader_wait(route.spec.op, parts.uri.query(), LEADER_WAIT)
+        // The handler reports a timeout that cannot be read.
+        let own = route.rules.timeout.and_then(|read| read(&Query::new(parts.uri.query())).ok());
+        own.map_or(LEADER_WAIT, |own| own.min(LEADER_WAIT))
     }
 
     /// Reads a body. While it does not come, a write gives back the room that it has.
@@ -314,21 +329,21 @@ impl<A: Api> App<A> {
         admitted: Admitted,
         mut stopping: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<Answer, ApiError> {
-        let Carried { parts, route, group, body, caller, taker } = carried;
+        let Carried { parts, matched, group, body, caller, taker } = carried;
+        let (route, rules) = (matched.route, &matched.route.rules);
         let Admitted { is_write, has_room: mut is_admitted, room: mut admission } = admitted;
         let mut attempt = Attempt::new(&parts.headers);
         loop {
             if let Some(leader) = leader.take() {
-                let forward =
+                let forwarded =
                     self.forward(parts, (route, group), &body, (leader, wait), &mut attempt);
-                let handed = Box::pin(forward).await;
-                let op = route.spec.op;
-                if ephemeral::is_about(op) {
-                    stats::add(&self.options.stats.ephemeral_forwarded, 1);
+                let handed = Box::pin(forwarded).await;
+                if rules.errors == ErrorFormat::Ephemeral {
+                    queen_traffic::add(&self.options.stats.ephemeral_forwarded, 1);
                 }
-                let silent = |error: ApiError| match op {
-                    op if members::is_about(op) => error.into_leader_silent(),
-                    op if ephemeral::is_about(op) => error.into_owner_silent(),
+                let silent = |error: ApiError| match rules.errors {
+                    ErrorFormat::Membership => error.into_leader_silent(),
+                    ErrorFormat::Ephemeral => error.into_owner_silent(),
                     _ => error,
                 };
                 if let Some(answer) = handed.map_err(silent)? {
@@ -339,8 +354,7 @@ impl<A: Api> App<A> {
             if is_admitted && admission.is_none() {
                 admission = Some(self.room(group, body.len(), stopping.as_mut()).await?);
             }
-            // A fetch takes its slot itself, and only if it does not wait.
-            let is_heavy = route.spec.op != Op::Fetch && guard::is_heavy_read(route.spec);
+            let is_heavy = rules.load == Load::HeavyRead;
             let _slot = if is_heavy { Box::pin(self.guard.heavy_read()).await? } else { None };
             let call = Call {
                 guard: &self.guard,
@@ -355,21 +369,14 @@ impl<A: Api> App<A> {
                 sub: caller.sub.as_deref(),
                 grants: caller.grants.as_ref(),
                 bodies: &self.bodies,
-                forwarder: &self.forwarder,
+                peers: &self.peers,
                 headers: &parts.headers,
                 waited: attempt.waited(),
                 request: attempt.request(),
                 answers: &self.answers,
                 taker,
             };
-            let began = tokio::time::Instant::now();
-            let answer = match routes::dispatch(&call, route.clone(), body.clone()).await {
-                Err(refusal) if refusal.is_standby() => {
-                    Box::pin(routes::link::hold(&call, (route, &body), began, refusal)).await
-                }
-                answer => answer,
-            };
-            match answer {
+            match self.handlers.get_or_init(Handlers::new).run(&call, matched, body.clone()).await {
                 // This node lost the lead with the call under way: the next leader knows what came of it.
                 Err(lost) if lost.is_unknown() && may_go_on(parts, route, &mut attempt) => {
                     // A leader that was lost is taken for one until the others have elected.
@@ -379,10 +386,7 @@ impl<A: Api> App<A> {
                         Err(_) => return Err(lost),
                     }
                 }
-                answer => {
-                    let op = route.spec.op;
-                    return answer.map_err(|error| switches::disabled_first(&call, op, error));
-                }
+                answer => return answer.map_err(|error| disabled_first(&call, rules, error)),
             }
         }
     }
@@ -391,8 +395,8 @@ impl<A: Api> App<A> {
     pub(crate) async fn look(&self, parts: &Parts, route: &Route, group: usize) -> Option<Answer> {
         let leader = self.leader(parts, (route, group), Duration::ZERO).await.ok().flatten()?;
         let attempt = Attempt::new(&parts.headers);
-        let to = (&*leader, route.answer_max());
-        let asked = self.forwarder.forward(parts, Bytes::new(), to, &attempt);
+        let to = (&*leader, answer_max(route));
+        let asked = forward(&self.peers, parts, Bytes::new(), to, &attempt);
         let answer = tokio::time::timeout(LOOK_MAX, asked).await.ok()?.ok()?;
         (answer.status() == StatusCode::OK).then_some(answer)
     }
@@ -404,7 +408,8 @@ impl<A: Api> App<A> {
         (route, group): (&Route, usize),
         limit: Duration,
     ) -> Result<Option<String>, ApiError> {
-        if route.is_local() {
+        let locality = route.rules.locality;
+        if locality == Locality::ThisNode {
             return Ok(None);
         }
         let is_forwarded = attempt::is_forwarded(&parts.headers);
@@ -414,7 +419,7 @@ impl<A: Api> App<A> {
             if is_forwarded { error.unplaced() } else { error }
         };
         let api = self.gate.group(group).map_err(unplaced)?;
-        let is_read = route.is_read_anywhere();
+        let is_read = locality == Locality::AnyNode;
         if is_read && api.may_read(READ_WAIT).await {
             return Ok(None);
         }
@@ -437,7 +442,7 @@ impl<A: Api> App<A> {
         }
         match place {
             Place::Here => Ok(None),
-            Place::At(_) if route.is_prepared_anywhere() && !is_forwarded => Ok(None),
+            Place::At(_) if locality == Locality::Prepared && !is_forwarded => Ok(None),
             Place::At(address) if !is_forwarded => Ok(Some(address)),
             Place::At(_) => Err(unplaced(CallError::NoLeader)),
             Place::Nowhere => Err(match (api.health(), api.cut_off()) {
@@ -467,10 +472,14 @@ impl<A: Api> App<A> {
         // Once an attempt may have taken effect, no later error may say that nothing was done.
         let mut unknown = None;
         loop {
-            let to = (&*leader, route.answer_max());
-            stats::add(&self.options.stats.handed_on, 1);
-            let receipt = self.forwarded_receipt((parts, route.spec.op), &leader, attempt);
-            let asked = self.forwarder.forward(parts, body.clone(), to, attempt);
+            let to = (&*leader, answer_max(route));
+            queen_traffic::add(&self.options.stats.handed_on, 1);
+            let receipt = route
+                .rules
+                .leases
+                .then(|| self.forwarded_receipt(parts, &leader, attempt))
+                .flatten();
+            let asked = forward(&self.peers, parts, body.clone(), to, attempt);
             let answered = tokio::select! {
                 biased;
                 answered = asked => answered,
@@ -491,7 +500,7 @@ impl<A: Api> App<A> {
                         return Err(error);
                     }
                     until = tokio::time::Instant::now() + wait;
-                    unknown = route.is_change().then(|| error.clone());
+                    unknown = route.rules.is_change().then(|| error.clone());
                     error
                 }
             };
@@ -568,5 +577,10 @@ impl<A: Api> App<A> {
 
 /// Whether a call whose fate is unknown is asked again from here.
 fn may_go_on(parts: &Parts, route: &Route, attempt: &mut Attempt) -> bool {
-    !attempt::is_forwarded(&parts.headers) && route.may_repeat() && attempt.is_lost()
+    !attempt::is_forwarded(&parts.headers) && route.rules.retry == Retry::Safe && attempt.is_lost()
+}
+
+/// How long another member may take to respond.
+fn answer_max(route: &Route) -> Duration {
+    ANSWER_MAX + route.rules.long_poll.map_or(Duration::ZERO, |poll| poll.extra_wait)
 }

@@ -5,11 +5,9 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::http::request::Parts;
-use queen_auth::Level;
+use queen_http_core::attempt;
+use queen_http_core::route::Route;
 use queen_record::ids::Tenant;
-
-use crate::routes::{Op, RouteSpec};
-use crate::{attempt, parameters};
 
 /// Bytes of a path or body that a line shows.
 const SHOWN_BYTES_MAX: usize = 1024;
@@ -26,30 +24,17 @@ pub(crate) struct Audit {
     status: OnceLock<u16>,
 }
 
-/// Deleting one key or timer is ordinary traffic. No audited route takes a message payload.
-fn is_audited(spec: &RouteSpec) -> bool {
-    match spec.op {
-        Op::Push | Op::Ack | Op::KvDelete | Op::TimerDelete => false,
-        Op::Configure | Op::EphemeralConfigure | Op::Register => true,
-        _ => parameters::is_destructive(spec) || spec.level == Level::Admin && spec.method != "GET",
-    }
-}
-
 fn shown(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..SHOWN_BYTES_MAX).unwrap_or(bytes)).into_owned()
 }
 
 impl Audit {
     /// `None` if the route is not audited.
-    pub(crate) fn begin(
-        spec: &RouteSpec,
-        parts: &Parts,
-        subject: Option<&str>,
-    ) -> Option<Arc<Self>> {
-        is_audited(spec).then(|| {
+    pub(crate) fn begin(route: &Route, parts: &Parts, subject: Option<&str>) -> Option<Arc<Self>> {
+        route.rules.is_audited().then(|| {
             let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
             Arc::new(Self {
-                method: spec.method,
+                method: route.method,
                 path: shown(path.as_bytes()),
                 subject: subject.map(|subject| shown(subject.as_bytes())),
                 is_forwarded: attempt::is_forwarded(&parts.headers),

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use axum::http::StatusCode;
 use axum::http::request::Parts;
-pub use queen_access::AccessOptions;
-use queen_access::{Forbidden, Grants, NotAllowed, check_cluster_version};
+use queen_access::{Forbidden, Grants, check_cluster_version};
 use queen_api::Api;
-use queen_auth::{Denied, Level, Principal};
+use queen_auth::{Level, Principal};
+use queen_http_core::error::ApiError;
+use queen_http_core::route::Route;
+use queen_http_core::route::rules::Scope;
+use queen_http_core::{body, tenancy};
 use queen_record::ids::Tenant;
 
 use crate::app::App;
 use crate::audit::Audit;
-use crate::error::ApiError;
-use crate::routes::{RouteSpec, Scope};
-use crate::{body, origin, tenancy};
+use crate::origin;
+pub use queen_access::AccessOptions;
 
 impl<A> App<A> {
     /// Sets how tokens map to grants and tenants.
@@ -26,7 +29,6 @@ impl<A> App<A> {
 }
 
 /// Who sent a request.
-#[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) tenant: Tenant,
     /// The subject of its token.
@@ -41,7 +43,7 @@ pub(crate) struct Caller {
 pub(crate) async fn authorize<A: Api>(
     app: &App<A>,
     parts: &Parts,
-    spec: Option<&RouteSpec>,
+    route: Option<&Route>,
 ) -> Result<Caller, ApiError> {
     let options = &app.options;
     if !origin::is_allowed(&options.hosts, &parts.headers, &parts.uri) {
@@ -49,7 +51,7 @@ pub(crate) async fn authorize<A: Api>(
     }
     body::check_coding(&parts.headers)?;
     // An unknown path needs a token too, so that a stranger does not learn which paths exist.
-    let level = spec.map_or(Level::ReadWrite, |spec| spec.level);
+    let level = route.map_or(Level::ReadWrite, |route| route.rules.access);
     let principal = match &options.auth {
         Some(auth) if level != Level::Public && !auth.skips(parts.uri.path()) => {
             Some(auth.authenticate(&parts.headers, SystemTime::now()).await?)
@@ -57,10 +59,10 @@ pub(crate) async fn authorize<A: Api>(
         _ => None,
     };
     let sub = principal.as_ref().and_then(|principal| principal.sub.clone());
-    let audit = spec.and_then(|spec| Audit::begin(spec, parts, sub.as_deref()));
+    let audit = route.and_then(|route| Audit::begin(route, parts, sub.as_deref()));
     let header = tenancy::of_request(&parts.headers, options.tenancy_header);
     let decided = match &principal {
-        Some(principal) => decide(app, principal, (parts, spec, level), header),
+        Some(principal) => decide(app, principal, (parts, route, level), header),
         None => header.map(|tenant| (tenant, None)),
     };
     if let Some(audit) = &audit {
@@ -75,7 +77,7 @@ pub(crate) async fn authorize<A: Api>(
 fn decide<A: Api>(
     app: &App<A>,
     principal: &Principal,
-    (parts, spec, level): (&Parts, Option<&RouteSpec>, Level),
+    (parts, route, level): (&Parts, Option<&Route>, Level),
     header: Result<Tenant, ApiError>,
 ) -> Result<(Tenant, Option<Arc<Grants>>), ApiError> {
     let grants = app.access.grants(principal, level)?;
@@ -86,11 +88,11 @@ fn decide<A: Api>(
     {
         return Err(ApiError::forbidden("x-queen-tenant differs from the tenant of the token"));
     }
-    match spec.map(|spec| Scope::of(spec.op)) {
-        Some(Scope::Tenant | Scope::Node) if grants.is_some() => {
+    match route.map(|route| route.rules.scope) {
+        Some(Scope::Tenant | Scope::Node | Scope::Operator) if grants.is_some() => {
             return Err(Forbidden::limited().into());
         }
-        Some(Scope::Node) if claimed.is_some() => {
+        Some(Scope::Node | Scope::Operator) if claimed.is_some() => {
             let text = "this route covers all tenants, and the token belongs to one of them";
             return Err(ApiError::forbidden(text));
         }
@@ -103,11 +105,11 @@ fn decide<A: Api>(
     Ok((claimed.unwrap_or(header), grants.map(Arc::new)))
 }
 
-impl From<NotAllowed> for ApiError {
-    fn from(error: NotAllowed) -> Self {
-        match error {
-            NotAllowed::Level => Denied::Level.into(),
-            NotAllowed::Claim(text) => Self::forbidden(text),
-        }
+/// Refuses a tenant the routes that are for operators.
+pub(crate) fn check_tenant(route: &Route, tenant: Tenant) -> Result<(), ApiError> {
+    if route.rules.scope == Scope::Operator && tenant != Tenant::DEFAULT {
+        let text = "this route is for operators: send the request without x-queen-tenant";
+        return Err(ApiError::not_ok(StatusCode::FORBIDDEN, "forbidden", text));
     }
+    Ok(())
 }

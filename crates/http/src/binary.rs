@@ -8,10 +8,9 @@ mod pop;
 mod push;
 mod transaction;
 
+use queen_http_core::error::ApiError;
+use queen_http_core::read::Raw;
 use queen_record::le::Reader;
-
-use crate::error::ApiError;
-use crate::read::Raw;
 
 pub(crate) use groups::GroupReader;
 pub(crate) use pop::framed_answer;
@@ -58,7 +57,10 @@ fn take_place<'a>(reader: &mut Reader<'a>) -> Result<(&'a str, &'a str), ApiErro
         return Err(bad("a group has an empty queue name"));
     }
     let partition = take_text(reader, "a partition name")?;
-    Ok((queue, if partition.is_empty() { crate::routes::PARTITION_DEFAULT } else { partition }))
+    Ok((
+        queue,
+        if partition.is_empty() { queen_http_core::shared::PARTITION_DEFAULT } else { partition },
+    ))
 }
 
 /// Refuses what is not one JSON document, or is nested too deep.

@@ -25,12 +25,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use queen_http_core::budget::Taker;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-use crate::budget::Taker;
 use crate::delivery::Unsent;
 
 /// How often the end of a client is looked for while unread bytes of it hide the event.

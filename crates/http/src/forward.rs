@@ -6,12 +6,8 @@
 //! is one of the few calls that nobody remembers.
 //! F3. A member that cannot serve what was handed to it says so in a header, having done nothing: that is handed on again.
 
-mod ask;
-mod connect;
 mod probe;
-mod progress;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,103 +18,72 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, Uri};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
-use queen_tls::PeerTls;
+use queen_http_core::answer::AnswerBody;
+use queen_http_core::attempt::{Attempt, UNKNOWN, UNPLACED};
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::peers::{Peers, Progress, cause};
 
-use crate::answer::AnswerBody;
-use crate::attempt::Attempt;
-use crate::error::{Answer, ApiError};
-use connect::{Connector, cause};
-use progress::{Progress, Upload};
-
-/// What marks the answer to such a call by a member that does not lead, or not yet.
-pub(crate) const UNPLACED: HeaderName = HeaderName::from_static("x-queen-unplaced");
-/// What marks the answer of a member that lost the lead meanwhile: the call may have been carried out.
-pub(crate) const UNKNOWN: HeaderName = HeaderName::from_static("x-queen-unknown");
-/// A connection that was idle for longer is not used again: the other side may be closing it.
-const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Bytes of an answer that is handed back at most; the largest that a node makes are well below.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
 
-/// Hands calls on to other members.
-#[derive(Clone, Debug)]
-pub(crate) struct Forwarder(Client<Connector, Upload>);
-
-impl Default for Forwarder {
-    fn default() -> Self {
-        Self::new(None)
+/// Asks the member at `host:port` the same, and gives up after `answer_max` without a byte sent or received.
+pub(crate) async fn forward(
+    peers: &Peers,
+    parts: &Parts,
+    body: Bytes,
+    (address, answer_max): (&str, Duration),
+    attempt: &Attempt,
+) -> Result<Answer, NotForwarded> {
+    let unsent = |reason: String| {
+        let text = format!("the leader at {address} cannot be reached: {reason}");
+        NotForwarded::Unsent(ApiError::unavailable("retry", text))
+    };
+    let unknown =
+        |text: String| NotForwarded::Unknown(ApiError::unavailable("outcome_unknown", text));
+    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+    let uri = format!("http://{address}{path}").parse::<Uri>();
+    let uri = uri.map_err(|error| unsent(error.to_string()))?;
+    let progress = Progress::new();
+    let mut request = Request::new(progress.upload(body));
+    // The router takes the length of a HEAD response from its body, and then drops the body.
+    *request.method_mut() =
+        if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() };
+    *request.uri_mut() = uri;
+    *request.headers_mut() = end_to_end(&parts.headers);
+    // Where it comes from was held against this node's name, and is another's business from here on.
+    for name in [ORIGIN, REFERER, HeaderName::from_static("sec-fetch-site")] {
+        request.headers_mut().remove(name);
     }
-}
-
-impl Forwarder {
-    /// The connector decides on TLS, so request URIs have the scheme `http` in every mode.
-    pub(crate) fn new(tls: Option<Arc<PeerTls>>) -> Self {
-        let mut client = Client::builder(TokioExecutor::new());
-        Self(client.pool_idle_timeout(IDLE_MAX).build(Connector::new(tls)))
+    attempt.stamp(request.headers_mut());
+    let asked = async {
+        let answer = peers.request(request).await.map_err(|error| {
+            if error.is_connect() {
+                return unsent(cause(&error));
+            }
+            unknown(format!("the leader at {address} did not respond: {error}"))
+        })?;
+        let (parts, body) = answer.into_parts();
+        let body = body.inspect_frame(|_| progress.record());
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|error| {
+            unknown(format!("the response from the leader at {address} was interrupted: {error}"))
+        })?;
+        Ok((parts, body.to_bytes()))
+    };
+    let Some(answered) = progress.timeout(answer_max, asked).await else {
+        let text = format!("the leader at {address} did not respond within {answer_max:?}");
+        return Err(NotForwarded::Unknown(ApiError::unavailable("timeout", text)));
+    };
+    let (answered, body) = answered?;
+    if answered.headers.contains_key(UNPLACED) {
+        return Err(unsent("that node is not currently the leader".to_owned()));
     }
-
-    /// Asks the member at `host:port` the same, and gives up after `answer_max` without a byte sent or received.
-    pub(crate) async fn forward(
-        &self,
-        parts: &Parts,
-        body: Bytes,
-        (address, answer_max): (&str, Duration),
-        attempt: &Attempt,
-    ) -> Result<Answer, NotForwarded> {
-        let unsent = |reason: String| {
-            let text = format!("the leader at {address} cannot be reached: {reason}");
-            NotForwarded::Unsent(ApiError::unavailable("retry", text))
-        };
-        let unknown =
-            |text: String| NotForwarded::Unknown(ApiError::unavailable("outcome_unknown", text));
-        let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        let uri = format!("http://{address}{path}").parse::<Uri>();
-        let uri = uri.map_err(|error| unsent(error.to_string()))?;
-        let progress = Progress::new();
-        let mut request = Request::new(progress.upload(body));
-        // The router takes the length of a HEAD response from its body, and then drops the body.
-        *request.method_mut() =
-            if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() };
-        *request.uri_mut() = uri;
-        *request.headers_mut() = end_to_end(&parts.headers);
-        // Where it comes from was held against this node's name, and is another's business from here on.
-        for name in [ORIGIN, REFERER, HeaderName::from_static("sec-fetch-site")] {
-            request.headers_mut().remove(name);
-        }
-        attempt.stamp(request.headers_mut());
-        let asked = async {
-            let answer = self.0.request(request).await.map_err(|error| {
-                if error.is_connect() {
-                    return unsent(cause(&error));
-                }
-                unknown(format!("the leader at {address} did not respond: {error}"))
-            })?;
-            let (parts, body) = answer.into_parts();
-            let body = body.inspect_frame(|_| progress.record());
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|error| {
-                unknown(format!(
-                    "the response from the leader at {address} was interrupted: {error}"
-                ))
-            })?;
-            Ok((parts, body.to_bytes()))
-        };
-        let Some(answered) = progress.timeout(answer_max, asked).await else {
-            let text = format!("the leader at {address} did not respond within {answer_max:?}");
-            return Err(NotForwarded::Unknown(ApiError::unavailable("timeout", text)));
-        };
-        let (answered, body) = answered?;
-        if answered.headers.contains_key(UNPLACED) {
-            return Err(unsent("that node is not currently the leader".to_owned()));
-        }
-        if answered.headers.contains_key(UNKNOWN) {
-            return Err(unknown(format!("{address} lost leadership before it responded")));
-        }
-        let mut answer = Response::new(AnswerBody::from(body));
-        *answer.status_mut() = answered.status;
-        *answer.headers_mut() = end_to_end(&answered.headers);
-        Ok(answer)
+    if answered.headers.contains_key(UNKNOWN) {
+        return Err(unknown(format!("{address} lost leadership before it responded")));
     }
+    let mut answer = Response::new(AnswerBody::from(body));
+    *answer.status_mut() = answered.status;
+    *answer.headers_mut() = end_to_end(&answered.headers);
+    Ok(answer)
 }
 
 /// Why a call that was handed on has no answer.

@@ -4,14 +4,15 @@
 
 use bytes::Bytes;
 use queen_api::{AckItem, FetchRequest, FramedGroup, PositionSet, PushItem, TransactionAck};
+use queen_http_admin::configure;
+use queen_http_core::body::BodyBudget;
+use queen_http_core::error::ApiError;
+use queen_http_core::options::KvLimits;
 use queen_model::OptionsPatch;
 use queen_record::ids::Tenant;
 
 use crate::binary::{Binary, BinaryPush, BinaryTransaction, GroupReader};
-use crate::body::BodyBudget;
-use crate::error::ApiError;
-use crate::options::KvLimits;
-use crate::routes::{Bundle, Shape, ack, configure, fetch, framed, push};
+use crate::routes::{Bundle, Shape, ack, fetch, framed, push};
 
 /// The status of a body that is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

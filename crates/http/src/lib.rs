@@ -1,8 +1,9 @@
-//! The JSON API: routes, parsing, rendering, and the mapping of refusals to status codes.
+//! The HTTP server, forwarding to the leader, and the message routes. The other routes are in the crates `http-state`, `http-admin`
+//! and `http-monitor`, and what all routes share is in `http-core`.
 //!
 //! ```text
 //!   server (accept, limits, stop) -> conn (head and idle deadlines) -> TLS, if any -> hyper
-//!        -> service -> router (axum) -> middleware (report, authorize) -> app -> routes/* -> Api
+//!        -> service -> router (axum) -> authorize -> app (admit, forward) -> dispatch -> handler -> Api
 //! ```
 //!
 //! Nothing here reads the environment, the disk or the log: the broker is
@@ -19,65 +20,49 @@
 
 mod audit;
 mod authorize;
-mod call;
+mod dispatch;
 pub mod fuzzing;
 #[doc(hidden)]
 mod link;
 mod middleware;
 mod router;
 mod service;
-pub mod time;
-mod wire;
 
-mod activity;
-mod answer;
 mod app;
-mod attempt;
-mod backlog_history;
 mod binary;
-mod body;
-mod budget;
 mod conn;
 mod delivery;
-mod error;
 mod forward;
-mod gate;
 mod groups;
-mod guard;
-mod json;
-mod metrics;
 mod openapi;
-mod options;
 mod origin;
 mod parameters;
-mod query;
-mod rates;
-mod read;
 mod routes;
 mod server;
-mod stats;
-mod tenancy;
-mod warning;
 
-pub use activity::{Activity, Served};
 pub use app::App;
 pub use authorize::AccessOptions;
-pub use backlog_history::BacklogHistory;
-pub use gate::Gate;
-pub use guard::LoadLimits;
-pub use metrics::HttpMetrics;
 pub use openapi::{
     Example as ApiExample, document_text as api_document, markdown as api_markdown,
     pages as api_pages, transcripts as api_transcripts,
 };
-pub use options::{AppOptions, KvLimits, ServeOptions, Source, SubscribeDefault, TimerLimits};
 pub use queen_auth::{
     Accepted, Algorithm, AuthError, AuthOptions, Authenticator, Denied, Identity, JwksOptions,
     Keeper, Role, RoleNames, Roles, UnknownAlgorithm,
 };
-pub use rates::{KvRates, Rate};
-pub use routes::history::NodeHistory;
+pub use queen_groups::Gate;
+pub use queen_http_core::guard::LoadLimits;
+pub use queen_http_core::metrics::HttpMetrics;
+pub use queen_http_core::options::{
+    AppOptions, KvLimits, NodeHistory, ServeOptions, Source, SubscribeDefault, TimerLimits,
+};
+pub use queen_http_core::rates::{KvRates, Rate};
+pub use queen_traffic::{Activity, BacklogHistory, HttpStats, Served};
 pub use server::overflow::OVERFLOW_CONNECTIONS_MAX;
 pub use server::serve;
 pub use server::tls::HttpTls;
-pub use stats::HttpStats;
+
+/// Times in requests and responses.
+pub mod time {
+    pub use queen_time::{iso_offset, iso0, iso3, iso6, parse};
+}

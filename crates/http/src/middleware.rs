@@ -12,11 +12,12 @@ use axum::http::{HeaderValue, Version};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use queen_api::panic::recoverable_future;
+use queen_http_core::error::ApiError;
+use queen_http_core::route::Route;
+use queen_http_core::route::rules::ErrorFormat;
+use queen_http_core::{body, warning};
 
 use crate::app::App;
-use crate::error::ApiError;
-use crate::routes::{RouteSpec, ephemeral, kv, members, timers};
-use crate::{body, parameters, warning};
 
 /// The most that is discarded of the body of a refused request, to keep its connection.
 const DISCARDED_BYTES_MAX: usize = 256 << 10;
@@ -24,13 +25,14 @@ const DISCARDED_BYTES_MAX: usize = 256 << 10;
 /// Adds the request's warnings and `Cache-Control` to its response, and turns a panic into a 500.
 pub(crate) async fn report<A>(
     app: &App<A>,
-    spec: Option<&RouteSpec>,
+    route: Option<&Route>,
     mut response: Pin<&mut impl Future<Output = Response>>,
 ) -> Response {
     // A future that panicked is never polled again, so no half-done state of it is used. The broker guards its own state
     // with fatal scopes, in which the panic hook aborts the process.
     // The steps are not nested futures, because each of those would add a cache miss to every poll.
-    let (is_destructive, mut warnings) = (spec.is_some_and(parameters::is_destructive), Vec::new());
+    let (is_destructive, mut warnings) =
+        (route.is_some_and(|route| route.rules.is_destructive()), Vec::new());
     let caught = poll_fn(|context| {
         let poll = AssertUnwindSafe(|| pin!(recoverable_future(response.as_mut())).poll(context));
         let caught = warning::collect(is_destructive, &mut warnings, || catch_unwind(poll));
@@ -42,7 +44,7 @@ pub(crate) async fn report<A>(
     });
     // A pop is a GET, and a cache must neither replay nor keep it.
     response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    app.warnings.publish(&warnings, spec.map_or("", |spec| spec.path), &mut response);
+    app.warnings.publish(&warnings, route.map_or("", |route| route.path), &mut response);
     response
 }
 
@@ -50,25 +52,24 @@ pub(crate) async fn report<A>(
 pub(crate) fn refusal<A>(
     app: &App<A>,
     (parts, body): (&Parts, Body),
-    spec: Option<&RouteSpec>,
+    route: Option<&Route>,
     error: ApiError,
 ) -> Response {
     // hyper closes an HTTP/1 connection whose request body has not arrived yet, without telling the client.
     let is_reusable = parts.version == Version::HTTP_2
         || body::discard(body, DISCARDED_BYTES_MAX).now_or_never() == Some(true);
     let error = if is_reusable { error } else { error.closing() };
-    let op = spec.map(|spec| spec.op);
     tracing::debug!(method = %parts.method, path = parts.uri.path(), ?error, "refused");
-    if let Some(op) = op {
-        app.options.metrics.refused(op, error.status());
+    if let Some(metric) = route.and_then(|route| route.rules.refusals) {
+        app.options.metrics.refused(metric, error.status());
     }
     app.guard.memory_refused.increment(error.is_memory_pressure().into());
-    let error = match op {
-        Some(op) if members::is_about(op) => error.into_not_ok(),
-        Some(op) if kv::is_about(op) => error.into_kv(),
-        Some(op) if timers::is_about(op) => error.into_timers(),
-        Some(op) if ephemeral::is_about(op) => error.into_ephemeral(),
-        _ => error,
+    let error = match route.map_or(ErrorFormat::Standard, |route| route.rules.errors) {
+        ErrorFormat::Membership => error.into_not_ok(),
+        ErrorFormat::Kv => error.into_kv(),
+        ErrorFormat::Timers => error.into_timers(),
+        ErrorFormat::Ephemeral => error.into_ephemeral(),
+        ErrorFormat::Standard => error,
     };
     error.into_answer().into_response()
 }

@@ -1,4 +1,4 @@
-//! The OpenAPI document. utoipa derives it from the handlers and their types; the route table adds paths and access levels.
+//! The OpenAPI document. utoipa derives it from the handlers and their types, and their rules add access levels.
 
 mod examples;
 mod page;
@@ -9,16 +9,16 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use queen_auth::Level;
+use queen_http_core::route::Route;
+use queen_http_core::wire::ErrorResponse;
 use serde_json::{Value, json};
 use utoipa::OpenApi;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::tag::TagBuilder;
-use utoipa::openapi::{
-    Content, HttpMethod, ObjectBuilder, Paths, Ref, Required, ResponseBuilder, Type,
-};
+use utoipa::openapi::{Content, ObjectBuilder, Ref, Required, ResponseBuilder, Type};
 
-use crate::routes::{Handlers, Op, RouteSpec, TABLE};
+use crate::router::TABLE;
 pub use examples::{Example, transcripts};
 pub use page::{markdown, pages};
 use subjects::SUBJECTS;
@@ -58,23 +58,29 @@ pub fn document_text() -> String {
     format!("{:#}\n", document())
 }
 
-/// The operation's name; a path that shares it with another gets its own.
-fn operation_id(spec: &RouteSpec) -> String {
-    let first = TABLE.iter().find(|other| other.op == spec.op);
-    let name = format!("{:?}", spec.op);
-    if first.is_some_and(|first| first.path == spec.path) { name } else { format!("{name}Batch") }
+/// The document without any route.
+pub(crate) fn base() -> utoipa::openapi::OpenApi {
+    #[derive(OpenApi)]
+    #[openapi(
+        info(title = "Queen", description = "A partitioned, transactional message broker."),
+        components(schemas(ErrorResponse))
+    )]
+    struct Base;
+    Base::openapi()
 }
 
 fn document() -> Value {
-    let mut document = Handlers::openapi();
-    let derived = std::mem::take(&mut document.paths);
-    for spec in TABLE {
-        if let Some(operation) = described(&derived, spec) {
-            document.paths.add_path_operation(
-                spec.path,
-                vec![method(spec)],
-                completed(operation.clone(), spec),
-            );
+    let mut document = TABLE.router.get_openapi().clone();
+    for route in &TABLE.routes {
+        let item = document.paths.paths.get_mut(route.path);
+        let operation = item.and_then(|item| match route.method {
+            "POST" => item.post.as_mut(),
+            "PUT" => item.put.as_mut(),
+            "DELETE" => item.delete.as_mut(),
+            _ => item.get.as_mut(),
+        });
+        if let Some(operation) = operation {
+            complete(operation, route);
         }
     }
     let tags = SUBJECTS.iter().map(|subject| {
@@ -113,49 +119,9 @@ fn allow_overlap(value: &mut Value) {
     }
 }
 
-fn method(spec: &RouteSpec) -> HttpMethod {
-    match spec.method {
-        "POST" => HttpMethod::Post,
-        "PUT" => HttpMethod::Put,
-        "DELETE" => HttpMethod::Delete,
-        _ => HttpMethod::Get,
-    }
-}
-
-/// For a route that shares the handler of another: that route, and its own summary.
-fn variant_of(op: Op) -> Option<(Op, &'static str)> {
-    Some(match op {
-        Op::PopPartition => (Op::PopQueue, "Pop messages from one partition."),
-        Op::RetryMessage => (Op::ReplayLetter, "Replay the dead letter of a message."),
-        Op::SeekPartition => (Op::Seek, "Seek a group in one partition."),
-        Op::DeleteGroupOnQueue => (Op::DeleteGroup, "Delete a group from one queue."),
-        Op::StatusQueues => (Op::Queues, "List queues (alias)."),
-        Op::Page => (Op::PageFile, "Get the dashboard."),
-        _ => return None,
-    })
-}
-
-/// The route whose handler serves this one: the route itself, unless it is a variant or a second path.
-fn primary(spec: &RouteSpec) -> &RouteSpec {
-    let op = variant_of(spec.op).map_or(spec.op, |(op, _)| op);
-    TABLE.iter().find(|other| other.op == op).unwrap_or(spec)
-}
-
-/// The description of a route's handler.
-pub(crate) fn described<'a>(derived: &'a Paths, spec: &RouteSpec) -> Option<&'a Operation> {
-    let primary = primary(spec);
-    derived.get_path_operation(primary.path, method(primary))
-}
-
-/// Adds what follows from the route table.
-fn completed(mut operation: Operation, spec: &RouteSpec) -> Operation {
-    operation.operation_id = Some(operation_id(spec));
-    if let Some((_, summary)) = variant_of(spec.op) {
-        operation.summary = Some(summary.to_owned());
-    } else if spec.path == "/api/v1/ack/batch" {
-        operation.summary = Some("Acknowledge a batch.".to_owned());
-    }
-    let names = spec.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+/// Adds the path parameters, the security requirement and the errors that every route has.
+fn complete(operation: &mut Operation, route: &Route) {
+    let names = route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let names = names.map(|name| {
         let text = ObjectBuilder::new().schema_type(Type::String).min_length(Some(1));
         ParameterBuilder::new()
@@ -167,7 +133,7 @@ fn completed(mut operation: Operation, spec: &RouteSpec) -> Operation {
             .into()
     });
     operation.parameters.get_or_insert_default().splice(..0, names);
-    let is_public = spec.level == Level::Public;
+    let is_public = route.rules.access == Level::Public;
     operation.security = (!is_public)
         .then(|| vec![SecurityRequirement::default(), SecurityRequirement::new("bearer", [""; 0])]);
     for (status, meaning) in
@@ -181,7 +147,6 @@ fn completed(mut operation: Operation, spec: &RouteSpec) -> Operation {
         }
         operation.responses.responses.entry(status.to_string()).or_insert(response.into());
     }
-    operation
 }
 
 #[cfg(test)]
@@ -213,17 +178,21 @@ mod tests {
 
     #[test]
     fn operation_ids_are_distinct() {
-        let ids: Vec<String> = TABLE.iter().map(operation_id).collect();
-        let distinct: BTreeSet<&String> = ids.iter().collect();
+        let ids: Vec<&str> = TABLE.routes.iter().map(|route| route.id).collect();
+        assert!(
+            ids.iter().all(|id| id.starts_with(char::is_uppercase)),
+            "set operation_id: {ids:?}"
+        );
+        let distinct: BTreeSet<_> = ids.iter().collect();
         assert_eq!(distinct.len(), ids.len(), "{ids:?}");
     }
 
     #[test]
     fn the_document_has_every_route() {
         let document = document();
-        for spec in TABLE {
-            let operation = &document["paths"][spec.path][spec.method.to_ascii_lowercase()];
-            assert!(operation["summary"].is_string(), "{} {}", spec.method, spec.path);
+        for route in &TABLE.routes {
+            let operation = &document["paths"][route.path][route.method.to_ascii_lowercase()];
+            assert!(operation["summary"].is_string(), "{} {}", route.method, route.path);
         }
     }
 }

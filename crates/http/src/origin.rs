@@ -14,8 +14,7 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 use hyper::{Method, Uri};
-
-use crate::attempt;
+use queen_http_core::attempt;
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 

@@ -30,6 +30,8 @@ use hyper::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use queen_api::Api;
+use queen_http_core::attempt;
+use queen_http_core::options::ServeOptions;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio_util::either::Either;
@@ -39,10 +41,9 @@ use self::signal::Signal;
 use self::tls::{HttpTls, Opened};
 use crate::app::App;
 use crate::conn::{Activity, Deadlines, TimedStream};
+use crate::delivery;
 use crate::link::{Link, Phase};
-use crate::options::ServeOptions;
 use crate::service::Service;
-use crate::{attempt, delivery};
 use overflow::{Overflowed, SILENCE_MAX, Slot, Slots};
 
 /// Bytes of a request head at most; more is answered 431.

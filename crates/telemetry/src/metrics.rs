@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use metrics::{Counter, Gauge, Key, Label, Level, Metadata, Recorder, Unit};
 use metrics_exporter_prometheus::PrometheusHandle;
 use queen_host::usage::{anonymous_bytes, approximate, resident_bytes};
-use queen_http::HttpStats;
+use queen_traffic::HttpStats;
 
 pub use grouped::GroupRecorder;
 pub use histograms::NodeRecorder;

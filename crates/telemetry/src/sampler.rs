@@ -10,8 +10,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use queen_api::Api;
 use queen_history::{Count, DiskUsage, Gauge, History, Row};
 use queen_host::usage::{processor_us, resident_bytes, virtual_bytes};
-use queen_http::HttpStats;
 use queen_io::{Disk, RealDisk};
+use queen_traffic::HttpStats;
 use tokio::sync::oneshot;
 use tracing::warn;
 

@@ -7,13 +7,13 @@
 
 use bytes::Bytes;
 use queen_api::FramedGroup;
+use queen_http_core::body::{BodyBudget, Room};
+use queen_http_core::error::ApiError;
 use queen_record::compress::{content_size, decompress_exact};
 use queen_record::frame::Frames;
 use queen_record::le::Reader;
 
 use super::{bad, check_json, take_blob, take_place, take_u32};
-use crate::body::{BodyBudget, Room};
-use crate::error::ApiError;
 
 /// Reads groups off the end of a body.
 pub(crate) struct GroupReader<'b> {

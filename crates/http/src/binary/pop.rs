@@ -11,10 +11,9 @@
 use bytes::{Bytes, BytesMut};
 use hyper::StatusCode;
 use queen_api::{FramedClaim, PopAnswer};
-
-use crate::error::{self, Answer};
-use crate::json::Json;
-use crate::routes::wide;
+use queen_http_core::error::{self, Answer};
+use queen_http_core::json::Json;
+use queen_http_core::shared::wide;
 
 const MAGIC: &[u8] = b"QPF1";
 const VERSION: u8 = 1;

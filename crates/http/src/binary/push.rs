@@ -8,10 +8,10 @@
 
 use bytes::Bytes;
 use queen_api::{FramedGroup, PushItem};
+use queen_http_core::error::ApiError;
 use queen_record::le::Reader;
 
 use super::{GroupReader, bad, check_json, take_blob, take_place, take_text, take_u32};
-use crate::error::ApiError;
 
 const MAGIC: &[u8] = b"QPB1";
 const PACKED: u8 = 1;

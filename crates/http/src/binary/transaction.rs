@@ -7,10 +7,10 @@
 
 use bytes::Bytes;
 use queen_api::FramedGroup;
+use queen_http_core::error::ApiError;
 use queen_record::le::Reader;
 
 use super::{GroupReader, bad, take_blob};
-use crate::error::ApiError;
 
 const MAGIC: &[u8] = b"QTB1";
 const COUNTS: u8 = 2;

@@ -13,21 +13,20 @@ use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, StatusCode};
 use queen_api::Api;
+use queen_http_core::attempt::{self, Attempt, DELIVERY};
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::peers::Peers;
+use queen_http_core::receipt::{Receipt, attach};
+use queen_http_core::tenancy;
 use queen_record::ids::Uuid;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
-use super::Receipt;
 use crate::app::App;
-use crate::attempt::{self, Attempt};
 use crate::authorize::authorize;
-use crate::error::{self, Answer, ApiError};
-use crate::forward::{Forwarder, NotForwarded};
-use crate::routes::{Op, TABLE, pop};
-use crate::tenancy;
+use crate::forward::NotForwarded;
+use crate::router::route_named;
 
-/// The ID of one send of a request.
-pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-queen-delivery");
 /// The path of a notice, which is not part of the public API.
 const NOTICE_PATH: &str = "/internal/undelivered";
 /// The total weight of what a leader remembers: a few megabytes.
@@ -65,7 +64,7 @@ impl Recent {
         if let Some(found) = self.by_id.remove(&id) {
             return Some(found);
         }
-        let weight = receipt.as_ref().map_or(1, |receipt| receipt.undo.weight.max(1));
+        let weight = receipt.as_ref().map_or(1, |receipt| receipt.weight().max(1));
         while self.weight + weight > REMEMBERED_MAX
             && let Some((oldest, weight)) = self.order.pop_front()
         {
@@ -93,7 +92,7 @@ impl std::fmt::Debug for Deliveries {
 }
 
 fn id_of(headers: &HeaderMap) -> Option<Uuid> {
-    let id = headers.get(HEADER).filter(|_| attempt::is_forwarded(headers))?;
+    let id = headers.get(DELIVERY).filter(|_| attempt::is_forwarded(headers))?;
     Uuid::parse(id.to_str().ok()?)
 }
 
@@ -110,7 +109,7 @@ pub(crate) fn settle(
     result: Result<Answer, NotForwarded>,
 ) -> Result<Answer, NotForwarded> {
     match result {
-        Ok(response) if response.status() == StatusCode::OK => Ok(super::attach(response, receipt)),
+        Ok(response) if response.status() == StatusCode::OK => Ok(attach(response, receipt)),
         // The leader may have granted a lease, which the dropped receipt gives back.
         Err(NotForwarded::Unknown(_)) => result,
         _ => {
@@ -145,23 +144,20 @@ impl<A: Api> App<A> {
     /// On a follower: names the next send of a request that can lease, and returns its receipt.
     pub(crate) fn forwarded_receipt(
         &self,
-        (parts, op): (&Parts, Op),
+        parts: &Parts,
         leader: &str,
         attempt: &mut Attempt,
     ) -> Option<Receipt> {
-        if !pop::is_about(op) && !matches!(op, Op::AckAndPop | Op::TransactionAndPop | Op::Claim) {
-            return None;
-        }
         let id = HeaderValue::from_bytes(&attempt::new_id().text()).ok()?;
         attempt.delivery = Some(id.clone());
         let (token, tenant) =
             (parts.headers.get(AUTHORIZATION), parts.headers.get(tenancy::HEADER));
         let notice = Notice {
             sender: Arc::clone(&self.deliveries.sender),
-            forwarder: self.forwarder.clone(),
+            peers: self.peers.clone(),
             leader: leader.to_owned(),
             headers: [
-                (HEADER, Some(id)),
+                (DELIVERY, Some(id)),
                 (AUTHORIZATION, token.cloned()),
                 (HeaderName::from_static(tenancy::HEADER), tenant.cloned()),
             ],
@@ -176,7 +172,7 @@ impl<A: Api> App<A> {
 
     /// On the leader: handles a notice, which has the token of the client that left.
     pub(crate) async fn take_notice(&self, parts: &Parts) -> Result<Answer, ApiError> {
-        authorize(self, parts, TABLE.iter().find(|spec| spec.op == Op::PopQueue)).await?;
+        authorize(self, parts, route_named("PopQueue")).await?;
         let found = id_of(&parts.headers).and_then(|id| {
             self.deliveries.recent.lock().unwrap_or_else(PoisonError::into_inner).meet(id, None)
         });
@@ -190,18 +186,18 @@ impl<A: Api> App<A> {
 #[derive(Clone)]
 struct Notice {
     sender: Arc<Sender>,
-    forwarder: Forwarder,
+    peers: Peers,
     leader: String,
     headers: [(HeaderName, Option<HeaderValue>); 3],
 }
 
 impl Notice {
     async fn send(self, _unfinished: watch::Receiver<()>) {
-        let Self { sender, forwarder, leader, headers } = self;
+        let Self { sender, peers, leader, headers } = self;
         let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let sent = tokio::time::timeout(NOTICE_TIMEOUT, async {
             let _turn = sender.turns.acquire().await;
-            forwarder.tell(headers.collect(), &leader, NOTICE_PATH).await
+            peers.tell(headers.collect(), &leader, NOTICE_PATH).await
         });
         if let Err(reason) = sent.await.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
             tracing::debug!(%leader, reason, "cannot return an undelivered lease: it will expire");

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::{Method, Request, Uri};
 use queen_api::Api;
+use queen_http_core::peers::{Peers, Progress, cause};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Forwarder, Progress, cause};
 use crate::app::App;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -18,19 +18,17 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than a connect may take, so that its own error is the one reported.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
-impl Forwarder {
-    /// Succeeds on any response, whatever its status.
-    async fn probe(&self, address: &str) -> Result<(), String> {
-        let mut request = Request::new(Progress::new().upload(Bytes::new()));
-        let uri = format!("http://{address}/health").parse::<Uri>();
-        *request.uri_mut() = uri.map_err(|error| format!("invalid address {address}: {error}"))?;
-        *request.method_mut() = Method::HEAD;
-        timeout(RESPONSE_MAX, self.0.request(request))
-            .await
-            .map_err(|_| format!("{address} did not respond within {RESPONSE_MAX:?}"))?
-            .map(drop)
-            .map_err(|error| format!("{address}: {}", cause(&error)))
-    }
+/// Succeeds on any response, whatever its status.
+async fn probe(peers: &Peers, address: &str) -> Result<(), String> {
+    let mut request = Request::new(Progress::new().upload(Bytes::new()));
+    let uri = format!("http://{address}/health").parse::<Uri>();
+    *request.uri_mut() = uri.map_err(|error| format!("invalid address {address}: {error}"))?;
+    *request.method_mut() = Method::HEAD;
+    timeout(RESPONSE_MAX, peers.request(request))
+        .await
+        .map_err(|_| format!("{address} did not respond within {RESPONSE_MAX:?}"))?
+        .map(drop)
+        .map_err(|error| format!("{address}: {}", cause(&error)))
 }
 
 impl<A: Api> App<A> {
@@ -56,7 +54,7 @@ impl<A: Api> App<A> {
             sleep(std::mem::replace(&mut interval, INTERVAL)).await;
             let Some(address) = &api.leader_address() else { continue };
             let began = Instant::now();
-            let probed = if has_forwarded() { Ok(()) } else { self.forwarder.probe(address).await };
+            let probed = if has_forwarded() { Ok(()) } else { probe(&self.peers, address).await };
             let result = probed.or_else(|error| if has_forwarded() { Ok(()) } else { Err(error) });
             if result.is_err() {
                 interval = RETRY_INTERVAL;

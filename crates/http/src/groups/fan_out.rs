@@ -10,15 +10,15 @@ use hyper::StatusCode;
 use hyper::header::{HeaderValue, RETRY_AFTER};
 use queen_api::Api;
 use queen_groups::{Placement, tenant_named};
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::query::Query;
+use queen_http_core::route::rules::{FanOut, Locality};
+use queen_http_core::tenancy::GROUP_HEADER;
+use queen_http_core::wire;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::HEADER;
 use crate::app::{Admitted, App, Carried};
-use crate::error::{Answer, ApiError};
-use crate::query::Query;
-use crate::routes::{Op, members};
-use crate::wire;
 
 /// One group's response.
 #[derive(Serialize)]
@@ -40,15 +40,15 @@ impl<A: Api> App<A> {
     /// Runs a request in every group and combines the responses.
     pub(crate) async fn fan_out(
         &self,
-        placement: &Placement,
+        (placement, kind): (&Placement, FanOut),
         request: Carried<'_>,
     ) -> Result<Answer, ApiError> {
-        let (op, groups) = (request.route.spec.op, 0..placement.count());
+        let groups = 0..placement.count();
         let mut parts = Vec::new();
-        if request.route.is_change() {
+        if request.matched.route.rules.is_change() {
             for group in groups {
                 let mut part = self.part(&request, group).await?;
-                if op == Op::TransferLeader && part.is_ok() {
+                if kind == FanOut::LeaderTransfer && part.is_ok() {
                     // The repetition reaches the new leader, and tells it that an operator chose it.
                     part = self.part(&request, group).await?;
                 }
@@ -62,13 +62,13 @@ impl<A: Api> App<A> {
             let all = join_all(groups.map(|group| self.part(&request, group))).await;
             parts = all.into_iter().collect::<Result<_, _>>()?;
         }
-        let failed = parts.iter().find(|part| !part.is_ok()).filter(|_| op != Op::Membership);
-        let mut body = if members::is_about(op) {
-            membership(op, &parts, failed)
-        } else {
+        let failed = parts.iter().find(|part| !part.is_ok()).filter(|_| kind != FanOut::MemberList);
+        let mut body = if kind == FanOut::Switches {
             failed.map_or_else(|| switches(&parts), failure)
+        } else {
+            membership(kind, &parts, failed)
         };
-        if op == Op::Membership
+        if kind == FanOut::MemberList
             && let Some(name) = Query::new(request.parts.uri.query()).filled("tenant")?
             && let Some(tenant) = tenant_named(&name)
         {
@@ -101,9 +101,10 @@ impl<A: Api> App<A> {
 
     async fn run_in(&self, request: &Carried<'_>, group: usize) -> Result<Answer, ApiError> {
         let mut parts = request.parts.clone();
-        parts.headers.insert(HEADER, group.into());
-        let (route, wait) = (request.route, Self::leader_wait(&parts, request.route));
-        let leader = if route.spec.op == Op::Membership {
+        parts.headers.insert(GROUP_HEADER, group.into());
+        let route = request.matched.route;
+        let wait = Self::leader_wait(&parts, route);
+        let leader = if route.rules.locality == Locality::LeaderIfAny {
             if let Some(answer) = self.look(&parts, route, group).await {
                 return Ok(answer);
             }
@@ -127,12 +128,12 @@ fn failure(part: &Part) -> Map<String, Value> {
 }
 
 /// Group 0's fields, the error if there is one, and every group's response.
-fn membership(op: Op, parts: &[Part], failed: Option<&Part>) -> Map<String, Value> {
+fn membership(kind: FanOut, parts: &[Part], failed: Option<&Part>) -> Map<String, Value> {
     let first = parts.first().filter(|part| part.is_ok());
     let mut body = first.map(|part| part.body.clone()).unwrap_or_default();
     body.extend(failed.map(failure).unwrap_or_default());
     body.insert("engine".to_owned(), json!("raft"));
-    if op != Op::Membership {
+    if kind != FanOut::MemberList {
         let is_ok = parts.iter().all(|part| part.body.get("ok") == Some(&json!(true)));
         body.insert("ok".to_owned(), json!(is_ok));
     }

@@ -11,12 +11,12 @@
 use std::time::Duration;
 
 use queen_api::{Api, CallError, Expiry, KvAction, KvOp, KvQuery, Members, RequestId};
-use queen_groups::{Placement, RECORD_TENANT};
+use queen_groups::{Placement, RECORD_TENANT, Record};
+use queen_http_core::attempt;
 use queen_record::ids::Tenant;
 use tokio::time::Instant;
 
 use crate::app::App;
-use crate::attempt;
 
 const NAMESPACE: &str = "groups";
 const KEY: &str = "placement";
@@ -28,33 +28,15 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// How long an obstacle lasts before it is logged, and between two such lines.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
-/// The placements in force in one group, oldest first. Never empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record(Vec<Placement>);
+/// `None` for a record of another group count, which a restart of all nodes has superseded.
+fn decode(value: &[u8], count: usize) -> Option<Record> {
+    let texts: Vec<String> = serde_json::from_slice(value).ok()?;
+    let parse = |text: &String| text.parse().ok().filter(|it: &Placement| it.count() == count);
+    texts.iter().map(parse).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()).map(Record)
+}
 
-impl Record {
-    pub(super) fn owns(&self, tenant: Tenant, group: usize) -> bool {
-        self.0.iter().all(|placement| placement.group_of(tenant) == group)
-    }
-
-    pub(super) fn is_only(&self, placement: &Placement) -> bool {
-        self.0 == std::slice::from_ref(placement)
-    }
-
-    fn ends_with(&self, placement: &Placement) -> bool {
-        self.0.last() == Some(placement)
-    }
-
-    /// `None` for a record of another group count, which a restart of all nodes has superseded.
-    fn decode(value: &[u8], count: usize) -> Option<Self> {
-        let texts: Vec<String> = serde_json::from_slice(value).ok()?;
-        let parse = |text: &String| text.parse().ok().filter(|it: &Placement| it.count() == count);
-        texts.iter().map(parse).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()).map(Self)
-    }
-
-    fn encode(&self) -> String {
-        self.0.iter().map(Placement::to_string).collect::<serde_json::Value>().to_string()
-    }
+fn encode(record: &Record) -> String {
+    record.0.iter().map(Placement::to_string).collect::<serde_json::Value>().to_string()
 }
 
 impl<A: Api> App<A> {
@@ -131,7 +113,7 @@ impl<A: Api> App<A> {
         };
         let page = api.kv_page(query).await.map_err(|error| error.to_string())?;
         Ok(page.rows.first().map_or((None, 0), |row| {
-            (row.value.as_ref().and_then(|value| Record::decode(value, count)), row.version)
+            (row.value.as_ref().and_then(|value| decode(value, count)), row.version)
         }))
     }
 
@@ -186,7 +168,7 @@ impl<A: Api> App<A> {
 async fn write(api: &impl Api, record: &Record, version: u64) -> Result<(), String> {
     let action = KvAction::Put {
         key: KEY.to_owned(),
-        value: record.encode().into(),
+        value: encode(record).into(),
         expires: Expiry::Never,
         expect: Some(version),
     };
@@ -214,8 +196,8 @@ mod tests {
         assert_eq!(owners(&Record(vec![old])), [false, true]);
         assert_eq!(owners(&between), [false, false]);
         assert_eq!(owners(&Record(vec![new])), [true, false]);
-        assert_eq!(Record::decode(between.encode().as_bytes(), 2), Some(between.clone()));
-        assert_eq!(Record::decode(between.encode().as_bytes(), 3), None);
-        assert_eq!(Record::decode(b"[]", 2), None);
+        assert_eq!(decode(encode(&between).as_bytes(), 2), Some(between.clone()));
+        assert_eq!(decode(encode(&between).as_bytes(), 3), None);
+        assert_eq!(decode(b"[]", 2), None);
     }
 }

@@ -9,8 +9,10 @@
 //! {"index": 0, "op": "put", "applied": true, "key": "42", "value": 1, "version": 1}
 //! ```
 
+use queen_http_core::route::Route;
+
 use super::subjects::SUBJECTS;
-use crate::routes::{RouteSpec, TABLE};
+use crate::router::TABLE;
 
 const ADDRESS: &str = "localhost:6632";
 
@@ -61,20 +63,20 @@ impl Example {
     }
 
     /// Whether the reference shows this example under the given route.
-    pub(super) fn illustrates(&self, spec: &RouteSpec) -> bool {
-        self.caption != Some("Setup") && self.route().is_some_and(|route| std::ptr::eq(route, spec))
+    pub(super) fn illustrates(&self, route: &Route) -> bool {
+        self.caption != Some("Setup") && self.route().is_some_and(|own| own.id == route.id)
     }
 
     /// The matching route with the fewest path parameters.
-    fn route(&self) -> Option<&'static RouteSpec> {
+    fn route(&self) -> Option<&'static Route> {
         let path = self.target.split_once('?').map_or(self.target, |(path, _)| path);
-        let is_match = |spec: &&RouteSpec| {
-            let mut segments = spec.path.split('/').zip(path.split('/'));
-            spec.method == self.method
-                && spec.path.split('/').count() == path.split('/').count()
+        let is_match = |route: &&Route| {
+            let mut segments = route.path.split('/').zip(path.split('/'));
+            route.method == self.method
+                && route.path.split('/').count() == path.split('/').count()
                 && segments.all(|(pattern, given)| pattern == given || pattern.starts_with('{'))
         };
-        TABLE.iter().filter(is_match).min_by_key(|spec| spec.path.matches('{').count())
+        TABLE.routes.iter().filter(is_match).min_by_key(|route| route.path.matches('{').count())
     }
 }
 

@@ -4,13 +4,14 @@
 use std::fmt::Write;
 
 use queen_auth::Level;
+use queen_http_core::route::Route;
 use serde_json::Value;
 
 use super::examples::{self, Example};
 use super::subjects::{SUBJECTS, Subject};
 use super::types::{Types, fields, items, reference, text};
-use super::{FAILURES, document, primary};
-use crate::routes::{RouteSpec, TABLE};
+use super::{FAILURES, document};
+use crate::router::TABLE;
 
 const INDEX: &str = "http.md";
 const ERROR_SCHEMA: &str = "ErrorResponse";
@@ -62,8 +63,8 @@ fn index(document: &Value) -> String {
         .replace("{error body}", &Types::of(document, [schema].into_iter()).show(schema))
 }
 
-fn operation<'a>(document: &'a Value, spec: &RouteSpec) -> &'a Value {
-    &document["paths"][spec.path][spec.method.to_ascii_lowercase()]
+fn operation<'a>(document: &'a Value, route: &Route) -> &'a Value {
+    &document["paths"][route.path][route.method.to_ascii_lowercase()]
 }
 
 /// The page of one subject.
@@ -71,8 +72,8 @@ struct Page<'a> {
     document: &'a Value,
     subject: &'a Subject,
     examples: Vec<Example>,
-    /// Routes with examples come first, in transcript order. A variant follows its primary route.
-    routes: Vec<&'static RouteSpec>,
+    /// Routes with examples come first, in transcript order. An alias follows its primary route.
+    routes: Vec<&'static Route>,
     types: Types<'a>,
 }
 
@@ -80,17 +81,17 @@ impl<'a> Page<'a> {
     fn of(document: &'a Value, subject: &'a Subject) -> Self {
         let examples = examples::parse(subject.transcript);
         let mut routes: Vec<_> = TABLE
+            .routes
             .iter()
-            .filter(|spec| operation(document, spec)["tags"][0] == subject.tag)
+            .filter(|route| operation(document, route)["tags"][0] == subject.tag)
             .collect();
-        routes.sort_by_key(|spec| {
-            let base = primary(spec);
+        routes.sort_by_key(|route| {
+            let base = primary(route);
             let example = examples.iter().position(|example| example.illustrates(base));
-            let row = TABLE.iter().position(|other| std::ptr::eq(other, base));
-            (example.unwrap_or(usize::MAX), row, is_variant(spec))
+            (example.unwrap_or(usize::MAX), route.handler, route.is_alias)
         });
-        let described = routes.iter().filter(|spec| !is_variant(spec));
-        let types = Types::of(document, described.map(|spec| operation(document, spec)));
+        let described = routes.iter().filter(|route| !route.is_alias);
+        let types = Types::of(document, described.map(|route| operation(document, route)));
         Self { document, subject, examples, routes, types }
     }
 
@@ -101,14 +102,14 @@ impl<'a> Page<'a> {
         );
         if self.routes.len() > 1 {
             out.push_str("\n| operation | route |\n| --- | --- |\n");
-            for spec in &self.routes {
-                let name = link(self.title(spec));
-                line(&mut out, format_args!("| {name} | `{} {}` |", spec.method, spec.path));
+            for route in &self.routes {
+                let name = link(self.title(route));
+                line(&mut out, format_args!("| {name} | `{} {}` |", route.method, route.path));
             }
         }
         let shared = self.shared_errors();
-        for spec in &self.routes {
-            self.route(&mut out, spec, &shared);
+        for route in &self.routes {
+            self.route(&mut out, route, &shared);
         }
         if !shared.is_empty() {
             out.push_str("\n## Errors\n\nEvery route on this page can also return:\n");
@@ -128,13 +129,13 @@ impl<'a> Page<'a> {
         out
     }
 
-    fn title(&self, spec: &RouteSpec) -> &'a str {
-        text(&operation(self.document, spec)["summary"]).trim_end_matches('.')
+    fn title(&self, route: &Route) -> &'a str {
+        text(&operation(self.document, route)["summary"]).trim_end_matches('.')
     }
 
     /// The responses of a route, without the errors that the index lists.
-    fn responses(&self, spec: &RouteSpec) -> Vec<Response<'a>> {
-        fields(&operation(self.document, spec)["responses"])
+    fn responses(&self, route: &Route) -> Vec<Response<'a>> {
+        fields(&operation(self.document, route)["responses"])
             .filter(|(_, response)| {
                 FAILURES.iter().all(|(_, common)| response["description"] != *common)
             })
@@ -148,23 +149,23 @@ impl<'a> Page<'a> {
         errors.retain(|error| {
             !others.is_empty()
                 && body_schema(error.1).and_then(reference) == Some(ERROR_SCHEMA)
-                && others.iter().all(|spec| self.responses(spec).contains(error))
+                && others.iter().all(|route| self.responses(route).contains(error))
         });
         errors
     }
 
-    fn route(&self, out: &mut String, spec: &RouteSpec, shared: &[Response<'a>]) {
-        let (title, access) = (self.title(spec), access(spec.level));
-        line(out, format_args!("\n## {title}\n\n`{} {}` ({access})", spec.method, spec.path));
-        for shown in self.examples.iter().filter(|example| example.illustrates(spec)) {
+    fn route(&self, out: &mut String, route: &Route, shared: &[Response<'a>]) {
+        let (title, access) = (self.title(route), access(route.rules.access));
+        line(out, format_args!("\n## {title}\n\n`{} {}` ({access})", route.method, route.path));
+        for shown in self.examples.iter().filter(|example| example.illustrates(route)) {
             example(out, shown);
         }
-        if is_variant(spec) {
-            let base = link(self.title(primary(spec)));
+        if route.is_alias {
+            let base = link(self.title(primary(route)));
             line(out, format_args!("\nParameters and responses are the same as for {base}."));
             return;
         }
-        let operation = operation(self.document, spec);
+        let operation = operation(self.document, route);
         paragraph(out, &operation["description"]);
         self.parameters(out, operation);
         if let Some(body) = operation.get("requestBody") {
@@ -172,7 +173,7 @@ impl<'a> Page<'a> {
             let binary = if fields(&body["content"]).count() > 1 { " (JSON format)" } else { "" };
             self.body(out, &format!("Request body{optional}{binary}"), body);
         }
-        let mut responses = self.responses(spec);
+        let mut responses = self.responses(route);
         responses.retain(|response| !shared.contains(response));
         statuses(out, &responses);
         for (status, response) in responses {
@@ -207,8 +208,9 @@ impl<'a> Page<'a> {
 /// A status and its description in the OpenAPI document.
 type Response<'a> = (&'a String, &'a Value);
 
-fn is_variant(spec: &RouteSpec) -> bool {
-    !std::ptr::eq(primary(spec), spec)
+/// The route that has the description of an alias.
+fn primary(route: &Route) -> &Route {
+    TABLE.routes.iter().find(|other| other.handler == route.handler).unwrap_or(route)
 }
 
 fn body_schema(body: &Value) -> Option<&Value> {
@@ -267,9 +269,9 @@ mod tests {
     #[test]
     fn every_route_is_on_one_page() {
         let reference = markdown();
-        for spec in TABLE {
-            let route = format!("\n`{} {}` (", spec.method, spec.path);
-            assert_eq!(reference.matches(&route).count(), 1, "{route}: is its tag in SUBJECTS?");
+        for route in &TABLE.routes {
+            let line = format!("\n`{} {}` (", route.method, route.path);
+            assert_eq!(reference.matches(&line).count(), 1, "{line}: is its tag in SUBJECTS?");
         }
     }
 

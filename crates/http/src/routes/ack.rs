@@ -2,19 +2,19 @@
 
 use queen_api::offload::offload;
 use queen_api::{AckAnswer, AckDone, AckItem, AckStatus, Acks, Api, escaped_len};
-use queen_record::ids::PartitionId;
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::json::Json;
+use queen_http_core::read::{self, Fields, List, Object, Raw, Text, unknown};
+use queen_http_core::routes;
+use queen_http_core::shared::{self, ITEMS_MAX, partition_id, wide};
+use queen_http_core::warning::{quoted, warn};
+use queen_http_core::wire::PartitionNumber;
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
 
-use crate::call::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
 use crate::routes::next;
 use crate::routes::schemas::{AckRequest, AckResponse};
-use crate::routes::shared::{self, ITEMS_MAX, wide};
-use crate::warning::{quoted, warn};
-use crate::wire::PartitionNumber;
 
 /// Bytes of an answer's element, the transactionId aside.
 const ELEMENT_BYTES: usize = 130;
@@ -23,6 +23,13 @@ const ELEMENT_JSON_MAX: u64 = 400;
 
 /// Characters of a batch's status that are copied to each item.
 const STATUS_CHARS_MAX: usize = 32;
+
+routes! {
+    ack(body).await {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        aliases: &[Alias { id: "AckBatch", path: "/api/v1/ack/batch", summary: "Acknowledge a batch." }],
+    }
+}
 
 /// Acknowledge messages.
 ///
@@ -44,11 +51,16 @@ const STATUS_CHARS_MAX: usize = 32;
 /// - In a batch, `"answer":"counts"` returns three counts and the first error instead of the list.
 /// - A request with more than 131,072 acks is rejected with 413, and none is applied.
 #[utoipa::path(
-    post, path = "/api/v1/ack", tag = "messages",
+    post, path = "/api/v1/ack", tag = "messages", operation_id = "Ack",
     request_body = AckRequest<'static>,
     responses((status = 200, body = AckResponse, description = "The result of each ack in request order, or counts")),
 )]
-pub(crate) async fn ack<A: Api>(
+async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+    run(call, body, None).await
+}
+
+/// `pop_group` is the group of the pop that follows in the same request.
+pub(super) async fn run<A: Api>(
     call: &Call<'_, A>,
     body: &[u8],
     pop_group: Option<&str>,
@@ -312,17 +324,6 @@ impl Acknowledgment<'_> {
     }
 }
 
-/// The number in a string of digits, or in a bare number.
-pub(super) fn partition_id(raw: &str) -> Option<PartitionId> {
-    let text = if raw.contains('\\') {
-        serde_json::from_str(raw).ok()?
-    } else {
-        Text(raw.trim_matches('"').into())
-    };
-    let is_number = !text.0.is_empty() && text.0.bytes().all(|byte| byte.is_ascii_digit());
-    if is_number { text.0.parse().ok().map(PartitionId) } else { None }
-}
-
 fn status(text: &str) -> AckStatus {
     let is_one_of =
         |words: &[&str]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
@@ -379,6 +380,8 @@ fn reason(raw: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use queen_record::ids::PartitionId;
+
     use super::*;
 
     #[test]

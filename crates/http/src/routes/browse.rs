@@ -6,16 +6,22 @@ use std::ops::Not;
 use queen_api::{
     Api, DamagedMessages, Limited, MessageQuery, MessageRow, MessageStatus, escaped_len,
 };
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::routes;
+use queen_http_core::shared::{self, MessageState, Mode, Pagination, count, wide};
+use queen_http_core::wire::{self, Id, Payload, TimeMicros, TimeMillis};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::call::Call;
-use crate::error::{Answer, ApiError};
-use crate::routes::shared::{self, MessageState, Mode, Pagination, count, wide};
-use crate::wire::{self, Id, Payload, TimeMicros, TimeMillis};
-
 const LIMIT_DEFAULT: usize = 200;
 const LIMIT_MAX: usize = 1000;
+
+routes! {
+    list().await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
+    }
+}
 
 /// List messages.
 ///
@@ -25,7 +31,7 @@ const LIMIT_MAX: usize = 1000;
 /// `damaged` is present when stored messages cannot be read. Each entry gives the partition, the offsets `from` and `to`, the
 /// number of messages omitted from this page, and the location on disk. Add the omitted messages to `offset` too.
 #[utoipa::path(
-    get, path = "/api/v1/messages", tag = "messages",
+    get, path = "/api/v1/messages", tag = "messages", operation_id = "Messages",
     params(
         ("queue" = Option<String>, Query, description = "Filter by queue"),
         ("partition" = Option<String>, Query, description = "Filter by partition"),
@@ -39,11 +45,11 @@ const LIMIT_MAX: usize = 1000;
     ),
     responses((status = 200, body = MessagesResponse<'static>, description = "One page of results")),
 )]
-pub(crate) async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let query = &call.query;
     let owned = |name| query.filled(name).map(|text| text.map(Cow::into_owned));
     let limit = query.integer("limit")?.map_or(LIMIT_DEFAULT, count);
-    let limit = crate::warning::clamp("limit", limit, 1, LIMIT_MAX);
+    let limit = queen_http_core::warning::clamp("limit", limit, 1, LIMIT_MAX);
     let offset = query.integer("offset")?.map_or(0, count);
     let Limited { value: page, truncated } = call
         .api()?

@@ -1,15 +1,20 @@
 //! `POST /api/v1/partitions/changed`.
 
 use queen_api::{Api, CHANGED_LIMIT_MAX, ChangedError, ChangedPage, ChangedQuery, escaped_len};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::read::{self, Integer, Lenient, Text};
+use queen_http_core::shared::{Entries, UNKNOWN_QUEUE, count, entries};
+use queen_http_core::wire::{self, Id, TimeMicros};
+use queen_http_core::{routes, time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::call::Call;
-use crate::error::{Answer, ApiError};
-use crate::read::{self, Integer, Lenient, Text};
-use crate::routes::shared::{Entries, UNKNOWN_QUEUE, count, entries};
-use crate::time;
-use crate::wire::{self, Id, TimeMicros};
+routes! {
+    changed(body).await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: Light,
+    }
+}
 
 /// List recently changed partitions.
 ///
@@ -19,11 +24,11 @@ use crate::wire::{self, Id, TimeMicros};
 /// `safeTime` is taken before the partitions are read. Every message up to and including that time is visible on this node, so
 /// you can pass it as `since` in the next scan.
 #[utoipa::path(
-    post, path = "/api/v1/partitions/changed", tag = "fetch",
+    post, path = "/api/v1/partitions/changed", tag = "fetch", operation_id = "Changed",
     request_body = ChangedRequest<'static>,
     responses((status = 200, body = ChangedResponse<'static>, description = "One page for each entry in the request")),
 )]
-pub(crate) async fn changed<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn changed<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body = read::body::<Lenient<ChangedRequest<'_>>>(body)?.0;
     let entries = entries(body.entries)?;
     let queries =

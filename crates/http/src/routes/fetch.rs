@@ -8,19 +8,27 @@ use queen_api::{
     Api, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest, Fetched,
     OffsetFound, OffsetQuery, escaped_len,
 };
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::read::{self, Integer, Lenient, Name, Raw, Text};
+use queen_http_core::shared::{Entries, Place, UNKNOWN_QUEUE, entries, message_json_len, wide};
+use queen_http_core::wire::{self, Payload, TimeMicros};
+use queen_http_core::{routes, time};
 use queen_record::ids::{Micros, Tenant};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::call::Call;
-use crate::error::{Answer, ApiError};
-use crate::read::{self, Integer, Lenient, Name, Raw, Text};
-use crate::routes::shared::{Entries, Place, UNKNOWN_QUEUE, entries, message_json_len, wide};
-use crate::time;
-use crate::wire::{self, Payload, TimeMicros};
-
 /// Payload bytes of an entry that names no bound.
 const ENTRY_BYTES_DEFAULT: i64 = 1024 * 1024;
+
+routes! {
+    fetch(body).await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyPoll,
+    }
+    offsets(body).await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: Light,
+    }
+}
 
 /// Fetch messages by offset.
 ///
@@ -33,11 +41,11 @@ const ENTRY_BYTES_DEFAULT: i64 = 1024 * 1024;
 /// | `OFFSET_OUT_OF_RANGE` | The offset is outside the partition's range. |
 /// | `CORRUPT_MESSAGE` | The record at this offset is damaged. A fetch from an earlier offset returns the records before it. |
 #[utoipa::path(
-    post, path = "/api/v1/fetch", tag = "fetch",
+    post, path = "/api/v1/fetch", tag = "fetch", operation_id = "Fetch",
     request_body = FetchBody<'static>,
     responses((status = 200, body = FetchResponse<'static>, description = "One result for each entry in the request")),
 )]
-pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let mut request = request(call.tenant, body)?;
     if !call.may_wait {
         request.wait = Duration::ZERO;
@@ -147,11 +155,11 @@ const LATEST: Micros = Micros(i64::MAX - 1);
 
 /// Find the first offset at or after a time.
 #[utoipa::path(
-    post, path = "/api/v1/fetch/offsets", tag = "fetch",
+    post, path = "/api/v1/fetch/offsets", tag = "fetch", operation_id = "Offsets",
     request_body = OffsetsRequest<'static>,
     responses((status = 200, body = OffsetsResponse<'static>, description = "One result for each entry in the request")),
 )]
-pub(crate) async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body = read::body::<Lenient<OffsetsRequest<'_>>>(body)?.0;
     let entries = entries(body.entries)?;
     let queries =
@@ -255,7 +263,7 @@ impl OffsetLookup<'_> {
         let at = timestamp(at.0).ok_or_else(|| {
             ApiError::bad_request(format!(
                 "invalid timestamp {}: use milliseconds since 1970 or an RFC 3339 time",
-                crate::warning::quoted(at.0.trim_matches('"'))
+                queen_http_core::warning::quoted(at.0.trim_matches('"'))
             ))
         })?;
         Ok(OffsetQuery { queue, partition, at })
@@ -266,16 +274,16 @@ impl OffsetLookup<'_> {
 fn timestamp(raw: &str) -> Option<Micros> {
     if let Some(millis) = read::integer(raw) {
         if millis < 0 || (1_000_000_000..10_000_000_000).contains(&millis) {
-            crate::warning::warn(
+            queen_http_core::warning::warn(
                 "an integer timestamp is read as milliseconds since 1970; earliest and latest are strings",
             );
         }
         Some(Micros(0).plus_millis(millis))
     } else {
         let text = serde_json::from_str::<Text<'_>>(raw).ok()?.0;
-        match crate::SubscribeDefault::known(&text) {
-            Some(crate::SubscribeDefault::All) => Some(EARLIEST),
-            Some(crate::SubscribeDefault::New) => Some(LATEST),
+        match queen_http_core::options::SubscribeDefault::known(&text) {
+            Some(queen_http_core::options::SubscribeDefault::All) => Some(EARLIEST),
+            Some(queen_http_core::options::SubscribeDefault::New) => Some(LATEST),
             None => time::parse(&text),
         }
     }

@@ -1,25 +1,31 @@
 //! `POST /api/v1/lease/:leaseId/extend`.
 
 use queen_api::Api;
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::read::{self, Lenient};
+use queen_http_core::routes;
+use queen_http_core::wire::{self, TimeMillis};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::call::Call;
-use crate::error::{Answer, ApiError};
-use crate::read::{self, Lenient};
-use crate::wire::{self, TimeMillis};
-
 const SECONDS_DEFAULT: i64 = 60;
+
+routes! {
+    extend(lease, body).await {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+    }
+}
 
 /// Extend a lease.
 ///
 /// Extends the lease on every partition of a pop to `seconds` from now. An empty body means 60 seconds.
 #[utoipa::path(
-    post, path = "/api/v1/lease/{lease}/extend", tag = "messages",
+    post, path = "/api/v1/lease/{lease}/extend", tag = "messages", operation_id = "Extend",
     request_body = Option<ExtendRequest>,
     responses((status = 200, body = ExtendResponse, description = "The new expiry time. `success` is false if the lease is expired, fully acknowledged or unknown")),
 )]
-pub(crate) async fn extend<A: Api>(
+async fn extend<A: Api>(
     call: &Call<'_, A>,
     lease: String,
     body: &[u8],
@@ -30,7 +36,7 @@ pub(crate) async fn extend<A: Api>(
         read::body::<Lenient<ExtendRequest>>(body)?.0.seconds.unwrap_or(SECONDS_DEFAULT)
     };
     // A lease's length is an i32 everywhere else.
-    let seconds = crate::warning::clamp("seconds", seconds, 1, i64::from(i32::MAX));
+    let seconds = queen_http_core::warning::clamp("seconds", seconds, 1, i64::from(i32::MAX));
     let extended = call.api()?.extend(call.tenant, lease.clone(), seconds, call.deadline()).await?;
     let expires = extended.expires.filter(|_| extended.renewed > 0);
     wire::ok(&ExtendResponse {

@@ -2,28 +2,32 @@
 
 use std::borrow::Cow;
 
-use queen_api::{Api, ConsumeMode, MessageDetail, PartitionRef, QUEUE_MODE};
-use queen_record::ids::{PartitionId, Uuid};
+use queen_api::{Api, ConsumeMode, MessageDetail, QUEUE_MODE};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::routes;
+use queen_http_core::shared::{self, MessageState, Mode, Options, options, partition_ref};
+use queen_http_core::wire::{self, ErrorResponse, Id, Payload, TimeMicros};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::call::Call;
-use crate::error::{Answer, ApiError};
-use crate::routes::schemas::ErrorResponse;
-use crate::routes::shared::{self, MessageState, Mode, Options, options};
-use crate::wire::{self, Id, Payload, TimeMicros};
+routes! {
+    detail(partition, transactionId).await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
+    }
+}
 
 /// Get a message.
 ///
 /// Returns one message with its status and related details. `partition` in the path is the partition ID.
 #[utoipa::path(
-    get, path = "/api/v1/messages/{partition}/{transactionId}", tag = "messages",
+    get, path = "/api/v1/messages/{partition}/{transactionId}", tag = "messages", operation_id = "Message",
     responses(
         (status = 200, body = MessageResponse<'static>, description = "The message"),
         (status = 404, body = ErrorResponse, description = "The message does not exist"),
     ),
 )]
-pub(crate) async fn detail<A: Api>(
+async fn detail<A: Api>(
     call: &Call<'_, A>,
     partition: &str,
     transaction_id: String,
@@ -32,14 +36,6 @@ pub(crate) async fn detail<A: Api>(
     let partition = partition_ref(partition).ok_or_else(missing)?;
     let found = call.api()?.message(call.tenant, partition, transaction_id).await?;
     wire::ok(&render(&found.ok_or_else(missing)?))
-}
-
-pub(super) fn partition_ref(text: &str) -> Option<PartitionRef> {
-    if let Some(uuid) = Uuid::parse(text) {
-        return Some(PartitionRef::Uuid(uuid));
-    }
-    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if is_number { text.parse().ok().map(|id| PartitionRef::Number(PartitionId(id))) } else { None }
 }
 
 fn render(detail: &MessageDetail) -> MessageResponse<'_> {
@@ -114,19 +110,4 @@ pub(crate) struct MessageGroupRow<'a> {
     consumed: bool,
     #[schema(required)]
     lease_expires_at: Option<TimeMicros>,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_partition_is_a_number_or_a_uuid() {
-        assert_eq!(partition_ref("4"), Some(PartitionRef::Number(PartitionId(4))));
-        let text = "01a16d65-4e4f-7001-bf27-b56a9334d445";
-        assert_eq!(partition_ref(text), Uuid::parse(text).map(PartitionRef::Uuid));
-        for text in ["", "-4", "+4", "four", "99999999999999999999"] {
-            assert_eq!(partition_ref(text), None, "{text}");
-        }
-    }
 }

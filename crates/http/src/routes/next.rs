@@ -9,17 +9,20 @@ use bytes::Bytes;
 use futures_util::future::maybe_done;
 use http_body_util::BodyExt;
 use queen_api::{Api, PopRequest, PopTarget, QUEUE_MODE};
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::json::Json;
+use queen_http_core::receipt;
+use queen_http_core::receipt::Receipt;
+use queen_http_core::routes;
+use queen_http_core::warning::{quoted, warn};
+use queen_http_core::wire::ErrorResponse;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
-use crate::call::Call;
-use crate::delivery::{self, Receipt};
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::schemas::{AckRequest, AckResponse, ErrorResponse, Popped, TransactionResponse};
+use crate::routes::schemas::{AckRequest, AckResponse, Popped, TransactionResponse};
 use crate::routes::transaction::{self, TransactionRequest};
 use crate::routes::{ack, pop};
-use crate::warning::{quoted, warn};
 
 /// Marks the response to a rejected ack, or to a transaction that was rolled back.
 #[derive(Clone, Copy)]
@@ -70,6 +73,17 @@ struct CommittedAndPopped<'a> {
     next_error: Option<ErrorResponse>,
 }
 
+routes! {
+    ack_and_pop(queue, body).await {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        leases: true,
+    }
+    transaction_and_pop(queue, body).await {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Batch,
+        leases: true,
+    }
+}
+
 /// Acknowledge messages and pop the next batch.
 ///
 /// Does the work of an ack and a pop in one request and one disk sync. The body is that of an ack, and the query is that of a pop.
@@ -80,7 +94,7 @@ struct CommittedAndPopped<'a> {
 /// - The group must have popped from the queue before. This route creates no queue and no subscription.
 /// - If the acks and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
 #[utoipa::path(
-    post, path = "/api/v1/ack/pop/{queue}", tag = "messages",
+    post, path = "/api/v1/ack/pop/{queue}", tag = "messages", operation_id = "AckAndPop",
     params(NextParameters),
     request_body = AckRequest<'static>,
     responses(
@@ -88,14 +102,14 @@ struct CommittedAndPopped<'a> {
         (status = 400, body = ErrorResponse, description = "Invalid ack or parameter"),
     ),
 )]
-pub(crate) async fn ack_and_pop<A: Api>(
+async fn ack_and_pop<A: Api>(
     call: &Call<'_, A>,
     queue: String,
     body: &[u8],
 ) -> Result<Answer, ApiError> {
     let request = request(call, queue)?;
     let group = request.group.clone();
-    then_pop(call, ack::ack(call, body, Some(&group)), request).await
+    then_pop(call, ack::run(call, body, Some(&group)), request).await
 }
 
 /// Commit a transaction and pop the next batch.
@@ -109,7 +123,7 @@ pub(crate) async fn ack_and_pop<A: Api>(
 /// - The group must have popped from the queue before. This route creates no queue and no subscription.
 /// - If an ack and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
 #[utoipa::path(
-    post, path = "/api/v1/transaction/pop/{queue}", tag = "transactions",
+    post, path = "/api/v1/transaction/pop/{queue}", tag = "transactions", operation_id = "TransactionAndPop",
     params(NextParameters),
     request_body(content((TransactionRequest<'static> = "application/json"), ("application/x-queen-push"))),
     responses(
@@ -118,14 +132,16 @@ pub(crate) async fn ack_and_pop<A: Api>(
         (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
     ),
 )]
-pub(crate) async fn transaction_and_pop<A: Api>(
+async fn transaction_and_pop<A: Api>(
     call: &Call<'_, A>,
     queue: String,
     body: &Bytes,
 ) -> Result<Answer, ApiError> {
     let request = request(call, queue)?;
     let group = request.group.clone();
-    then_pop(call, transaction::transaction(call, body, Some(&group)), request).await
+    then_pop(call, transaction::run(call, body, Some(&group)), request)
+        .await
+        .map_err(ApiError::with_reason_as_code)
 }
 
 fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError> {
@@ -207,7 +223,7 @@ async fn then_pop<A: Api>(
         json.field("nextError").verbatim(&error);
     }
     json.raw("}");
-    Ok(delivery::attach(error::ok(json), receipt))
+    Ok(receipt::attach(error::ok(json), receipt))
 }
 
 /// Pops, unless that would create the queue or subscribe the group: here, a new name is a mistake.

@@ -6,22 +6,34 @@ use hyper::header::{
     REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::{Response, StatusCode};
+use queen_http_core::answer::AnswerBody;
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::routes;
+use queen_http_core::wire::ErrorResponse;
 
-use crate::answer::AnswerBody;
-use crate::call::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::routes::schemas::ErrorResponse;
+routes! {
+    file(file) {
+        access: Public, scope: Nothing, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
+        any_query: true,
+        aliases: &[Alias { id: "Page", path: "/", summary: "Get the dashboard." }],
+    }
+    openapi() {
+        access: Public, scope: Nothing, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
+    }
+}
 
 /// Get a dashboard asset.
 #[utoipa::path(
-    get, path = "/assets/{*file}", tag = "administration",
+    get, path = "/assets/{*file}", tag = "administration", operation_id = "PageFile",
     responses(
         (status = 200, description = "The file"),
         (status = 304, description = "The file matches `If-None-Match`"),
         (status = 404, body = ErrorResponse, description = "The file does not exist"),
     ),
 )]
-pub(crate) fn file<A>(call: &Call<'_, A>, path: &str) -> Result<Answer, ApiError> {
+fn file<A>(call: &Call<'_, A>, file: Option<&str>) -> Result<Answer, ApiError> {
+    let path = &file.map_or_else(|| "/".to_owned(), |file| format!("/assets/{file}"));
     let file = queen_dash::file(path).ok_or_else(|| ApiError::no_such_route(path))?;
     let mut answer = if is_known(call.headers, &file.etag) {
         let mut answer = Response::new(AnswerBody::default());
@@ -50,11 +62,12 @@ fn is_known(headers: &HeaderMap, etag: &str) -> bool {
 
 /// Get the OpenAPI document.
 #[utoipa::path(
-    get, path = "/api/v1/openapi.json", tag = "administration",
+    get, path = "/api/v1/openapi.json", tag = "administration", operation_id = "OpenApi",
     responses((status = 200, body = serde_json::Value, description = "An OpenAPI 3.1 document")),
 )]
-pub(crate) fn openapi() -> Answer {
-    error::answer(StatusCode::OK, error::JSON, crate::openapi::text())
+#[expect(clippy::unnecessary_wraps, reason = "all handlers have this result")]
+fn openapi<A>(_: &Call<'_, A>) -> Result<Answer, ApiError> {
+    Ok(error::answer(StatusCode::OK, error::JSON, crate::openapi::text()))
 }
 
 #[cfg(test)]

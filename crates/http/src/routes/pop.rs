@@ -9,18 +9,19 @@ use queen_api::{
     Api, BATCH_MAX, Chosen, Claim, FramedClaim, MESSAGE_JSON_MAX, PopAnswer, PopRequest, PopTarget,
     QUEUE_MODE, Subscribe, escaped_len,
 };
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::json::Json;
+use queen_http_core::options::SubscribeDefault;
+use queen_http_core::query::{BadQuery, Query};
+use queen_http_core::route::rules::LongPoll;
+use queen_http_core::shared::{self, wide};
+use queen_http_core::wire::ErrorResponse;
+use queen_http_core::{receipt, routes, time, warning};
 use queen_record::ids::{Micros, Uuid};
 
 use crate::binary::framed_answer;
-use crate::call::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::options::SubscribeDefault;
-use crate::query::{BadQuery, Query};
-use crate::routes::schemas::{ErrorResponse, Popped};
-use crate::routes::shared::{self, wide};
-use crate::routes::{Op, ephemeral};
-use crate::{delivery, time, warning};
+use crate::routes::schemas::Popped;
 
 const PARTITIONS_MAX: i64 = 64;
 /// Milliseconds.
@@ -28,14 +29,22 @@ const TIMEOUT_MAX: i64 = 60_000;
 /// Bytes of a message in the answer, names and payload aside.
 const MESSAGE_BYTES: usize = 330;
 
-/// Whether a route takes messages, and may wait for them.
-pub(crate) fn is_about(op: Op) -> bool {
-    matches!(op, Op::PopQueue | Op::PopPartition | Op::PopLabels | Op::EphemeralPop)
-}
+const LONG_POLL: LongPoll =
+    LongPoll { empty: |_| Ok(error::no_content()), extra_wait: Duration::ZERO };
 
-/// The answer that there is nothing.
-pub(crate) fn nothing(op: Op, query: &Query<'_>) -> Result<Answer, ApiError> {
-    if op == Op::EphemeralPop { ephemeral::nothing(query) } else { Ok(error::no_content()) }
+routes! {
+    pop_queue(queue, partition).await {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        leases: true, long_poll: Some(LONG_POLL),
+        aliases: &[Alias {
+            id: "PopPartition", summary: "Pop messages from one partition.",
+            path: "/api/v1/pop/queue/{queue}/partition/{partition}",
+        }],
+    }
+    pop_labels().await {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        leases: true, long_poll: Some(LONG_POLL),
+    }
 }
 
 /// Pop messages.
@@ -48,7 +57,7 @@ pub(crate) fn nothing(op: Op, query: &Query<'_>) -> Result<Answer, ApiError> {
 /// - A response has at most 8 MiB plus one message, including names and JSON escapes. The rest stays available for the next pop.
 /// - An out-of-range parameter is clamped, with a warning. A malformed number or boolean is rejected.
 #[utoipa::path(
-    get, path = "/api/v1/pop/queue/{queue}", tag = "messages",
+    get, path = "/api/v1/pop/queue/{queue}", tag = "messages", operation_id = "PopQueue",
     params(
         ("consumerGroup" = Option<String>, Query, description = "Consumer group. Default: queue mode, in which all consumers share one cursor"),
         ("batch" = Option<i64>, Query, description = "Maximum number of messages, 1 to 10000. Default: 200"),
@@ -70,7 +79,19 @@ pub(crate) fn nothing(op: Op, query: &Query<'_>) -> Result<Answer, ApiError> {
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
-pub(crate) async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Result<Answer, ApiError> {
+async fn pop_queue<A: Api>(
+    call: &Call<'_, A>,
+    queue: String,
+    partition: Option<String>,
+) -> Result<Answer, ApiError> {
+    let target = match partition {
+        Some(partition) => PopTarget::Partition { queue, partition },
+        None => PopTarget::Queue(queue),
+    };
+    pop(call, target).await
+}
+
+async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Result<Answer, ApiError> {
     let request = request(call, target).map_err(|error| {
         call.count(|stats| &stats.pop_requests, 1);
         ApiError::bad_pop(error.0)
@@ -111,7 +132,7 @@ pub(super) async fn deliver<A: Api>(
         let room = call.room_for_done(framed_len(&answer)).await;
         let mut framed = framed_answer(&queue, &group, &answer, &answer.records, own);
         framed.body_mut().set_room(room);
-        return Ok(delivery::attach(framed, receipt));
+        return Ok(receipt::attach(framed, receipt));
     }
     if answer.claims.is_empty() && policy == Policy::default() {
         return Ok(error::no_content());
@@ -126,7 +147,7 @@ pub(super) async fn deliver<A: Api>(
     if answer.claims.is_empty() {
         response.extensions_mut().insert(OnlyPolicy);
     }
-    Ok(delivery::attach(response, receipt))
+    Ok(receipt::attach(response, receipt))
 }
 
 /// Marks a response that has no message, and reports the group's conflation policy.
@@ -177,7 +198,7 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
 ///
 /// Pops from all queues that have the given labels. At least one of `namespace` and `task` is required.
 #[utoipa::path(
-    get, path = "/api/v1/pop", tag = "messages",
+    get, path = "/api/v1/pop", tag = "messages", operation_id = "PopLabels",
     params(
         ("namespace" = Option<String>, Query, description = "Filter by namespace"),
         ("task" = Option<String>, Query, description = "Filter by task"),
@@ -201,7 +222,7 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
-pub(crate) async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let label = |name| {
         let text = call.query.filled(name).map_err(|error| ApiError::bad_pop(error.0))?;
         Ok::<_, ApiError>(text.map(std::borrow::Cow::into_owned))

@@ -2,27 +2,32 @@
 
 use queen_api::offload::offload;
 use queen_api::{Api, Position, escaped_len};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::read::{self, Lenient, List, Raw, Text};
+use queen_http_core::shared::{Place, wide};
+use queen_http_core::{routes, wire};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::call::Call;
-use crate::error::{Answer, ApiError};
-use crate::read::{self, Lenient, List, Raw, Text};
-use crate::routes::shared::{Place, wide};
-use crate::wire;
-
 /// Entries of one call at most.
 const ENTRIES_MAX: usize = 65_536;
+
+routes! {
+    positions(body).await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: Light,
+    }
+}
 
 /// Get the next offsets of a group.
 ///
 /// A response is limited to 65,536 positions and 16 MiB. If it would be larger, the request is rejected: ask for fewer `entries`.
 #[utoipa::path(
-    post, path = "/api/v1/consumer-groups/positions", tag = "consumer groups",
+    post, path = "/api/v1/consumer-groups/positions", tag = "consumer groups", operation_id = "Positions",
     request_body = PositionsRequest<'static>,
     responses((status = 200, body = PositionsResponse<'static>, description = "One position for each entry in the request, or all positions if `entries` is omitted")),
 )]
-pub(crate) async fn positions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn positions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
     let body = if read::is_empty(body) {
         PositionsRequest::default()
     } else {

@@ -3,34 +3,36 @@
 //! Items are borrowed from the body and payloads are slices of it (H3). The first item that is incomplete ends
 //! the reading, so a body of many empty items costs nothing.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{Api, PushAnswer, PushBatch, PushItem, PushStatus, escaped_len};
 use queen_history::queues::QueueCount;
-use queen_model::TRANSACTION_ID_BYTES_MAX;
+use queen_http_core::budget::Room;
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::item::PushRequestItem;
+use queen_http_core::json::Json;
+use queen_http_core::read::{self, Fields, List, Object, unknown};
+use queen_http_core::routes;
+use queen_http_core::shared::{ITEMS_MAX, wide};
 use queen_record::frame::Frames;
-use queen_record::ids::Uuid;
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
 
 use crate::binary::{Binary, BinaryPush};
-use crate::budget::Room;
-use crate::call::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::read::{self, Fields, List, Object, Raw, Text, unknown};
 use crate::routes::schemas::PushResponse;
-use crate::routes::shared::{ITEMS_MAX, wide};
 
-/// The partition of an item that names none.
-pub(crate) const PARTITION_DEFAULT: &str = "Default";
 /// Bytes of an answer's element with names of a usual length.
 const ELEMENT_BYTES: usize = 220;
 /// Bytes of an answer's element at most, the names of its message aside.
 const ELEMENT_JSON_MAX: u64 = 400;
+
+routes! {
+    push(body).await {
+        access: WriteOnly, scope: Granted, effect: Changes, retry: Safe, locality: Prepared, load: StoresBatch,
+    }
+}
 
 /// Push messages.
 ///
@@ -45,11 +47,11 @@ const ELEMENT_JSON_MAX: u64 = 400;
 /// - A request is limited to 131,072 items and a 64 MiB response. A larger one is rejected with 413, and nothing is stored.
 /// - The binary format starts with `QPB1`, has the content type `application/x-queen-push`, and can be compressed.
 #[utoipa::path(
-    post, path = "/api/v1/push", tag = "messages",
+    post, path = "/api/v1/push", tag = "messages", operation_id = "Push",
     request_body(content((PushRequest<'static> = "application/json"), ("application/x-queen-push"))),
     responses((status = 201, body = PushResponse, description = "The result of each item in request order, or counts")),
 )]
-pub(crate) async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
+async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.push_requests, 1);
     if BinaryPush::is(body) {
         return binary(call, body).await;
@@ -60,7 +62,7 @@ pub(crate) async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Ans
 
 /// Stores messages that came in a binary form.
 async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
-    let mut limits = call.group_reader();
+    let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies);
     let push = BinaryPush::open(body, &mut limits)?;
     match offload(push.content_len(), || push.read(&mut limits))? {
         Binary::Items(items) => store(call, items, push.wants_counts()).await,
@@ -121,10 +123,12 @@ fn warn_of_hidden_partition<A: Api>(call: &Call<'_, A>, batch: PushBatch<'_>) {
     places.dedup();
     for (queue, partition) in places {
         if let Some(count) = api.hidden_from_kafka(call.tenant, queue, partition) {
-            let (queue, partition) =
-                (crate::warning::quoted(queue), crate::warning::quoted(partition));
+            let (queue, partition) = (
+                queen_http_core::warning::quoted(queue),
+                queen_http_core::warning::quoted(partition),
+            );
             let last = count.saturating_sub(1);
-            return crate::warning::warn(format!(
+            return queen_http_core::warning::warn(format!(
                 "Kafka clients cannot see partition {partition} of {queue}: they read partitions 0 to {last}"
             ));
         }
@@ -220,7 +224,7 @@ impl<'a> PushRequest<'a> {
     /// Its messages.
     pub(crate) fn items(&self) -> Vec<PushItem<'_>> {
         let items = self.items.as_ref().map(|items| &*items.items).unwrap_or_default();
-        items.iter().map(|item| item.0.borrow()).collect()
+        items.iter().map(|item| item.0.of_push()).collect()
     }
 }
 
@@ -238,98 +242,6 @@ impl<'de> Fields<'de> for PushRequest<'de> {
     fn check<E: Error>(&self) -> Result<(), E> {
         if self.items.is_none() { Err(E::missing_field("items")) } else { Ok(()) }
     }
-}
-
-// A message as a request gives it.
-#[derive(Debug, Default, ToSchema)]
-pub(crate) struct PushRequestItem<'a> {
-    #[schema(value_type = String)]
-    queue: Option<Text<'a>>,
-    partition: Option<Text<'a>>,
-    #[serde(rename = "transactionId")]
-    pub(super) transaction_id: Option<Text<'a>>,
-    /// Any JSON value, including `null`.
-    #[schema(value_type = serde_json::Value)]
-    payload: Option<Raw<'a>>,
-    /// Older name of `payload`, accepted in transactions.
-    #[serde(skip)]
-    data: Option<Raw<'a>>,
-    #[serde(rename = "traceId")]
-    trace_id: Option<Raw<'a>>,
-}
-
-impl<'de> Fields<'de> for PushRequestItem<'de> {
-    const NAME: &'static str = "an item with \"queue\" and \"payload\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "queue" => self.queue = map.next_value()?,
-            "partition" => self.partition = map.next_value()?,
-            "transactionId" => self.transaction_id = map.next_value()?,
-            "payload" => self.payload = Some(map.next_value()?),
-            "data" => self.data = Some(map.next_value()?),
-            "traceId" => self.trace_id = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-
-    fn check<E: Error>(&self) -> Result<(), E> {
-        if filled(self.queue.as_ref()).is_none() {
-            return Err(E::missing_field("queue"));
-        }
-        if self.payload.is_none() {
-            return Err(E::missing_field("payload"));
-        }
-        check_id(self.transaction_id.as_ref())
-    }
-}
-
-/// Refuses a transactionId that no message can carry.
-pub(super) fn check_id<E: Error>(id: Option<&Text<'_>>) -> Result<(), E> {
-    match filled(id) {
-        Some(id) if id.len() > TRANSACTION_ID_BYTES_MAX => Err(E::custom(format_args!(
-            "transactionId is longer than {TRANSACTION_ID_BYTES_MAX} bytes"
-        ))),
-        _ => Ok(()),
-    }
-}
-
-impl PushRequestItem<'_> {
-    /// The message of a push, by nobody: a trace id is taken and dropped.
-    fn borrow(&self) -> PushItem<'_> {
-        PushItem {
-            queue: filled(self.queue.as_ref()).unwrap_or_default(),
-            partition: filled(self.partition.as_ref()).unwrap_or(PARTITION_DEFAULT),
-            transaction_id: filled(self.transaction_id.as_ref()),
-            payload: self.payload.map_or("", |payload| payload.0).as_bytes(),
-            producer_sub: None,
-            trace_id: None,
-        }
-    }
-
-    /// Whether a transaction can store it: it has a queue and a payload.
-    pub(super) fn is_whole(&self) -> bool {
-        filled(self.queue.as_ref()).is_some() && (self.payload.is_some() || self.data.is_some())
-    }
-
-    /// The message of a transaction: a trace id that is a UUID is stored; `None` without queue or payload.
-    pub(super) fn of_transaction(&self) -> Option<PushItem<'_>> {
-        if !self.is_whole() {
-            return None;
-        }
-        let payload = self.payload.or(self.data)?;
-        let trace = self.trace_id.and_then(|raw| serde_json::from_str::<Text<'_>>(raw.0).ok());
-        let trace_id = trace.and_then(|text| Uuid::parse(&text.0));
-        Some(PushItem { payload: payload.0.as_bytes(), trace_id, ..self.borrow() })
-    }
-}
-
-/// A text that is there and not empty.
-pub(super) fn filled<'a>(text: Option<&'a Text<'_>>) -> Option<&'a str> {
-    text.map(|text| -> &'a Cow<'_, str> { &text.0 })
-        .map(AsRef::as_ref)
-        .filter(|text| !text.is_empty())
 }
 
 #[cfg(test)]

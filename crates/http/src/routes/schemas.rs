@@ -1,30 +1,13 @@
-//! Schemas of the bodies that are parsed or written without a serde type: errors, the hot path, and requests of several forms.
+//! Schemas of the bodies that are parsed or written without a serde type: push, pop, ack and transaction.
 #![expect(dead_code, reason = "only their schemas are used")]
 
+use queen_http_core::item::PushRequestItem;
+use queen_http_core::wire::{Digits, Id, TimeMicros};
+use queen_http_state::kv::show::KvPrecondition;
 use utoipa::ToSchema;
 
 use crate::routes::ack::Acknowledgment;
-use crate::routes::ephemeral::OverflowPolicy;
-use crate::routes::ephemeral::read::WindowRequest;
-use crate::routes::kv::read::KvOperation;
-use crate::routes::kv::show::KvPrecondition;
-use crate::routes::locks::read::LockOperation;
-use crate::routes::push::{PushRequest, PushRequestItem};
-use crate::routes::timers::read::TimerOperation;
-use crate::wire::{Digits, Id, TimeMicros};
-
-#[derive(ToSchema)]
-pub(crate) struct ErrorResponse {
-    error: String,
-    code: Option<String>,
-    reason: Option<String>,
-    detail: Option<String>,
-    message: Option<String>,
-    path: Option<String>,
-    leader: Option<String>,
-    ok: Option<bool>,
-    success: Option<bool>,
-}
+use crate::routes::push::PushRequest;
 
 #[derive(ToSchema)]
 pub(crate) struct Pushed {
@@ -166,50 +149,6 @@ pub(crate) struct RolledBack<'a> {
 }
 
 #[derive(ToSchema)]
-pub(crate) struct ConfigureRequest {
-    queue: String,
-    namespace: Option<String>,
-    task: Option<String>,
-    mode: Option<ConfigureMode>,
-    options: Option<serde_json::Value>,
-}
-
-#[derive(ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum ConfigureMode {
-    Merge,
-    Replace,
-}
-
-#[derive(ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct EphemeralOptionsRequest {
-    max_bytes: Option<i64>,
-    max_length: Option<i64>,
-    policy: Option<OverflowPolicy>,
-    ttl_seconds: Option<i64>,
-    lease_seconds: Option<i64>,
-    retry_limit: Option<i64>,
-    window_buffer: Option<WindowRequest>,
-}
-
-#[derive(ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct KvPutRequest {
-    value: serde_json::Value,
-    ttl_seconds: Option<i64>,
-    forever: Option<bool>,
-    #[serde(flatten)]
-    kv_condition: KvCondition,
-}
-
-#[derive(ToSchema)]
-pub(crate) struct KvCondition {
-    expect: Option<u64>,
-    required: Option<bool>,
-}
-
-#[derive(ToSchema)]
 #[serde(untagged)]
 pub(crate) enum PushResponse {
     Items(Vec<Pushed>),
@@ -249,40 +188,4 @@ pub(crate) enum PushOperation<'a> {
 pub(crate) enum TransactionOperation<'a> {
     Ack(Acknowledgment<'a>),
     Push(PushOperation<'a>),
-}
-
-#[derive(ToSchema)]
-pub(crate) struct KvOperations<'a> {
-    operations: Vec<KvOperation<'a>>,
-}
-
-#[derive(ToSchema)]
-#[serde(untagged)]
-pub(crate) enum KvRequest<'a> {
-    List(Vec<KvOperation<'a>>),
-    Wrapped(KvOperations<'a>),
-}
-
-#[derive(ToSchema)]
-pub(crate) struct TimerOperations<'a> {
-    operations: Vec<TimerOperation<'a>>,
-}
-
-#[derive(ToSchema)]
-#[serde(untagged)]
-pub(crate) enum TimerRequest<'a> {
-    List(Vec<TimerOperation<'a>>),
-    Wrapped(TimerOperations<'a>),
-}
-
-#[derive(ToSchema)]
-pub(crate) struct LockOperations<'a> {
-    operations: Vec<LockOperation<'a>>,
-}
-
-#[derive(ToSchema)]
-#[serde(untagged)]
-pub(crate) enum LockRequest<'a> {
-    List(Vec<LockOperation<'a>>),
-    Wrapped(LockOperations<'a>),
 }

@@ -3,19 +3,23 @@
 use std::borrow::Cow;
 
 use queen_api::{Api, SearchCursor, SearchQuery};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::shared::count;
+use queen_http_core::wire::{ErrorResponse, Id, Payload, TimeMillis};
+use queen_http_core::{routes, warning};
 use queen_record::ids::PartitionId;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::call::Call;
-use crate::error::{Answer, ApiError};
-use crate::routes::schemas::ErrorResponse;
-use crate::routes::shared::count;
-use crate::warning;
-use crate::wire::{Id, Payload, TimeMillis};
-
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
+
+routes! {
+    search().await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
+    }
+}
 
 /// Search messages by transaction ID or payload text.
 ///
@@ -24,7 +28,7 @@ const LIMIT_MAX: usize = 1000;
 /// request with `cursor` until `nextCursor` is null. The sum of `scanned` divided by `total`, which only the first response has,
 /// is the progress. `unreadablePartitions` counts partitions that were cut short by a damaged log.
 #[utoipa::path(
-    get, path = "/api/v1/messages/search", tag = "messages",
+    get, path = "/api/v1/messages/search", tag = "messages", operation_id = "Search",
     params(
         ("transactionId" = Option<String>, Query, description = "Exact transaction ID. This or `text` is required"),
         ("text" = Option<String>, Query, description = "Text that the payload contains, in any case"),
@@ -41,7 +45,7 @@ const LIMIT_MAX: usize = 1000;
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-pub(super) async fn search<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn search<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let limit = call.query.integer("limit")?.map_or(LIMIT_DEFAULT, count);
     let query = SearchQuery {

@@ -12,24 +12,33 @@ use queen_api::{
     TransactionAnswer, escaped_len,
 };
 use queen_history::queues::QueueCount;
+use queen_http_core::budget::Room;
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::json::Json;
+use queen_http_core::routes;
+use queen_http_core::shared::wide;
+use queen_http_core::wire::ErrorResponse;
+use queen_http_state::kv::{self, KvOps};
+use queen_http_state::timers;
+use queen_http_state::timers::read::TimerOps;
 use queen_record::ids::Uuid;
 
 use crate::binary::BinaryTransaction;
-use crate::budget::Room;
-use crate::call::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::json::Json;
-use crate::routes::kv::{self, KvOps};
 use crate::routes::next;
-use crate::routes::schemas::{ErrorResponse, TransactionResponse};
-use crate::routes::shared::wide;
-use crate::routes::timers::{self, read::TimerOps};
+use crate::routes::schemas::TransactionResponse;
 pub(crate) use body::{Bundle, Shape, TransactionRequest};
 
 /// Bytes of an answer's element, names aside.
 const ELEMENT_BYTES: usize = 150;
 /// Bytes of an answer's element at most, names aside.
 const ELEMENT_JSON_MAX: u64 = 320;
+
+routes! {
+    transaction(body).await {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Batch,
+    }
+}
 
 /// Commit a transaction.
 ///
@@ -48,7 +57,7 @@ const ELEMENT_JSON_MAX: u64 = 320;
 ///   or 400, and nothing is applied.
 /// - The binary format starts with `QTB1` and contains the JSON body without its pushes, followed by framed message groups.
 #[utoipa::path(
-    post, path = "/api/v1/transaction", tag = "transactions",
+    post, path = "/api/v1/transaction", tag = "transactions", operation_id = "Transaction",
     request_body(content((TransactionRequest<'static> = "application/json"), ("application/x-queen-push"))),
     responses(
         (status = 200, body = TransactionResponse<'static>, description = "The result. Check `success`: a rolled-back transaction also returns 200"),
@@ -56,7 +65,12 @@ const ELEMENT_JSON_MAX: u64 = 320;
         (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
     ),
 )]
-pub(crate) async fn transaction<A: Api>(
+async fn transaction<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
+    run(call, body, None).await.map_err(ApiError::with_reason_as_code)
+}
+
+/// `pop_group` is the group of the pop that follows in the same request.
+pub(super) async fn run<A: Api>(
     call: &Call<'_, A>,
     body: &Bytes,
     pop_group: Option<&str>,

@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;
+pub use queen_api::OVERFLOW_CONNECTIONS_MAX;
+use queen_http_core::error::ApiError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-
-use crate::error::ApiError;
-pub use queen_api::OVERFLOW_CONNECTIONS_MAX;
 /// How long an overflow connection may be silent.
 pub(super) const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// How long a request waits while others use all slots that are not reserved for probes.

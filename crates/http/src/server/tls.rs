@@ -15,7 +15,7 @@ use tokio_util::either::Either;
 
 use crate::app::App;
 use crate::conn::{Activity, Deadlines, TimedStream};
-use crate::forward::Forwarder;
+use queen_http_core::peers::Peers;
 
 /// rustls reads 4 KiB at a time; this buffer makes it about one system call for each record.
 const READ_BUFFER_BYTES: usize = 16 * 1024;
@@ -43,7 +43,7 @@ impl<A: Api> App<A> {
     /// Applies TLS to the listener that serves this app, and to requests to other nodes.
     #[must_use]
     pub fn with_tls(mut self, tls: HttpTls) -> Self {
-        self.forwarder = Forwarder::new(tls.peers.clone());
+        self.peers = Peers::new(tls.peers.clone());
         self.tls = tls;
         self
     }

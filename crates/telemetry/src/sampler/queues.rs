@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use queen_api::{Api, QueueTally};
+use queen_groups::Gate;
 use queen_history::queues::{QueueCount, QueueHistory, QueueRow, QueueRows};
-use queen_http::{Gate, HttpStats};
 use queen_record::ids::Tenant;
+use queen_traffic::HttpStats;
 use tracing::warn;
 
 /// What the rows are made of.

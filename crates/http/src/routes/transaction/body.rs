@@ -4,6 +4,15 @@ use std::borrow::Cow;
 use std::fmt;
 
 use queen_api::{PositionSet, PushItem, Subscribe, TransactionAck};
+use queen_http_core::error::ApiError;
+use queen_http_core::item;
+use queen_http_core::options::{KvLimits, SubscribeDefault};
+use queen_http_core::read::{self, Fields, Leading, List, Object, Raw, Text, unknown};
+use queen_http_core::shared::{self, ITEMS_MAX, PARTITION_DEFAULT};
+use queen_http_state::kv::read::KvOperation;
+use queen_http_state::kv::{self, KvOps};
+use queen_http_state::timers;
+use queen_http_state::timers::read::{TimerOperation, TimerOps};
 use queen_record::ids::Offset;
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -11,17 +20,8 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::Slot;
-use crate::error::ApiError;
-use crate::options::{KvLimits, SubscribeDefault};
-use crate::read::{self, Fields, Leading, List, Object, Raw, Text, unknown};
-use crate::routes::kv::read::KvOperation;
-use crate::routes::kv::{self, KvOps};
-use crate::routes::push::PARTITION_DEFAULT;
+use crate::routes::ack;
 use crate::routes::schemas::TransactionOperation;
-use crate::routes::shared::ITEMS_MAX;
-use crate::routes::timers::read::TimerOperation;
-use crate::routes::timers::{self, read::TimerOps};
-use crate::routes::{ack, push, shared};
 
 const POSITIONS_MAX: usize = 16_384;
 
@@ -109,7 +109,9 @@ impl<'a> Bundle<'a> {
                 }
                 Kind::Push => {
                     if operation.delay.is_some() {
-                        crate::warning::warn("delayMs has no effect on a push: use a timer");
+                        queen_http_core::warning::warn(
+                            "delayMs has no effect on a push: use a timer",
+                        );
                     }
                     let before = items.len();
                     operation.put_items(&mut items)?;
@@ -248,7 +250,7 @@ struct Operation<'a> {
     delay: Option<ack::Delay>,
     items: Option<Leading<Item<'a>>>,
     /// On the heap, so that the other operations are small.
-    inline: Option<Box<push::PushRequestItem<'a>>>,
+    inline: Option<Box<item::PushRequestItem<'a>>>,
 }
 
 impl<'de> Fields<'de> for Operation<'de> {
@@ -292,17 +294,17 @@ impl<'de> Fields<'de> for Operation<'de> {
     }
 
     fn check<E: Error>(&self) -> Result<(), E> {
-        push::check_id(self.transaction_id.as_ref())?;
+        item::check_id(self.transaction_id.as_ref())?;
         if self.has_kind { Ok(()) } else { Err(E::missing_field("type")) }
     }
 }
 
 /// A message inside an operation; what it lacks rolls the transaction back instead of refusing its body.
 #[derive(Debug, Default)]
-struct Item<'a>(push::PushRequestItem<'a>);
+struct Item<'a>(item::PushRequestItem<'a>);
 
 impl<'de> Fields<'de> for Item<'de> {
-    const NAME: &'static str = push::PushRequestItem::NAME;
+    const NAME: &'static str = item::PushRequestItem::NAME;
     const LIST_MAX: usize = ITEMS_MAX;
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -314,7 +316,7 @@ impl<'de> Fields<'de> for Item<'de> {
     }
 
     fn check<E: Error>(&self) -> Result<(), E> {
-        push::check_id(self.0.transaction_id.as_ref())
+        item::check_id(self.0.transaction_id.as_ref())
     }
 }
 
@@ -406,13 +408,13 @@ impl<'de> Fields<'de> for SetPosition<'de> {
     }
 
     fn is_whole(&self) -> bool {
-        push::filled(self.queue.as_ref()).is_some() && self.offset.is_some()
+        item::filled(self.queue.as_ref()).is_some() && self.offset.is_some()
     }
 }
 
 impl SetPosition<'_> {
     fn set(&self) -> Result<PositionSet, String> {
-        use push::filled;
+        use item::filled;
 
         let queue = filled(self.queue.as_ref()).ok_or("queue is required in every position")?;
         let raw = self.offset.ok_or(

@@ -5,6 +5,10 @@ use queen_api::{
     Api, FramedGroup, PushBatch, Rollback, RollbackReason, Transaction, TransactionAnswer,
 };
 use queen_history::queues::QueueCount;
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::options::KvLimits;
+use queen_http_state::{kv, timers};
 use queen_record::frame::Frames;
 
 use super::body::{Bundle, Shape};
@@ -13,10 +17,7 @@ use super::{
     timers_json_max,
 };
 use crate::binary::BinaryTransaction;
-use crate::call::Call;
-use crate::error::{self, Answer, ApiError};
-use crate::options::KvLimits;
-use crate::routes::{kv, next, timers};
+use crate::routes::next;
 
 /// Carries a binary transaction out.
 pub(super) async fn transaction<A: Api>(
@@ -25,7 +26,7 @@ pub(super) async fn transaction<A: Api>(
     pop_group: Option<&str>,
 ) -> Result<Answer, ApiError> {
     let id = call_id();
-    let mut limits = call.group_reader();
+    let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies);
     let BinaryTransaction { head, groups, wants_counts } =
         BinaryTransaction::read(body, &mut limits)?;
     let value_bytes_max = call.options.kv.value_bytes_max;

@@ -1,0 +1,41 @@
+//! A backup of the whole node, streamed as it is made.
+
+mod merged;
+
+use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
+use queen_api::{Api, Backup};
+use queen_http_core::answer::AnswerBody;
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::routes;
+use queen_http_core::wire::ErrorResponse;
+
+routes! {
+    take().await {
+        access: Admin, scope: Operator, effect: Configures, retry: Never, locality: ThisNode, load: Light,
+    }
+}
+
+/// Download a backup.
+///
+/// Streams a tar archive that includes every write acknowledged before the request. The last file in the archive contains the
+/// checksums. `queen backup` uses this route.
+#[utoipa::path(
+    post, path = "/api/v1/backup", tag = "administration", operation_id = "Backup",
+    responses(
+        (status = 200, content_type = "application/x-tar", description = "The archive. A truncated download is not a valid backup"),
+        (status = 409, body = ErrorResponse, description = "`backup_running`: another backup is in progress"),
+    ),
+)]
+async fn take<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let Backup { index, bytes, pieces } = match call.groups()? {
+        [api] => api.backup().await?,
+        groups => merged::take(groups).await?,
+    };
+    let mut answer = error::streamed("application/x-tar", AnswerBody::pieces(bytes, pieces));
+    let name = format!("attachment; filename=\"queen-{index}.tar\"");
+    if let Ok(name) = HeaderValue::from_str(&name) {
+        answer.headers_mut().insert(CONTENT_DISPOSITION, name);
+    }
+    Ok(answer)
+}

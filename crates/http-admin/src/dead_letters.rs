@@ -1,0 +1,425 @@
+//! `/api/v1/dlq`: list, replay, delete; and the same by a message's partition and transactionId.
+
+pub(super) mod bulk;
+
+use hyper::StatusCode;
+use queen_api::{
+    Api, DeadLetter, DeadLetterQuery, LetterRef, LetterSelect, PushStatus, Replay, ReplayEnd,
+    ReplayTo, escaped_len,
+};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::read::{self, Lenient, Text};
+use queen_http_core::routes;
+use queen_http_core::shared::{Pagination, count, partition_ref, wide};
+use queen_http_core::warning::clamp;
+use queen_http_core::wire::{self, Digits, ErrorResponse, Id, Payload, TimeMicros};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+
+routes! {
+    list().await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
+    }
+    replay(id, partition, transactionId, body).await {
+        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
+        aliases: &[Alias {
+            id: "RetryMessage", summary: "Replay the dead letter of a message.",
+            path: "/api/v1/messages/{partition}/{transactionId}/retry",
+        }],
+    }
+    purge().await {
+        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
+    }
+    delete_of_message(partition, transactionId).await {
+        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
+    }
+}
+
+/// List dead letters.
+///
+/// Returns the most recent failure first. A page is limited to 16 MiB of JSON, so it can have fewer than `limit` dead letters. To get
+/// the next page, add the number of returned dead letters to `offset`.
+#[utoipa::path(
+    get, path = "/api/v1/dlq", tag = "dead letters", operation_id = "DeadLetters",
+    params(
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
+        ("partition" = Option<String>, Query, description = "Filter by partition"),
+        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
+        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
+        ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
+    ),
+    responses((status = 200, body = DeadLettersResponse<'static>, description = "One page of results")),
+)]
+async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let query = page_query(call)?;
+    let (limit, offset) = (query.limit, query.offset);
+    let page = call.api()?.dead_letters(query).await?;
+    let bytes = page.rows.iter().map(json_len).sum::<u64>() + 128;
+    let room = call.room(bytes).await?;
+    let response = DeadLettersResponse {
+        messages: page.rows.iter().map(row).collect(),
+        total: page.total,
+        pagination: queen_http_core::shared::pagination(limit, offset),
+    };
+    wire::ok_in(room, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DeadLettersResponse<'a> {
+    messages: Vec<DeadLetterRow<'a>>,
+    total: usize,
+    pagination: Pagination,
+}
+
+/// The filters and the page of a query string. Listing, deleting and replaying all use this.
+fn page_query<A>(call: &Call<'_, A>) -> Result<DeadLetterQuery, ApiError> {
+    let query = &call.query;
+    let owned = |name| query.filled(name).map(|text| text.map(std::borrow::Cow::into_owned));
+    Ok(DeadLetterQuery {
+        tenant: call.tenant,
+        queue: owned("queue")?,
+        group: owned("consumerGroup")?,
+        partition: owned("partition")?,
+        from: query.time("from")?,
+        to: query.time("to")?,
+        limit: clamp("limit", query.integer("limit")?.map_or(LIMIT_DEFAULT, count), 1, LIMIT_MAX),
+        offset: query.integer("offset")?.map_or(0, count),
+    })
+}
+
+/// A filter that is present and empty. An unset variable of a script must not widen a deletion or a replay.
+fn empty_filter<A>(call: &Call<'_, A>) -> Option<&'static str> {
+    ["consumerGroup", "partition", "from", "to"]
+        .into_iter()
+        .find(|name| call.query.pairs().any(|pair| pair == (name, "")))
+}
+
+/// Bytes of a letter in the answer at most.
+fn json_len(letter: &DeadLetter) -> u64 {
+    let DeadLetter { queue, partition, group, transaction_id, error, payload, .. } = letter;
+    let texts = [queue, partition, group, transaction_id, error].map(escaped_len);
+    600 + texts.iter().sum::<u64>() + 2 * wide(payload.len())
+}
+
+fn row(letter: &DeadLetter) -> DeadLetterRow<'_> {
+    DeadLetterRow {
+        id: Id(letter.id),
+        queue: &letter.queue,
+        partition: &letter.partition,
+        partition_id: Digits(letter.partition_id.0),
+        created_at: letter.created.map(TimeMicros),
+        failed_at: TimeMicros(letter.failed),
+        consumer_group: &letter.group,
+        offset: letter.offset,
+        message_id: letter.message_id.map(Id),
+        transaction_id: &letter.transaction_id,
+        data: Payload(&letter.payload),
+        payload: Payload(&letter.payload),
+        error_message: &letter.error,
+        retry_count: letter.retries,
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DeadLetterRow<'a> {
+    id: Id,
+    queue: &'a str,
+    partition: &'a str,
+    partition_id: Digits,
+    #[schema(required)]
+    created_at: Option<TimeMicros>,
+    failed_at: TimeMicros,
+    consumer_group: &'a str,
+    offset: i64,
+    #[schema(required)]
+    message_id: Option<Id>,
+    transaction_id: &'a str,
+    data: Payload<'a>,
+    payload: Payload<'a>,
+    error_message: &'a str,
+    retry_count: u32,
+}
+
+/// Replay a dead letter.
+///
+/// Atomically pushes a copy of the message and deletes the dead letter. The copy is appended to the original partition, or to the queue
+/// and partition in the request body. Its `transactionId` is `dlq:<dead letter id>`.
+///
+/// The result `duplicate` means that this copy already exists. In that case nothing is written and the dead letter is kept.
+#[utoipa::path(
+    post, path = "/api/v1/dlq/{id}/replay", tag = "dead letters", operation_id = "ReplayLetter",
+    request_body = Option<ReplayRequest<'static>>,
+    responses(
+        (status = 200, body = ReplayResponse<'static>, description = "The message was replayed, or its copy already exists"),
+        (status = 400, body = ErrorResponse, description = "The queue or partition name is empty"),
+        (status = 404, body = ReplayGone, description = "The dead letter does not exist"),
+        (status = 409, body = ReplayRefused<'static>, description = "The replay was rejected"),
+    ),
+)]
+async fn replay<A: Api>(
+    call: &Call<'_, A>,
+    id: Option<&str>,
+    partition: Option<&str>,
+    transaction_id: Option<String>,
+    body: &[u8],
+) -> Result<Answer, ApiError> {
+    let letter = match partition.zip(transaction_id) {
+        Some((partition, transaction_id)) => partition_ref(partition)
+            .map(|partition| LetterRef::Message { partition, transaction_id }),
+        None => id.and_then(queen_record::ids::Uuid::parse).map(LetterRef::Id),
+    };
+    let to = if read::is_empty(body) {
+        ReplayRequest::default()
+    } else {
+        read::body::<Lenient<ReplayRequest<'_>>>(body)?.0
+    };
+    let is_group_only = to.is_group_only == Some(true);
+    let to = ReplayTo {
+        queue: ReplayRequest::half("queue", to.queue.as_ref())?,
+        partition: ReplayRequest::half("partition", to.partition.as_ref())?,
+    };
+    let found = match letter {
+        Some(letter) if is_group_only => {
+            call.api()?.replay_to_group(call.tenant, letter, to, call.deadline()).await?
+        }
+        Some(letter) => call.api()?.replay(call.tenant, letter, to, call.deadline()).await?,
+        None => None,
+    };
+    let Some(replay) = found else {
+        let gone = ReplayGone { success: false, result: "gone", error: "Message not found" };
+        return wire::with_status(StatusCode::NOT_FOUND, &gone);
+    };
+    render_replay(&replay)
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ReplayGone {
+    success: bool,
+    result: &'static str,
+    error: &'static str,
+}
+
+fn render_replay(replay: &Replay) -> Result<Answer, ApiError> {
+    let (is_moved, answer) = match &replay.end {
+        ReplayEnd::Moved(answer) => (true, answer),
+        ReplayEnd::Duplicate(answer) => (false, answer),
+        ReplayEnd::Refused(rollback) => {
+            let refused = ReplayRefused {
+                success: false,
+                error: &rollback.error,
+                reason: rollback.reason.code(),
+                dlq_row_removed: false,
+            };
+            return wire::with_status(StatusCode::CONFLICT, &refused);
+        }
+    };
+    wire::ok(&ReplayResponse {
+        success: true,
+        result: if is_moved { ReplayResult::Moved } else { ReplayResult::Duplicate },
+        queue: &replay.queue,
+        partition: &replay.partition,
+        consumer_group: &replay.group,
+        dlq_id: Id(replay.id),
+        original_transaction_id: &replay.transaction_id,
+        replayed_as: ReplayedCopy {
+            index: 0,
+            message_id: Id(answer.message_id),
+            transaction_id: &replay.copy_id,
+            queue_name: &replay.queue,
+            status: if is_moved { "queued" } else { "duplicate" },
+            offset: match &answer.status {
+                PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => Some(offset.0),
+                PushStatus::Refused(_) => None,
+            },
+        },
+        dlq_row_removed: is_moved,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReplayRefused<'a> {
+    success: bool,
+    error: &'a str,
+    reason: &'static str,
+    dlq_row_removed: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReplayResponse<'a> {
+    success: bool,
+    result: ReplayResult,
+    queue: &'a str,
+    partition: &'a str,
+    consumer_group: &'a str,
+    dlq_id: Id,
+    original_transaction_id: &'a str,
+    replayed_as: ReplayedCopy<'a>,
+    dlq_row_removed: bool,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum ReplayResult {
+    Moved,
+    Duplicate,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ReplayedCopy<'a> {
+    index: u64,
+    message_id: Id,
+    transaction_id: &'a str,
+    #[serde(rename = "queueName")]
+    queue_name: &'a str,
+    status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset: Option<u64>,
+}
+
+// Where a replay goes.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"queue\" and \"partition\", or an empty body")]
+pub(crate) struct ReplayRequest<'a> {
+    #[serde(borrow)]
+    queue: Option<Text<'a>>,
+    #[serde(borrow)]
+    partition: Option<Text<'a>>,
+    #[serde(rename = "failedGroupOnly")]
+    is_group_only: Option<bool>,
+}
+
+impl ReplayRequest<'_> {
+    fn half(name: &str, text: Option<&Text<'_>>) -> Result<Option<String>, ApiError> {
+        match text.map(|text| &*text.0) {
+            Some("") => Err(ApiError::unsuccessful(format!("{name} must not be empty"))),
+            text => Ok(text.map(str::to_owned)),
+        }
+    }
+}
+
+/// Delete dead letters.
+///
+/// Deletes the dead letters of one queue that `GET /api/v1/dlq` lists with the same parameters. Without `limit` and `offset`, it
+/// deletes all pages.
+#[utoipa::path(
+    delete, path = "/api/v1/dlq", tag = "dead letters", operation_id = "PurgeLetters",
+    params(
+        ("queue" = Option<String>, Query, description = "Queue name. Required"),
+        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
+        ("partition" = Option<String>, Query, description = "Filter by partition"),
+        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
+        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
+        ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
+    ),
+    responses(
+        (status = 200, body = PurgeResponse<'static>, description = "The dead letters were deleted"),
+        (status = 400, body = ErrorResponse, description = "`queue` is missing, or a filter is empty"),
+    ),
+)]
+async fn purge<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let mut filter = page_query(call)?;
+    let refused = |error: &str, message: &str| {
+        wire::with_status(StatusCode::BAD_REQUEST, &PurgeRefused { success: false, error, message })
+    };
+    let (queue, group) = (filter.queue.clone(), filter.group.clone());
+    let Some(queue) = queue else {
+        let message = "set the queue parameter to the queue whose dead letters you want to delete";
+        return refused("queue is required", message);
+    };
+    if let Some(name) = empty_filter(call) {
+        return refused(
+            &format!("{name} must not be empty"),
+            &format!("omit {name} to delete without that filter"),
+        );
+    }
+    match (call.query.integer("limit")?, call.query.integer("offset")?) {
+        (None, None) => filter.limit = usize::MAX,
+        (Some(..1), _) | (_, Some(..0)) => {
+            return refused("invalid page", "limit must be at least 1, and offset at least 0");
+        }
+        _ => {}
+    }
+    let deleted =
+        if let DeadLetterQuery {
+            partition: None, from: None, to: None, limit: usize::MAX, ..
+        } = filter
+        {
+            let select = LetterSelect::Queue { queue: queue.clone(), group: group.clone() };
+            call.api()?.delete_letters(call.tenant, select, call.deadline()).await?
+        } else {
+            call.api()?.delete_listed_letters(filter, call.deadline()).await?
+        };
+    wire::ok(&PurgeResponse {
+        success: true,
+        queue: &queue,
+        consumer_group: group.as_deref(),
+        deleted,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PurgeResponse<'a> {
+    success: bool,
+    queue: &'a str,
+    #[schema(required)]
+    consumer_group: Option<&'a str>,
+    deleted: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct PurgeRefused<'a> {
+    success: bool,
+    error: &'a str,
+    message: &'a str,
+}
+
+/// Delete the dead letters of a message.
+///
+/// The message itself stays in its queue.
+#[utoipa::path(
+    delete, path = "/api/v1/messages/{partition}/{transactionId}", tag = "dead letters", operation_id = "DeleteMessageLetters",
+    responses(
+        (status = 200, body = DeleteMessageResponse<'static>, description = "The dead letters were deleted"),
+        (status = 404, body = ErrorResponse, description = "The message has no dead letter"),
+    ),
+)]
+async fn delete_of_message<A: Api>(
+    call: &Call<'_, A>,
+    partition: &str,
+    transaction_id: String,
+) -> Result<Answer, ApiError> {
+    let missing = || ApiError::unsuccessful_missing("Message not found");
+    let of = partition_ref(partition).ok_or_else(missing)?;
+    let id = transaction_id.clone();
+    let select = LetterSelect::Message { partition: of, transaction_id };
+    let deleted = call.api()?.delete_letters(call.tenant, select, call.deadline()).await?;
+    if deleted == 0 {
+        return Err(missing());
+    }
+    wire::ok(&DeleteMessageResponse {
+        success: true,
+        partition_id: partition,
+        transaction_id: &id,
+        deleted,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DeleteMessageResponse<'a> {
+    success: bool,
+    partition_id: &'a str,
+    transaction_id: &'a str,
+    deleted: u64,
+}

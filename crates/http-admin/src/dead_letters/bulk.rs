@@ -1,0 +1,92 @@
+//! `POST /api/v1/dlq/replay`: replays the dead letters that match the filters of the list.
+
+use hyper::StatusCode;
+use queen_api::{Api, BulkReplay, DeadLetterQuery};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::routes;
+use queen_http_core::shared::count;
+use queen_http_core::warning::{clamp, quoted, warn};
+use queen_http_core::wire::{self, TimeMicros};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::{empty_filter, page_query};
+
+/// Dead letters that one request replays.
+const REPLAY_MAX: usize = 10_000;
+
+routes! {
+    replay().await {
+        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
+    }
+}
+
+/// Replay dead letters in bulk.
+///
+/// Replays the dead letters that match the filters, oldest first within each partition.
+#[utoipa::path(
+    post, path = "/api/v1/dlq/replay", tag = "dead letters", operation_id = "ReplayLetters",
+    params(
+        ("queue" = Option<String>, Query, description = "Queue name. Required"),
+        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
+        ("partition" = Option<String>, Query, description = "Filter by partition"),
+        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
+        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        ("max" = Option<i64>, Query, description = "Maximum number of dead letters to replay. Default and maximum: 10000"),
+        ("failedGroupOnly" = Option<bool>, Query, description = "Deliver each copy only to the group in which it failed"),
+        ("dryRun" = Option<bool>, Query, description = "Count the matches without replaying them"),
+    ),
+    responses(
+        (status = 200, body = BulkReplayResponse, description = "The counts. While `remaining` is above 0, repeat the request with the returned `to`"),
+        (status = 409, body = BulkReplayResponse, description = "The replay stopped at a dead letter that cannot be replayed"),
+    ),
+)]
+async fn replay<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    if let Some(name) = empty_filter(call) {
+        return Err(ApiError::bad_request(format!("{name} must not be empty")));
+    }
+    let limit = clamp("max", call.query.integer("max")?.map_or(REPLAY_MAX, count), 0, REPLAY_MAX);
+    if limit == 0 {
+        return Err(ApiError::bad_request("max must be at least 1"));
+    }
+    let is_dry_run = call.query.boolean("dryRun")?.unwrap_or(false);
+    let request = BulkReplay {
+        filter: DeadLetterQuery { limit, ..page_query(call)? },
+        is_group_only: call.query.boolean("failedGroupOnly")?.unwrap_or(false),
+        is_dry_run,
+    };
+    let done = call.api()?.replay_matching(request, call.deadline()).await?;
+    if let Some(queue) = call.query.text("queue")?
+        && call.api()?.retry_policy(call.tenant, &queue).is_none()
+    {
+        warn(format!("queue {} does not exist", quoted(&queue)));
+    }
+    let error = done
+        .refusal
+        .map(|reason| format!("replay stopped after {} dead letters, at {reason}", done.replayed));
+    let status = if error.is_some() { StatusCode::CONFLICT } else { StatusCode::OK };
+    let response = BulkReplayResponse {
+        success: error.is_none(),
+        dry_run: is_dry_run,
+        matched: done.matched,
+        replayed: done.replayed,
+        remaining: done.remaining,
+        to: TimeMicros(done.before),
+        error,
+    };
+    wire::with_status(status, &response)
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BulkReplayResponse {
+    success: bool,
+    dry_run: bool,
+    matched: usize,
+    replayed: usize,
+    remaining: usize,
+    to: TimeMicros,
+    #[schema(required)]
+    error: Option<String>,
+}

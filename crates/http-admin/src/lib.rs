@@ -1,0 +1,26 @@
+//! The HTTP routes that administer queues, consumer groups, dead letters, backups and the cluster.
+//!
+//! The items serve the other HTTP crates and may change in any release. Programs use `queen-http`.
+#![forbid(unsafe_code)]
+#![expect(clippy::struct_field_names, reason = "the API fixes the fields of its types")]
+#![expect(
+    missing_docs,
+    clippy::missing_errors_doc,
+    reason = "public only for the other HTTP crates"
+)]
+
+mod backup;
+pub mod configure;
+mod dead_letters;
+mod groups;
+pub mod link;
+pub mod members;
+pub mod queues;
+mod raft;
+mod retries;
+mod schemas;
+mod switches;
+
+queen_http_core::routes_of! {
+    pub mod backup, configure, dead_letters, dead_letters::bulk, groups, link, members, queues, raft, retries, switches,
+}

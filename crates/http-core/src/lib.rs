@@ -1,0 +1,36 @@
+//! What all HTTP routes share: how they are declared (`route`), the context of a handler (`call`), parsing, rendering, errors and limits.
+//!
+//! The modules serve the other HTTP crates and may change in any release. Programs use `queen-http`, which re-exports the stable items.
+#![forbid(unsafe_code)]
+#![expect(
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::return_self_not_must_use,
+    clippy::new_without_default,
+    clippy::should_implement_trait,
+    reason = "public only for the other HTTP crates"
+)]
+
+pub mod answer;
+pub mod attempt;
+pub mod body;
+pub mod budget;
+pub mod call;
+pub mod error;
+pub mod guard;
+pub mod item;
+pub mod json;
+pub mod metrics;
+pub mod options;
+pub mod peers;
+pub mod query;
+pub mod rates;
+pub mod read;
+pub mod receipt;
+pub mod route;
+pub mod shared;
+pub mod tenancy;
+pub mod time;
+pub mod truncation;
+pub mod warning;
+pub mod wire;

@@ -1,0 +1,388 @@
+//! Request bodies read without a tree: borrowed strings, payloads as slices of the body.
+//!
+//! One rule for every object of every route: unknown fields get a warning, and the last of several equal names
+//! counts. `null` is absence wherever a field's type is an `Option`.
+//!
+//! Depth. The parser skips raw values without recursion, so it has no depth limit of its own for them. A
+//! payload is delivered three levels down (`{"messages":[{"data":…}]}`), and clients parse answers with the
+//! limit of 128 levels, which refuses the 128th: so a payload may have 124 levels.
+
+mod lenient;
+
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+use crate::error::ApiError;
+use crate::warning;
+pub use lenient::Lenient;
+
+/// Levels of nesting that a raw value may have.
+pub const RAW_DEPTH_MAX: usize = 124;
+
+/// Reads a whole body as one `T`.
+pub fn body<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, ApiError> {
+    // Checked once here, so that values taken over unread are known to be text too.
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        let hint = if bytes.starts_with(&[0x1f, 0x8b]) {
+            "; for gzip, send Content-Encoding: gzip"
+        } else {
+            ""
+        };
+        ApiError::bad_body(format!("the request body is not valid UTF-8: {error}{hint}"))
+    })?;
+    serde_json::from_str(text)
+        .map_err(|error| ApiError::bad_body(format!("invalid request body: {error}")))
+}
+
+/// A body without its byte-order mark. UTF-16, which Windows PowerShell writes, is converted to UTF-8.
+pub fn without_bom(body: Bytes) -> Result<Bytes, ApiError> {
+    let (units, is_big_endian) = match &*body {
+        [0xef, 0xbb, 0xbf, ..] => return Ok(body.slice(3..)),
+        [0xff, 0xfe, rest @ ..] => (rest, false),
+        [0xfe, 0xff, rest @ ..] => (rest, true),
+        _ => return Ok(body),
+    };
+    let invalid =
+        || ApiError::bad_body("the request body must be UTF-8, or UTF-16 of at most 1 MiB");
+    // The converted copy is outside the budget for bodies.
+    let (pairs, []) = units.as_chunks::<2>() else { return Err(invalid()) };
+    if units.len() > 1 << 20 {
+        return Err(invalid());
+    }
+    let units = pairs.iter().map(|pair| u16::from_le_bytes(*pair));
+    let units = units.map(|unit| if is_big_endian { unit.swap_bytes() } else { unit });
+    char::decode_utf16(units).collect::<Result<String, _>>().map(Bytes::from).map_err(|_| invalid())
+}
+
+/// Whether a body holds nothing but blanks.
+pub fn is_empty(bytes: &[u8]) -> bool {
+    bytes.iter().all(u8::is_ascii_whitespace)
+}
+
+/// A string, borrowed from the body unless it has escapes.
+#[derive(Debug, ToSchema)]
+#[schema(value_type = String, description = "A string.")]
+pub struct Text<'a>(pub Cow<'a, str>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(TextVisitor).map(Text)
+    }
+}
+
+struct TextVisitor;
+
+impl<'de> Visitor<'de> for TextVisitor {
+    type Value = Cow<'de, str>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<Self::Value, E> {
+        Ok(Cow::Borrowed(text))
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
+        Ok(Cow::Owned(text.to_owned()))
+    }
+}
+
+/// Any value as its bytes, with the depth limit; `null` is a value.
+#[derive(Clone, Copy, Debug, ToSchema)]
+#[schema(value_type = Value, description = "Any JSON value.")]
+pub struct Raw<'a>(pub &'a str);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let raw = <&'de RawValue>::deserialize(deserializer)?.get();
+        if is_too_deep(raw.as_bytes()) {
+            return Err(Error::custom(format_args!("nested deeper than {RAW_DEPTH_MAX} levels")));
+        }
+        Ok(Self(raw))
+    }
+}
+
+/// A string, or a number read as its decimal text.
+#[derive(Debug, ToSchema)]
+#[schema(value_type = Value, description = "A string or a number.")]
+pub struct Name<'a>(pub Cow<'a, str>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Name<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let raw = Raw::deserialize(deserializer)?.0;
+        match raw.as_bytes().first() {
+            Some(b'"') => {
+                let text: Text<'de> = serde_json::from_str(raw).map_err(Error::custom)?;
+                Ok(Self(text.0))
+            }
+            Some(b'-' | b'0'..=b'9') => Ok(Self(Cow::Borrowed(raw))),
+            _ => Err(Error::custom("expected a string or a number")),
+        }
+    }
+}
+
+/// An integer; one beyond 64 bits saturates, so that it is clamped like any other large one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ToSchema)]
+#[schema(value_type = i64, description = "An integer.")]
+pub struct Integer(pub i64);
+
+impl<'de> Deserialize<'de> for Integer {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let raw = Raw::deserialize(deserializer)?.0;
+        integer(raw).map(Self).ok_or_else(|| Error::custom("expected an integer"))
+    }
+}
+
+/// The integer that a JSON number spells without fraction and exponent.
+pub fn integer(raw: &str) -> Option<i64> {
+    let digits = raw.strip_prefix('-').unwrap_or(raw);
+    let is_integer = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let limit = if digits.len() < raw.len() { i64::MIN } else { i64::MAX };
+    is_integer.then(|| raw.parse().unwrap_or(limit))
+}
+
+/// An array of which no more than `MAX` elements are kept.
+#[derive(Debug)]
+pub struct List<T, const MAX: usize> {
+    pub items: Vec<T>,
+    pub is_too_long: bool,
+}
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for List<T, MAX> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(ListVisitor(PhantomData))
+    }
+}
+
+struct ListVisitor<T, const MAX: usize>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for ListVisitor<T, MAX> {
+    type Value = List<T, MAX>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
+        let mut items = Vec::new();
+        while items.len() < MAX {
+            match array.next_element()? {
+                Some(item) => items.push(item),
+                None => return Ok(List { items, is_too_long: false }),
+            }
+        }
+        let mut is_too_long = false;
+        while array.next_element::<&RawValue>()?.is_some() {
+            is_too_long = true;
+        }
+        Ok(List { items, is_too_long })
+    }
+}
+
+/// An array of objects, kept up to the first that lacks something: that one says what is wrong, and what follows it
+/// costs nothing and is only checked to be JSON.
+#[derive(Debug)]
+pub struct Leading<T> {
+    pub items: Vec<T>,
+    /// Whether more follow that lack nothing than may be kept.
+    pub is_too_long: bool,
+}
+
+impl<T> Default for Leading<T> {
+    fn default() -> Self {
+        Self { items: Vec::new(), is_too_long: false }
+    }
+}
+
+impl<'de, T: Fields<'de>> Deserialize<'de> for Leading<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(LeadingVisitor(PhantomData))
+    }
+}
+
+struct LeadingVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Fields<'de>> Visitor<'de> for LeadingVisitor<T> {
+    type Value = Leading<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
+        let mut items = Vec::new();
+        let mut is_whole = true;
+        while is_whole && items.len() < T::LIST_MAX {
+            match array.next_element::<Object<T>>()? {
+                Some(Object(item)) => {
+                    is_whole = item.is_whole();
+                    items.push(item);
+                }
+                None => return Ok(Leading { items, is_too_long: false }),
+            }
+        }
+        let mut is_too_long = false;
+        while array.next_element::<&RawValue>()?.is_some() {
+            is_too_long = is_whole;
+        }
+        Ok(Leading { items, is_too_long })
+    }
+}
+
+/// The fields that one kind of object takes.
+pub trait Fields<'de>: Default {
+    /// What an object of this kind is called in an error.
+    const NAME: &'static str;
+
+    /// Takes the value of a field, or leaves it to `unknown`.
+    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error>;
+
+    /// Elements that a [`Leading`] of these keeps at most.
+    const LIST_MAX: usize = usize::MAX;
+
+    /// Whether the object has what it needs; in a [`Leading`], nothing is kept behind one that has not.
+    fn is_whole(&self) -> bool {
+        true
+    }
+
+    /// Checks the object once it is complete.
+    fn check<E: Error>(&self) -> Result<(), E> {
+        Ok(())
+    }
+}
+
+/// Passes over the value of an unknown field, with a warning unless it is `null`. A destructive route refuses it.
+pub fn unknown<'de, A: MapAccess<'de>>(name: &str, map: &mut A) -> Result<(), A::Error> {
+    if map.next_value::<Raw<'de>>()?.0 == "null" {
+        return Ok(());
+    }
+    warning::ignored(format_args!("unknown field {}", warning::quoted(name))).map_err(Error::custom)
+}
+
+/// Passes over the value of a field that is expected and not needed.
+pub fn skip<'de, A: MapAccess<'de>>(map: &mut A) -> Result<(), A::Error> {
+    map.next_value::<Raw<'de>>().map(|_| ())
+}
+
+/// An object read by its [`Fields`].
+#[derive(Debug)]
+pub struct Object<T>(pub T);
+
+impl<'de, T: Fields<'de>> Deserialize<'de> for Object<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(ObjectVisitor(PhantomData)).map(Object)
+    }
+}
+
+struct ObjectVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Fields<'de>> Visitor<'de> for ObjectVisitor<T> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", T::NAME)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<T, A::Error> {
+        let mut fields = T::default();
+        while let Some(name) = map.next_key::<Text<'de>>()? {
+            fields.field(&name.0, &mut map)?;
+        }
+        fields.check()?;
+        Ok(fields)
+    }
+}
+
+/// Whether a valid JSON text nests deeper than the limit.
+fn is_too_deep(json: &[u8]) -> bool {
+    // Counting openers is quick; only a text with many of them is walked.
+    openers(json) > RAW_DEPTH_MAX && depth(json) > RAW_DEPTH_MAX
+}
+
+/// Shape: without a branch and with sums of a byte, 32 bytes of the text are a few instructions.
+fn openers(json: &[u8]) -> usize {
+    let of_chunk = |chunk: &[u8]| {
+        // One bit is between the two of them.
+        chunk.iter().fold(0_u8, |sum, byte| sum.wrapping_add(u8::from(byte | 0x20 == b'{')))
+    };
+    json.chunks(usize::from(u8::MAX - 31)).map(|chunk| usize::from(of_chunk(chunk))).sum()
+}
+
+fn depth(json: &[u8]) -> usize {
+    let (mut now, mut most) = (0_usize, 0);
+    let (mut in_string, mut escaped) = (false, false);
+    for byte in json {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = in_string,
+            b'"' => in_string = !in_string,
+            b'[' | b'{' if !in_string => {
+                now += 1;
+                most = most.max(now);
+            }
+            b']' | b'}' if !in_string => now = now.saturating_sub(1),
+            _ => {}
+        }
+    }
+    most
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn depth_ignores_strings() {
+        assert_eq!(depth(br#"{"a":["[[[\"[[",{}]}"#), 3);
+        assert_eq!(depth(br#""[[[[""#), 0);
+        let fits = format!("{}{}", "[".repeat(124), "]".repeat(124));
+        assert!(!is_too_deep(fits.as_bytes()));
+        let deep = format!("{}{}", "[".repeat(125), "]".repeat(125));
+        assert!(is_too_deep(deep.as_bytes()));
+        let wide = format!("[{}0]", "[],".repeat(1000));
+        assert!(!is_too_deep(wide.as_bytes()));
+    }
+
+    #[test]
+    fn names_and_integers() {
+        let name =
+            |json: &str| serde_json::from_str::<Name<'_>>(json).map(|name| name.0.into_owned());
+        assert_eq!(name("42").unwrap(), "42");
+        assert_eq!(name("-1.50e3").unwrap(), "-1.50e3");
+        assert_eq!(name(r#""a\"b""#).unwrap(), "a\"b");
+        for other in ["null", "true", "[1]", "{}"] {
+            assert!(name(other).is_err(), "{other}");
+        }
+        let whole = |json: &str| serde_json::from_str::<Integer>(json).ok().map(|found| found.0);
+        assert_eq!(whole("-7"), Some(-7));
+        assert_eq!(whole("99999999999999999999"), Some(i64::MAX));
+        assert_eq!(whole("-99999999999999999999"), Some(i64::MIN));
+        for other in ["1.0", "1e3", r#""1""#, "null", "true"] {
+            assert_eq!(whole(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_list_keeps_no_more_than_it_may() {
+        let list = |json: &str| serde_json::from_str::<List<u8, 2>>(json);
+        let found = list("[1,2]").unwrap();
+        assert_eq!((found.items, found.is_too_long), (vec![1, 2], false));
+        let found = list("[1,2,{},[3]]").unwrap();
+        assert_eq!((found.items, found.is_too_long), (vec![1, 2], true));
+        assert!(list("{}").is_err() && list("[1,2,3").is_err());
+    }
+
+    #[test]
+    fn blanks_are_an_empty_body() {
+        assert!(is_empty(b" \r\n\t"));
+        assert!(!is_empty(b" {} "));
+    }
+}

@@ -1,0 +1,43 @@
+//! The `limit` of lists, and how a response says that it is incomplete.
+
+use std::collections::BTreeSet;
+use std::ops::Not;
+
+use hyper::header::HeaderValue;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::call::Call;
+use crate::error::{Answer, ApiError};
+use crate::shared::count;
+use crate::warning;
+
+const LIMIT_MAX: usize = 10_000;
+
+/// The `limit` parameter, or `default` without one.
+pub fn limit<A>(call: &Call<'_, A>, default: usize) -> Result<usize, ApiError> {
+    if call.query.filled("limit")?.is_none() {
+        return Ok(default);
+    }
+    let asked = call.query.integer("limit")?.map(count);
+    Ok(asked.map_or(default, |asked| warning::clamp("limit", asked, 1, LIMIT_MAX)))
+}
+
+/// For a response that is a bare array and so has no place for a field.
+pub fn with_header(mut response: Answer, truncated: bool) -> Answer {
+    if truncated {
+        response.headers_mut().insert("queen-truncated", HeaderValue::from_static("true"));
+    }
+    response
+}
+
+/// Describes data that is missing from a history collected from all members.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct Gaps {
+    /// Members that did not respond.
+    #[serde(rename = "nodesMissing")]
+    pub nodes: BTreeSet<u64>,
+    /// Whether intervals or queues were omitted.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub truncated: bool,
+}

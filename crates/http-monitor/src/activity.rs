@@ -1,0 +1,216 @@
+//! `GET /api/v1/resources/consumer-activity` and `/partition-lag`. The leader serves both, because only it sees pops.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+use queen_access::KafkaGroup;
+use queen_api::{Api, LagReason, Limited, PartitionLag, PartitionLagQuery};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::wire::{ErrorResponse, TimeMicros};
+use queen_http_core::{routes, truncation};
+use queen_record::ids::Micros;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+const LIMIT_DEFAULT: usize = 100;
+
+routes! {
+    groups().await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
+    }
+    partition_lag().await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
+    }
+}
+
+/// Show when each consumer group last polled.
+///
+/// `polling` is true while a pop is waiting, and for 30 seconds after one. The leader keeps these times in memory, so it knows
+/// only of pops in the last `observedSeconds`. A consumer that is busy with a long job does not poll. Kafka consumers never pop,
+/// so `polling` is also true while a Kafka group has live members.
+#[utoipa::path(
+    get, path = "/api/v1/resources/consumer-activity", tag = "consumer groups", operation_id = "ConsumerActivity",
+    responses((status = 200, body = ActivityResponse<'static>, description = "One row for each group and queue")),
+)]
+async fn groups<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let api = call.api()?;
+    let activity = api.consumer_activity(call.tenant).await?;
+    let has_members = |group: &str| {
+        api.kafka_group(call.tenant, group).is_some_and(|kafka| kafka.live_members > 0)
+    };
+    let rows = activity.groups.iter().map(|row| ActivityRow {
+        consumer_group: &row.group,
+        queue: &row.queue,
+        polling: row.last_poll.is_polling || has_members(&row.group),
+        last_polled_at: row.last_poll.at.map(TimeMicros),
+        seconds_since_poll: row.last_poll.age_seconds,
+    });
+    let observed_seconds = activity.observed_seconds;
+    call.respond(&ActivityResponse { groups: rows.collect(), observed_seconds }).await
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ActivityResponse<'a> {
+    groups: Vec<ActivityRow<'a>>,
+    observed_seconds: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ActivityRow<'a> {
+    consumer_group: &'a str,
+    queue: &'a str,
+    polling: bool,
+    #[schema(required)]
+    last_polled_at: Option<TimeMicros>,
+    #[schema(required)]
+    seconds_since_poll: Option<u64>,
+}
+
+/// Explain why partitions have a backlog.
+///
+/// `reason` is the first of these that applies to the oldest pending message:
+///
+/// - `leased`: a consumer holds the partition until `until`.
+/// - `backoff`: the message failed and is retried at `until`.
+/// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
+/// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds, and the group has no live Kafka members.
+/// - `redelivered`: it can be delivered, and has already been delivered more than once.
+/// - `ready`: it can be delivered, and consumers are polling or the group has live Kafka members.
+///
+/// `explanation` is the sentence that the command line and the dashboard show.
+#[utoipa::path(
+    get, path = "/api/v1/resources/partition-lag", tag = "consumer groups", operation_id = "PartitionLag",
+    params(
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
+        ("partition" = Option<String>, Query, description = "Filter by partition"),
+        ("minLagSeconds" = Option<i64>, Query, description = "Minimum age of the oldest pending message. Default: 0"),
+        ("limit" = Option<i64>, Query, description = "Maximum number of rows, 1 to 10,000. Default: 100"),
+    ),
+    responses(
+        (status = 200, body = PartitionLagResponse<'static>, description = "Oldest backlog first. A truncated list starts with one row for each group and queue"),
+        (status = 400, body = ErrorResponse, description = "Invalid parameter"),
+    ),
+)]
+async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
+    let query = PartitionLagQuery {
+        tenant: call.tenant,
+        queue: owned("queue")?,
+        group: owned("consumerGroup")?,
+        partition: owned("partition")?,
+        lag_seconds_min: call.query.integer("minLagSeconds")?.unwrap_or(0).max(0),
+        limit: truncation::limit(call, LIMIT_DEFAULT)?,
+    };
+    let api = call.api()?;
+    let Limited { value: rows, truncated } = api.partition_lag(query).await?;
+    let rows = rows.iter().map(|lag| {
+        let kafka = api.kafka_group(call.tenant, &lag.group);
+        let is_hidden = kafka.is_some()
+            && api.hidden_from_kafka(call.tenant, &lag.queue, &lag.partition).is_some();
+        row(lag, kafka.as_ref(), is_hidden)
+    });
+    call.respond(&PartitionLagResponse { partitions: rows.collect(), truncated }).await
+}
+
+fn row<'a>(
+    lag: &'a PartitionLag,
+    kafka: Option<&KafkaGroup>,
+    is_hidden: bool,
+) -> PartitionLagRow<'a> {
+    let members = kafka.map(|kafka| kafka.live_members);
+    let (reason, until, mut explanation) = match lag.reason {
+        LagReason::Leased(at) => {
+            (Reason::Leased, Some(at), format!("Leased by a consumer until {}.", time(at)))
+        }
+        LagReason::Backoff(at) => {
+            (Reason::Backoff, Some(at), format!("In retry backoff until {}.", time(at)))
+        }
+        LagReason::Delayed(at) => (
+            Reason::Delayed,
+            Some(at),
+            format!("Delayed by the queue's options until {}.", time(at)),
+        ),
+        _ if is_hidden => {
+            let text = "Kafka clients cannot see this partition, because its name is not one of the topic's partition numbers.";
+            (Reason::NoConsumer, None, text.to_owned())
+        }
+        _ if members.is_some_and(|members| members > 0) => {
+            let text = "The Kafka group has live members, but has not committed these messages.";
+            (Reason::Ready, None, text.to_owned())
+        }
+        LagReason::NoConsumer if members.is_some() => {
+            (Reason::NoConsumer, None, "The Kafka group has no live members.".to_owned())
+        }
+        LagReason::NoConsumer => {
+            let since = lag.last_poll.at.map_or("the leader started".to_owned(), time);
+            (Reason::NoConsumer, None, format!("No consumer has polled for it since {since}."))
+        }
+        _ => {
+            let reason = if lag.redeliveries > 0 { Reason::Redelivered } else { Reason::Ready };
+            (reason, None, "Ready for the group's next pop.".to_owned())
+        }
+    };
+    match lag.redeliveries {
+        0 => {}
+        1 => explanation.push_str(" Redelivered once."),
+        // Writing to a string cannot fail.
+        count => write!(explanation, " Redelivered {count} times.").unwrap_or_default(),
+    }
+    PartitionLagRow {
+        queue: &lag.queue,
+        consumer_group: &lag.group,
+        partition: &lag.partition,
+        lag: lag.lag,
+        lag_seconds: lag.lag_seconds,
+        reason,
+        until: until.map(TimeMicros),
+        redeliveries: lag.redeliveries,
+        last_polled_at: lag.last_poll.at.map(TimeMicros),
+        explanation,
+    }
+}
+
+fn time(at: Micros) -> String {
+    let mut text = Vec::new();
+    queen_time::iso0(&mut text, at);
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct PartitionLagResponse<'a> {
+    partitions: Vec<PartitionLagRow<'a>>,
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PartitionLagRow<'a> {
+    queue: &'a str,
+    consumer_group: &'a str,
+    partition: &'a str,
+    lag: u64,
+    lag_seconds: u64,
+    #[schema(inline)]
+    reason: Reason,
+    #[schema(required)]
+    until: Option<TimeMicros>,
+    redeliveries: u32,
+    #[schema(required)]
+    last_polled_at: Option<TimeMicros>,
+    explanation: String,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Reason {
+    Leased,
+    Backoff,
+    Delayed,
+    NoConsumer,
+    Redelivered,
+    Ready,
+}

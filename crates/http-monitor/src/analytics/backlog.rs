@@ -1,0 +1,44 @@
+//! `GET /api/v1/analytics/backlog`.
+
+use queen_api::Api;
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::routes;
+use queen_http_core::wire::{self, TimeSeconds};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::history;
+
+routes! {
+    series() {
+        access: ReadOnly, scope: Tenant, effect: Reads, retry: Safe, locality: ThisNode, load: HeavyRead,
+    }
+}
+
+/// Get the backlog of the last hour.
+///
+/// `backlog` includes leased messages. Each node samples it into memory, so the series begins when the node started.
+#[utoipa::path(
+    get, path = "/api/v1/analytics/backlog", tag = "analytics", operation_id = "BacklogHistory",
+    params(("queue" = Option<String>, Query, description = "Filter by queue")),
+    responses((status = 200, body = BacklogResponse, description = "One sample per minute, oldest first")),
+)]
+fn series<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let queue = call.query.filled("queue")?;
+    let samples = call.options.stats.backlog.series(call.tenant, queue.as_deref());
+    let sample =
+        |(minute, backlog)| BacklogSample { bucket: TimeSeconds(history::at(minute)), backlog };
+    wire::ok(&BacklogResponse { series: samples.into_iter().map(sample).collect() })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct BacklogResponse {
+    series: Vec<BacklogSample>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct BacklogSample {
+    bucket: TimeSeconds,
+    backlog: u64,
+}

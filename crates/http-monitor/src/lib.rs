@@ -1,0 +1,20 @@
+//! The HTTP routes of health, metrics, lag and analytics.
+//!
+//! The items serve the other HTTP crates and may change in any release. Programs use `queen-http`.
+#![forbid(unsafe_code)]
+#![expect(clippy::struct_field_names, reason = "the API fixes the fields of its types")]
+#![expect(clippy::option_option, reason = "a field can be absent, null or a value")]
+
+mod activity;
+mod analytics;
+mod depth;
+mod group_reads;
+mod health;
+mod history;
+mod metrics;
+mod overview;
+mod status;
+
+queen_http_core::routes_of! {
+    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, group_reads, health, history, metrics, overview, status,
+}

@@ -1,0 +1,205 @@
+//! `/metrics` (for people), `/metrics/prometheus`, `/status`, and the refresh that has nothing to do.
+
+mod cluster;
+mod lag;
+mod link;
+mod queues;
+mod stuck;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use queen_api::Api;
+use queen_history::queues::QueueCount;
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::{routes, wire};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::health::{self, NodeState};
+use queues::Series;
+
+routes! {
+    json() {
+        access: ReadOnly, scope: Node, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
+    }
+    prometheus().await {
+        access: ReadOnly, scope: Node, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
+    }
+    status() {
+        access: ReadOnly, scope: Nothing, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
+    }
+    refresh() {
+        access: Admin, scope: Node, effect: Configures, retry: Never, locality: Leader, load: Light,
+    }
+}
+
+/// Get basic counters as JSON.
+#[utoipa::path(
+    get, path = "/metrics", tag = "monitoring", operation_id = "Metrics",
+    responses((status = 200, body = MetricsResponse, description = "The counters")),
+)]
+fn json<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let stats = &call.options.stats;
+    wire::ok(&MetricsResponse {
+        uptime: stats.uptime().as_secs(),
+        requests: MetricTotal { total: stats.requests(), rate: 0 },
+        messages: MetricTotal { total: stats.messages(), rate: 0 },
+        memory: ProcessMemory {
+            rss: (call.options.resident_bytes)(),
+            heap_total: 0,
+            heap_used: 0,
+            external: 0,
+            array_buffers: 0,
+        },
+        cpu: ProcessCpu { user: 0, system: 0 },
+        engine: "raft",
+        raft: health::node(&call.gate.health()),
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MetricsResponse {
+    uptime: u64,
+    requests: MetricTotal,
+    messages: MetricTotal,
+    memory: ProcessMemory,
+    cpu: ProcessCpu,
+    engine: &'static str,
+    raft: NodeState,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MetricTotal {
+    total: u64,
+    rate: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ProcessMemory {
+    rss: u64,
+    heap_total: u64,
+    heap_used: u64,
+    external: u64,
+    array_buffers: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ProcessCpu {
+    user: u64,
+    system: u64,
+}
+
+/// Get Prometheus metrics.
+///
+/// [Metrics](metrics.md) describes each series.
+#[utoipa::path(
+    get, path = "/metrics/prometheus", tag = "monitoring", operation_id = "Prometheus",
+    responses((status = 200, content_type = "text/plain", description = "Metrics in the Prometheus text format")),
+)]
+async fn prometheus<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+    let mut text = (call.options.prometheus)();
+    let mut series = Series::default();
+    let served = call.options.stats.queues.last();
+    let delivered = served.iter().filter(|(.., row)| row.count(QueueCount::PopMessages) > 0);
+    let lags = delivered.flat_map(|(tenant, queue, row)| {
+        let mean = row.count(QueueCount::PopLagMs) / row.count(QueueCount::PopMessages);
+        [("avg", mean), ("max", row.lag_most_ms)].map(|(stat, value)| {
+            let labels = vec![("queue", queue.clone()), ("stat", stat.to_owned())];
+            (*tenant, labels, value)
+        })
+    });
+    series.gauge(
+        "queen_queue_pop_lag_milliseconds",
+        "Time from push to delivery, over the last minute",
+        lags.collect(),
+    );
+    let conflated = served.iter().filter(|(.., row)| row.count(QueueCount::Conflated) > 0);
+    series.gauge(
+        "queen_queue_conflated_per_minute",
+        "Messages skipped by conflation in the last minute",
+        conflated
+            .map(|(tenant, queue, row)| {
+                let labels = vec![("queue", queue.clone())];
+                (*tenant, labels, row.count(QueueCount::Conflated))
+            })
+            .collect(),
+    );
+    let health = call.gate.health();
+    series.single("queen_serving", "1 if /health returns 200", u8::from(health.serving));
+    let uptime = call.options.stats.uptime();
+    let groups = call.groups().unwrap_or_default();
+    if groups.is_empty() {
+        cluster::add_health(&mut series, &health, uptime);
+    }
+    for (group, api) in groups.iter().enumerate() {
+        if let Some(placement) = call.gate.placement() {
+            series.set_group(Some(group));
+            series.single(
+                "queen_raft_placement_pending",
+                "1 until the Raft group enforces exactly this node's tenant pins",
+                u8::from(!call.gate.state(group).is_some_and(|state| state.is_settled(placement))),
+            );
+        }
+        add_group(&mut series, &**api, uptime).await;
+    }
+    series.set_group(None);
+    text.push_str(&series.into_text());
+    Ok(error::answer(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(text)))
+}
+
+/// Adds the series of one Raft group.
+async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration) {
+    let health = api.health();
+    cluster::add_health(series, &health, uptime);
+    cluster::add_peers(series, api);
+    link::add(series, api);
+    // The leader speaks for all: else everything would be counted once for each node.
+    if health.role == "leader" {
+        stuck::add(series, api);
+        let letters = api.dead_letter_counts().into_iter();
+        series.gauge(
+            "queen_dlq_depth_by_queue",
+            "Dead letters in the queue",
+            letters.map(|(tenant, queue, count)| (tenant, vec![("queue", queue)], count)).collect(),
+        );
+        lag::add(series, api).await;
+    }
+}
+
+/// Check liveness.
+#[utoipa::path(
+    get, path = "/status", tag = "monitoring", operation_id = "Status",
+    responses((status = 200, body = ProcessStatus, description = "The process is running")),
+)]
+fn status<A>(_: &Call<'_, A>) -> Result<Answer, ApiError> {
+    wire::ok(&ProcessStatus { status: "ok", engine: "raft" })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ProcessStatus {
+    status: &'static str,
+    engine: &'static str,
+}
+
+/// Refresh statistics.
+///
+/// Does nothing, because statistics are always current.
+#[utoipa::path(
+    post, path = "/api/v1/stats/refresh", tag = "monitoring", operation_id = "RefreshStats",
+    request_body = Option<serde_json::Value>,
+    responses((status = 200, body = RefreshResponse, description = "Success")),
+)]
+fn refresh<A>(_: &Call<'_, A>) -> Result<Answer, ApiError> {
+    wire::ok(&RefreshResponse { success: true, refreshed: false, engine: "raft" })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RefreshResponse {
+    success: bool,
+    refreshed: bool,
+    engine: &'static str,
+}

@@ -1,0 +1,372 @@
+//! Operations on timers, read and checked: one that cannot be meant refuses its call before anything runs.
+
+use std::collections::BTreeSet;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use queen_api::{TimerAction, TimerOp};
+use queen_http_core::error::ApiError;
+use queen_http_core::options::TimerLimits;
+use queen_http_core::read::{self, Fields, Object, Raw, Text};
+use queen_record::compress::{content_size, decompress};
+use serde::de::MapAccess;
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+use crate::kv::read::{OPS_READ_MAX, Ops, operations};
+
+/// Microseconds of a delay either way at most: what is further away is as good as never.
+const DELAY_US_MAX: f64 = 4e17;
+/// Bytes of a transactionId at most.
+const TRANSACTION_ID_BYTES_MAX: usize = 65_535;
+/// Bytes that the payloads of a call may have together when they are unpacked: what a body may have that is not packed.
+const UNPACKED_MAX: u64 = 64 << 20;
+/// Fields that only the broker writes.
+const OWNED: [&str; 15] = [
+    "producerSub",
+    "producer_sub",
+    "messageId",
+    "message_id",
+    "tenant",
+    "tenantId",
+    "tenant_id",
+    "deliverAt",
+    "deliver_at",
+    "delaySeconds",
+    "delay_seconds",
+    "attempts",
+    "claimToken",
+    "claim_token",
+    "claimedUntil",
+];
+
+/// Checked operations, and the transactionId that each cancel was sent with.
+#[derive(Debug, Default)]
+pub struct TimerOps {
+    pub ops: Vec<TimerOp>,
+    pub(crate) sent: Vec<Option<String>>,
+}
+
+/// Why an operation cannot be meant.
+enum Bad {
+    Request(&'static str, String),
+    TooFar(String),
+    TooLarge(String),
+}
+
+fn bad<T>(reason: &'static str, detail: impl Into<String>) -> Result<T, Bad> {
+    Err(Bad::Request(reason, detail.into()))
+}
+
+/// Reads a body: an array of operations, or an object that has one.
+///
+/// # Errors
+/// 400, 403 and 413 with the reason.
+pub(super) fn call(body: &[u8], limits: TimerLimits) -> Result<TimerOps, ApiError> {
+    let ops = operations(body).map_err(|error| ApiError::bad_timers("timers_bad_body", error))?;
+    checked(ops, Some(limits))
+}
+
+/// Reads the operations that ride in a transaction.
+///
+/// # Errors
+/// As [`call`].
+pub fn riders(raw: &RawValue) -> Result<TimerOps, ApiError> {
+    let ops = serde_json::from_str::<Option<Ops<'_>>>(raw.get())
+        .map_err(|error| ApiError::bad_timers("timers_bad_body", format!("timers: {error}")))?;
+    ops.map_or(Ok(TimerOps::default()), |ops| checked(ops, None))
+}
+
+fn checked(raw: Ops<'_>, limits: Option<TimerLimits>) -> Result<TimerOps, ApiError> {
+    let most = limits.map_or(usize::MAX, |limits| limits.ops_max);
+    if raw.is_too_long || raw.items.len() > most {
+        let text =
+            format!("too many operations: the limit is {} per request", most.min(OPS_READ_MAX));
+        return Err(ApiError::bad_timers("timers_too_many_ops", text));
+    }
+    let (mut read, mut places, mut left) = (TimerOps::default(), BTreeSet::new(), UNPACKED_MAX);
+    for (at, raw) in raw.items.into_iter().enumerate() {
+        let refuse = |bad: Bad| match bad {
+            Bad::Request(reason, text) => ApiError::bad_timers(reason, format!("op {at}: {text}")),
+            Bad::TooFar(text) => ApiError::timer_too_far(format!("op {at}: {text}")),
+            Bad::TooLarge(text) => {
+                ApiError::kv_too_large("timers_payload_too_large", format!("op {at}: {text}"))
+            }
+        };
+        let (op, sent) = operation(raw, limits, &mut left).map_err(refuse)?;
+        if !places.insert((op.queue.clone(), op.key.clone())) {
+            let text = "a timer can appear only once per request".to_owned();
+            return Err(refuse(Bad::Request("timers_duplicate_key_in_call", text)));
+        }
+        read.ops.push(op);
+        read.sent.push(sent);
+    }
+    Ok(read)
+}
+
+/// `op` is `schedule`, `reschedule` or `cancel`. The first two require `delayMs`, `txn` and a base64 `payload`.
+#[derive(Debug, Default, ToSchema)]
+pub struct TimerOperation<'a> {
+    #[schema(value_type = String)]
+    op: Option<&'a RawValue>,
+    #[schema(value_type = String)]
+    queue: Option<&'a RawValue>,
+    #[serde(rename = "timerKey")]
+    #[schema(value_type = String)]
+    key: Option<&'a RawValue>,
+    #[serde(rename = "delayMs")]
+    #[schema(value_type = Option<f64>)]
+    delay: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
+    txn: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
+    payload: Option<&'a RawValue>,
+    #[schema(value_type = Option<String>)]
+    partition: Option<&'a RawValue>,
+    #[serde(rename = "payloadZstd")]
+    #[schema(value_type = Option<bool>)]
+    zstd: Option<&'a RawValue>,
+    #[schema(value_type = Option<bool>)]
+    encrypted: Option<&'a RawValue>,
+    #[serde(skip)]
+    owned: Option<String>,
+}
+
+impl<'de> Fields<'de> for TimerOperation<'de> {
+    const NAME: &'static str = "an operation object with \"op\"";
+
+    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
+        if OWNED.contains(&name) || name.starts_with('_') {
+            self.owned = Some(name.to_owned());
+        }
+        let slot = match name {
+            "op" => &mut self.op,
+            "queue" => &mut self.queue,
+            "timerKey" => &mut self.key,
+            "delayMs" => &mut self.delay,
+            "txn" => &mut self.txn,
+            "payload" => &mut self.payload,
+            "partition" => &mut self.partition,
+            "payloadZstd" => &mut self.zstd,
+            "encrypted" => &mut self.encrypted,
+            _ => return read::unknown(name, map),
+        };
+        *slot = Some(map.next_value()?);
+        Ok(())
+    }
+}
+
+fn text(raw: Option<&RawValue>) -> Option<String> {
+    let text: Text<'_> = serde_json::from_str(raw?.get()).ok()?;
+    Some(text.0.into_owned())
+}
+
+fn operation(
+    raw: &RawValue,
+    limits: Option<TimerLimits>,
+    left: &mut u64,
+) -> Result<(TimerOp, Option<String>), Bad> {
+    let given = match serde_json::from_str::<Object<TimerOperation<'_>>>(raw.get()) {
+        Ok(given) => given.0,
+        Err(error) => return bad("timers_bad_op", error.to_string()),
+    };
+    if let Some(name) = &given.owned {
+        let text = match &**name {
+            "deliverAt" | "deliver_at" | "delaySeconds" | "delay_seconds" => {
+                format!("{name} is not supported: use delayMs, the delay in milliseconds from now")
+            }
+            _ => format!("{name} is set by the broker: remove it"),
+        };
+        return bad("timers_server_owned_field", text);
+    }
+    let named = text(given.op).unwrap_or_default();
+    if !["schedule", "reschedule", "cancel"].contains(&&*named) {
+        let text = format!("unknown operation {named:?}: use schedule, reschedule or cancel");
+        return bad("timers_bad_op", text);
+    }
+    let is_named = |name: &String| !name.is_empty() && !name.contains('\0');
+    let Some(queue) = text(given.queue).filter(is_named) else {
+        return bad("timers_queue_required", "queue must be a non-empty string");
+    };
+    let Some(key) = text(given.key).filter(is_named) else {
+        return bad("timers_bad_op", "timerKey must be a non-empty string");
+    };
+    let txn = text(given.txn);
+    if named == "cancel" {
+        return Ok((TimerOp { queue, key, action: TimerAction::Cancel }, txn));
+    }
+    let delay_us = delay(given.delay, limits)?;
+    let Some(transaction_id) = txn.filter(|txn| !txn.is_empty()) else {
+        return bad(
+            "timers_bad_op",
+            "txn must be a non-empty string: it becomes the transactionId of the message",
+        );
+    };
+    if transaction_id.len() > TRANSACTION_ID_BYTES_MAX {
+        let text = format!("txn must be at most {TRANSACTION_ID_BYTES_MAX} bytes long");
+        return bad("timers_bad_op", text);
+    }
+    for (name, raw) in [("payloadZstd", given.zstd), ("encrypted", given.encrypted)] {
+        if !matches!(raw.map(RawValue::get), None | Some("null" | "true" | "false")) {
+            return bad("timers_bad_op", format!("{name} must be true or false"));
+        }
+    }
+    if given.encrypted.is_some_and(|raw| raw.get() == "true") {
+        let text =
+            "a timer cannot be marked as encrypted: set encryptionEnabled on the queue instead";
+        return bad("timers_encrypted_conflict", text);
+    }
+    let (payload, is_raw) = payload(&given, limits, left)?;
+    let partition = match given.partition {
+        Some(raw) if raw.get() != "null" => {
+            let Some(name) = text(Some(raw)).filter(is_named) else {
+                return bad("timers_bad_op", "partition must be a non-empty string");
+            };
+            Some(name)
+        }
+        _ => None,
+    };
+    let action = TimerAction::Set {
+        delay_us,
+        partition: partition.unwrap_or_else(|| "Default".to_owned()),
+        payload,
+        encrypted: false,
+        is_raw,
+        transaction_id,
+        producer_sub: None,
+    };
+    Ok((TimerOp { queue, key, action }, None))
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "its bounds are checked before")]
+fn delay(raw: Option<&RawValue>, limits: Option<TimerLimits>) -> Result<i64, Bad> {
+    let millis = raw.and_then(|raw| raw.get().parse::<f64>().ok());
+    let Some(micros) = millis.map(|millis| (millis * 1000.0).round()) else {
+        return bad("timers_delay_required", "delayMs must be a number");
+    };
+    if micros.abs() > DELAY_US_MAX {
+        return bad("timers_delay_required", "delayMs is out of range");
+    }
+    let micros = micros as i64;
+    match limits.map(|limits| limits.horizon_s) {
+        Some(horizon) if micros > horizon.saturating_mul(1_000_000) => {
+            let text =
+                format!("delayMs exceeds the limit of {horizon} s (QUEEN_TIMERS_MAX_HORIZON_S)");
+            Err(Bad::TooFar(text))
+        }
+        _ => Ok(micros),
+    }
+}
+
+/// The payload as JSON, and whether it was none; what it has unpacked is taken from `left`.
+fn payload(
+    given: &TimerOperation<'_>,
+    limits: Option<TimerLimits>,
+    left: &mut u64,
+) -> Result<(Bytes, bool), Bad> {
+    let Some(encoded) = text(given.payload) else {
+        return bad("timers_payload_required", "payload must be a base64 string");
+    };
+    let Ok(mut bytes) = STANDARD.decode(&*encoded) else {
+        return bad("timers_payload_not_base64", "payload is not valid base64");
+    };
+    let most = limits.map_or(usize::MAX, |limits| limits.payload_bytes_max);
+    let too_large = |bytes: u64| {
+        Err(Bad::TooLarge(format!(
+            "payload is {bytes} bytes long: the limit is {most} (QUEEN_TIMERS_MAX_PAYLOAD_BYTES)"
+        )))
+    };
+    if given.zstd.is_some_and(|raw| raw.get() == "true") {
+        let size = content_size(&bytes)
+            .map_err(|error| Bad::Request("timers_payload_not_base64", error.to_string()))?;
+        if size > most as u64 {
+            return too_large(size);
+        }
+        let Some(rest) = left.checked_sub(size) else {
+            return Err(Bad::TooLarge(format!(
+                "the decompressed payloads exceed {UNPACKED_MAX} bytes: split the request"
+            )));
+        };
+        *left = rest;
+        bytes = decompress(&bytes)
+            .map_err(|error| Bad::Request("timers_payload_not_base64", error.to_string()))?;
+    }
+    if bytes.len() > most {
+        return too_large(bytes.len() as u64);
+    }
+    if serde_json::from_slice::<Raw<'_>>(&bytes).is_ok() {
+        return Ok((bytes.into(), false));
+    }
+    // Every message is JSON: what is none stands in one, as it does in a dead letter.
+    Ok((format!("{{\"_raw_b64\":\"{}\"}}", STANDARD.encode(&bytes)).into(), true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: TimerLimits = TimerLimits { payload_bytes_max: 20, horizon_s: 60, ops_max: 3 };
+
+    fn refused(op: &str) -> String {
+        let error = call(format!("[{op}]").as_bytes(), LIMITS).unwrap_err();
+        let text = format!("{error:?}");
+        text.split("Reasoned(").nth(1).and_then(|rest| rest.split('"').nth(3)).unwrap().to_owned()
+    }
+
+    #[test]
+    fn what_cannot_be_meant_is_refused_by_its_reason() {
+        let set = |rest: &str| {
+            format!(
+                r#"{{"op":"schedule","queue":"q","timerKey":"k","txn":"t","delayMs":1,{rest}}}"#
+            )
+        };
+        let good = set(r#""payload":"MQ==""#);
+        for (op, reason) in [
+            ("1".to_owned(), "timers_bad_op"),
+            (r#"{"op":"fire"}"#.to_owned(), "timers_bad_op"),
+            (set(r#""payload":"MQ==","deliverAt":1"#), "timers_server_owned_field"),
+            (set(r#""payload":"MQ==","_x":1"#), "timers_server_owned_field"),
+            (good.replace(r#""q""#, r#""""#), "timers_queue_required"),
+            (good.replace(r#""k""#, "null"), "timers_bad_op"),
+            (good.replace(r#""t""#, "null"), "timers_bad_op"),
+            (good.replace(r#""delayMs":1"#, r#""delayMs":"1""#), "timers_delay_required"),
+            (good.replace(r#""delayMs":1"#, r#""delayMs":1e300"#), "timers_delay_required"),
+            (good.replace(r#""delayMs":1"#, r#""delayMs":60001"#), "timers_horizon"),
+            (set(r#""payload":"MQ==","partition":5"#), "timers_bad_op"),
+            (set(r#""payload":"MQ==","partition":"""#), "timers_bad_op"),
+            (set(r#""payload":"MQ==","payloadZstd":1"#), "timers_bad_op"),
+            (set(r#""payload":"MQ==","encrypted":"x""#), "timers_bad_op"),
+            (set(r#""payload":1"#), "timers_payload_required"),
+            (set(r#""payload":"?""#), "timers_payload_not_base64"),
+            (set(r#""payload":"MTExMTExMTExMTExMTExMTExMTExMTEx""#), "timers_payload_too_large"),
+            (set(r#""payload":"MQ==","payloadZstd":true"#), "timers_payload_not_base64"),
+            (set(r#""payload":"MQ==","encrypted":true"#), "timers_encrypted_conflict"),
+            (format!("{good},{good}"), "timers_duplicate_key_in_call"),
+            (format!("{good},{good},{good},{good}"), "timers_too_many_ops"),
+        ] {
+            assert_eq!(refused(&op), reason, "{op}");
+        }
+    }
+
+    #[test]
+    fn delays_and_payloads_are_read_as_they_are_meant() {
+        let set = |delay: &str, payload: &str| {
+            let op = format!(
+                r#"[{{"op":"reschedule","queue":"q","timerKey":"k","txn":"t","delayMs":{delay},"payload":"{payload}"}}]"#
+            );
+            let ops = call(op.as_bytes(), LIMITS).unwrap().ops;
+            let TimerAction::Set { delay_us, payload, is_raw, partition, .. } =
+                ops.into_iter().next().unwrap().action
+            else {
+                panic!("it is a cancel")
+            };
+            assert_eq!(partition, "Default");
+            (delay_us, payload, is_raw)
+        };
+        assert_eq!(set("0.5", "eyJhIjoxfQ=="), (500, Bytes::from_static(br#"{"a":1}"#), false));
+        let (delay, payload, is_raw) = set("-10000", "AAE=");
+        assert_eq!((delay, is_raw), (-10_000_000, true));
+        assert_eq!(payload, Bytes::from_static(br#"{"_raw_b64":"AAE="}"#));
+    }
+}

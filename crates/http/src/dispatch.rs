@@ -1,0 +1,90 @@
+//! Runs the handler of a request on this node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use queen_api::{Api, CallError, WriteHold};
+use queen_http_core::call::Call;
+use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::read::without_bom;
+use queen_http_core::route::{Arguments, Handler, Matched, Rules};
+use tokio::time::{Instant, sleep};
+
+use crate::{parameters, routes};
+
+/// How often a held write checks whether the cluster accepts it.
+const HOLD_POLL: Duration = Duration::from_millis(20);
+
+/// The handlers of all routes.
+#[derive(Debug)]
+pub(crate) struct Handlers<A>(Vec<Handler<A>>);
+
+impl<A: Api> Handlers<A> {
+    pub(crate) fn new() -> Self {
+        let mut list = Vec::new();
+        routes::handlers(&mut list);
+        Self(list)
+    }
+
+    /// Runs a request, and holds it while the cluster refuses writes only for a moment.
+    pub(crate) async fn run(
+        &self,
+        call: &Call<'_, A>,
+        matched: &Matched,
+        body: Bytes,
+    ) -> Result<Answer, ApiError> {
+        let (body, route) = (without_bom(body)?, matched.route);
+        parameters::check(route, &call.query, &body)?;
+        let handler = self.0.get(route.handler).ok_or_else(ApiError::panicked)?;
+        let (arguments, began) = (Arguments { matched, body: &body }, Instant::now());
+        match handler(call, arguments).await {
+            Err(refusal) if refusal.is_standby() => {
+                Box::pin(hold(call, (*handler, arguments), began, refusal)).await
+            }
+            result => result,
+        }
+    }
+}
+
+/// Continues a request that got `refusal`, with the code `standby`: during a switchover, or while a restarted source asks its standby.
+async fn hold<A: Api>(
+    call: &Call<'_, A>,
+    (handler, arguments): (Handler<A>, Arguments<'_>),
+    began: Instant,
+    mut refusal: ApiError,
+) -> Result<Answer, ApiError> {
+    let (api, refused) = (call.gate.group(call.group)?, Instant::now());
+    // The client may have tried the standby before this long poll, and would not try it again within the same call.
+    if let Some(poll) = arguments.matched.route.rules.long_poll
+        && api.was_demoted_within(refused - began)
+    {
+        return (poll.empty)(&call.query);
+    }
+    loop {
+        match api.write_hold(refused.elapsed()) {
+            WriteHold::Wait => sleep(HOLD_POLL).await,
+            WriteHold::Retry => {
+                sleep(HOLD_POLL).await;
+                match handler(call, arguments).await {
+                    Err(error) if error.is_standby() => refusal = error,
+                    result => return result,
+                }
+            }
+            _ => return Err(refusal),
+        }
+    }
+}
+
+/// Replaces a client error with "disabled" if the route's feature is switched off.
+pub(crate) fn disabled_first<A: Api>(
+    call: &Call<'_, A>,
+    rules: &Rules,
+    error: ApiError,
+) -> ApiError {
+    match (rules.switch, call.api()) {
+        (Some(flag), Ok(api)) if error.is_callers() && !api.flags().is_on(flag) => {
+            CallError::Disabled(flag).into()
+        }
+        _ => error,
+    }
+}

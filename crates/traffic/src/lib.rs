@@ -1,0 +1,10 @@
+//! Counts of the requests and messages that a node has served. The HTTP routes write them, and the metrics and the history read them.
+#![forbid(unsafe_code)]
+
+mod activity;
+mod backlog_history;
+mod stats;
+
+pub use activity::{Activity, Served, Waiting};
+pub use backlog_history::BacklogHistory;
+pub use stats::{HttpStats, add};
