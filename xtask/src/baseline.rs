@@ -67,13 +67,18 @@ pub(crate) fn binary_in(
         format!("cannot read commit {commit}: run `git fetch --unshallow`, or set {variable}")
     })?;
     shell::must(Command::new("tar").arg("-xf").arg(&archive).current_dir(source.path()), LIMIT)?;
-    let (mut cargo, build) = (shell::cargo(), cache.join("build"));
+    let (mut cargo, build) = (shell::nice(&shell::cargo()), cache.join("build"));
     cargo
         .args(["build", "--profile", profile, "--locked", "-p", "queen", "--target-dir"])
         .arg(&build);
+    // The dev profile is chosen to save time, and compiles in half of it without optimization.
+    cargo.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
     shell::must(cargo.current_dir(source.path()), LIMIT)?;
     // A rename, so that an interrupted build never looks like a cached one.
-    fs::rename(build.join(profile).join("queen"), &binary)?;
+    fs::rename(
+        build.join(if profile == "dev" { "debug" } else { profile }).join("queen"),
+        &binary,
+    )?;
     fs::remove_dir_all(&build)?;
     Ok(binary)
 }

@@ -8,7 +8,7 @@ use anyhow::Context;
 use crate::node::{Node, NodeOptions};
 use crate::python::{self, Python};
 use crate::shell::{self, Scratch, capture};
-use crate::test::{Parts, Tally};
+use crate::test::{Lane, Parts, Tally};
 
 const LIMIT: Duration = Duration::from_mins(10);
 
@@ -20,9 +20,11 @@ const LAYOUTS: [(&str, &str, &str); 3] = [
 ];
 
 /// Runs every layout as a part of its own.
-pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python) {
+pub(crate) fn parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, python: &'a Python) {
     for (name, setting, value) in LAYOUTS {
-        parts.run(&format!("decoder, {name}"), || run(binary, python, setting, value));
+        parts.add(Lane::Waiting, format!("decoder, {name}"), move || {
+            run(binary, python, setting, value)
+        });
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use crate::node;
-use crate::shell::{capture, tail};
+use crate::shell::{capture, must, nice, tail};
 use crate::test::Tally;
 
 /// Clusters that the gate runs, and their simulated time.
@@ -16,6 +16,8 @@ const GATE_SECONDS: u64 = 60;
 /// The same for pairs of linked clusters.
 const LINKED_SEEDS: u64 = 6;
 const LINKED_SECONDS: u64 = 30;
+/// Distinct disk images that `cargo xtask test --faults` opens at least.
+const SHORT_CRASH_IMAGES: &str = "20000";
 /// How long that may take.
 const GATE_LIMIT: Duration = Duration::from_mins(30);
 
@@ -34,7 +36,7 @@ pub(crate) fn clusters() -> anyhow::Result<Tally> {
         [(GATE_SEEDS, GATE_SECONDS, &[][..]), (LINKED_SEEDS, LINKED_SECONDS, linked)]
     {
         let (seeds, seconds) = (seeds.to_string(), seconds.to_string());
-        let mut command = Command::new(node::tested("simulate")?);
+        let mut command = nice(&Command::new(node::tested("simulate")?));
         command.args(["--seeds", &seeds, "--seconds", &seconds, "--gate", "yes"]).args(more);
         let done = capture(&mut command, GATE_LIMIT)?;
         if !done.status.success() {
@@ -43,4 +45,15 @@ pub(crate) fn clusters() -> anyhow::Result<Tally> {
         }
     }
     Ok(Tally { passed: GATE_SEEDS + LINKED_SEEDS, failed: 0 })
+}
+
+/// Runs the crash enumeration: all of it in an optimized build, or a part.
+pub(crate) fn crashes(is_long: bool) -> anyhow::Result<Tally> {
+    let program = if is_long { node::released("crash") } else { node::tested("crash") };
+    let mut command = nice(&Command::new(program?));
+    if !is_long {
+        command.args(["--images", SHORT_CRASH_IMAGES]);
+    }
+    println!("{}", tail(&must(&mut command, GATE_LIMIT)?, 12));
+    Ok(Tally::one(true))
 }

@@ -1,25 +1,26 @@
-//! `cargo xtask test`: everything that can fail, one line per part, and the sum at the end.
+//! `cargo xtask test`: which parts each tier has. It prints one line per part, and the sum at the end.
 
-use std::collections::VecDeque;
-use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+mod schedule;
+mod workspace;
+
+use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, bail};
+use anyhow::{anyhow, ensure};
+use queen_testkit::rng::Rng;
 
 use crate::chaos::{self, ChaosOptions};
 use crate::clients::{self, ClientsOptions};
+use crate::dashboard::Browser;
 use crate::python::Python;
-use crate::rng::Rng;
-use crate::shell::{self, capture, tail};
+use crate::suite::Suite;
 use crate::{
-    baseline, dashboard, decode, demo, device, examples, fixtures, flush, fuzz, monitoring, node,
-    panics, procedures, readme, schema, sim, suite, tidy,
+    baseline, decode, demo, device, examples, fixtures, flush, fuzz, kafka, monitoring, node,
+    operator, panics, procedures, readme, restart, schema, shell, sim, standby, tidy,
 };
-
-/// How long the workspace's tests may take, building included.
-const WORKSPACE_LIMIT: Duration = Duration::from_hours(1);
+use schedule::Schedule;
+pub(crate) use schedule::{Lane, Parts};
 
 /// Lines of the short demo.
 const SHORT_DEMO_LINES: usize = 3000;
@@ -48,251 +49,146 @@ impl Tally {
 /// Run the workspace tests, the client's tests, the browser tests, the independent decoder and a short demo
 #[derive(clap::Args, Default)]
 pub(crate) struct Args {
-    /// Add fuzzing, the full demo, chaos and schema tests
+    /// Add the fault tests at full length, fuzzing, the full demo, the operator and schema tests
     #[arg(long)]
     slow: bool,
+    /// Run only the fault tests: crash enumeration, cache flushes, short chaos and the upgrade from the last release
+    #[arg(long, conflicts_with = "slow")]
+    faults: bool,
     /// Run only the parts whose name contains WORD
     #[arg(long, value_name = "WORD")]
     only: Option<String>,
     /// Test this broker binary instead of building one
-    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
     binary: Option<PathBuf>,
 }
 
-/// Runs all parts, also after one that failed; or only those whose name holds a word.
+/// Runs all parts, also after one has failed.
 pub(crate) fn test(args: Args) -> anyhow::Result<()> {
-    let Args { slow: is_slow, only, binary: given } = args;
-    let mut parts = Parts { sum: Tally::default(), only };
-    parts.run("workspace tests", || workspace_tests(is_slow));
-    parts.run("documentation examples", doc_tests);
-    if is_slow {
-        // They are built with flags of their own, which takes longer than they run.
-        parts.run("fuzz", fuzz::run);
-    }
-    parts.run("clusters", sim::clusters);
-    parts.run("panics", || panics::run(if is_slow { "dist" } else { "dev" }));
-    // The short run compiles nothing for itself; the long one asks the program that is released.
+    let Args { slow: is_slow, faults: only_faults, only, binary } = args;
+    let (schedule, started) = (Schedule::new(only), Instant::now());
+    // The slow tier tests an optimized build. The others compile nothing that the workspace's tests do not need.
     let build = || if is_slow { node::build() } else { node::tested("queen") };
-    let binary = given.map_or_else(build, Ok);
-    match binary.and_then(|binary| Ok((binary, Python::set_up()?))) {
-        Ok((binary, python)) => {
-            parts.run("generated documents", || {
-                tidy::check_generated(&binary).map(|()| Tally::one(true))
-            });
-            parts.run("README", || readme::run(&binary));
-            parts.run("examples", || examples::run(&binary, &python));
-            parts.run("procedures", || procedures::run(&binary));
-            parts.run("fixtures of the releases", || Ok(fixtures::run(&binary)));
-            if is_slow {
-                parts.run("cache flushes", || flush::run(&binary));
-            } else if let Err(reason) = device::check_available() {
-                println!("cache flushes are checked by unit tests only: {reason:#}");
-            } else {
-                parts.run("cache flushes", || flush::run_short(&binary));
-            }
-            parts.run("rolling restart", || crate::restart::run(&binary, &python, 1, 1));
-            suite::parts(&mut parts, &binary, &python, is_slow);
-            parts.run("switchover", || crate::standby::switchover(&binary, &python));
-            parts.run("Kafka", || crate::kafka::run(&binary, is_slow));
-            decode::parts(&mut parts, &binary, &python);
-            dashboard::parts(&mut parts, &binary, &python, is_slow);
-            let lines = (!is_slow).then_some(SHORT_DEMO_LINES);
-            parts.run("demo", || demo::run(&binary, &python, lines));
-            if is_slow {
-                parts.run("monitoring", || monitoring::run(&binary));
-                parts.run("operator", || crate::operator::run(&binary, 1));
-                parts.run("generated calls", || schema::run(&binary, 60));
-                let options = ChaosOptions { seconds: 120, ..ChaosOptions::default() };
-                parts.run("chaos", || chaos::run(&binary, &options));
-                let file_system = device::FileSystem::Xfs;
-                let options =
-                    ChaosOptions { seconds: 180, nodes: 3, file_system, ..ChaosOptions::default() };
-                parts.run("chaos, three nodes", || chaos::run(&binary, &options));
-                for release in baseline::RELEASES {
-                    parts.run(&format!("rolling upgrade from {}", release.commit), || {
-                        let old = baseline::binary(release, None)?;
-                        chaos::upgrade::run(&old, &binary, Rng::fresh_seed())
-                    });
-                }
-                let options = ClientsOptions { seconds: 60, every: 15, seed: Rng::fresh_seed() };
-                parts.run("clients, killed leaders", || clients::run(&binary, &python, &options));
-            }
+    let build = || binary.map_or_else(build, Ok);
+    if only_faults {
+        faults(&schedule, &build()?, false);
+    } else {
+        let (binary, tools) = thread::scope(|scope| {
+            let tools = scope.spawn(|| Tools::install(&schedule, is_slow));
+            (build(), tools.join())
+        });
+        let (binary, tools) = (binary?, tools.map_err(|_| anyhow!("the installation panicked"))??);
+        println!("built the broker in {}", shell::seconds(started));
+        standard(&schedule, &binary, &tools, is_slow);
+        if is_slow {
+            faults(&schedule, &binary, true);
+            slow(&schedule, &binary, &tools);
         }
-        Err(reason) => parts.run("preparation", || Err(reason)),
     }
-    if parts.sum == Tally::default() {
-        bail!("no part has such a name");
-    }
-    let Tally { passed, failed } = parts.sum;
-    println!("{passed} passed, {failed} failed");
-    if failed > 0 {
-        bail!("the tests failed");
-    }
+    let Tally { passed, failed } = schedule.sum();
+    ensure!(passed + failed > 0, "no part has such a name");
+    println!("finished in {}\n{passed} passed, {failed} failed", shell::seconds(started));
+    ensure!(failed == 0, "the tests failed");
     Ok(())
 }
 
-/// The parts so far.
-pub(crate) struct Parts {
-    sum: Tally,
-    /// A word that the name of a part has to hold.
-    only: Option<String>,
+/// What the parts share, apart from the broker.
+struct Tools {
+    python: Python,
+    client_tests: PathBuf,
+    /// `None` if no dashboard test runs.
+    browser: Option<Browser>,
 }
 
-impl Parts {
-    /// Whether a part of this name is run.
-    pub(crate) fn wants(&self, name: &str) -> bool {
-        self.only.as_deref().is_none_or(|word| name.contains(word))
+impl Tools {
+    fn install(schedule: &Schedule, is_slow: bool) -> anyhow::Result<Self> {
+        let python = Python::set_up()?;
+        let browser = Browser::is_wanted(|name| schedule.wants(name));
+        let browser = browser.then(|| Browser::set_up(&python, is_slow)).transpose()?;
+        Ok(Self { client_tests: python.client_tests()?, python, browser })
     }
 
-    /// Runs one part, prints its line, and adds what it counted; a part that could not be judged counts as one
-    /// failure.
-    pub(crate) fn run(&mut self, name: &str, run: impl FnOnce() -> anyhow::Result<Tally>) {
-        if self.wants(name) {
-            self.sum.add(judged(name, run));
+    fn suite<'a>(&'a self, binary: &'a Path) -> Suite<'a> {
+        Suite { tests: &self.client_tests, binary, python: &self.python }
+    }
+}
+
+/// Within a lane, the longest parts come first.
+fn standard(schedule: &Schedule, binary: &Path, tools: &Tools, is_slow: bool) {
+    let python = &tools.python;
+    schedule.run(|parts| {
+        workspace::parts(parts, is_slow);
+        parts.add(Lane::Background, "panics", move || {
+            panics::run(if is_slow { "dist" } else { "dev" })
+        });
+        parts.add(Lane::Background, "clusters", sim::clusters);
+        let lines = (!is_slow).then_some(SHORT_DEMO_LINES);
+        parts.add(Lane::Waiting, "demo", move || demo::run(binary, python, lines));
+        tools.suite(binary).parts(parts);
+        if let Some(browser) = &tools.browser {
+            browser.parts(parts, binary);
         }
-    }
+        parts.add(Lane::Waiting, "rolling restart", || restart::run(binary, python, 1, 1));
+        parts.add(Lane::Waiting, "Kafka", move || kafka::run(binary, is_slow));
+        parts.add(Lane::Waiting, "procedures", || procedures::run(binary));
+        parts.add(Lane::Waiting, "fixtures of the releases", || Ok(fixtures::run(binary)));
+        parts.add(Lane::Waiting, "switchover", || standby::switchover(binary, python));
+        match device::check_available() {
+            // The fault tests have all cases.
+            _ if is_slow => {}
+            Ok(()) => parts.add(Lane::Waiting, "cache flushes", || flush::run_short(binary)),
+            Err(reason) => println!("cache flushes are checked by unit tests only: {reason:#}"),
+        }
+        parts.add(Lane::Waiting, "examples", || examples::run(binary, python));
+        decode::parts(parts, binary, python);
+        parts.add(Lane::Waiting, "README", || readme::run(binary));
+        parts.add(Lane::Waiting, "generated documents", || {
+            tidy::check_generated(binary).map(|()| Tally::one(true))
+        });
+    });
+}
 
-    /// Runs parts two at a time, each as [`Parts::run`] does: these wait for something for most of their time.
-    pub(crate) fn run_in_pairs(&mut self, jobs: Vec<Job<'_>>) {
-        let jobs = jobs.into_iter().filter(|(name, _)| self.wants(name));
-        let (jobs, sum) = (Mutex::new(jobs.collect::<VecDeque<_>>()), Mutex::new(self.sum));
-        thread::scope(|scope| {
-            for _ in 0..2 {
-                scope.spawn(|| {
-                    loop {
-                        let next = jobs.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
-                        let Some((name, run)) = next else { break };
-                        let tally = judged(&name, run);
-                        sum.lock().unwrap_or_else(PoisonError::into_inner).add(tally);
-                    }
+/// Crashes, power loss, kills and upgrades. The short form has fixed seeds, and the long one new ones.
+fn faults(schedule: &Schedule, binary: &Path, is_long: bool) {
+    let seed = if is_long { Rng::fresh_seed() } else { 1 };
+    let (profile, skipped) =
+        if is_long { ("release", 0) } else { ("dev", baseline::RELEASES.len() - 1) };
+    schedule.run(|parts| {
+        parts.add(Lane::Serial, "cache flushes", || flush::run(binary));
+        let (one, three) = if is_long { (120, 180) } else { (45, 90) };
+        let options = ChaosOptions { seconds: one, seed, ..ChaosOptions::default() };
+        parts.add(Lane::Serial, "chaos", move || chaos::run(binary, &options));
+        let file_system = device::FileSystem::Xfs;
+        let options =
+            ChaosOptions { seconds: three, seed, nodes: 3, file_system, ..ChaosOptions::default() };
+        parts.add(Lane::Serial, "chaos, three nodes", move || chaos::run(binary, &options));
+        for release in baseline::RELEASES.into_iter().skip(skipped) {
+            let name = format!("rolling upgrade from {}", release.commit);
+            if schedule.wants(&name) {
+                parts.task(Lane::Background, move || {
+                    let old = baseline::binary_in(release, profile, None);
+                    parts.add(Lane::Serial, name, move || chaos::upgrade::run(&old?, binary, seed));
                 });
             }
+        }
+        parts.add(Lane::Background, "crash enumeration", move || sim::crashes(is_long));
+    });
+}
+
+/// The rest of the slow tier. These parts measure pauses or need much memory, so each runs alone.
+fn slow(schedule: &Schedule, binary: &Path, tools: &Tools) {
+    schedule.run(|parts| {
+        parts.add(Lane::Serial, "fuzz", fuzz::run);
+        tools.suite(binary).slow_parts(parts);
+        if let Some(browser) = &tools.browser {
+            browser.slow_parts(parts, binary);
+        }
+        parts.add(Lane::Serial, "monitoring", || monitoring::run(binary));
+        parts.add(Lane::Serial, "operator", || operator::run(binary, 1));
+        parts.add(Lane::Serial, "generated calls", || schema::run(binary, 60));
+        let options = ClientsOptions { seconds: 60, every: 15, seed: Rng::fresh_seed() };
+        parts.add(Lane::Serial, "clients, killed leaders", move || {
+            clients::run(binary, &tools.python, &options)
         });
-        self.sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
-    }
-}
-
-/// A part by its name.
-pub(crate) type Job<'a> = (String, Box<dyn FnOnce() -> anyhow::Result<Tally> + Send + 'a>);
-
-/// Runs a part and prints its line.
-fn judged(name: &str, run: impl FnOnce() -> anyhow::Result<Tally>) -> Tally {
-    let started = Instant::now();
-    let tally = match run() {
-        Ok(tally) if tally == Tally::default() => {
-            println!("{name}: nothing was tested");
-            Tally::one(false)
-        }
-        Ok(tally) => tally,
-        Err(reason) => {
-            println!("{reason:#}");
-            Tally::one(false)
-        }
-    };
-    let Tally { passed, failed } = tally;
-    let took = shell::seconds(started);
-    println!("{name:<32} {passed:>5} ok {failed:>3} not ok {took:>9}");
-    tally
-}
-
-fn has_nextest() -> bool {
-    let mut command = shell::cargo();
-    let version = capture(command.args(["nextest", "--version"]), Duration::from_mins(1));
-    version.is_ok_and(|done| done.status.success())
-}
-
-fn workspace_tests(is_slow: bool) -> anyhow::Result<Tally> {
-    let mut command = shell::cargo();
-    if is_slow {
-        command.env("QUEEN_TEST_SLOW", "1");
-    }
-    if has_nextest() {
-        command.args(["nextest", "run", "--workspace", "--no-fail-fast", "--color", "never"]);
-        // Many tests wait for other processes, so one more than the CPUs keeps them busy.
-        command.arg(format!("--test-threads={}", thread::available_parallelism()?.get() + 1));
-        command.args(["--status-level", "slow", "--final-status-level", "fail"]);
-        let done = capture(&mut command, WORKSPACE_LIMIT)?;
-        let tally = nextest_tally(&done.text).with_context(|| {
-            format!("nextest ended without a summary\n{}", tail(&done.text, 60))
-        })?;
-        Ok(shown(tally, done.status.success(), &done.text))
-    } else {
-        command.args(["test", "--workspace", "--quiet", "--no-fail-fast", "--all-targets"]);
-        let done = capture(&mut command, WORKSPACE_LIMIT)?;
-        Ok(shown(libtest_tally(&done.text), done.status.success(), &done.text))
-    }
-}
-
-fn doc_tests() -> anyhow::Result<Tally> {
-    let mut command = shell::cargo();
-    command.args(["test", "--workspace", "--doc", "--quiet", "--no-fail-fast"]);
-    let done = capture(&mut command, WORKSPACE_LIMIT)?;
-    let mut tally = libtest_tally(&done.text);
-    // Crates without an example count none; that the command succeeds is one result.
-    tally.add(Tally::one(done.status.success()));
-    Ok(shown(tally, done.status.success(), &done.text))
-}
-
-/// Shows the output of a part that failed; a failure that no line counted is one.
-fn shown(mut tally: Tally, is_success: bool, text: &str) -> Tally {
-    if !is_success && tally.failed == 0 {
-        tally.failed = 1;
-    }
-    if tally.failed > 0 {
-        println!("{}", tail(text, 300));
-    }
-    tally
-}
-
-/// Reads `Summary [..] 12 tests run: 11 passed, 1 failed, 0 skipped`.
-fn nextest_tally(text: &str) -> Option<Tally> {
-    let line = text.lines().rev().find(|line| line.trim_start().starts_with("Summary ["))?;
-    let (_, counts) = line.split_once(" run: ")?;
-    let mut tally = Tally::default();
-    for count in counts.split(", ") {
-        let (number, word) = count.trim().split_once(' ')?;
-        let number: u64 = number.parse().ok()?;
-        // `5 passed (1 slow)` is still passed.
-        match word.split(' ').next()? {
-            "passed" => tally.passed += number,
-            _ => tally.failed += number,
-        }
-    }
-    Some(tally)
-}
-
-/// Sums `test result: ok. 3 passed; 0 failed; 0 ignored; ..` over all binaries.
-fn libtest_tally(text: &str) -> Tally {
-    let mut tally = Tally::default();
-    for line in text.lines() {
-        let Some((_, counts)) = line.trim_start().split_once("test result: ") else { continue };
-        for count in counts.split([';', '.']) {
-            let mut words = count.split_whitespace();
-            let number = words.next().and_then(|word| word.parse::<u64>().ok()).unwrap_or_default();
-            match words.next() {
-                Some("passed") => tally.passed += number,
-                Some("failed" | "ignored") => tally.failed += number,
-                _ => {}
-            }
-        }
-    }
-    tally
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn summaries_of_both_runners() {
-        let text =
-            "x\n     Summary [   0.01s] 14 tests run: 11 passed (2 slow), 1 failed, 2 skipped\n";
-        assert_eq!(nextest_tally(text), Some(Tally { passed: 11, failed: 3 }));
-        let text = "\n  Summary [ 1.2s] 3/5 tests run: 3 passed, 0 skipped\n";
-        assert_eq!(nextest_tally(text), Some(Tally { passed: 3, failed: 0 }));
-        assert_eq!(nextest_tally("error: could not compile"), None);
-        let text = "test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out\n\
-                    test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured\n";
-        assert_eq!(libtest_tally(text), Tally { passed: 4, failed: 3 });
-    }
+    });
 }

@@ -1,0 +1,122 @@
+//! The Rust tests. Each test executable is a part, which starts as soon as Cargo has built it.
+
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+
+use super::{Lane, Parts, Tally};
+use crate::shell::{self, capture, tail};
+
+const PREFIX: &str = "workspace tests";
+const LIMIT: Duration = Duration::from_hours(1);
+
+/// Adds the build of the tests, the tests and the documentation examples.
+pub(super) fn parts(parts: Parts<'_, '_>, is_slow: bool) {
+    if parts.schedule().wants_below(PREFIX) {
+        parts.task(Lane::Background, move || {
+            let started = Instant::now();
+            match build(|executable| executable.add(parts, is_slow)) {
+                Ok(count) => {
+                    println!("built {count} test executables in {}", shell::seconds(started))
+                }
+                Err(reason) => parts.schedule().record(PREFIX, started, Err(reason)),
+            }
+        });
+    }
+    parts.add(Lane::Background, "documentation examples", || {
+        let mut command = shell::nice(&shell::cargo());
+        run(command.args(["test", "--workspace", "--doc", "--quiet", "--no-fail-fast"]))
+    });
+}
+
+/// Calls `built` for each test executable, and returns their number.
+fn build(built: impl Fn(Executable)) -> anyhow::Result<usize> {
+    let mut command = shell::nice(&shell::cargo());
+    command.args(["test", "--workspace", "--no-run", "--quiet"]);
+    command.arg("--message-format=json-render-diagnostics");
+    let mut cargo = command.stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
+    let mut count = 0;
+    for line in BufReader::new(cargo.stdout.take().context("no output")?).lines() {
+        if let Some(executable) = Executable::from_message(&serde_json::from_str(&line?)?) {
+            built(executable);
+            count += 1;
+        }
+    }
+    ensure!(cargo.wait()?.success(), "the build of the tests failed");
+    Ok(count)
+}
+
+struct Executable {
+    name: String,
+    path: PathBuf,
+    package: PathBuf,
+}
+
+impl Executable {
+    fn from_message(message: &Value) -> Option<Self> {
+        let text = |pointer| message.pointer(pointer)?.as_str();
+        message.pointer("/profile/test")?.as_bool().filter(|is_test| *is_test)?;
+        let package = Path::new(text("/manifest_path")?).parent()?;
+        let target = if text("/target/kind/0")? == "lib" { "lib" } else { text("/target/name")? };
+        let name = format!("{PREFIX}, {} ({target})", package.file_name()?.display());
+        Some(Self { name, path: text("/executable")?.into(), package: package.to_owned() })
+    }
+
+    fn add(self, parts: Parts<'_, '_>, is_slow: bool) {
+        // The program's tests wait for the nodes that they start, and take longest, so they must not queue behind others.
+        let has_nodes = self.package.ends_with("bin") && self.name.ends_with("(it)");
+        let (lane, threads) = if has_nodes { (Lane::Serial, 2) } else { (Lane::Busy, 1) };
+        parts.add(lane, self.name, move || {
+            let threads = threads * std::thread::available_parallelism()?.get();
+            let mut command = Command::new(self.path);
+            command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
+            command.envs(is_slow.then_some(("QUEEN_TEST_SLOW", "1")));
+            run(command.arg("--quiet").arg(format!("--test-threads={threads}")))
+        });
+    }
+}
+
+/// Shows the output if anything failed. A failure that no line reports counts as one.
+fn run(command: &mut Command) -> anyhow::Result<Tally> {
+    let done = capture(command, LIMIT)?;
+    let mut tally = libtest_tally(&done.text);
+    tally.failed = tally.failed.max(u64::from(!done.status.success()));
+    if tally.failed > 0 {
+        println!("{}", tail(&done.text, 300));
+    }
+    Ok(tally)
+}
+
+/// Sums `test result: ok. 3 passed; 0 failed; 0 ignored; ..` over all binaries.
+fn libtest_tally(text: &str) -> Tally {
+    let mut tally = Tally::default();
+    for line in text.lines() {
+        let Some((_, counts)) = line.trim_start().split_once("test result: ") else { continue };
+        for count in counts.split([';', '.']) {
+            let mut words = count.split_whitespace();
+            let number = words.next().and_then(|word| word.parse::<u64>().ok()).unwrap_or_default();
+            match words.next() {
+                Some("passed") => tally.passed += number,
+                Some("failed" | "ignored") => tally.failed += number,
+                _ => {}
+            }
+        }
+    }
+    tally
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ignored_tests_count_as_failed() {
+        let text = "test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out\n\
+                    test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured\n";
+        assert_eq!(libtest_tally(text), Tally { passed: 4, failed: 3 });
+    }
+}
