@@ -53,7 +53,7 @@ fn judge(value: &[u8]) {
     let Ok(value) = HeaderValue::from_bytes(value) else { return };
     let mut headers = HeaderMap::new();
     headers.insert(AUTHORIZATION, value.clone());
-    let verdict = pin!(AUTHENTICATOR.identify(&headers, SystemTime::now()));
+    let verdict = pin!(AUTHENTICATOR.authenticate(&headers, SystemTime::now()));
     // Nothing is published, so nothing is waited for.
     let Poll::Ready(verdict) = verdict.poll(&mut Context::from_waker(Waker::noop())) else {
         panic!("it waits");

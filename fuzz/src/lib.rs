@@ -7,7 +7,7 @@ use std::alloc::System;
 use std::collections::BTreeMap;
 
 use cap::Cap;
-use queen_broker::api::{AckItem, AckStatus, FramedGroup, PushItem};
+use queen_broker::api::{Ack, AckStatus, FramedGroup, PushItem};
 use queen_http::fuzzing::Refused;
 use queen_record::frame::Frames;
 use queen_record::ids::Uuid;
@@ -108,7 +108,7 @@ pub fn with_payloads(value: &Value) -> String {
 }
 
 /// An acknowledgment as JSON.
-pub fn ack_json(item: &AckItem) -> Value {
+pub fn ack_json(item: &Ack) -> Value {
     let status = match item.status {
         AckStatus::Completed => "completed",
         AckStatus::Failed => "failed",
@@ -118,7 +118,7 @@ pub fn ack_json(item: &AckItem) -> Value {
     json!({
         "type": "ack", "transactionId": item.transaction_id,
         "partitionId": item.partition_id.map(|id| id.to_string()),
-        "leaseId": item.lease, "status": status, "error": item.error,
+        "leaseId": item.lease, "status": status, "error": item.error, "delayMs": item.delay_ms,
     })
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
-use crate::RequestId;
+use crate::{PartitionFilter, RequestId};
 
 /// Which partitions a pop may take from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,22 @@ pub struct PopRequest {
     pub conflation: Option<bool>,
     /// Whether the caller takes stored records; the broker may answer with messages all the same.
     pub frames: bool,
+}
+
+/// A pop with its optional parts. [`PopRequest`] cannot grow, so new parameters are fields of this struct.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConsumeRequest {
+    /// The basic parameters.
+    pub pop: PopRequest,
+    /// A pop by labels skips the queues that this filter does not allow as a whole.
+    pub filter: Option<Arc<dyn PartitionFilter>>,
+}
+
+impl From<PopRequest> for ConsumeRequest {
+    fn from(pop: PopRequest) -> Self {
+        Self { pop, filter: None }
+    }
 }
 
 /// Messages of a pop at most.
@@ -181,9 +197,10 @@ pub enum AckStatus {
     DeadLetter,
 }
 
-/// One acknowledgment, as the request gave it.
+/// The acknowledgment of one message, as the request gave it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AckItem {
+#[non_exhaustive]
+pub struct Ack {
     /// Of the popped message.
     pub transaction_id: String,
     /// `None`: what the request sent is not a partition id.
@@ -194,6 +211,32 @@ pub struct AckItem {
     pub status: AckStatus,
     /// Reason, recorded when the message is dead-lettered.
     pub error: Option<String>,
+    /// The redelivery delay that replaces the queue's policy.
+    pub delay_ms: Option<u32>,
+}
+
+impl Ack {
+    /// An acknowledgment without an error text or a delay.
+    pub fn new(
+        transaction_id: String,
+        partition_id: Option<PartitionId>,
+        lease: Option<String>,
+        status: AckStatus,
+    ) -> Self {
+        Self { transaction_id, partition_id, lease, status, error: None, delay_ms: None }
+    }
+
+    /// Sets [`Ack::error`].
+    #[must_use]
+    pub fn with_error(self, error: Option<String>) -> Self {
+        Self { error, ..self }
+    }
+
+    /// Sets [`Ack::delay_ms`].
+    #[must_use]
+    pub fn with_delay_ms(self, delay_ms: Option<u32>) -> Self {
+        Self { delay_ms, ..self }
+    }
 }
 
 /// The acknowledgments of one request.
@@ -205,17 +248,15 @@ pub struct Acks {
     /// The group that popped the messages.
     pub group: String,
     /// The acknowledgments.
-    pub items: Vec<AckItem>,
-    /// The redelivery delay in milliseconds that each item asks for; empty if none does.
-    pub delays: Vec<Option<u32>>,
+    pub items: Vec<Ack>,
     /// The request's identity, if it may be sent again.
     pub request: Option<RequestId>,
 }
 
 impl Acks {
-    /// Acknowledgments without delays that are sent once.
-    pub fn new(tenant: Tenant, group: String, items: Vec<AckItem>) -> Self {
-        Self { tenant, group, items, delays: Vec::new(), request: None }
+    /// Acknowledgments that are sent once.
+    pub fn new(tenant: Tenant, group: String, items: Vec<Ack>) -> Self {
+        Self { tenant, group, items, request: None }
     }
 }
 
@@ -235,6 +276,27 @@ pub struct AckDone {
     pub dead_lettered: bool,
     /// A `completed` at or below the cursor: nothing changed.
     pub noop: bool,
+}
+
+/// A request to move the expiry of a lease.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LeaseExtension {
+    /// The caller's tenant.
+    pub tenant: Tenant,
+    /// The lease id as sent. A text that is no UUID matches no lease.
+    pub lease: String,
+    /// The new expiry, in seconds from now.
+    pub seconds: i64,
+    /// Only partitions that this filter allows are extended.
+    pub filter: Option<Arc<dyn PartitionFilter>>,
+}
+
+impl LeaseExtension {
+    /// Extends every partition of the lease.
+    pub fn new(tenant: Tenant, lease: String, seconds: i64) -> Self {
+        Self { tenant, lease, seconds, filter: None }
+    }
 }
 
 /// The result of a lease extension.

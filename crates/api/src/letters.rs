@@ -99,3 +99,24 @@ pub struct Seek {
     /// Where to.
     pub to: SeekTo,
 }
+
+/// A request to replay one dead letter.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ReplayRequest {
+    /// The caller's tenant.
+    pub tenant: Tenant,
+    /// The dead letter.
+    pub letter: LetterRef,
+    /// Where the copy goes.
+    pub to: ReplayTo,
+    /// Whether only the group that failed the message receives the copy.
+    pub is_group_only: bool,
+}
+
+impl ReplayRequest {
+    /// A replay to every group.
+    pub fn new(tenant: Tenant, letter: LetterRef, to: ReplayTo) -> Self {
+        Self { tenant, letter, to, is_group_only: false }
+    }
+}

@@ -7,6 +7,8 @@
 mod activity;
 pub mod admission;
 mod backup;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod consume;
 mod dead_letters;
 mod depth;
@@ -15,6 +17,9 @@ mod error;
 mod fetch;
 mod filter;
 mod flags;
+// Outside the deprecated module, because current implementations use its macro.
+#[path = "compat/forward.rs"]
+mod forward;
 mod groups;
 mod health;
 mod kv;
@@ -44,10 +49,12 @@ pub use activity::{
 };
 pub use admission::Admission;
 pub use backup::Backup;
+#[expect(deprecated, reason = "released paths")]
+pub use compat::{AckItem, Transaction, TransactionAck};
 pub use consume::{
-    AckAnswer, AckDone, AckItem, AckStatus, Acks, BATCH_DEFAULT, BATCH_MAX, Chosen, Claim,
-    Extended, FramedClaim, FramedRecord, Message, PARTITIONS_DEFAULT, PopAnswer, PopRequest,
-    PopTarget, Subscribe,
+    Ack, AckAnswer, AckDone, AckStatus, Acks, BATCH_DEFAULT, BATCH_MAX, Chosen, Claim,
+    ConsumeRequest, Extended, FramedClaim, FramedRecord, LeaseExtension, Message,
+    PARTITIONS_DEFAULT, PopAnswer, PopRequest, PopTarget, Subscribe,
 };
 pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetter, DeadLetterPage, DeadLetterQuery};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
@@ -65,7 +72,9 @@ pub use groups::{
 };
 pub use health::{Health, MemoryPressure, Place};
 pub use kv::{INTERNAL_TENANT, KvNamespace, KvPage, KvQuery, KvRow};
-pub use letters::{LetterRef, LetterSelect, Replay, ReplayEnd, ReplayTo, Seek, SeekTo};
+pub use letters::{
+    LetterRef, LetterSelect, Replay, ReplayEnd, ReplayRequest, ReplayTo, Seek, SeekTo,
+};
 pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
 pub use messages::{
     ConsumeMode, DamagedMessages, MESSAGES_DEPTH_MAX, MessageDetail, MessageGroup, MessagePage,
@@ -89,8 +98,8 @@ pub use queen_planner::stream::{Registered, Registration, StateOp};
 pub use queen_planner::timer::{TimerAction, TimerOp, TimerResult};
 pub use queen_state::QUEUE_MODE;
 pub use queues::{
-    Configured, Counts, PartitionSummary, QueueDetail, QueueLiveness, QueueSummary, QueueTally,
-    Stored,
+    Configured, Counts, PartitionSummary, QueueChange, QueueDetail, QueueLiveness, QueueSummary,
+    QueueTally, Stored,
 };
 pub use reads::Reads;
 pub use rendered::{MESSAGE_JSON_MAX, escaped_len};
@@ -107,7 +116,7 @@ pub use streams::{
 pub use timers::{TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
 pub use transaction::{
-    PositionSet, Rollback, RollbackReason, Transaction, TransactionAck, TransactionAnswer,
+    CommitRequest, GroupAck, PositionSet, Rollback, RollbackReason, TransactionAnswer,
 };
 pub use writes::Api;
 

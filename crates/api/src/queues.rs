@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use queen_model::QueueOptions;
+use queen_model::{OptionChanges, QueueOptions};
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
 /// Message counts of a partition, a queue or the node.
@@ -155,4 +155,25 @@ pub struct Configured {
     pub queue_id: Uuid,
     /// Its options now.
     pub options: QueueOptions,
+}
+
+/// A request to create a queue or change its options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueChange {
+    /// The caller's tenant.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: String,
+    /// The options that the request names.
+    pub changes: OptionChanges,
+    /// Whether the other options go back to their defaults.
+    pub replace: bool,
+}
+
+impl QueueChange {
+    /// A change that keeps the other options.
+    pub fn new(tenant: Tenant, queue: String, changes: OptionChanges) -> Self {
+        Self { tenant, queue, changes, replace: false }
+    }
 }

@@ -13,9 +13,14 @@ use super::{
     QueueDetail, QueueLiveness, QueueSummary, QueueTally, Stored, TimerPage, TimerQuery, TimerRow,
     TraceNames, TracePage, TraceQuery,
 };
+#[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
+use crate::compat::fallback;
 
-/// What the edges read.
+/// What front ends read. Defaults have the same purpose as those of [`Api`](crate::Api).
+#[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 pub trait Reads: Send + Sync + 'static {
+    crate::compat::superseded_reads!();
+
     /// All queues, newest first; counts only with `counts`.
     fn queues(
         &self,
@@ -28,7 +33,7 @@ pub trait Reads: Send + Sync + 'static {
         &self,
         _query: super::StatePartitionsQuery,
     ) -> impl Future<Output = Result<Option<super::StatePartitions>, CallError>> + Send {
-        async { Err(super::retries::unsupported("listing stream state")) }
+        async { Err(fallback::unsupported("listing stream state")) }
     }
 
     /// A tenant's stream queries.
@@ -37,7 +42,7 @@ pub trait Reads: Send + Sync + 'static {
         _tenant: Tenant,
         _window_end: super::WindowEnd,
     ) -> impl Future<Output = Result<Vec<super::QuerySummary>, CallError>> + Send {
-        async { Err(super::retries::unsupported("listing stream queries")) }
+        async { Err(fallback::unsupported("listing stream queries")) }
     }
 
     /// When each consumer group last polled. Only the leader knows.
@@ -45,7 +50,7 @@ pub trait Reads: Send + Sync + 'static {
         &self,
         _tenant: Tenant,
     ) -> impl Future<Output = Result<super::ConsumerActivity, CallError>> + Send {
-        async { Err(super::retries::unsupported("listing consumer activity")) }
+        async { Err(fallback::unsupported("listing consumer activity")) }
     }
 
     /// Partitions with a backlog, each with the reason. Only the leader knows who is polling.
@@ -53,7 +58,7 @@ pub trait Reads: Send + Sync + 'static {
         &self,
         _query: super::PartitionLagQuery,
     ) -> impl Future<Output = Result<Limited<Vec<super::PartitionLag>>, CallError>> + Send {
-        async { Err(super::retries::unsupported("explaining lag")) }
+        async { Err(fallback::unsupported("explaining lag")) }
     }
 
     /// One step of a message search; `None` if the query names a queue that does not exist.
@@ -61,7 +66,7 @@ pub trait Reads: Send + Sync + 'static {
         &self,
         _query: super::SearchQuery,
     ) -> impl Future<Output = Result<Option<super::SearchPage>, CallError>> + Send {
-        async { Err(super::retries::unsupported("searching messages")) }
+        async { Err(fallback::unsupported("searching messages")) }
     }
 
     /// The queue and name of a partition of this tenant, from memory only.
@@ -105,7 +110,7 @@ pub trait Reads: Send + Sync + 'static {
         _tenant: Tenant,
         _letter: super::LetterRef,
     ) -> impl Future<Output = Result<Option<super::LetterOrigin>, CallError>> + Send {
-        async { Err(super::retries::unsupported("grants")) }
+        async { Err(fallback::unsupported("grants")) }
     }
 
     /// How much is stored beside messages, from memory only.
@@ -123,14 +128,6 @@ pub trait Reads: Send + Sync + 'static {
         tenant: Tenant,
     ) -> impl Future<Output = Result<Vec<QueueLiveness>, CallError>> + Send;
 
-    /// One queue with its partitions.
-    fn queue(
-        &self,
-        tenant: Tenant,
-        queue: String,
-        partitions_max: usize,
-    ) -> impl Future<Output = Result<Option<QueueDetail>, CallError>> + Send;
-
     /// A page of dead letters.
     fn dead_letters(
         &self,
@@ -144,12 +141,6 @@ pub trait Reads: Send + Sync + 'static {
         partition: PartitionRef,
         transaction_id: String,
     ) -> impl Future<Output = Result<Option<MessageDetail>, CallError>> + Send;
-
-    /// A page of messages, newest first.
-    fn messages(
-        &self,
-        query: MessageQuery,
-    ) -> impl Future<Output = Result<MessagePage, CallError>> + Send;
 
     /// The namespaces of keys.
     fn kv_namespaces(
@@ -242,82 +233,48 @@ pub trait Reads: Send + Sync + 'static {
         tenant: Tenant,
     ) -> impl Future<Output = Result<Vec<GroupSummary>, CallError>> + Send;
 
-    /// A group's cursors, queue by queue, at most `cursors_max`; empty when it has none.
-    fn group(
-        &self,
-        tenant: Tenant,
-        group: String,
-        cursors_max: usize,
-    ) -> impl Future<Output = Result<Vec<GroupOnQueue>, CallError>> + Send;
-
-    /// Cursors whose oldest unconsumed message is older than this, oldest first. A cut list starts with one for each group and queue.
-    fn lagging(
-        &self,
-        tenant: Tenant,
-        seconds_min: i64,
-    ) -> impl Future<Output = Result<Vec<LaggingCursor>, CallError>> + Send;
-
-    /// Like [`Reads::lagging`], with at most `limit` rows.
+    /// At most `limit` cursors whose oldest unconsumed message is older than this, oldest first. A truncated list starts with one
+    /// for each group and queue.
     fn lagging_limited(
         &self,
         tenant: Tenant,
         seconds_min: i64,
         limit: usize,
     ) -> impl Future<Output = Result<Limited<Vec<LaggingCursor>>, CallError>> + Send {
-        async move {
-            let mut value = self.lagging(tenant, seconds_min).await?;
-            let truncated = value.len() > limit;
-            value.truncate(limit);
-            Ok(Limited { value, truncated })
-        }
+        fallback::lagging_limited(self, tenant, seconds_min, limit)
     }
 
-    /// Like [`Reads::group`], and tells for each queue whether partitions were left out.
+    /// A group's cursors, queue by queue, at most `cursors_max`; empty when it has none.
     fn group_limited(
         &self,
         tenant: Tenant,
         group: String,
         cursors_max: usize,
     ) -> impl Future<Output = Result<Vec<Limited<GroupOnQueue>>, CallError>> + Send {
-        async move {
-            let queues = self.group(tenant, group, cursors_max).await?;
-            Ok(queues.into_iter().map(Limited::whole).collect())
-        }
+        fallback::group_limited(self, tenant, group, cursors_max)
     }
 
-    /// Like [`Reads::messages`], and tells whether more may follow.
+    /// A page of messages, newest first.
     fn messages_limited(
         &self,
         query: MessageQuery,
     ) -> impl Future<Output = Result<Limited<MessagePage>, CallError>> + Send {
-        async move { self.messages(query).await.map(Limited::whole) }
+        fallback::messages_limited(self, query)
     }
 
-    /// Like [`Reads::queue`], with further totals.
+    /// One queue with its partitions and totals.
     fn queue_with_totals(
         &self,
         tenant: Tenant,
         queue: String,
         partitions_max: usize,
     ) -> impl Future<Output = Result<Option<(QueueDetail, QueueTotals)>, CallError>> + Send {
-        async move {
-            let groups = self.groups(tenant).await?;
-            let of_queue = groups.iter().filter(|group| *group.queue == *queue);
-            let totals = QueueTotals {
-                consumed: of_queue.map(|group| group.consumed).sum(),
-                age_seconds: 0,
-            };
-            Ok(self.queue(tenant, queue, partitions_max).await?.map(|detail| (detail, totals)))
-        }
+        fallback::queue_with_totals(self, tenant, queue, partitions_max)
     }
 
-    /// The backlogs of all tenants. The default implementation reports the groups of the default tenant.
+    /// The backlogs of all tenants.
     fn lag_report(&self) -> impl Future<Output = Result<LagReport, CallError>> + Send {
-        async move {
-            let groups = self.groups(Tenant::DEFAULT).await?;
-            let groups = groups.into_iter().map(|group| (Tenant::DEFAULT, group)).collect();
-            Ok(LagReport { groups, ..LagReport::default() })
-        }
+        fallback::lag_report(self)
     }
 
     /// Where a group reads next: in these partitions, or wherever it has a cursor.

@@ -1,9 +1,6 @@
 //! Retry state as front ends see it.
 
-use queen_model::Refusal;
 use queen_record::ids::{Offset, Tenant};
-
-use super::CallError;
 
 /// A partition whose leases keep expiring without progress for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,13 +26,4 @@ pub struct StuckPartitions {
     pub rows: Vec<StuckPartition>,
     /// How many there are, including those beyond the limit.
     pub total: usize,
-}
-
-/// Refuses a request that uses a feature which the implementation lacks.
-pub(super) fn refuse_if(is_used: bool, feature: &str) -> Result<(), CallError> {
-    if is_used { Err(unsupported(feature)) } else { Ok(()) }
-}
-
-pub(super) fn unsupported(feature: &str) -> CallError {
-    Refusal::BadRequest(format!("this broker does not support {feature}")).into()
 }

@@ -4,17 +4,18 @@ use queen_model::Refusal;
 use queen_record::ids::{Offset, Tenant};
 
 use super::{
-    AckDone, AckItem, KvOp, KvRefused, KvResult, PushAnswer, PushBatch, RequestId, Subscribe,
-    TimerOp, TimerResult,
+    Ack, AckDone, KvOp, KvRefused, KvResult, PushAnswer, PushBatch, RequestId, Subscribe, TimerOp,
+    TimerResult,
 };
 
-/// One transaction.
+/// One transaction. A new part needs a rule in `queen_access::Scoped::commit`.
 #[derive(Clone, Debug)]
-pub struct Transaction<'a> {
-    /// Whose.
+#[non_exhaustive]
+pub struct CommitRequest<'a> {
+    /// The caller's tenant.
     pub tenant: Tenant,
     /// Decided first, in order.
-    pub acks: Vec<TransactionAck>,
+    pub acks: Vec<GroupAck>,
     /// Decided next.
     pub pushes: PushBatch<'a>,
     /// Decided next.
@@ -23,17 +24,33 @@ pub struct Transaction<'a> {
     pub kv: Vec<KvOp>,
     /// Carried out with the rest.
     pub timers: Vec<TimerOp>,
-    /// The call.
+    /// The request's identity.
     pub request: RequestId,
+}
+
+impl<'a> CommitRequest<'a> {
+    /// A transaction that only pushes.
+    pub fn new(tenant: Tenant, pushes: PushBatch<'a>, request: RequestId) -> Self {
+        let (acks, positions, kv, timers) = Default::default();
+        Self { tenant, acks, pushes, positions, kv, timers, request }
+    }
 }
 
 /// One acknowledgment of a transaction: each names its own group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransactionAck {
+#[non_exhaustive]
+pub struct GroupAck {
     /// Group name; `QUEUE_MODE` when the request names none.
     pub group: String,
     /// What is acknowledged.
-    pub item: AckItem,
+    pub item: Ack,
+}
+
+impl GroupAck {
+    /// The acknowledgment `item` of `group`.
+    pub fn new(group: String, item: Ack) -> Self {
+        Self { group, item }
+    }
 }
 
 /// Where a group shall read next in one partition.

@@ -1,24 +1,31 @@
 //! The calls that change something.
 
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
-use queen_model::{OptionsPatch, RetryPatch, RetryPolicy};
+use queen_model::RetryPolicy;
 use queen_record::ids::{Micros, Tenant, Uuid};
 
+#[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
+use crate::compat::fallback;
 use crate::{
-    AckAnswer, AckItem, Acks, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
-    Compared, Configured, CycleAnswer, DeadLetterQuery, DemotionToken, Extended, GroupDeleted,
-    Health, KvOp, KvOutcome, LetterRef, LetterSelect, LinkChange, LinkError, LinkStatus, Members,
-    MembersChange, MembersError, MemoryPressure, PartitionFilter, Place, PopAnswer, PopRequest,
-    PushAnswer, PushBatch, QueryCycle, QuietClaim, QuietClaimed, Reads, Registered, Registration,
-    Replay, ReplayTo, RequestId, Seek, StuckPartitions, Switches, TimerOp, TimerResult, Trace,
-    Transaction, TransactionAnswer, WriteHold, ephemeral, retries,
+    AckAnswer, Acks, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
+    CommitRequest, Compared, Configured, ConsumeRequest, CycleAnswer, DeadLetterQuery,
+    DemotionToken, Extended, GroupDeleted, Health, KvOp, KvOutcome, LeaseExtension, LetterSelect,
+    LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Place,
+    PopAnswer, PushAnswer, PushBatch, QueryCycle, QueueChange, QuietClaim, QuietClaimed, Reads,
+    Registered, Registration, Replay, ReplayRequest, RequestId, Seek, StuckPartitions, Switches,
+    TimerOp, TimerResult, Trace, TransactionAnswer, WriteHold, ephemeral,
 };
 
-/// The broker, as the HTTP edge sees it: what changes something, beside the reads.
+/// The broker, as a front end sees it: what changes something, beside the reads.
+///
+/// A method's default exists only so that an implementation of an earlier release still compiles. The implementations in this
+/// workspace override every default, which `clippy::missing_trait_methods` enforces.
+#[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
+    crate::compat::superseded_writes!();
+
     /// Where calls are served, waiting for a leader no longer than `limit`.
     fn place(&self, limit: Duration) -> impl Future<Output = Place> + Send;
 
@@ -61,99 +68,34 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send;
 
     /// Does all of a transaction or nothing.
-    fn transaction(
+    fn commit(
         &self,
-        transaction: Transaction<'_>,
+        request: CommitRequest<'_>,
         deadline: Duration,
-    ) -> impl Future<Output = Result<TransactionAnswer, CallError>> + Send;
+    ) -> impl Future<Output = Result<TransactionAnswer, CallError>> + Send {
+        fallback::commit(self, request, deadline)
+    }
 
     /// Takes messages.
-    fn pop(&self, request: PopRequest)
-    -> impl Future<Output = Result<PopAnswer, CallError>> + Send;
-
-    /// Like [`Api::pop`], but a pop by labels skips the queues that `filter` does not allow as a whole.
-    fn pop_within(
+    fn consume(
         &self,
-        _request: PopRequest,
-        _filter: Arc<dyn PartitionFilter>,
+        request: ConsumeRequest,
     ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
-        async { Err(retries::unsupported("grants")) }
+        fallback::consume(self, request)
     }
 
     /// Ends a lease from a pop or a stream claim whose response was not delivered. The delivery does not count as an attempt.
     /// It returns at once, and does nothing if the lease has ended or this node no longer leads.
     fn give_back(&self, _lease: Uuid) {}
 
-    /// Like [`Api::extend`], but only on the partitions that `filter` allows.
-    fn extend_within(
-        &self,
-        _tenant: Tenant,
-        _lease_and_seconds: (String, i64),
-        _filter: Arc<dyn PartitionFilter>,
-        _deadline: Duration,
-    ) -> impl Future<Output = Result<Extended, CallError>> + Send {
-        async { Err(retries::unsupported("grants")) }
-    }
-
-    /// Settles messages; one answer per item in input order.
-    fn ack(
-        &self,
-        tenant: Tenant,
-        group: String,
-        items: Vec<AckItem>,
-        deadline: Duration,
-    ) -> impl Future<Output = Result<Vec<AckAnswer>, CallError>> + Send;
-
-    /// Like [`Api::ack`], with the redelivery delay in milliseconds that each item asks for.
-    fn ack_with_delays(
-        &self,
-        tenant: Tenant,
-        group: String,
-        (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
-        deadline: Duration,
-    ) -> impl Future<Output = Result<Vec<AckAnswer>, CallError>> + Send {
-        async move {
-            retries::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
-            self.ack(tenant, group, items, deadline).await
-        }
-    }
-
     /// Settles messages; one result per item in input order. If the request is sent again after a leader change, it gets the
     /// results of its first attempt.
     fn acknowledge(
         &self,
-        acks: Acks,
+        request: Acks,
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<AckAnswer>, CallError>> + Send {
-        self.ack_with_delays(acks.tenant, acks.group, (acks.items, acks.delays), deadline)
-    }
-
-    /// Like [`Api::transaction`], with the redelivery delay that each acknowledgment asks for.
-    fn transaction_with_delays(
-        &self,
-        transaction: Transaction<'_>,
-        delays: Vec<Option<u32>>,
-        deadline: Duration,
-    ) -> impl Future<Output = Result<TransactionAnswer, CallError>> + Send {
-        async move {
-            retries::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
-            self.transaction(transaction, deadline).await
-        }
-    }
-
-    /// Like [`Api::configure`], with the retry options.
-    fn configure_with_retry(
-        &self,
-        tenant: Tenant,
-        queue: String,
-        (patch, retry): (OptionsPatch, RetryPatch),
-        replace: bool,
-        deadline: Duration,
-    ) -> impl Future<Output = Result<Configured, CallError>> + Send {
-        async move {
-            retries::refuse_if(retry != RetryPatch::default(), "backoff and maxDeliveries")?;
-            self.configure(tenant, queue, patch, replace, deadline).await
-        }
+        fallback::acknowledge(self, request, deadline)
     }
 
     /// The retry policy in effect for a queue, from memory only.
@@ -175,24 +117,23 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         deadline: Duration,
     ) -> impl Future<Output = Result<KvOutcome, CallError>> + Send;
 
-    /// Moves the expiry of every live partition lease of this id.
-    fn extend(
+    /// Moves the expiry of the live partition leases of an id.
+    fn extend_lease(
         &self,
-        tenant: Tenant,
-        lease: String,
-        seconds: i64,
+        request: LeaseExtension,
         deadline: Duration,
-    ) -> impl Future<Output = Result<Extended, CallError>> + Send;
+    ) -> impl Future<Output = Result<Extended, CallError>> + Send {
+        fallback::extend_lease(self, request, deadline)
+    }
 
-    /// Makes a queue or changes its options.
-    fn configure(
+    /// Creates a queue or changes its options.
+    fn configure_queue(
         &self,
-        tenant: Tenant,
-        queue: String,
-        patch: OptionsPatch,
-        replace: bool,
+        request: QueueChange,
         deadline: Duration,
-    ) -> impl Future<Output = Result<Configured, CallError>> + Send;
+    ) -> impl Future<Output = Result<Configured, CallError>> + Send {
+        fallback::configure_queue(self, request, deadline)
+    }
 
     /// Removes a queue with everything in it; whether it existed.
     fn delete_queue(
@@ -213,23 +154,12 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     ) -> impl Future<Output = Result<GroupDeleted, CallError>> + Send;
 
     /// Pushes a copy of a dead letter and removes it, in one step; `None` when it is not there.
-    fn replay(
+    fn replay_letter(
         &self,
-        tenant: Tenant,
-        letter: LetterRef,
-        to: ReplayTo,
+        request: ReplayRequest,
         deadline: Duration,
-    ) -> impl Future<Output = Result<Option<Replay>, CallError>> + Send;
-
-    /// Like [`Api::replay`], but only the group that failed the message receives the copy.
-    fn replay_to_group(
-        &self,
-        _tenant: Tenant,
-        _letter: LetterRef,
-        _to: ReplayTo,
-        _deadline: Duration,
     ) -> impl Future<Output = Result<Option<Replay>, CallError>> + Send {
-        async { Err(retries::unsupported("failedGroupOnly")) }
+        fallback::replay_letter(self, request, deadline)
     }
 
     /// Replays the dead letters that match a filter, oldest first in each partition.
@@ -238,7 +168,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _request: BulkReplay,
         _deadline: Duration,
     ) -> impl Future<Output = Result<BulkReplayed, CallError>> + Send {
-        async { Err(retries::unsupported("bulk replay")) }
+        async { Err(fallback::unsupported("bulk replay")) }
     }
 
     /// Deletes the dead letters that [`Reads::dead_letters`] lists for one queue; those of all pages if the limit is `usize::MAX`.
@@ -247,7 +177,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _filter: DeadLetterQuery,
         _deadline: Duration,
     ) -> impl Future<Output = Result<u64, CallError>> + Send {
-        async { Err(retries::unsupported("deleting by filter")) }
+        async { Err(fallback::unsupported("deleting by filter")) }
     }
 
     /// Leases partitions that a query has read to the end; `None` if the query does not exist.
@@ -256,7 +186,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _request: QuietClaim,
         _deadline: Duration,
     ) -> impl Future<Output = Result<Option<QuietClaimed>, CallError>> + Send {
-        async { Err(retries::unsupported("stream claims")) }
+        async { Err(fallback::unsupported("stream claims")) }
     }
 
     /// Removes dead letters; returns how many.
@@ -371,7 +301,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _token: Option<DemotionToken>,
         _limit: Duration,
     ) -> impl Future<Output = Result<(), LinkError>> + Send {
-        async { Err(LinkError::new("unsupported", "this broker does not support a standby")) }
+        async { Err(fallback::no_standby()) }
     }
 
     /// Makes the cluster refuse writes, for a switchover. Any node can be asked, and a repeat returns the same token.
@@ -382,7 +312,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         &self,
         _limit: Duration,
     ) -> impl Future<Output = Result<DemotionToken, LinkError>> + Send {
-        async { Err(LinkError::new("unsupported", "this broker does not support a standby")) }
+        async { Err(fallback::no_standby()) }
     }
 
     /// Fences or unfences the cluster, or removes a standby from its list. Any node can be asked.
@@ -394,7 +324,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _change: LinkChange,
         _limit: Duration,
     ) -> impl Future<Output = Result<(), LinkError>> + Send {
-        async { Err(LinkError::new("unsupported", "this broker does not support a standby")) }
+        async { Err(fallback::no_standby()) }
     }
 
     /// What to do with a write that got [`CallError::standby`], and has been held for `held` since.
@@ -416,8 +346,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _to: u64,
         _limit: Duration,
     ) -> impl Future<Output = Result<(), MembersError>> + Send {
-        let text = "this broker does not support leadership transfer".to_owned();
-        async { Err(MembersError { code: "unsupported", text }) }
+        async { Err(fallback::no_transfer()) }
     }
 
     /// Changes the membership, on the node that leads; goes on when the call is dropped.

@@ -5,25 +5,6 @@ use std::str::FromStr;
 
 use crate::signing::SigningAlgorithm;
 
-/// What a token may be signed with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Algorithm {
-    /// HMAC with SHA-256.
-    Hs256,
-    /// HMAC with SHA-384.
-    Hs384,
-    /// HMAC with SHA-512.
-    Hs512,
-    /// RSASSA-PKCS1-v1_5 with SHA-256.
-    Rs256,
-    /// RSASSA-PKCS1-v1_5 with SHA-384.
-    Rs384,
-    /// RSASSA-PKCS1-v1_5 with SHA-512.
-    Rs512,
-    /// Ed25519.
-    EdDsa,
-}
-
 /// What kind of key an algorithm needs. A key of one family never meets a token of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Family {
@@ -35,44 +16,23 @@ pub(super) enum Family {
     P384,
 }
 
-impl Algorithm {
-    pub(super) const ALL: [Self; 7] =
-        [Self::Hs256, Self::Hs384, Self::Hs512, Self::Rs256, Self::Rs384, Self::Rs512, Self::EdDsa];
-
-    /// The name in a token's header, which is matched letter by letter.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Hs256 => "HS256",
-            Self::Hs384 => "HS384",
-            Self::Hs512 => "HS512",
-            Self::Rs256 => "RS256",
-            Self::Rs384 => "RS384",
-            Self::Rs512 => "RS512",
-            Self::EdDsa => "EdDSA",
-        }
-    }
-
-    pub(super) fn family(self) -> Family {
-        match self {
-            Self::Hs256 | Self::Hs384 | Self::Hs512 => Family::Hmac,
-            Self::Rs256 | Self::Rs384 | Self::Rs512 => Family::Rsa,
-            Self::EdDsa => Family::Ed25519,
-        }
-    }
-}
-
-/// What the operator accepts.
+/// What the operator accepts. It cannot name every algorithm: `Authenticator::with_algorithm` narrows `Auto` to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(deprecated, reason = "this enum cannot change; `expect` does not cover derives")]
 pub enum Accepted {
-    /// This one; one of RSA stands for all three of RSA.
-    One(Algorithm),
+    /// This one; one of RSA stands for all three of RSA. [`Accepted::only`] reads it, and parsing a name creates it.
+    One(crate::Algorithm),
     /// Every algorithm that a key is set for.
     Auto,
 }
 
 impl Accepted {
+    /// The default, HMAC with SHA-256.
+    #[expect(deprecated, reason = "this enum cannot change")]
+    pub const HS256: Self = Self::One(crate::Algorithm::Hs256);
+
     /// The one algorithm that is named.
-    pub(super) fn only(self) -> Option<SigningAlgorithm> {
+    pub fn only(self) -> Option<SigningAlgorithm> {
         match self {
             Self::Auto => None,
             Self::One(own) => Some(own.into()),
@@ -82,10 +42,7 @@ impl Accepted {
 
 impl fmt::Display for Accepted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::One(algorithm) => algorithm.name(),
-            Self::Auto => "auto",
-        })
+        f.write_str(self.only().map_or("auto", SigningAlgorithm::name))
     }
 }
 
@@ -106,9 +63,11 @@ impl FromStr for Accepted {
         if text.eq_ignore_ascii_case("auto") {
             return Ok(Self::Auto);
         }
-        let mut all = Algorithm::ALL.into_iter();
-        let found = all.find(|algorithm| text.eq_ignore_ascii_case(algorithm.name()));
-        found.map(Self::One).ok_or(UnknownAlgorithm)
+        match text.parse()? {
+            #[expect(deprecated, reason = "this enum cannot change")]
+            SigningAlgorithm::Basic(algorithm) => Ok(Self::One(algorithm)),
+            _ => Err(UnknownAlgorithm),
+        }
     }
 }
 
@@ -118,10 +77,10 @@ mod tests {
 
     fn check(setting: &str, expected: &[&str]) {
         let accepted: Accepted = setting.parse().unwrap();
-        let taken = Algorithm::ALL
+        let taken = SigningAlgorithm::ALL
             .into_iter()
-            .filter(|algorithm| accepted.only().is_none_or(|only| only.takes((*algorithm).into())));
-        assert_eq!(taken.map(Algorithm::name).collect::<Vec<_>>(), expected, "{setting}");
+            .filter(|algorithm| accepted.only().is_none_or(|only| only.takes(*algorithm)));
+        assert_eq!(taken.map(SigningAlgorithm::name).collect::<Vec<_>>(), expected, "{setting}");
     }
 
     #[test]
@@ -133,7 +92,7 @@ mod tests {
             check(rsa, &["RS256", "RS384", "RS512"]);
         }
         check("EdDSA", &["EdDSA"]);
-        check("auto", &["HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "EdDSA"]);
+        check("auto", &SigningAlgorithm::ALL.map(SigningAlgorithm::name));
     }
 
     #[test]

@@ -119,7 +119,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::Algorithm;
 
     fn rsa(id: &str) -> Value {
         json!({"kty": "RSA", "kid": id, "use": "sig", "n": BASE64.encode([0xff; 256]), "e": "AQAB"})
@@ -138,8 +137,7 @@ mod tests {
         let set = set(&[rsa("a"), rsa("b"), ed("a")]);
         assert_eq!(set.len(), 3);
         let found = |id, algorithm| set.find(id, algorithm).map(|key| key.family());
-        let (rs256, eddsa) =
-            (SigningAlgorithm::Basic(Algorithm::Rs256), SigningAlgorithm::Basic(Algorithm::EdDsa));
+        let (rs256, eddsa) = (SigningAlgorithm::Rs256, SigningAlgorithm::EdDsa);
         assert_eq!(found(Some("a"), rs256), Some(rs256.family()));
         assert_eq!(found(Some("a"), eddsa), Some(eddsa.family()));
         assert_eq!(found(Some("b"), eddsa), None);
@@ -154,9 +152,9 @@ mod tests {
         let mut key = rsa("a");
         key["alg"] = "RS512".into();
         let set = set(&[key]);
-        assert!(set.find(Some("a"), SigningAlgorithm::Basic(Algorithm::Rs512)).is_some());
-        assert!(set.find(Some("a"), SigningAlgorithm::Basic(Algorithm::Rs256)).is_none());
-        assert!(set.find(None, SigningAlgorithm::Basic(Algorithm::Rs256)).is_none());
+        assert!(set.find(Some("a"), SigningAlgorithm::Rs512).is_some());
+        assert!(set.find(Some("a"), SigningAlgorithm::Rs256).is_none());
+        assert!(set.find(None, SigningAlgorithm::Rs256).is_none());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jsonwebtoken::crypto::rust_crypto::DEFAULT_PROVIDER;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey};
 
-use crate::algorithm::{Accepted, Family};
+use crate::algorithm::Family;
 use crate::options::{AuthError, AuthOptions, NoKeyFor};
 use crate::pem;
 use crate::signing::SigningAlgorithm;
@@ -123,7 +123,7 @@ impl Keys {
         let public = public.map_err(AuthError::PublicKey)?.map(Arc::new);
         let keys =
             Self { only: accepted.only(), secret, public, has_published: options.jwks.is_some() };
-        if let Accepted::One(algorithm) = accepted {
+        if let Some(algorithm) = keys.only {
             if let Some(public) = &keys.public
                 && algorithm.family() != Family::Hmac
                 && algorithm.family() != public.family()
@@ -199,6 +199,7 @@ fn secret_key(secret: &str) -> Result<DecodingKey, AuthError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Accepted;
     use crate::tests::{
         EC_PUBLIC, ED_PUBLIC, RSA_PRIVATE, RSA_PUBLIC, SHORT_RSA_PUBLIC, TLS_CERTIFICATE, options,
     };

@@ -14,6 +14,8 @@
 
 mod algorithm;
 mod claims;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod denied;
 mod discovery;
 mod fetch;
@@ -40,8 +42,10 @@ use hyper::header::HeaderMap;
 use sha2::{Digest, Sha256};
 use tracing::warn;
 
-pub use algorithm::{Accepted, Algorithm, UnknownAlgorithm};
+pub use algorithm::{Accepted, UnknownAlgorithm};
 use claims::Rules;
+#[expect(deprecated, reason = "released paths")]
+pub use compat::{Algorithm, Identity};
 pub use denied::Denied;
 pub use discovery::discovery_url;
 use keys::{Keys, PublicKey};
@@ -58,15 +62,6 @@ use verified::{TokenHash, Verified, VerifiedTokens};
 
 /// Bytes below which a secret can be guessed faster than its algorithm be broken (RFC 7518, 3.2).
 const SECRET_BYTES_MIN: usize = 32;
-
-/// Who calls.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
-    /// The token's subject; none when it has none or an empty one.
-    pub sub: Option<String>,
-    /// What it may do.
-    pub roles: Roles,
-}
 
 /// Lets callers in, or says why not.
 #[derive(Debug)]
@@ -124,18 +119,6 @@ impl Authenticator {
     /// Whether a path needs no token.
     pub fn skips(&self, path: &str) -> bool {
         self.skip_paths.holds(path)
-    }
-
-    /// Who sends a request with these headers.
-    ///
-    /// # Errors
-    /// Why its token is not accepted; never [`Denied::Level`], which is about a route.
-    pub async fn identify(&self, headers: &HeaderMap, now: SystemTime) -> Result<Identity, Denied> {
-        match self.authenticate(headers, now).await {
-            Ok(principal) => Ok(Identity { sub: principal.sub.clone(), roles: principal.roles }),
-            Err(Rejected::Denied(denied)) => Err(denied),
-            Err(Rejected::KeysUnavailable(_)) => Err(Denied::KeyId),
-        }
     }
 
     /// Authenticates a request by its headers.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::algorithm::{Accepted, Algorithm};
+use crate::algorithm::Accepted;
 use crate::keys::Keys;
 use crate::signing::SigningAlgorithm;
 use crate::{RoleNames, fetch};
@@ -54,7 +54,7 @@ impl Default for AuthOptions {
     /// As a node has them where nothing is set: a secret or a key is still missing.
     fn default() -> Self {
         Self {
-            algorithm: Accepted::One(Algorithm::Hs256),
+            algorithm: Accepted::HS256,
             secret: None,
             public_key: None,
             jwks: None,

@@ -3,17 +3,20 @@
 use std::fmt;
 use std::str::FromStr;
 
-use jsonwebtoken::{EncodingKey, Header};
+use jsonwebtoken::{Algorithm as Library, EncodingKey, Header};
 use serde_json::Value;
 
-use crate::algorithm::{Algorithm, Family, UnknownAlgorithm};
+use crate::algorithm::{Family, UnknownAlgorithm};
 
-/// A signature algorithm. It extends [`Algorithm`], which is exhaustive, with RSASSA-PSS and ECDSA.
+/// A signature algorithm. HMAC, RSASSA-PKCS1-v1_5 and Ed25519 are constants such as [`SigningAlgorithm::Hs256`], which work like
+/// variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[allow(deprecated, reason = "a released variant; `expect` does not cover derives")]
 pub enum SigningAlgorithm {
-    /// An algorithm that [`Algorithm`] names.
-    Basic(Algorithm),
+    /// The representation of the constants.
+    #[deprecated(note = "use the constants, such as `SigningAlgorithm::Hs256`")]
+    Basic(crate::Algorithm),
     /// RSASSA-PSS with SHA-256.
     Ps256,
     /// RSASSA-PSS with SHA-384.
@@ -26,22 +29,62 @@ pub enum SigningAlgorithm {
     Es384,
 }
 
+#[expect(deprecated, reason = "values must stay equal to those that earlier releases built")]
+#[expect(non_upper_case_globals, reason = "named like the variants")]
 impl SigningAlgorithm {
-    fn all() -> impl Iterator<Item = Self> {
-        let others = [Self::Ps256, Self::Ps384, Self::Ps512, Self::Es256, Self::Es384];
-        Algorithm::ALL.into_iter().map(Self::Basic).chain(others)
+    /// HMAC with SHA-256.
+    pub const Hs256: Self = Self::Basic(crate::Algorithm::Hs256);
+    /// HMAC with SHA-384.
+    pub const Hs384: Self = Self::Basic(crate::Algorithm::Hs384);
+    /// HMAC with SHA-512.
+    pub const Hs512: Self = Self::Basic(crate::Algorithm::Hs512);
+    /// RSASSA-PKCS1-v1_5 with SHA-256.
+    pub const Rs256: Self = Self::Basic(crate::Algorithm::Rs256);
+    /// RSASSA-PKCS1-v1_5 with SHA-384.
+    pub const Rs384: Self = Self::Basic(crate::Algorithm::Rs384);
+    /// RSASSA-PKCS1-v1_5 with SHA-512.
+    pub const Rs512: Self = Self::Basic(crate::Algorithm::Rs512);
+    /// Ed25519.
+    pub const EdDsa: Self = Self::Basic(crate::Algorithm::EdDsa);
+}
+
+impl SigningAlgorithm {
+    pub(super) const ALL: [Self; 12] = [
+        Self::Hs256,
+        Self::Hs384,
+        Self::Hs512,
+        Self::Rs256,
+        Self::Rs384,
+        Self::Rs512,
+        Self::EdDsa,
+        Self::Ps256,
+        Self::Ps384,
+        Self::Ps512,
+        Self::Es256,
+        Self::Es384,
+    ];
+
+    /// The name, the kind of key, and the algorithm in the library.
+    fn properties(self) -> (&'static str, Family, Library) {
+        match self {
+            Self::Hs256 => ("HS256", Family::Hmac, Library::HS256),
+            Self::Hs384 => ("HS384", Family::Hmac, Library::HS384),
+            Self::Hs512 => ("HS512", Family::Hmac, Library::HS512),
+            Self::Rs256 => ("RS256", Family::Rsa, Library::RS256),
+            Self::Rs384 => ("RS384", Family::Rsa, Library::RS384),
+            Self::Rs512 => ("RS512", Family::Rsa, Library::RS512),
+            Self::EdDsa => ("EdDSA", Family::Ed25519, Library::EdDSA),
+            Self::Ps256 => ("PS256", Family::Rsa, Library::PS256),
+            Self::Ps384 => ("PS384", Family::Rsa, Library::PS384),
+            Self::Ps512 => ("PS512", Family::Rsa, Library::PS512),
+            Self::Es256 => ("ES256", Family::P256, Library::ES256),
+            Self::Es384 => ("ES384", Family::P384, Library::ES384),
+        }
     }
 
     /// The name in a token's header.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Basic(algorithm) => algorithm.name(),
-            Self::Ps256 => "PS256",
-            Self::Ps384 => "PS384",
-            Self::Ps512 => "PS512",
-            Self::Es256 => "ES256",
-            Self::Es384 => "ES384",
-        }
+        self.properties().0
     }
 
     /// Whether the key is a shared secret instead of a key pair.
@@ -51,16 +94,11 @@ impl SigningAlgorithm {
 
     /// Case-sensitive, as in a token's header.
     pub(super) fn named(name: &str) -> Option<Self> {
-        Self::all().find(|algorithm| algorithm.name() == name)
+        Self::ALL.into_iter().find(|algorithm| algorithm.name() == name)
     }
 
     pub(super) fn family(self) -> Family {
-        match self {
-            Self::Basic(algorithm) => algorithm.family(),
-            Self::Ps256 | Self::Ps384 | Self::Ps512 => Family::Rsa,
-            Self::Es256 => Family::P256,
-            Self::Es384 => Family::P384,
-        }
+        self.properties().1
     }
 
     /// Whether this setting accepts `other`. An RSA algorithm accepts every hash size of its padding.
@@ -70,28 +108,8 @@ impl SigningAlgorithm {
         self == other || (are_rsa && is_pss(self) == is_pss(other))
     }
 
-    pub(super) fn in_library(self) -> jsonwebtoken::Algorithm {
-        use jsonwebtoken::Algorithm as Library;
-        match self {
-            Self::Basic(Algorithm::Hs256) => Library::HS256,
-            Self::Basic(Algorithm::Hs384) => Library::HS384,
-            Self::Basic(Algorithm::Hs512) => Library::HS512,
-            Self::Basic(Algorithm::Rs256) => Library::RS256,
-            Self::Basic(Algorithm::Rs384) => Library::RS384,
-            Self::Basic(Algorithm::Rs512) => Library::RS512,
-            Self::Basic(Algorithm::EdDsa) => Library::EdDSA,
-            Self::Ps256 => Library::PS256,
-            Self::Ps384 => Library::PS384,
-            Self::Ps512 => Library::PS512,
-            Self::Es256 => Library::ES256,
-            Self::Es384 => Library::ES384,
-        }
-    }
-}
-
-impl From<Algorithm> for SigningAlgorithm {
-    fn from(algorithm: Algorithm) -> Self {
-        Self::Basic(algorithm)
+    pub(super) fn in_library(self) -> Library {
+        self.properties().2
     }
 }
 
@@ -106,7 +124,8 @@ impl FromStr for SigningAlgorithm {
 
     /// Parses a setting, in any letter case.
     fn from_str(text: &str) -> Result<Self, UnknownAlgorithm> {
-        let found = Self::all().find(|known| text.trim().eq_ignore_ascii_case(known.name()));
+        let found =
+            Self::ALL.into_iter().find(|known| text.trim().eq_ignore_ascii_case(known.name()));
         found.ok_or(UnknownAlgorithm)
     }
 }

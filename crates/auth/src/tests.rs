@@ -50,14 +50,30 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-fn judge(authenticator: &Authenticator, token: &str) -> Result<Identity, Denied> {
+fn judge(authenticator: &Authenticator, token: &str) -> Result<Arc<Principal>, Rejected> {
     let mut headers = HeaderMap::new();
     headers.insert(AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
-    block_on(authenticator.identify(&headers, UNIX_EPOCH + Duration::from_secs(NOW_S)))
+    block_on(authenticator.authenticate(&headers, UNIX_EPOCH + Duration::from_secs(NOW_S)))
+}
+
+#[test]
+#[expect(deprecated, reason = "the items of earlier releases must keep working")]
+fn superseded_items_work() {
+    let parsed = "HS256".parse::<SigningAlgorithm>().unwrap();
+    assert!(matches!(parsed, SigningAlgorithm::Basic(Algorithm::Hs256)));
+    let options = AuthOptions { algorithm: Accepted::One(Algorithm::Hs256), ..options() };
+    let claims = json!({"sub": "a", "exp": NOW_S});
+    let token = crate::sign(Algorithm::Hs256, SECRET.as_bytes(), None, &claims).unwrap();
+    let headers =
+        HeaderMap::from_iter([(AUTHORIZATION, format!("Bearer {token}").parse().unwrap())]);
+    let (authenticator, now) =
+        (Authenticator::new(options).unwrap().0, UNIX_EPOCH + Duration::from_secs(NOW_S));
+    let Identity { sub, roles } = block_on(authenticator.identify(&headers, now)).unwrap();
+    assert_eq!((sub.as_deref(), roles), (Some("a"), Roles::default()));
 }
 
 fn check(authenticator: &Authenticator, token: &str, expected: Result<(), Denied>) {
-    assert_eq!(judge(authenticator, token).map(drop), expected, "{token}");
+    assert_eq!(judge(authenticator, token).map(drop), expected.map_err(Rejected::from), "{token}");
 }
 
 /// A token with any header, signed as `with` says.
@@ -245,7 +261,8 @@ fn what_fits_the_reference_and_nothing_else() {
 #[test]
 fn a_cached_token_expires() {
     let hs = with("HS256", Some(SECRET), None);
-    let token = crate::sign(Algorithm::Hs256, SECRET.as_bytes(), None, &json!({"exp": NOW_S}));
+    let token =
+        crate::sign(SigningAlgorithm::Hs256, SECRET.as_bytes(), None, &json!({"exp": NOW_S}));
     let headers = HeaderMap::from_iter([(AUTHORIZATION, token.unwrap().parse().unwrap())]);
     let at = |now_s| block_on(hs.authenticate(&headers, UNIX_EPOCH + Duration::from_secs(now_s)));
     assert!(Arc::ptr_eq(&at(NOW_S).unwrap(), &at(NOW_S + 30).unwrap()));

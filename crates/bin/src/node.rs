@@ -121,9 +121,10 @@ fn open_group(
         (true, 1) => &*boot.recorder,
         (true, _) => &labelled,
     };
-    let mut security = security.clone();
-    security.group = queen_raft::Group::new(group.try_into()?, count.try_into()?);
-    let node = Node::open_linked(&options, &storage, &security, link, parts, recorder);
+    let mut extended = queen_broker::ExtendedOptions::default();
+    (extended.storage, extended.security, extended.link) = (storage, security.clone(), link);
+    extended.security.group = queen_raft::Group::new(group.try_into()?, count.try_into()?);
+    let node = Node::start(&options, &extended, parts, recorder);
     let node = node.inspect_err(|error| {
         if matches!(error, StartError::Store(_) | StartError::Logs(_) | StartError::Replay(_)) {
             advise();

@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use queen_access::{ALL_TENANTS, GrantSpec, Grants, RoleGrants};
-use queen_auth::{Accepted, Algorithm, SigningAlgorithm};
+use queen_auth::SigningAlgorithm;
 use queen_config::NodeSettings;
 use serde_json::{Map, Value, json};
 
@@ -62,11 +62,11 @@ pub(crate) struct Create {
 pub(crate) fn create(command: &Command, settings: &NodeSettings) -> anyhow::Result<String> {
     let Command::Create(args) = command;
     let claims = claims(args, settings)?;
-    let configured = configured_algorithm(settings);
+    let configured = settings.jwt_algorithm.only();
     let token = if let Some(path) = &args.private_key {
         sign_with_key(path, configured, args.key_id.as_deref(), &claims)?
     } else {
-        let algorithm = configured.unwrap_or(Algorithm::Hs256.into());
+        let algorithm = configured.unwrap_or(SigningAlgorithm::Hs256);
         ensure!(algorithm.uses_secret(), "JWT_ALGORITHM={algorithm} needs --private-key");
         let secret = settings.jwt_secret.text().context(
             "set JWT_SECRET or JWT_SECRET_FILE as on the broker, or use --config or --private-key",
@@ -78,14 +78,6 @@ pub(crate) fn create(command: &Command, settings: &NodeSettings) -> anyhow::Resu
         "the token would exceed 16 KiB: use patterns, or a role in JWT_ROLE_GRANTS_FILE"
     );
     Ok(token)
-}
-
-/// `None` for `auto`.
-fn configured_algorithm(settings: &NodeSettings) -> Option<SigningAlgorithm> {
-    match settings.jwt_algorithm.0 {
-        Accepted::One(algorithm) => Some(algorithm.into()),
-        Accepted::Auto => settings.jwt_algorithm.1,
-    }
 }
 
 fn sign_with_key(
@@ -105,7 +97,7 @@ fn sign_with_key(
         }
         Some(algorithm) => sign(algorithm).with_context(named),
         None => {
-            let (rsa, ed) = (Algorithm::Rs256.into(), Algorithm::EdDsa.into());
+            let (rsa, ed) = (SigningAlgorithm::Rs256, SigningAlgorithm::EdDsa);
             let kinds = [rsa, ed, SigningAlgorithm::Es256, SigningAlgorithm::Es384];
             kinds.into_iter().find_map(|algorithm| sign(algorithm).ok()).ok_or_else(|| {
                 anyhow!("{}: not an RSA, P-256, P-384 or Ed25519 key in PKCS #8 PEM", named())

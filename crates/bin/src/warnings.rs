@@ -1,6 +1,6 @@
 //! Warnings about the settings. A start logs them and `queen config` prints them.
 
-use queen_auth::{Accepted, SigningAlgorithm};
+use queen_auth::SigningAlgorithm;
 use queen_config::{Environment, NodeSettings};
 use queen_http::SubscribeDefault;
 
@@ -35,10 +35,7 @@ pub(crate) fn ineffective(settings: &NodeSettings, environment: &Environment) ->
 fn authentication(settings: &NodeSettings) -> Option<String> {
     if settings.jwt_enabled {
         let options = queen_config::auth::auth_options(settings);
-        let is_secret_only = match options.algorithm {
-            Accepted::One(only) => SigningAlgorithm::from(only).uses_secret(),
-            Accepted::Auto => false,
-        };
+        let is_secret_only = options.algorithm.only().is_some_and(SigningAlgorithm::uses_secret);
         let accepts_any = options.jwks.is_some() && !is_secret_only && options.audience.is_none();
         let text = "JWT_AUDIENCE is not set, so tokens that the identity provider issued for other \
                     applications are accepted: set JWT_AUDIENCE";

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 use queen_clock::ClockMonitor;
-use queen_cycle::{Command, Input};
+use queen_cycle::Command;
 use queen_lookup::Lookup;
 use queen_record::ids::Micros;
 
@@ -113,7 +113,7 @@ impl Core {
 
     /// Serves what is under way, takes nothing new, and returns once all of it is answered.
     fn finish(&mut self, inputs: &mut Vec<Command>) {
-        inputs.push(Input::Stop.into());
+        inputs.push(Command::Stop);
         let until = Instant::now() + FINISH_MAX;
         while Instant::now() < until && (!inputs.is_empty() || self.machine.cycle().is_busy()) {
             self.shared.inbox.take(inputs);

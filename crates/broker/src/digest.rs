@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use parking_lot::RwLock;
-use queen_cycle::Input;
+use queen_cycle::Command;
 use queen_raft::Digested;
 use queen_state::DIGEST_FORMAT;
 use queen_state::State;
@@ -37,7 +37,7 @@ pub(crate) fn run(handles: &Handles, every: Duration, stopped: &Receiver<()>) {
         } else if now >= due {
             due = now + every;
             // A node that takes nothing more has ended.
-            drop(handles.inbox.send_now(Input::Digest));
+            drop(handles.inbox.send_now(Command::Digest));
         }
         while handles.state.read().is_digesting() {
             let counted = handles.state.write().next_of_digest(ROWS_PER_HOLD);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use queen_api::offload;
-use queen_cycle::{Command, Input};
+use queen_cycle::Command;
 
 /// Requests that are handed over although the sender's thread is still busy.
 const GATHER_COUNT: usize = 512;
@@ -70,8 +70,8 @@ impl Inbox {
     }
 
     /// Hands in a request. From a serving thread it may wait for what else that thread hands in.
-    pub(crate) fn send(&self, input: impl Into<Command>) -> Result<(), NotTaken> {
-        let (len, waited) = self.put(input.into(), true)?;
+    pub(crate) fn send(&self, input: Command) -> Result<(), NotTaken> {
+        let (len, waited) = self.put(input, true)?;
         if !offload::is_serving() || len >= GATHER_COUNT || waited > GATHER_MAX {
             self.wake();
         }
@@ -79,8 +79,8 @@ impl Inbox {
     }
 
     /// Hands in something from a thread that reports nothing.
-    pub(crate) fn send_now(&self, input: impl Into<Command>) -> Result<(), NotTaken> {
-        self.put(input.into(), false)?;
+    pub(crate) fn send_now(&self, input: Command) -> Result<(), NotTaken> {
+        self.put(input, false)?;
         self.wake();
         Ok(())
     }
@@ -94,7 +94,7 @@ impl Inbox {
             return Err(NotTaken::Closed(reason.clone()));
         }
         // Pops that are given up must still be told: they only make room.
-        let frees = matches!(input, Command::Input(Input::Abandon(_)) | Command::GiveBack(_));
+        let frees = matches!(input, Command::Abandon(_) | Command::GiveBack(_));
         if request && !frees && queue.inputs.len() >= self.max {
             return Err(NotTaken::Full);
         }
@@ -209,7 +209,7 @@ mod tests {
     fn wakes(inbox: &Inbox) -> bool {
         inbox.take(&mut Vec::new());
         inbox.sleeping.store(true, Ordering::SeqCst);
-        inbox.send(Input::Abandon(1)).unwrap();
+        inbox.send(Command::Abandon(1)).unwrap();
         !inbox.sleeping.load(Ordering::SeqCst)
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 use metrics::Recorder;
 use parking_lot::Mutex;
-use queen_cycle::Input;
+use queen_cycle::Command;
 use queen_io::{Clock, Disk};
 use queen_lookup::{Lookup, Reader};
 use queen_qlog::Qlog;
@@ -181,7 +181,7 @@ pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Resu
 fn answer_lookups(reader: &Reader, inbox: &Inbox, questions: &Receiver<Lookup>) {
     while let Ok(question) = questions.recv() {
         let found = reader.answer(question);
-        if inbox.send_now(Input::Found(found)).is_err() {
+        if inbox.send_now(Command::Found(found)).is_err() {
             return;
         }
     }

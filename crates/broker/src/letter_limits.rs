@@ -7,7 +7,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use metrics::{Counter, Recorder};
 use parking_lot::RwLock;
 use queen_clock::LeaderClock;
-use queen_cycle::{DeleteLettersCommand, Input};
+use queen_cycle::{Command, DeleteLettersCommand};
 use queen_record::ids::{Micros, Uuid};
 use queen_state::State;
 use queen_state::{LetterEntry, Queue};
@@ -68,7 +68,7 @@ impl LetterLimits {
             for (tenant, queue, ids) in due {
                 let (reply, response) = oneshot::channel();
                 let command = DeleteLettersCommand { tenant, queue: queue.to_string(), ids, reply };
-                if handles.inbox.send_now(Input::DeleteLetters(command)).is_err() {
+                if handles.inbox.send_now(Command::DeleteLetters(command)).is_err() {
                     return;
                 }
                 // Without a response this node is no longer the leader. The next leader continues.

@@ -4,6 +4,8 @@
 pub mod backup;
 mod checkpoint;
 mod cluster;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod core;
 mod damage;
 mod digest;
@@ -39,7 +41,7 @@ pub use checkpoint::StoreScrubPace;
 pub use cluster::StateOwners;
 pub use lifecycle::End;
 pub use node::Node;
-pub use options::{NodeOptions, NodeParts, RetentionOptions};
+pub use options::{ExtendedOptions, NodeOptions, NodeParts, RetentionOptions};
 pub use queen_api as api;
 pub use queen_api::offload;
 pub use queen_cipher as cipher;

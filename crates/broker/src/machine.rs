@@ -2,6 +2,9 @@
 //!
 //! The core thread and the simulator both drive this; neither adds a rule of its own.
 
+#[path = "compat/machine.rs"]
+mod compat;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,7 +12,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{RwLock, RwLockWriteGuard};
 use queen_clock::ClockReading;
 use queen_cycle::Budgets;
-use queen_cycle::{Command, Cycle, Input, RetentionDone, wants_digest};
+use queen_cycle::{Command, Cycle, RetentionDone, wants_digest};
 use queen_lookup::{Lookup, Reader};
 use queen_model::Entry;
 use queen_planner::draft::{Route, Stamp};
@@ -66,13 +69,6 @@ pub enum MachineError {
     /// An entry did not follow the last applied one. The entry itself is valid, so skipping it would not help.
     #[error("APPLY FAILED NODE-LOCAL: {0}. Restart this node, and replace it if the error recurs")]
     OutOfOrder(ApplyError),
-}
-
-/// [`Machine::round`], [`Machine::try_begin`] and [`Machine::try_end`] return the message, as released.
-impl From<MachineError> for String {
-    fn from(error: MachineError) -> Self {
-        error.to_string()
-    }
 }
 
 /// What one round did.
@@ -225,19 +221,6 @@ impl Machine {
     ///
     /// # Errors
     /// A fault of the logs or a failed apply: the machine must not be used again, and nothing more answered.
-    pub fn round(
-        &mut self,
-        now: Micros,
-        entropy: &mut dyn FnMut() -> u64,
-        inputs: &mut Vec<Input>,
-    ) -> Result<Round, String> {
-        Ok(self.round_of(now, entropy, inputs)?)
-    }
-
-    /// Like [`Machine::round`], for every kind of command.
-    ///
-    /// # Errors
-    /// As [`Machine::round`].
     pub fn round_of(
         &mut self,
         now: Micros,
@@ -261,20 +244,7 @@ impl Machine {
     /// the replicator wakes the core.
     ///
     /// # Errors
-    /// As [`Machine::round`].
-    pub fn try_round(
-        &mut self,
-        now: Micros,
-        entropy: &mut dyn FnMut() -> u64,
-        inputs: &mut Vec<Input>,
-    ) -> Result<Round, MachineError> {
-        self.try_round_of(now, entropy, inputs)
-    }
-
-    /// Like [`Machine::try_round`], for every kind of command.
-    ///
-    /// # Errors
-    /// As [`Machine::round`].
+    /// As [`Machine::round_of`].
     pub fn try_round_of(
         &mut self,
         now: Micros,
@@ -306,20 +276,6 @@ impl Machine {
         self.proposed_at.len()
     }
 
-    /// Begins a round, for whoever must not block; [`Machine::try_end`] ends it. When somebody else must end first it plans
-    /// nothing and leaves `inputs` as they are: then it is to be begun again.
-    ///
-    /// # Errors
-    /// As [`Machine::round`].
-    pub fn try_begin(
-        &mut self,
-        now: Micros,
-        entropy: &mut dyn FnMut() -> u64,
-        inputs: &mut Vec<Input>,
-    ) -> Result<Begun, String> {
-        Ok(self.try_begin_of(now, entropy, inputs)?)
-    }
-
     fn try_begin_of(
         &mut self,
         now: Micros,
@@ -343,24 +299,6 @@ impl Machine {
             self.plan(now, entropy, inputs, &mut begun)?;
         }
         Ok(begun)
-    }
-
-    /// Ends a round, or hands it back while the fate of what it proposed is open: then it is to be called again, once the
-    /// replicator has woken the core.
-    ///
-    /// # Errors
-    /// As [`Machine::round`].
-    pub fn try_end(&mut self, mut begun: Begun) -> Result<Result<Round, Begun>, String> {
-        if begun.has_proposed {
-            let mut steps = std::mem::take(&mut self.steps);
-            let is_over = self.replicator.try_commit(&mut steps).map_err(MachineError::Log)?;
-            self.take_steps(&mut steps, &mut begun.round)?;
-            self.steps = steps;
-            if !is_over {
-                return Ok(Err(begun));
-            }
-        }
-        Ok(Ok(self.end(begun)))
     }
 
     /// Plans what arrived, if this node does, and proposes the entry.

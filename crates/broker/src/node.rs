@@ -9,7 +9,7 @@ use metrics::Recorder;
 use parking_lot::{Mutex, RwLock};
 use queen_cipher::{Vault, VaultCounters, fingerprint};
 use queen_clock::{ClockMonitor, LeaderClock};
-use queen_cycle::{Cycle, Input, hash_window_s};
+use queen_cycle::{Command, Cycle, hash_window_s};
 use queen_io::Disk;
 use queen_lookup::Reader;
 use queen_model::KINDS_VERSION;
@@ -18,7 +18,7 @@ use queen_raft::{
 };
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 use queen_record::layout::Shards;
-use queen_standby::{LinkOptions, Mirror, Standby};
+use queen_standby::{Mirror, Standby};
 use queen_state::Queue;
 use queen_views::Views;
 use rand::Rng;
@@ -34,7 +34,7 @@ use crate::lifecycle::{End, Lifecycle};
 use crate::machine::Machine;
 use crate::memory::Memory;
 use crate::metrics::{BrokerMetrics, EphemeralMetrics};
-use crate::options::{NodeOptions, NodeParts};
+use crate::options::{ExtendedOptions, NodeOptions, NodeParts};
 use crate::prepare::ClockIds;
 use crate::readiness::{Moved, RoundTimer};
 use crate::recover::Kind;
@@ -43,7 +43,6 @@ use crate::shared::Shared;
 use crate::slow::SlowCommands;
 use crate::space::{Ballast, DiskGate};
 use crate::start_error::StartError;
-use crate::storage::StorageOptions;
 use crate::view_storage::ViewStorage;
 use crate::{checkpoint, recover, relay, restored, verify};
 
@@ -73,54 +72,14 @@ impl Node {
     ///
     /// # Errors
     /// Any refusal: nothing of the directory was changed but what recovery may change.
-    pub fn open(
-        options: &NodeOptions,
-        parts: NodeParts,
-        recorder: &dyn Recorder,
-    ) -> Result<Self, StartError> {
-        Self::open_with(options, &StorageOptions::default(), parts, recorder)
-    }
-
-    /// Like [`Node::open`], with explicit storage settings.
-    ///
-    /// # Errors
-    /// As [`Node::open`].
-    pub fn open_with(
-        options: &NodeOptions,
-        storage: &StorageOptions,
-        parts: NodeParts,
-        recorder: &dyn Recorder,
-    ) -> Result<Self, StartError> {
-        Self::open_secured(options, storage, &SecurityOptions::default(), parts, recorder)
-    }
-
-    /// Like [`Node::open_with`], with TLS and token settings for the Raft port.
-    ///
-    /// # Errors
-    /// As [`Node::open`].
-    pub fn open_secured(
-        options: &NodeOptions,
-        storage: &StorageOptions,
-        security: &SecurityOptions,
-        parts: NodeParts,
-        recorder: &dyn Recorder,
-    ) -> Result<Self, StartError> {
-        Self::open_linked(options, storage, security, LinkOptions::default(), parts, recorder)
-    }
-
-    /// Like [`Node::open_secured`], with a link to another cluster. A single node ignores it.
-    ///
-    /// # Errors
-    /// As [`Node::open`].
     #[expect(clippy::too_many_lines, reason = "one step after the other")]
-    pub fn open_linked(
+    pub fn start(
         options: &NodeOptions,
-        storage: &StorageOptions,
-        security: &SecurityOptions,
-        link: LinkOptions,
+        extended: &ExtendedOptions,
         parts: NodeParts,
         recorder: &dyn Recorder,
     ) -> Result<Self, StartError> {
+        let ExtendedOptions { storage, security, link } = extended;
         let NodeParts { disk, clock, mut store, ids } = parts;
         Ballast::of(&options.dir).give_up_if_full(&*disk);
         let key = options.encryption_key.as_ref();
@@ -255,8 +214,8 @@ impl Node {
             cluster.set_log_retention(storage.log_retention(options.space));
             let inbox = shared.inbox.clone();
             // An inbox that is closed belongs to a node that has stopped.
-            let wake = move || drop(inbox.send_now(Input::Progress));
-            let standby = Standby::new(link, shared.state.clone(), wake);
+            let wake = move || drop(inbox.send_now(Command::Progress));
+            let standby = Standby::new(link.clone(), shared.state.clone(), wake);
             shared.lifecycle.standby.get_or_init(|| standby.clone()).start(cluster);
             machine = machine.with_mirror(Mirror::new(standby));
         }
@@ -341,7 +300,7 @@ impl Node {
         self.shared.arrivals.stop();
         self.shared.ephemeral.stop();
         // A node that failed has nobody parked any more.
-        drop(self.shared.inbox.send_now(Input::Stop));
+        drop(self.shared.inbox.send_now(Command::Stop));
     }
 
     /// Answers what is under way, writes a last checkpoint and ends the threads. Blocks.
@@ -419,7 +378,7 @@ fn join(
         wake: Arc::new(move || {
             if let Some(shared) = waker.upgrade() {
                 // A node that takes nothing more has ended, or will look by itself.
-                drop(shared.inbox.send_now(Input::Progress));
+                drop(shared.inbox.send_now(Command::Progress));
             }
         }),
         failed: Arc::new(move |reason| {

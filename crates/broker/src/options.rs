@@ -100,3 +100,15 @@ impl RetentionOptions {
         })
     }
 }
+
+/// The options of a node that [`NodeOptions`] does not have. Start from the default and set fields.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct ExtendedOptions {
+    /// Verification, memory and log retention.
+    pub storage: crate::StorageOptions,
+    /// TLS and tokens for the Raft port.
+    pub security: queen_raft::SecurityOptions,
+    /// The link to another cluster. A single node ignores it.
+    pub link: queen_standby::LinkOptions,
+}

@@ -23,7 +23,7 @@ use queen_cycle::codec::{
     Read, Unread, blob, flag, list, option, put_blob, put_list, put_option, put_verdict, text,
     uuid, verdict,
 };
-use queen_cycle::{Input, PartAnswer, PushCommand};
+use queen_cycle::{Command, PartAnswer, PushCommand};
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
@@ -120,7 +120,7 @@ async fn plan(shared: &Arc<Shared>, errand: Bytes) -> Relayed {
     if !parts.iter().all(is_sealed) {
         return Relayed::Unsealed;
     }
-    let planned = shared.call(PLANNED_WITHIN, |reply| Input::Push(PushCommand { parts, reply }));
+    let planned = shared.call(PLANNED_WITHIN, |reply| Command::Push(PushCommand { parts, reply }));
     Relayed::Planned(planned.await)
 }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use parking_lot::RwLock;
 use queen_clock::LeaderClock;
-use queen_cycle::Input;
+use queen_cycle::Command;
 use queen_qlog::Qlog;
 use queen_record::ids::Micros;
 use queen_state::State;
@@ -102,7 +102,7 @@ fn scan_slice(handles: &Handles, scanner: &mut Scanner) -> Result<(), Closed> {
         }
         let count = proposals.len();
         handles.proposals_waiting.fetch_add(count, Ordering::AcqRel);
-        handles.inbox.send_now(Input::Retention(proposals)).map_err(|_| Closed)?;
+        handles.inbox.send_now(Command::Retention(proposals)).map_err(|_| Closed)?;
     }
     Ok(())
 }

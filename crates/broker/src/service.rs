@@ -24,19 +24,18 @@ use queen_api::admission::{AdmissionSeries, Admissions};
 use queen_api::offload::offload;
 use queen_api::panic::fatal_future;
 use queen_api::{
-    AckAnswer, AckItem, Acks, Admission, Api, Backup, CallError, ClusterStats, Compared,
-    Configured, CycleAnswer, DemotionToken, Extended, GroupDeleted, Health, KvAction, KvOp,
-    KvOutcome, LetterRef, LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange,
-    MembersError, PartitionFilter, Place, PopAnswer, PopRequest, PushAnswer, PushBatch, QueryCycle,
-    Registered, Registration, Replay, ReplayTo, RequestId, Seek, TimerAction, TimerOp, TimerResult,
-    Trace, Transaction, TransactionAnswer, WriteHold,
+    AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
+    Configured, ConsumeRequest, CycleAnswer, DemotionToken, Extended, GroupDeleted, Health,
+    KvAction, KvOp, KvOutcome, LeaseExtension, LetterSelect, LinkChange, LinkError, LinkStatus,
+    Members, MembersChange, MembersError, Place, PopAnswer, PushAnswer, PushBatch, QueryCycle,
+    QueueChange, Registered, Registration, Replay, ReplayRequest, RequestId, Seek, TimerAction,
+    TimerOp, TimerResult, Trace, TransactionAnswer, WriteHold,
 };
 use queen_cycle::{
-    AckCommand, Command, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand, ExtendCommand,
-    Input, KvCommand, PartAnswer, ResubscribeCommand, TimersCommand, TransactionCommand,
-    TransactionOutcome,
+    Command, DeleteGroupCommand, DeleteQueueCommand, KvCommand, PartAnswer, PreparedTransaction,
+    ResubscribeCommand, TimersCommand, TransactionOutcome,
 };
-use queen_model::{OptionsPatch, Refusal, RetryPatch, RetryPolicy};
+use queen_model::{Refusal, RetryPolicy};
 use queen_planner::limits::check_names;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::sync::Semaphore;
@@ -161,7 +160,13 @@ fn sum_of(bytes: impl Iterator<Item = Option<usize>>) -> Option<usize> {
     bytes.flatten().reduce(usize::saturating_add)
 }
 
+#[warn(
+    clippy::missing_trait_methods,
+    reason = "defaults are for implementations of earlier releases"
+)]
 impl Api for Broker {
+    queen_api::forward_superseded!(Api);
+
     async fn place(&self, limit: Duration) -> Place {
         fatal_future(pin!(cluster::place_within(&self.shared, limit))).await
     }
@@ -198,21 +203,13 @@ impl Api for Broker {
         self.push_batch(tenant, batch, request, deadline)
     }
 
-    async fn transaction(
+    async fn commit(
         &self,
-        transaction: Transaction<'_>,
+        request: CommitRequest<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
-        self.transaction_with_delays(transaction, Vec::new(), deadline).await
-    }
-
-    async fn transaction_with_delays(
-        &self,
-        transaction: Transaction<'_>,
-        delays: Vec<Option<u32>>,
-        deadline: Duration,
-    ) -> Result<TransactionAnswer, CallError> {
-        let Transaction { tenant, acks, pushes, positions, kv, mut timers, request } = transaction;
+        let CommitRequest { tenant, acks, pushes, positions, kv, mut timers, request, .. } =
+            request;
         self.throttle_failures(&acks, |ack| ack.item.status).await;
         let request = self.shared_request(request);
         self.check_growth(sum_of(kv.iter().map(growth)))?;
@@ -224,24 +221,11 @@ impl Api for Broker {
         self.prepare_timers(tenant, &mut timers)?;
         let prepared = self.prepare(tenant, pushes)?;
         let Handed { parts, minted, places } = hand_over(prepared);
-        let outcome = self.shared.call(deadline, |reply| {
-            let letter = None;
-            let command = TransactionCommand {
-                is_own: false,
-                tenant,
-                acks,
-                parts,
-                positions,
-                kv,
-                timers,
-                cycle: None,
-                letter,
-                request,
-                reply,
-            };
-            Command::Transaction(Box::new(command), delays)
-        });
-        let outcome = outcome.await?;
+        let mut transaction = PreparedTransaction::new(tenant, parts);
+        (transaction.acks, transaction.positions) = (acks, positions);
+        (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
+        let command = |reply| Command::Commit(Box::new(transaction), reply);
+        let outcome = self.shared.call(deadline, command).await?;
         Ok(match outcome {
             TransactionOutcome::Committed { acks, parts, kv, timers, .. } => {
                 let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
@@ -258,78 +242,25 @@ impl Api for Broker {
         })
     }
 
-    fn pop(
+    fn consume(
         &self,
-        request: PopRequest,
+        request: ConsumeRequest,
     ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
-        self.pop_filtered(request, None)
-    }
-
-    fn pop_within(
-        &self,
-        request: PopRequest,
-        filter: Arc<dyn PartitionFilter>,
-    ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
-        self.pop_filtered(request, Some(filter))
+        self.pop_guarded(request)
     }
 
     fn give_back(&self, lease: Uuid) {
         pops::give_back(&self.shared, lease);
     }
 
-    async fn extend_within(
-        &self,
-        tenant: Tenant,
-        (lease, seconds): (String, i64),
-        filter: Arc<dyn PartitionFilter>,
-        deadline: Duration,
-    ) -> Result<Extended, CallError> {
-        let lease = Uuid::parse(&lease);
-        let command =
-            |reply| Command::Extend(ExtendCommand { tenant, lease, seconds, reply }, filter);
-        self.shared.call(deadline, command).await
-    }
-
-    async fn ack(
-        &self,
-        tenant: Tenant,
-        group: String,
-        items: Vec<AckItem>,
-        deadline: Duration,
-    ) -> Result<Vec<AckAnswer>, CallError> {
-        self.ack_with_delays(tenant, group, (items, Vec::new()), deadline).await
-    }
-
-    async fn ack_with_delays(
-        &self,
-        tenant: Tenant,
-        group: String,
-        (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
-        deadline: Duration,
-    ) -> Result<Vec<AckAnswer>, CallError> {
-        let mut acks = Acks::new(tenant, group, items);
-        acks.delays = delays;
-        self.acknowledge(acks, deadline).await
-    }
-
     async fn acknowledge(
         &self,
-        acks: Acks,
+        mut acks: Acks,
         deadline: Duration,
     ) -> Result<Vec<AckAnswer>, CallError> {
-        let Acks { tenant, group, items, delays, request, .. } = acks;
-        let request = request.and_then(|request| self.shared_request(request));
-        self.throttle_failures(&items, |item| item.status).await;
-        let results = self
-            .shared
-            .call(deadline, |reply| {
-                let command = AckCommand { tenant, group, items, reply };
-                match request {
-                    Some(request) => Command::AckOnce(command, delays, request.id),
-                    None => Command::Ack(command, delays),
-                }
-            })
-            .await?;
+        acks.request = acks.request.and_then(|request| self.shared_request(request));
+        self.throttle_failures(&acks.items, |item| item.status).await;
+        let results = self.shared.call(deadline, |reply| Command::Acknowledge(acks, reply)).await?;
         Ok(results.into_iter().map(|result| AckAnswer { result }).collect())
     }
 
@@ -355,7 +286,7 @@ impl Api for Broker {
             request = None;
         }
         self.shared
-            .call(deadline, |reply| Input::Kv(KvCommand { tenant, ops, request, reply }))
+            .call(deadline, |reply| Command::Kv(KvCommand { tenant, ops, request, reply }))
             .await
     }
 
@@ -368,7 +299,7 @@ impl Api for Broker {
     ) -> Result<Vec<TimerResult>, CallError> {
         let request = self.shared_request(request);
         self.prepare_timers(tenant, &mut ops)?;
-        let command = |reply| Input::Timers(TimersCommand { tenant, ops, request, reply });
+        let command = |reply| Command::Timers(TimersCommand { tenant, ops, request, reply });
         self.shared.call(deadline, command).await
     }
 
@@ -401,29 +332,12 @@ impl Api for Broker {
         self.keep_trace(trace, request, deadline).await
     }
 
-    async fn extend(
+    async fn extend_lease(
         &self,
-        tenant: Tenant,
-        lease: String,
-        seconds: i64,
+        request: LeaseExtension,
         deadline: Duration,
     ) -> Result<Extended, CallError> {
-        let lease = Uuid::parse(&lease);
-        self.shared
-            .call(deadline, |reply| Input::Extend(ExtendCommand { tenant, lease, seconds, reply }))
-            .await
-    }
-
-    async fn configure(
-        &self,
-        tenant: Tenant,
-        queue: String,
-        patch: OptionsPatch,
-        replace: bool,
-        deadline: Duration,
-    ) -> Result<Configured, CallError> {
-        self.configure_with_retry(tenant, queue, (patch, RetryPatch::default()), replace, deadline)
-            .await
+        self.shared.call(deadline, |reply| Command::ExtendLease(request, reply)).await
     }
 
     fn retry_policy(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
@@ -434,24 +348,14 @@ impl Api for Broker {
         self.list_stuck(tenant, limit)
     }
 
-    async fn configure_with_retry(
+    async fn configure_queue(
         &self,
-        tenant: Tenant,
-        queue: String,
-        (patch, retry): (OptionsPatch, RetryPatch),
-        replace: bool,
+        request: QueueChange,
         deadline: Duration,
     ) -> Result<Configured, CallError> {
-        let name = queue.clone();
-        let configured = self
-            .shared
-            .call(deadline, |reply| {
-                Command::Configure(
-                    Box::new(ConfigureCommand { tenant, queue, patch, replace, reply }),
-                    retry,
-                )
-            })
-            .await?;
+        let name = request.queue.clone();
+        let command = |reply| Command::ConfigureQueue(request, reply);
+        let configured = self.shared.call(deadline, command).await?;
         if configured.options.encryption_enabled {
             self.shared.reader.vault().warn_of_plain_text(&name);
         }
@@ -465,7 +369,9 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<bool, CallError> {
         self.shared
-            .call(deadline, |reply| Input::DeleteQueue(DeleteQueueCommand((tenant, queue), reply)))
+            .call(deadline, |reply| {
+                Command::DeleteQueue(DeleteQueueCommand((tenant, queue), reply))
+            })
             .await
     }
 
@@ -480,29 +386,17 @@ impl Api for Broker {
         self.shared
             .call(deadline, |reply| {
                 let command = DeleteGroupCommand { tenant, group, queue, metadata, reply };
-                Input::DeleteGroup(command)
+                Command::DeleteGroup(command)
             })
             .await
     }
 
-    async fn replay(
+    async fn replay_letter(
         &self,
-        tenant: Tenant,
-        letter: LetterRef,
-        to: ReplayTo,
+        request: ReplayRequest,
         deadline: Duration,
     ) -> Result<Option<Replay>, CallError> {
-        self.replay_letter(tenant, letter, (to, false), deadline).await
-    }
-
-    async fn replay_to_group(
-        &self,
-        tenant: Tenant,
-        letter: LetterRef,
-        to: ReplayTo,
-        deadline: Duration,
-    ) -> Result<Option<Replay>, CallError> {
-        self.replay_letter(tenant, letter, (to, true), deadline).await
+        self.replay_one(request, deadline).await
     }
 
     async fn replay_matching(
@@ -547,7 +441,7 @@ impl Api for Broker {
     ) -> Result<u64, CallError> {
         self.shared
             .call(deadline, |reply| {
-                Input::Resubscribe(ResubscribeCommand { tenant, group, time, reply })
+                Command::Resubscribe(ResubscribeCommand { tenant, group, time, reply })
             })
             .await
     }

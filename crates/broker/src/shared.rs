@@ -74,18 +74,18 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Hands the core a command and waits for its answer.
-    pub(crate) fn call<T, C: Into<Command>>(
+    /// Builds a command around a new reply channel, sends it and waits for the reply.
+    pub(crate) fn call<T>(
         &self,
         deadline: Duration,
-        command: impl FnOnce(oneshot::Sender<Result<T, CallError>>) -> C,
+        command: impl FnOnce(oneshot::Sender<Result<T, CallError>>) -> Command,
     ) -> impl Future<Output = Result<T, CallError>> {
         let (reply, answer) = oneshot::channel();
-        self.call_with(deadline, command(reply).into(), answer)
+        self.send_and_wait(deadline, command(reply), answer)
     }
 
-    /// Like [`Shared::call`], for a caller that has made the channel.
-    pub(crate) async fn call_with<T>(
+    /// Sends a command, and waits for `answer` until the deadline.
+    pub(crate) async fn send_and_wait<T>(
         &self,
         deadline: Duration,
         command: Command,

@@ -5,7 +5,7 @@ use queen_raft::LogRetention;
 use crate::space::SpaceLimits;
 use crate::verify;
 
-/// Storage settings of [`crate::Node::open_with`]. Start from the default and set fields.
+/// Storage settings of [`crate::Node::start`]. Start from the default and set fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StorageOptions {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use queen_auth::{
-    Accepted, Algorithm, AuthOptions, Authenticator, JwksOptions, Keeper, RoleNames, discovery_url,
+    Accepted, AuthOptions, Authenticator, JwksOptions, Keeper, RoleNames, SigningAlgorithm,
+    discovery_url,
 };
 
 use crate::NodeSettings;
@@ -44,8 +45,10 @@ fn discovery(settings: &NodeSettings) -> Option<String> {
     let has_key = settings.jwt_secret.text().is_some()
         || settings.jwt_public_key.text().is_some()
         || !settings.jwt_jwks_url.is_empty();
-    let needs_secret =
-        matches!(settings.jwt_algorithm.0, Accepted::One(Algorithm::Hs384 | Algorithm::Hs512));
+    let needs_secret = matches!(
+        settings.jwt_algorithm.only(),
+        Some(SigningAlgorithm::Hs384 | SigningAlgorithm::Hs512)
+    );
     discovery_url(&settings.jwt_issuer).filter(|_| !has_key && !needs_secret)
 }
 
@@ -54,7 +57,7 @@ pub fn auth_options(settings: &NodeSettings) -> AuthOptions {
     let filled = |text: &String| if text.is_empty() { None } else { Some(text.clone()) };
     let discovery = discovery(settings);
     let algorithm = match settings.jwt_algorithm.0 {
-        Accepted::One(Algorithm::Hs256) if discovery.is_some() => Accepted::Auto,
+        Accepted::HS256 if discovery.is_some() => Accepted::Auto,
         accepted => accepted,
     };
     let jwks = filled(&settings.jwt_jwks_url).or(discovery).map(|url| JwksOptions {

@@ -277,6 +277,13 @@ impl Parse for Filter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Algorithm(pub Accepted, pub Option<SigningAlgorithm>);
 
+impl Algorithm {
+    /// The algorithm; `None` for `auto`.
+    pub fn only(self) -> Option<SigningAlgorithm> {
+        self.0.only().or(self.1)
+    }
+}
+
 impl fmt::Display for Algorithm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.1 {

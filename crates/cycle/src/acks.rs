@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
-use queen_api::{self as api, AckDone, AckStatus, CallError};
+use queen_api::{Ack, AckDone, AckStatus, Acks, CallError};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_planner::ack::Verdict;
 use queen_planner::consume::{
-    AckCall, AckDelays, AckFacts, AckItem, AckOutcome, AckQuestion, AckResult, DeadMessage,
-    EngineGroup, FILED_FROM_AT_ONCE, ItemResult, QUEUE_MODE,
+    AckFacts, AckOutcome, AckQuestion, AckResult, DeadMessage, EngineGroup, FILED_FROM_AT_ONCE,
+    ItemResult, MessageAck, PartitionAcks, QUEUE_MODE,
 };
 use queen_planner::draft::Draft;
 use queen_planner::limits::check_names;
@@ -19,19 +19,6 @@ use queen_state::State;
 use super::transaction_facts::TransactionFacts;
 use super::{Cycle, Ready, Reply, Table, outcome};
 
-/// An acknowledgment call.
-#[derive(Debug)]
-pub struct AckCommand {
-    /// Whose.
-    pub tenant: Tenant,
-    /// Group name.
-    pub group: String,
-    /// The items.
-    pub items: Vec<api::AckItem>,
-    /// Where one answer per item goes.
-    pub reply: Reply<Vec<AckDoneItem>>,
-}
-
 /// The result of one item: done, or the text of its failure.
 pub type AckDoneItem = Result<AckDone, String>;
 
@@ -39,11 +26,9 @@ pub type AckDoneItem = Result<AckDone, String>;
 pub(super) struct AckGroup {
     /// Group name; `None` is the call's.
     pub(super) name: Option<String>,
-    pub(super) call: AckCall,
+    pub(super) call: PartitionAcks,
     /// Which input items it has, in order.
     pub(super) items: Vec<usize>,
-    /// The redelivery delay that each item asks for.
-    pub(super) delays: Vec<Option<u32>>,
 }
 
 struct Part {
@@ -80,18 +65,18 @@ impl Cycle {
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
-        command: AckCommand,
-        delays: &AckDelays,
-        request: Option<Uuid>,
+        command: Acks,
+        reply: Reply<Vec<AckDoneItem>>,
     ) {
+        let request = command.request.map(|request| request.id);
         if let Some(results) = request.and_then(|id| outcome::acks(self.requests.ack(id)?)) {
-            let answer = move || drop(command.reply.send(Ok(results)));
+            let answer = move || drop(reply.send(Ok(results)));
             return self.after_plan(draft, Ready::Done(Box::new(answer)));
         }
         let ticket = self.ticket();
         let mut results = vec![None; command.items.len()];
         let items = command.items.into_iter().map(|item| (None, item));
-        let (groups, strays) = group_items(command.tenant, self.is_full, items, delays);
+        let (groups, strays) = group_items(command.tenant, self.is_full, items);
         for at in strays {
             if let Some(slot) = results.get_mut(at) {
                 *slot = Some(Err(NO_PARTITION_ID.to_owned()));
@@ -108,7 +93,7 @@ impl Cycle {
             reads_next: VecDeque::new(),
             failed: None,
             request: request.filter(|_| self.cluster_version(state) >= OUTCOME_VERSION),
-            reply: command.reply,
+            reply,
         };
         for at in 0..ack.parts.len() {
             self.decide_part(state, draft, (ticket, at), &mut ack);
@@ -124,7 +109,7 @@ impl Cycle {
         ack: &mut PendingAck,
     ) {
         let Some(part) = ack.parts.get(at) else { return };
-        let AckCall { partition, tenant, .. } = part.group.call;
+        let PartitionAcks { partition, tenant, .. } = part.group.call;
         let Some((queue, view)) = self.queue_of_partition(state, tenant, partition) else {
             fail_part(ack, at, &format!("no partition {partition}"));
             return;
@@ -141,8 +126,7 @@ impl Cycle {
             }
             return fail_part(ack, at, &error);
         }
-        let call = (&part.group.call, &*part.group.delays);
-        match self.engine.ack_with_delays(state, draft, group, &view, call, &part.facts) {
+        match self.engine.acknowledge(state, draft, group, &view, &part.group.call, &part.facts) {
             AckOutcome::Done(result) => {
                 put_results(&mut ack.results, &part.group.items, &result);
                 ack.open -= 1;
@@ -173,7 +157,7 @@ impl Cycle {
         &self,
         state: &State,
         (group, name): (EngineGroup, &str),
-        call: &AckCall,
+        call: &PartitionAcks,
     ) -> Option<String> {
         let lease = if let Some(lease) = call.lease {
             Some(lease?)
@@ -316,8 +300,7 @@ impl Cycle {
 pub(super) fn group_items(
     tenant: Tenant,
     is_full: bool,
-    items: impl Iterator<Item = (Option<String>, api::AckItem)>,
-    delays: &AckDelays,
+    items: impl Iterator<Item = (Option<String>, Ack)>,
 ) -> (Vec<AckGroup>, Vec<usize>) {
     let (mut groups, mut strays) = (Vec::new(), Vec::new());
     let mut known: Table<(PartitionId, Option<String>, Option<String>), usize> = Table::default();
@@ -335,8 +318,8 @@ pub(super) fn group_items(
                 let place = *known.entry(key.clone()).or_insert_with(|| {
                     let (_, lease, name) = key.clone();
                     let lease = lease.as_deref().map(Uuid::parse);
-                    let call = AckCall { tenant, partition, lease, items: Vec::new() };
-                    groups.push(AckGroup { name, call, items: Vec::new(), delays: Vec::new() });
+                    let call = PartitionAcks::new(tenant, partition, lease, Vec::new());
+                    groups.push(AckGroup { name, call, items: Vec::new() });
                     groups.len() - 1
                 });
                 last = Some((key, place));
@@ -345,12 +328,10 @@ pub(super) fn group_items(
         };
         if let Some(group) = groups.get_mut(place) {
             group.items.push(at);
-            group.delays.extend(delays.get(at));
-            group.call.items.push(AckItem {
-                hash: tx_hash(&item.transaction_id),
-                verdict: verdict(item.status, is_full),
-                error: item.error,
-            });
+            let (hash, verdict) = (tx_hash(&item.transaction_id), verdict(item.status, is_full));
+            let mut ack = MessageAck::new(hash, verdict, item.error);
+            ack.delay_ms = item.delay_ms;
+            group.call.items.push(ack);
         }
     }
     (groups, strays)

@@ -1,7 +1,6 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
-use queen_api::{Configured, Extended, GroupDeleted, PartitionFilter};
-use queen_model::{OptionsPatch, RetryPatch};
+use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
 use queen_planner::draft::Draft;
@@ -11,34 +10,6 @@ use queen_state::State;
 
 use super::pops::refuse;
 use super::{Cycle, Ready, Reply};
-
-/// Extends the leases of an id.
-#[derive(Debug)]
-pub struct ExtendCommand {
-    /// Whose.
-    pub tenant: Tenant,
-    /// The lease id; `None` for a text that is no UUID.
-    pub lease: Option<Uuid>,
-    /// Seconds from now.
-    pub seconds: i64,
-    /// Where the answer goes.
-    pub reply: Reply<Extended>,
-}
-
-/// Makes a queue or changes its options.
-#[derive(Debug)]
-pub struct ConfigureCommand {
-    /// Whose.
-    pub tenant: Tenant,
-    /// Queue name.
-    pub queue: String,
-    /// What the call mentions.
-    pub patch: OptionsPatch,
-    /// Whether the rest goes back to its defaults.
-    pub replace: bool,
-    /// Where the answer goes.
-    pub reply: Reply<Configured>,
-}
 
 /// Deletes a queue: its names, and where the answer goes.
 #[derive(Debug)]
@@ -161,15 +132,15 @@ impl Cycle {
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
-        command: ExtendCommand,
-        filter: Option<&dyn PartitionFilter>,
+        request: LeaseExtension,
+        reply: Reply<Extended>,
     ) {
-        let ExtendCommand { tenant, lease, seconds, reply } = command;
+        let LeaseExtension { tenant, lease, seconds, filter, .. } = request;
         let times = (draft.now(), seconds);
         let is_allowed = |queue: &str, partition: &str, group: &str| {
-            filter.is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
+            filter.as_ref().is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
         };
-        let (renewed, expires) = match lease {
+        let (renewed, expires) = match Uuid::parse(&lease) {
             Some(lease) => self.engine.extend_where(state, (tenant, lease), times, is_allowed),
             None => (0, None),
         };
@@ -181,27 +152,22 @@ impl Cycle {
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
-        command: ConfigureCommand,
-        retry: &RetryPatch,
+        request: QueueChange,
+        reply: Reply<Configured>,
     ) {
         let version = self.cluster_version(state);
-        let ConfigureCommand { tenant, queue, patch, replace, reply } = command;
+        let QueueChange { tenant, queue, changes, replace, .. } = request;
         let plan = self.proposed + 1;
         let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-        let answer: Box<dyn FnOnce() + Send> = match catalog.configure_with_retry(
-            draft,
-            (tenant, &queue),
-            (patch, retry),
-            replace,
-            version,
-        ) {
-            Ok((queue_id, options)) => {
-                self.engine.release_held(tenant, &queue);
-                let answer = Ok(Configured { queue_id, options });
-                Box::new(move || drop(reply.send(answer)))
-            }
-            Err(refusal) => refuse(reply, refusal.into()),
-        };
+        let answer: Box<dyn FnOnce() + Send> =
+            match catalog.configure_queue(draft, (tenant, &queue), &changes, replace, version) {
+                Ok((queue_id, options)) => {
+                    self.engine.release_held(tenant, &queue);
+                    let answer = Ok(Configured { queue_id, options });
+                    Box::new(move || drop(reply.send(answer)))
+                }
+                Err(refusal) => refuse(reply, refusal.into()),
+            };
         self.after_plan(draft, Ready::Done(answer));
     }
 

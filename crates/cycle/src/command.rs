@@ -1,62 +1,135 @@
 //! Everything that the cycle accepts.
-//!
-//! [`Input`] and its commands are exhaustive public types, so they cannot grow. New commands are variants of [`Command`].
 
-use std::sync::Arc;
-
-use queen_api::{PartitionFilter, QuietClaim, QuietClaimed};
-use queen_model::RetryPatch;
+use queen_api::{
+    Acks, Configured, ConsumeRequest, Extended, LeaseExtension, QueueChange, QuietClaim,
+    QuietClaimed,
+};
+use queen_lookup::Found;
+use queen_planner::retention::Proposal;
 use queen_record::ids::Uuid;
 
 use super::{
-    AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, ReplayedLetter, Reply,
-    TransactionCommand,
+    AckDoneItem, DeclareCommand, DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand,
+    FlagsCommand, KvCommand, PopGranted, PreparedTransaction, PushCommand, RegisterCommand, Reply,
+    ResubscribeCommand, SeekCommand, TimersCommand, TransactionOutcome,
 };
 
-/// A request or event for the cycle.
+/// A request or event for the cycle. A new request is a variant with a type that can grow, and its reply.
 #[derive(Debug)]
 #[non_exhaustive]
+#[expect(deprecated, reason = "released variants cannot leave the enum")]
 pub enum Command {
-    /// Configures a queue, including its retry options.
-    Configure(Box<ConfigureCommand>, RetryPatch),
-    /// Acknowledgments, with the redelivery delay in milliseconds that each asks for.
-    Ack(AckCommand, Vec<Option<u32>>),
-    /// Acknowledgments and their delays, under the id of a request that may arrive twice.
-    AckOnce(AckCommand, Vec<Option<u32>>, Uuid),
-    /// A transaction, with the redelivery delay that each of its acknowledgments asks for.
-    Transaction(Box<TransactionCommand>, Vec<Option<u32>>),
-    /// A transaction that pushes copies of dead letters.
-    Replay(Box<TransactionCommand>, Vec<ReplayedLetter>),
-    /// Leases partitions that a stream query has read to the end.
-    Claim(QuietClaim, Reply<Option<QuietClaimed>>),
-    /// A pop that, if it selects queues by label, takes only from those that the filter allows.
-    Pop(Box<PopCommand>, Arc<dyn PartitionFilter>),
-    /// Extends a lease on the partitions that the filter allows.
-    Extend(ExtendCommand, Arc<dyn PartitionFilter>),
+    /// Stores messages.
+    Push(PushCommand),
+    /// A pop. Its token ascends with arrival, and names it in [`Command::Abandon`].
+    Consume(u64, ConsumeRequest, Reply<PopGranted>),
+    /// The caller of a pop is gone.
+    Abandon(u64),
     /// Ends a lease whose response was not delivered, without counting an attempt.
     GiveBack(Uuid),
-    /// One of the basic inputs.
-    Input(Input),
+    /// Settles messages.
+    Acknowledge(Acks, Reply<Vec<AckDoneItem>>),
+    /// Extends a lease.
+    ExtendLease(LeaseExtension, Reply<Extended>),
+    /// A transaction.
+    Commit(Box<PreparedTransaction>, Reply<TransactionOutcome>),
+    /// Leases partitions that a stream query has read to the end.
+    Claim(QuietClaim, Reply<Option<QuietClaimed>>),
+    /// Operations on keys.
+    Kv(KvCommand),
+    /// Operations on timers.
+    Timers(TimersCommand),
+    /// Registers a stream query.
+    Register(RegisterCommand),
+    /// Declares an ephemeral queue, or removes its declaration.
+    Declare(DeclareCommand),
+    /// Sets switches.
+    Flags(FlagsCommand),
+    /// Creates a queue or changes its options.
+    ConfigureQueue(QueueChange, Reply<Configured>),
+    /// Deletes a queue.
+    DeleteQueue(DeleteQueueCommand),
+    /// Deletes a group.
+    DeleteGroup(DeleteGroupCommand),
+    /// Deletes dead letters.
+    DeleteLetters(DeleteLettersCommand),
+    /// Sets where a group starts.
+    Resubscribe(ResubscribeCommand),
+    /// Moves a group's cursors.
+    Seek(SeekCommand),
+    /// What retention may remove.
+    Retention(Vec<Proposal>),
+    /// The result of a lookup in the logs.
+    Found(Found),
+    /// Every node computes a digest of its state after the next entry.
+    Digest,
+    /// The node stops: parked pops get an empty response, and so do later ones.
+    Stop,
+    /// The replicator has something for the core.
+    Progress,
+
+    /// A basic input.
+    #[deprecated(note = "use the variant with the input's name, or its replacement")]
+    Input(super::Input),
+    /// A pop with a filter.
+    #[deprecated(note = "use `Consume`")]
+    Pop(Box<super::PopCommand>, std::sync::Arc<dyn queen_api::PartitionFilter>),
+    /// Acknowledgments with their delays.
+    #[deprecated(note = "use `Acknowledge`")]
+    Ack(super::AckCommand, Vec<Option<u32>>),
+    /// A lease extension with a filter.
+    #[deprecated(note = "use `ExtendLease`")]
+    Extend(super::ExtendCommand, std::sync::Arc<dyn queen_api::PartitionFilter>),
+    /// A transaction with the delays of its acknowledgments.
+    #[deprecated(note = "use `Commit`")]
+    Transaction(Box<super::TransactionCommand>, Vec<Option<u32>>),
+    /// A transaction that pushes copies of dead letters.
+    #[deprecated(note = "use `Commit`")]
+    Replay(Box<super::TransactionCommand>, Vec<super::ReplayedLetter>),
+    /// A queue's options with its retry options.
+    #[deprecated(note = "use `ConfigureQueue`")]
+    Configure(Box<super::ConfigureCommand>, queen_model::RetryPatch),
 }
 
-impl From<Input> for Command {
-    fn from(input: Input) -> Self {
-        Self::Input(input)
-    }
+/// The pattern of every deprecated variant, so that matches stay exhaustive.
+macro_rules! superseded {
+    () => {
+        Command::Input(_)
+            | Command::Pop(..)
+            | Command::Ack(..)
+            | Command::Extend(..)
+            | Command::Transaction(..)
+            | Command::Replay(..)
+            | Command::Configure(..)
+    };
 }
+pub(super) use superseded;
 
 impl Command {
     /// The label of the command in metrics and log lines.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Configure(..) => "configure",
-            Self::Ack(..) | Self::AckOnce(..) => "ack",
-            Self::Pop(..) => "pop",
-            Self::Extend(..) => "extend",
+            Self::Push(_) => "push",
+            Self::Consume(..) => "pop",
+            Self::Acknowledge(..) => "ack",
+            Self::ExtendLease(..) => "extend",
+            Self::Commit(..) => "transaction",
             Self::Claim(..) => "claim",
-            Self::GiveBack(_) => "own",
-            Self::Transaction(..) | Self::Replay(..) => "transaction",
-            Self::Input(input) => input.kind(),
+            Self::Kv(_) => "kv",
+            Self::Timers(_) => "timers",
+            Self::Register(_) | Self::Declare(_) | Self::ConfigureQueue(..) => "configure",
+            Self::Flags(_) => "flags",
+            Self::DeleteQueue(_) | Self::DeleteGroup(_) | Self::DeleteLetters(_) => "delete",
+            Self::Resubscribe(_) | Self::Seek(_) => "seek",
+            Self::Abandon(_)
+            | Self::GiveBack(_)
+            | Self::Retention(_)
+            | Self::Found(_)
+            | Self::Digest
+            | Self::Stop
+            | Self::Progress => "own",
+            #[expect(deprecated, reason = "released variants")]
+            superseded!() => crate::compat::kind(self),
         }
     }
 }

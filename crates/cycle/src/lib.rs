@@ -1,6 +1,6 @@
 //! The cycle: takes commands, plans them into one entry, and answers them once that entry is applied.
 //!
-//! No thread, no clock, no disk but the reader it is handed: the shell calls [`Cycle::plan`] with what arrived,
+//! No thread, no clock, no disk but the reader it is handed: the shell calls [`Cycle::plan_commands`] with what arrived,
 //! proposes the entry, applies it when it has committed, and calls [`Cycle::applied`]. The simulator is another shell.
 //!
 //! C1. An answer leaves only after every entry that it depends on, or saw, is applied.
@@ -16,10 +16,11 @@ mod budgets;
 mod clock;
 pub mod codec;
 mod command;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod duplicates;
 mod ephemeral;
 mod flags;
-mod input;
 mod key_versions;
 mod kv;
 mod limits;
@@ -46,7 +47,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_api::{CallError, QuietClaimed};
 use queen_lookup::{Found, Lookup, Reader};
-use queen_model::{Effect, Entry, Flags, RetryPatch};
+use queen_model::{Effect, Entry, Flags};
 use queen_planner::consume::{Engine, EngineGroup, EngineStats};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::ephemeral::EphemeralOverlay;
@@ -62,24 +63,26 @@ use queen_record::ids::{EntryIndex, Micros, Uuid};
 use queen_state::State;
 use tokio::sync::oneshot;
 
+pub use acks::AckDoneItem;
 use acks::PendingAck;
-pub use acks::{AckCommand, AckDoneItem};
 pub use admin::{
-    ConfigureCommand, DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand, ExtendCommand,
-    ResubscribeCommand, SeekCommand,
+    DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand, ResubscribeCommand, SeekCommand,
 };
 pub use budgets::Budgets;
 pub use command::Command;
+#[expect(deprecated, reason = "released paths")]
+pub use compat::{
+    AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, TransactionCommand,
+};
 pub use duplicates::note_leaders;
 pub use ephemeral::DeclareCommand;
 pub use flags::FlagsCommand;
-pub use input::Input;
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
 pub use outcome::wants_digest;
 use pipeline::Frontier;
 use pops::PendingPop;
-pub use pops::{ClaimData, PopCommand, PopGranted};
+pub use pops::{ClaimData, PopGranted};
 use pushes::PendingPush;
 pub use pushes::{PartAnswer, PushCommand};
 pub use replay::ReplayedLetter;
@@ -91,7 +94,7 @@ pub use tallies::Tallies;
 pub use timers::TimersCommand;
 pub use transaction_outcome::{Missing, TransactionOutcome};
 use transactions::PendingTransaction;
-pub use transactions::TransactionCommand;
+pub use transactions::PreparedTransaction;
 use waiters::Waiters;
 
 /// A map without iteration order.
@@ -108,7 +111,7 @@ const HANDED_OUT_MAX: usize = 4096;
 pub struct Planned {
     /// The entry to propose, with the route of each effect; its index must be the one that [`Cycle`] expects.
     pub entry: Option<(Entry, Vec<Route>)>,
-    /// Questions to the logs; each answer comes back as [`Input::Found`].
+    /// Questions to the logs; each answer comes back as [`Command::Found`].
     pub lookups: Vec<Lookup>,
     /// What retention did.
     pub retention: RetentionDone,
@@ -270,17 +273,6 @@ impl Cycle {
     }
 
     /// Plans what arrived. Call again, with nothing, while [`Cycle::has_work`] says so.
-    pub fn plan(
-        &mut self,
-        state: &State,
-        reader: &Reader,
-        stamp: Stamp<'_>,
-        inputs: impl Iterator<Item = Input>,
-    ) -> Planned {
-        self.plan_commands(state, reader, stamp, inputs.map(Command::Input))
-    }
-
-    /// Like [`Cycle::plan`], for every kind of command.
     pub fn plan_commands(
         &mut self,
         state: &State,
@@ -288,6 +280,8 @@ impl Cycle {
         stamp: Stamp<'_>,
         inputs: impl Iterator<Item = Command>,
     ) -> Planned {
+        #[expect(deprecated, reason = "callers may use released variants")]
+        let inputs = inputs.map(compat::upgrade);
         let now = stamp.now;
         let mut draft = self.new_draft(state, stamp);
         if self.plan_skip(state, &mut draft) {
@@ -352,56 +346,37 @@ impl Cycle {
         command: Command,
     ) {
         match command {
-            Command::Configure(command, retry) => self.configure(state, draft, *command, &retry),
-            Command::Ack(command, delays) => self.ack(state, draft, command, &delays, None),
-            Command::AckOnce(command, delays, request) => {
-                self.ack(state, draft, command, &delays, Some(request));
+            Command::Push(command) => self.push(state, draft, command),
+            Command::Consume(token, request, reply) => {
+                self.pop(state, reader, draft, (token, request), reply);
             }
-            Command::Transaction(command, delays) => {
-                self.transaction_with(state, draft, *command, &delays, Vec::new());
-            }
-            Command::Replay(command, letters) => {
-                self.transaction_with(state, draft, *command, &[], letters);
-            }
-            Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
-            Command::Pop(command, filter) => {
-                self.pop(state, reader, draft, *command, Some(&*filter));
-            }
-            Command::Extend(command, filter) => self.extend(state, draft, command, Some(&*filter)),
+            Command::Abandon(token) => self.abandon(state, token),
             Command::GiveBack(lease) => self.revoke.push(lease),
-            Command::Input(input) => self.take(state, reader, draft, input),
-        }
-    }
-
-    fn take(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>, input: Input) {
-        match input {
-            Input::Push(command) => self.push(state, draft, command),
-            Input::Pop(command) => self.pop(state, reader, draft, command, None),
-            Input::Abandon(token) => self.abandon(state, token),
-            Input::Ack(command) => self.ack(state, draft, command, &[], None),
-            Input::Transaction(command) => self.transaction(state, draft, *command),
-            Input::Kv(command) => self.kv(state, draft, command),
-            Input::Timers(command) => self.set_timers(state, draft, command),
-            Input::Register(command) => self.register_query(state, draft, command),
-            Input::Declare(command) => self.declare(state, draft, command),
-            Input::Flags(command) => self.set_flags(draft, command),
-            Input::Extend(command) => self.extend(state, draft, command, None),
-            Input::Configure(command) => {
-                self.configure(state, draft, command, &RetryPatch::default());
-            }
-            Input::DeleteQueue(command) => self.delete_queue(state, draft, &command.0, command.1),
-            Input::DeleteGroup(command) => self.delete_group(state, draft, command),
-            Input::DeleteLetters(command) => self.delete_letters(state, draft, command),
-            Input::Resubscribe(command) => self.resubscribe(state, draft, command),
-            Input::Seek(command) => self.seek(state, draft, command),
-            Input::Retention(proposals) => self.propose_retention(proposals),
-            Input::Found(found) => self.found(state, reader, draft, found),
-            Input::Digest => {
+            Command::Acknowledge(acks, reply) => self.ack(state, draft, acks, reply),
+            Command::ExtendLease(request, reply) => self.extend(state, draft, request, reply),
+            Command::Commit(request, reply) => self.transaction(state, draft, *request, reply),
+            Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
+            Command::Kv(command) => self.kv(state, draft, command),
+            Command::Timers(command) => self.set_timers(state, draft, command),
+            Command::Register(command) => self.register_query(state, draft, command),
+            Command::Declare(command) => self.declare(state, draft, command),
+            Command::Flags(command) => self.set_flags(draft, command),
+            Command::ConfigureQueue(request, reply) => self.configure(state, draft, request, reply),
+            Command::DeleteQueue(command) => self.delete_queue(state, draft, &command.0, command.1),
+            Command::DeleteGroup(command) => self.delete_group(state, draft, command),
+            Command::DeleteLetters(command) => self.delete_letters(state, draft, command),
+            Command::Resubscribe(command) => self.resubscribe(state, draft, command),
+            Command::Seek(command) => self.seek(state, draft, command),
+            Command::Retention(proposals) => self.propose_retention(proposals),
+            Command::Found(found) => self.found(state, reader, draft, found),
+            Command::Digest => {
                 let id = draft.mint();
                 draft.remember(id, outcome::of_digest());
             }
-            Input::Stop => self.stop_pops(state),
-            Input::Progress => {}
+            Command::Stop => self.stop_pops(state),
+            Command::Progress => {}
+            #[expect(deprecated, reason = "released variants")]
+            command::superseded!() => unreachable!("`plan_commands` has replaced it"),
         }
     }
 

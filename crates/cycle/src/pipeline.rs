@@ -12,7 +12,7 @@ use queen_planner::draft::{Draft, Stamp};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
 
-use super::{Command, Cycle, Input};
+use super::{Command, Cycle};
 
 /// The state's counters as the last planned entry leaves them; zero before the first.
 #[derive(Default)]
@@ -87,10 +87,11 @@ impl Cycle {
 
 fn needs_applied_state(command: &Command) -> bool {
     match command {
-        Command::Input(
-            Input::DeleteQueue(_) | Input::DeleteGroup(_) | Input::Resubscribe(_) | Input::Seek(_),
-        ) => true,
-        Command::Input(Input::Register(command)) => command.registration.reset,
+        Command::DeleteQueue(_)
+        | Command::DeleteGroup(_)
+        | Command::Resubscribe(_)
+        | Command::Seek(_) => true,
+        Command::Register(command) => command.registration.reset,
         _ => false,
     }
 }

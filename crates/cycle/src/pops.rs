@@ -6,7 +6,10 @@ mod rotation;
 
 use std::sync::Arc;
 
-use queen_api::{CallError, Chosen, PartitionFilter, PopRequest, PopTarget, QUEUE_MODE, Subscribe};
+use queen_api::{
+    CallError, Chosen, ConsumeRequest, PartitionFilter, PopRequest, PopTarget, QUEUE_MODE,
+    Subscribe,
+};
 use queen_lookup::Reader;
 use queen_model::Refusal;
 use queen_planner::catalog::{Catalog, GroupTerms};
@@ -22,17 +25,6 @@ use super::waiters::Place;
 use super::{Cycle, Ready, Reply};
 use claims::{Attempt, PendingClaim};
 pub(super) use rotation::Rotation;
-
-/// A pop to be served.
-#[derive(Debug)]
-pub struct PopCommand {
-    /// Ascends with arrival; the caller names the pop by it when it gives up.
-    pub token: u64,
-    /// What is asked.
-    pub request: PopRequest,
-    /// Where the answer goes.
-    pub reply: Reply<PopGranted>,
-}
 
 /// What a pop was granted; no claim means nothing.
 #[derive(Debug, Default)]
@@ -127,16 +119,16 @@ impl Cycle {
         state: &State,
         reader: &Reader,
         draft: &mut Draft<'_>,
-        command: PopCommand,
-        filter: Option<&dyn PartitionFilter>,
+        (token, request): (u64, ConsumeRequest),
+        reply: Reply<PopGranted>,
     ) {
-        let PopCommand { token, request, reply } = command;
+        let ConsumeRequest { pop: request, filter, .. } = request;
         if reply.is_closed() {
             return;
         }
         let before = draft.is_empty();
         let since = draft.now();
-        let groups = match self.enter(state, draft, &request, filter) {
+        let groups = match self.enter(state, draft, &request, filter.as_deref()) {
             Ok(groups) => groups,
             Err(refusal) => {
                 return self.after_planned(draft, Ready::Done(refuse(reply, refusal.into())));

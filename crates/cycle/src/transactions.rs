@@ -3,14 +3,12 @@
 //! What the log must be asked for is collected over the whole transaction; with the facts it is judged anew from the
 //! start, since other commands were planned in between.
 
-use queen_api::{
-    AckDone, CallError, PositionSet, QueryCycle, Rollback, RollbackReason, TransactionAck,
-};
+use queen_api::{AckDone, CallError, GroupAck, PositionSet, QueryCycle, Rollback, RollbackReason};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{Effect, Refusal};
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::{
-    AckFacts, BundleAck, BundleStep, BundleVerdict, ItemResult, Place, QUEUE_MODE,
+    AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Place, QUEUE_MODE,
 };
 use queen_planner::draft::{Draft, Route};
 use queen_planner::kv::{self, KvOp};
@@ -31,15 +29,16 @@ use super::transaction_facts::TransactionFacts;
 use super::transaction_outcome::{TransactionOutcome, of_refusal};
 use super::{Cycle, Ready, ReplayedLetter, Reply, Table};
 
-/// A transaction to be planned.
+/// A transaction whose pushes are ready to be planned.
 #[derive(Debug)]
-pub struct TransactionCommand {
-    /// Whether the broker itself keeps something by it: then no switch holds it back.
+#[non_exhaustive]
+pub struct PreparedTransaction {
+    /// Whether it stores the broker's own data, which no switch refuses.
     pub is_own: bool,
-    /// Whose.
+    /// The caller's tenant.
     pub tenant: Tenant,
     /// In order.
-    pub acks: Vec<TransactionAck>,
+    pub acks: Vec<GroupAck>,
     /// One per (queue, partition).
     pub parts: Vec<PushPart>,
     /// In order.
@@ -50,35 +49,17 @@ pub struct TransactionCommand {
     pub timers: Vec<TimerOp>,
     /// What it does for a query of a stream processor.
     pub cycle: Option<QueryCycle>,
-    /// A dead letter that goes with it: its queue and id.
-    pub letter: Option<(String, Uuid)>,
-    /// The call, where it may arrive twice.
+    /// The dead letters whose copies it pushes.
+    pub letters: Vec<ReplayedLetter>,
+    /// The request's identity, if it may arrive twice.
     pub request: Option<RequestId>,
-    /// Where the outcome goes.
-    pub reply: Reply<TransactionOutcome>,
 }
 
-impl TransactionCommand {
+impl PreparedTransaction {
     /// A transaction that only pushes.
-    pub fn of_pushes(
-        tenant: Tenant,
-        parts: Vec<PushPart>,
-        reply: Reply<TransactionOutcome>,
-    ) -> Self {
-        let (acks, positions, kv, timers, cycle, letter, request) = Default::default();
-        Self {
-            is_own: false,
-            tenant,
-            acks,
-            parts,
-            positions,
-            kv,
-            timers,
-            cycle,
-            letter,
-            request,
-            reply,
-        }
+    pub fn new(tenant: Tenant, parts: Vec<PushPart>) -> Self {
+        let (is_own, acks, positions, kv, timers, cycle, letters, request) = Default::default();
+        Self { is_own, tenant, acks, parts, positions, kv, timers, cycle, letters, request }
     }
 }
 
@@ -105,7 +86,7 @@ pub(super) struct PendingTransaction {
 /// What judging came to.
 enum Judged {
     /// Carried out as given here.
-    Holds(Vec<(BundleAck, AckFacts)>, Vec<BundleStep>),
+    Holds(Vec<(GroupAcks, AckFacts)>, Vec<BundleStep>),
     Ends(TransactionOutcome),
     NeedLog(Vec<Lookup>),
 }
@@ -115,20 +96,10 @@ impl Cycle {
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
-        command: TransactionCommand,
+        transaction: PreparedTransaction,
+        reply: Reply<TransactionOutcome>,
     ) {
-        self.transaction_with(state, draft, command, &[], Vec::new());
-    }
-
-    pub(super) fn transaction_with(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        command: TransactionCommand,
-        delays: &[Option<u32>],
-        mut letters: Vec<ReplayedLetter>,
-    ) {
-        let TransactionCommand {
+        let PreparedTransaction {
             is_own,
             tenant,
             acks,
@@ -137,10 +108,9 @@ impl Cycle {
             kv,
             timers,
             cycle,
-            letter,
+            letters,
             request,
-            reply,
-        } = command;
+        } = transaction;
         match self.requests.arrives(request) {
             Arrival::New => {}
             Arrival::Unsure(error) => return self.answer_transaction(draft, reply, Err(error)),
@@ -155,13 +125,12 @@ impl Cycle {
         }
         let ack_count = acks.len();
         let acks = acks.into_iter().map(|ack| (Some(ack.group), ack.item));
-        let (groups, strays) = acks::group_items(tenant, self.is_full, acks, delays);
+        let (groups, strays) = acks::group_items(tenant, self.is_full, acks);
         if !strays.is_empty() {
             self.requests.ended(request);
             let outcome = rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
             return self.answer_transaction(draft, reply, Ok(outcome));
         }
-        letters.extend(letter.map(|(queue, id)| ReplayedLetter { queue, id, only_for: None }));
         let pending = PendingTransaction {
             is_own,
             tenant,
@@ -267,7 +236,7 @@ impl Cycle {
         };
         let mut lookups = Vec::new();
         let mut steps = Vec::new();
-        match self.engine.judge_bundle(state, draft.now(), &acks) {
+        match self.engine.judge_transaction(state, draft.now(), &acks) {
             BundleVerdict::Holds(found) => steps = found,
             BundleVerdict::Refused { at, result } => {
                 let partition = acks.get(at).map_or(PartitionId(0), |(ack, _)| ack.call.partition);
@@ -310,7 +279,7 @@ impl Cycle {
         &mut self,
         state: &State,
         pending: &PendingTransaction,
-    ) -> Result<Vec<(BundleAck, AckFacts)>, Rollback> {
+    ) -> Result<Vec<(GroupAcks, AckFacts)>, Rollback> {
         let mut acks = Vec::with_capacity(pending.groups.len());
         for (group, facts) in &pending.groups {
             let partition = group.call.partition;
@@ -327,7 +296,7 @@ impl Cycle {
                 let error = format!("transaction rolled back: {error}");
                 return Err(Rollback { reason: RollbackReason::RejectedAck, error });
             }
-            let ack = BundleAck { group: id, queue: view, call: group.call.clone() };
+            let ack = GroupAcks::new(id, view, group.call.clone());
             acks.push((ack, facts.clone()));
         }
         Ok(acks)
@@ -417,7 +386,7 @@ impl Cycle {
         state: &State,
         draft: &mut Draft<'_>,
         pending: &mut PendingTransaction,
-        acks: &[(BundleAck, AckFacts)],
+        acks: &[(GroupAcks, AckFacts)],
         steps: Vec<BundleStep>,
     ) -> TransactionOutcome {
         let (tenant, ops) = (pending.tenant, std::mem::take(&mut pending.kv));
@@ -435,8 +404,7 @@ impl Cycle {
             Err(refused) => return TransactionOutcome::KeyRefused(refused),
         };
         let cycle = cycle.map(|cycle| Box::new(self.carry_out_cycle(state, draft, cycle)));
-        let delays = pending.groups.iter().map(|(group, _)| &*group.delays);
-        let settled = self.engine.settle_bundle_with_delays(state, draft, acks, steps, delays);
+        let settled = self.engine.settle_transaction(state, draft, acks, steps);
         let mut done = vec![AckDone::default(); pending.ack_count];
         for ((group, _), results) in pending.groups.iter().zip(&settled) {
             acks::put_done(&mut done, &group.items, results);

@@ -47,18 +47,10 @@ const MEMBER: [&str; 12] = [
     "apply_skipped.json",
 ];
 
-/// Examines a directory. `disk` is only listed and opened for reading.
+/// Examines a directory, for a start with the given settings. `disk` is only listed and opened for reading.
 ///
 /// # Errors
 /// When the directory cannot be listed or read; what is wrong inside of it is in the report.
-pub fn examine(disk: &Arc<dyn Disk>, target: &Target, progress: &Progress) -> io::Result<Report> {
-    examine_with(disk, target, RecoveryOptions::default(), progress)
-}
-
-/// Like [`examine`], for a start with the given settings.
-///
-/// # Errors
-/// As [`examine`].
 pub fn examine_with(
     disk: &Arc<dyn Disk>,
     target: &Target,

@@ -12,6 +12,8 @@
 #![forbid(unsafe_code)]
 
 mod changes;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod describe;
 mod examine;
 mod extents;
@@ -21,8 +23,10 @@ mod report;
 mod sealed;
 mod start;
 
+#[expect(deprecated, reason = "released paths")]
+pub use compat::examine;
 pub use describe::{Described, describe_effect, describe_frame, describe_record, describe_row};
-pub use examine::{examine, examine_with};
+pub use examine::examine_with;
 pub use progress::{Progress, Stage};
 pub use report::{Figures, Finding, Report, Severity, Verdict};
 pub use start::{RecoveryOptions, StoreKind, Target, place, start};

@@ -80,14 +80,7 @@ impl QueueHistory {
 
     /// What queues did from one minute to another, both included, in steps of `width` minutes; oldest first. Where nothing was
     /// kept there is no step, and of very much the oldest steps are left out.
-    ///
-    /// # Errors
-    /// The file cannot be read.
-    pub fn read(&self, minutes: (u32, u32), width: u32) -> io::Result<Vec<(u32, QueueRows)>> {
-        Ok(self.read_limited(minutes, width)?.0)
-    }
-
-    /// Like [`QueueHistory::read`], and tells whether steps were left out or the least busy queues were merged into one row.
+    /// Also returns whether steps were left out or the least busy queues were merged into one row.
     ///
     /// # Errors
     /// The file cannot be read.

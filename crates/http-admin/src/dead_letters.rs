@@ -186,10 +186,11 @@ async fn replay<A: Api>(
         partition: ReplayRequest::half("partition", to.partition.as_ref())?,
     };
     let found = match letter {
-        Some(letter) if is_group_only => {
-            call.api()?.replay_to_group(call.tenant, letter, to, call.deadline()).await?
+        Some(letter) => {
+            let mut request = queen_api::ReplayRequest::new(call.tenant, letter, to);
+            request.is_group_only = is_group_only;
+            call.api()?.replay_letter(request, call.deadline()).await?
         }
-        Some(letter) => call.api()?.replay(call.tenant, letter, to, call.deadline()).await?,
         None => None,
     };
     let Some(replay) = found else {

@@ -132,7 +132,7 @@ pub(crate) struct QueueListRow<'a> {
     messages: QueueCounts,
     retained_bytes: i64,
     #[serde(flatten)]
-    queue_config: QueueConfig<'a>,
+    queue_config: QueueConfig,
     created_at: TimeMicros,
     /// Present if Kafka clients use the queue as a topic.
     #[serde(skip_serializing_if = "Not::not")]
@@ -156,8 +156,8 @@ pub(crate) struct Segments {
 )]
 async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
     let limit = truncation::limit(call, call.options.partitions_max)?;
-    let found = call.api()?.queue(call.tenant, queue, limit).await?;
-    let Some(detail) = found else { return Err(ApiError::not_found("Queue not found")) };
+    let found = call.api()?.queue_with_totals(call.tenant, queue, limit).await?;
+    let Some((detail, _)) = found else { return Err(ApiError::not_found("Queue not found")) };
     let queue = &detail.summary;
     let counts = queue.counts.unwrap_or_default();
     let bytes = 1024 + detail.partitions.len() * 640;
@@ -192,7 +192,7 @@ pub(crate) struct QueueResponse<'a> {
     task: &'a str,
     created_at: TimeMicros,
     #[serde(flatten)]
-    queue_config: QueueConfig<'a>,
+    queue_config: QueueConfig,
     partitions: Vec<PartitionRow<'a>>,
     segments: Segments,
     totals: PartitionCounts,

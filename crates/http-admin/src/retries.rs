@@ -3,8 +3,8 @@
 use queen_api::Api;
 use queen_http_core::call::Call;
 use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::queue_options::{Options, RetryOptions};
 use queen_http_core::routes;
-use queen_http_core::shared::{self, Options};
 use queen_http_core::wire::{self, Decimal};
 use queen_model::{DelaySource, QueueOptions, RetryPolicy};
 use serde::Serialize;
@@ -16,21 +16,13 @@ use crate::configure::advice;
 const STUCK_MAX: usize = 1000;
 
 /// Writes the fields `options`, `retryPolicy` and `warnings` of a queue.
-pub(super) fn option_fields(
-    options: &QueueOptions,
-    policy: Option<RetryPolicy>,
-) -> QueueConfig<'_> {
+pub(super) fn option_fields(options: &QueueOptions, policy: Option<RetryPolicy>) -> QueueConfig {
     let describe = |(name, problem)| format!("{name} {problem}");
     let warnings = || advice::problems(options, policy).map(describe).collect();
     QueueConfig {
         options: AllOptions {
-            options: shared::options(options),
-            retry_options: policy.map(|policy| RetryOptions {
-                retry_backoff: Decimal::thousandths(policy.options.backoff),
-                retry_jitter: Decimal::thousandths(policy.options.jitter),
-                retry_delay_max: policy.options.delay_max_ms,
-                max_deliveries: policy.options.max_deliveries,
-            }),
+            options: Options::of(options),
+            retry_options: policy.map(|policy| RetryOptions::of(policy.options)),
         },
         retry_policy: policy.map(|policy| EffectiveRetryPolicy {
             delay_ms: policy.delay_ms,
@@ -51,8 +43,8 @@ pub(super) fn option_fields(
 
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct QueueConfig<'a> {
-    options: AllOptions<'a>,
+pub(crate) struct QueueConfig {
+    options: AllOptions,
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_policy: Option<EffectiveRetryPolicy>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,20 +52,11 @@ pub(crate) struct QueueConfig<'a> {
 }
 
 #[derive(Serialize, ToSchema)]
-pub(crate) struct AllOptions<'a> {
+pub(crate) struct AllOptions {
     #[serde(flatten)]
-    options: Options<'a>,
+    options: Options,
     #[serde(flatten)]
     retry_options: Option<RetryOptions>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct RetryOptions {
-    retry_backoff: Decimal,
-    retry_jitter: Decimal,
-    retry_delay_max: u32,
-    max_deliveries: u32,
 }
 
 #[derive(Serialize, ToSchema)]

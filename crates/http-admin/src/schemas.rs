@@ -1,6 +1,7 @@
 //! Schemas of the request bodies that are parsed without a serde type.
 #![expect(dead_code, reason = "only their schemas are used")]
 
+use queen_http_core::queue_options::QueueOptionsRequest;
 use utoipa::ToSchema;
 
 #[derive(ToSchema)]
@@ -9,7 +10,7 @@ pub(crate) struct ConfigureRequest {
     namespace: Option<String>,
     task: Option<String>,
     mode: Option<ConfigureMode>,
-    options: Option<serde_json::Value>,
+    options: Option<QueueOptionsRequest>,
 }
 
 #[derive(ToSchema)]

@@ -24,6 +24,7 @@ pub mod metrics;
 pub mod options;
 pub mod peers;
 pub mod query;
+pub mod queue_options;
 pub mod rates;
 pub mod read;
 pub mod receipt;

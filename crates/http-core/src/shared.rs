@@ -1,9 +1,5 @@
 //! What several routes show in the same way.
-#![expect(
-    clippy::struct_field_names,
-    clippy::struct_excessive_bools,
-    reason = "the API fixes the fields of its types"
-)]
+#![expect(clippy::struct_field_names, reason = "the API fixes the fields of its types")]
 
 use std::borrow::Cow;
 
@@ -11,7 +7,6 @@ use queen_api::{
     ConsumeMode, Counts, FETCH_ENTRIES_MAX, Message, MessageStatus, PartitionRef, QUEUE_MODE,
     escaped_len,
 };
-use queen_model::{QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT};
 use queen_record::ids::{PartitionId, Uuid};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -64,60 +59,6 @@ impl Place<'_> {
         let partition = partition.map_or_else(|| PARTITION_DEFAULT.to_owned(), Cow::into_owned);
         Ok((queue.into_owned(), partition))
     }
-}
-
-/// A queue's options under the names that `configure` reads.
-pub fn options(options: &QueueOptions) -> Options<'_> {
-    Options {
-        priority: options.priority,
-        lease_time: options.lease_time,
-        retry_limit: options.retry_limit,
-        retry_delay: options.retry_delay,
-        max_size: options.max_queue_size,
-        max_queue_size: options.max_queue_size,
-        ttl: options.ttl,
-        dead_letter_queue: options.dead_letter_queue,
-        dlq_after_max_retries: options.dlq_after_max_retries,
-        delayed_processing: options.delayed_processing,
-        window_buffer: options.window_buffer,
-        retention_seconds: options.retention_seconds,
-        completed_retention_seconds: options.completed_retention_seconds,
-        retention_enabled: options.retention_enabled,
-        encryption_enabled: options.encryption_enabled,
-        max_wait_time_seconds: options.max_wait_time_seconds,
-        min_pop_wait_time: options.min_pop_wait_time,
-        dedup_window_seconds: options.dedup_window_seconds,
-        retention_sink_hold: &options.retention_sink_hold,
-        retention_sink_hold_max_seconds: match options.retention_sink_hold_max_seconds {
-            0 => SINK_HOLD_MAX_SECONDS_DEFAULT,
-            seconds => seconds,
-        },
-    }
-}
-
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Options<'a> {
-    priority: i32,
-    lease_time: i32,
-    retry_limit: i32,
-    retry_delay: i32,
-    max_size: i32,
-    max_queue_size: i32,
-    ttl: i32,
-    dead_letter_queue: bool,
-    dlq_after_max_retries: bool,
-    delayed_processing: i32,
-    window_buffer: i32,
-    retention_seconds: i32,
-    completed_retention_seconds: i32,
-    retention_enabled: bool,
-    encryption_enabled: bool,
-    max_wait_time_seconds: i32,
-    min_pop_wait_time: i32,
-    dedup_window_seconds: i32,
-    retention_sink_hold: &'a str,
-    retention_sink_hold_max_seconds: i32,
 }
 
 /// Counts as lists show them: `pending` without what is leased.

@@ -8,8 +8,9 @@ use queen_history::{Count, Gauge, Row};
 use queen_http_admin::queues::{self, PartitionRow};
 use queen_http_core::call::Call;
 use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::queue_options::Options;
 use queen_http_core::routes;
-use queen_http_core::shared::{Options, QueueCounts, TotalCounts, counts_net, options, wide};
+use queen_http_core::shared::{QueueCounts, TotalCounts, counts_net, wide};
 use queen_http_core::truncation::{self, Gaps};
 use queen_http_core::wire::{self, Decimal, ErrorResponse, Id, Null, TimeMicros, TimeSeconds};
 use queen_record::ids::Micros;
@@ -426,7 +427,7 @@ async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiE
             task: &queue.options.task,
             priority: queue.options.priority,
             created_at: TimeMicros(queue.created),
-            config: options(&queue.options),
+            config: Options::of(&queue.options),
         },
         partitions: detail.partitions.iter().map(queues::partition).collect(),
         partitions_truncated: is_listed && detail.truncated,
@@ -460,7 +461,7 @@ pub(crate) struct QueueIdentity<'a> {
     task: &'a str,
     priority: i32,
     created_at: TimeMicros,
-    config: Options<'a>,
+    config: Options,
 }
 
 #[derive(Serialize, ToSchema)]

@@ -3,12 +3,12 @@
 //! Each is what its route calls; nothing is read in another way here.
 
 use bytes::Bytes;
-use queen_api::{AckItem, FetchRequest, FramedGroup, PositionSet, PushItem, TransactionAck};
+use queen_api::{Ack, FetchRequest, FramedGroup, GroupAck, PositionSet, PushItem};
 use queen_http_admin::configure;
 use queen_http_core::body::BodyBudget;
 use queen_http_core::error::ApiError;
 use queen_http_core::options::KvLimits;
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::ids::Tenant;
 
 use crate::binary::{Binary, BinaryPush, BinaryTransaction, GroupReader};
@@ -58,7 +58,7 @@ pub fn push<T>(
 ///
 /// # Errors
 /// As the route answers.
-pub fn ack(body: &[u8]) -> Result<(String, Vec<AckItem>), Refused> {
+pub fn ack(body: &[u8]) -> Result<(String, Vec<Ack>), Refused> {
     let ack::Request { group, items, .. } = ack::request(body)?;
     Ok((group, items))
 }
@@ -67,9 +67,9 @@ pub fn ack(body: &[u8]) -> Result<(String, Vec<AckItem>), Refused> {
 ///
 /// # Errors
 /// As the route answers.
-pub fn configure(body: &[u8]) -> Result<(String, OptionsPatch, bool), Refused> {
-    let configure::Request { queue, patch, replace, .. } = configure::request(body)?;
-    Ok((queue, patch, replace))
+pub fn configure(body: &[u8]) -> Result<(String, OptionChanges, bool), Refused> {
+    let configure::Request { queue, changes, replace, .. } = configure::request(body)?;
+    Ok((queue, changes, replace))
 }
 
 /// Reads a read by offset.
@@ -84,7 +84,7 @@ pub fn fetch(body: &[u8]) -> Result<FetchRequest, Refused> {
 #[derive(Clone, Copy, Debug)]
 pub struct Parts<'a> {
     /// In order.
-    pub acks: &'a [TransactionAck],
+    pub acks: &'a [GroupAck],
     /// In order; none in a binary one.
     pub items: &'a [PushItem<'a>],
     /// In order.

@@ -47,9 +47,11 @@ pub use openapi::{
     pages as api_pages, transcripts as api_transcripts,
 };
 pub use queen_auth::{
-    Accepted, Algorithm, AuthError, AuthOptions, Authenticator, Denied, Identity, JwksOptions,
-    Keeper, Role, RoleNames, Roles, UnknownAlgorithm,
+    Accepted, AuthError, AuthOptions, Authenticator, Denied, JwksOptions, Keeper, Role, RoleNames,
+    Roles, UnknownAlgorithm,
 };
+#[expect(deprecated, reason = "released paths")]
+pub use queen_auth::{Algorithm, Identity};
 pub use queen_groups::Gate;
 pub use queen_http_core::guard::LoadLimits;
 pub use queen_http_core::metrics::HttpMetrics;

@@ -91,18 +91,22 @@ pub trait Disk: Send + Sync + 'static {
 
 /// A file system that can make all of its files and names durable at once.
 pub trait Volume: Send + Sync {
-    /// Whether [`Volume::sync`] is now expected to take less time than syncing so many files one by one.
+    /// Whether [`Volume::try_sync`] is now expected to take less time than syncing so many files one by one.
     fn is_faster_than(&self, files: usize) -> bool;
-    /// Has the effect of `sync_data` on every file and `sync_dir` on every directory.
+    /// Like [`Volume::try_sync`], but a failed write to any file is an error.
     ///
     /// # Errors
     /// Any write to the volume has failed since it was opened. Nothing may then be assumed about what is durable.
+    #[deprecated(note = "use `try_sync`")]
     fn sync(&self) -> io::Result<()>;
-    /// Like [`Volume::sync`], but returns `false` if a write to some file failed, which may be another program's. Nothing is
+    /// Has the effect of `sync_data` on every file and `sync_dir` on every directory.
+    ///
+    /// Returns `false` if a write to some file failed, which may be another program's. Nothing is
     /// known to be durable then. The caller syncs its own files and directories, which reports the error if it is theirs.
     ///
     /// # Errors
     /// The volume itself has failed. Nothing may then be assumed about what is durable.
+    #[expect(deprecated, reason = "the default serves implementations of earlier releases")]
     fn try_sync(&self) -> io::Result<bool> {
         self.sync().map(|()| true)
     }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DescribeConfigsResponse, IncrementalAlterConfigsR
 use queen_access::Need;
 use queen_api::Api;
 use queen_kafka_wire::request::{AlterConfigs, ConfigChange, DescribeConfigs, Resource};
-use queen_model::{OptionsPatch, Patch};
+use queen_model::OptionChanges;
 
 use crate::call::Call;
 use crate::error::{Code, Failure};
@@ -106,19 +106,15 @@ impl Retention {
     }
 
     /// Adds the options for this retention to `patch`. The queue's retention of completed messages stays as it is in effect.
-    pub(crate) fn apply(&self, topic: &mut Topic, patch: OptionsPatch) -> OptionsPatch {
+    pub(crate) fn apply(&self, topic: &mut Topic, patch: OptionChanges) -> OptionChanges {
         let options = &topic.options;
         let completed =
             if options.retention_enabled { options.completed_retention_seconds } else { 0 };
         topic.cleanup_policy.clone_from(&self.policy);
-        OptionsPatch {
-            retention_seconds: Patch::Set(self.seconds),
-            completed_retention_seconds: Patch::Set(completed),
-            retention_enabled: Patch::Set(
-                self.policy != COMPACT && (self.seconds > 0 || completed > 0),
-            ),
-            ..patch
-        }
+        patch
+            .retention_seconds(self.seconds)
+            .completed_retention_seconds(completed)
+            .retention_enabled(self.policy != COMPACT && (self.seconds > 0 || completed > 0))
     }
 }
 
@@ -234,7 +230,7 @@ async fn alter_one<A: Api>(
     if validate_only || !changes.iter().any(|change| [RETENTION, POLICY].contains(&&*change.name)) {
         return Ok(());
     }
-    let patch = retention.apply(&mut topic, OptionsPatch::default());
+    let patch = retention.apply(&mut topic, OptionChanges::default());
     call.save_topic(&resource.name, &topic, Some(patch)).await
 }
 
@@ -243,9 +239,14 @@ mod tests {
     use super::*;
 
     /// Whether retention is on, its time, and that of completed messages.
-    type Options = (Patch<bool>, Patch<i32>, Patch<i32>);
+    fn options(is_enabled: bool, seconds: i32, completed: i32) -> OptionChanges {
+        OptionChanges::default()
+            .retention_enabled(is_enabled)
+            .retention_seconds(seconds)
+            .completed_retention_seconds(completed)
+    }
 
-    fn patched(topic: &mut Topic, changes: &[(&str, i8, &str)]) -> Result<Options, Code> {
+    fn patched(topic: &mut Topic, changes: &[(&str, i8, &str)]) -> Result<OptionChanges, Code> {
         let change = |(name, operation, value): &(&str, i8, &str)| ConfigChange {
             name: (*name).into(),
             operation: *operation,
@@ -254,21 +255,17 @@ mod tests {
         let changes: Vec<_> = changes.iter().map(change).collect();
         let retention =
             Retention::of(topic).changed("t", &changes).map_err(|failure| failure.code)?;
-        let patch = retention.apply(topic, OptionsPatch::default());
-        Ok((patch.retention_enabled, patch.retention_seconds, patch.completed_retention_seconds))
+        Ok(retention.apply(topic, OptionChanges::default()))
     }
 
     #[test]
     fn compaction_alone_keeps_everything() {
         let mut topic = Topic::new(1);
         let compacted = patched(&mut topic, &[(RETENTION, SET, "2999"), (POLICY, SET, COMPACT)]);
-        assert_eq!(compacted, Ok((Patch::Set(false), Patch::Set(2), Patch::Set(0))));
+        assert_eq!(compacted, Ok(options(false, 2, 0)));
         topic.options.retention_seconds = 2;
         let both = patched(&mut topic, &[(POLICY, APPEND, "delete")]);
-        assert_eq!(
-            (both, &*topic.cleanup_policy),
-            (Ok((Patch::Set(true), Patch::Set(2), Patch::Set(0))), "compact,delete")
-        );
+        assert_eq!((both, &*topic.cleanup_policy), (Ok(options(true, 2, 0)), "compact,delete"));
         for wrong in [(RETENTION, SET, "999"), (RETENTION, APPEND, "1000"), (POLICY, SET, "never")]
         {
             assert_eq!(patched(&mut topic, &[wrong]), Err(Code::InvalidConfig));
@@ -279,14 +276,8 @@ mod tests {
     fn switching_retention_on_does_not_revive_the_retention_of_completed_messages() {
         let mut topic = Topic::new(1);
         topic.options.completed_retention_seconds = 5;
-        assert_eq!(
-            patched(&mut topic, &[(RETENTION, SET, "9000")]),
-            Ok((Patch::Set(true), Patch::Set(9), Patch::Set(0)))
-        );
+        assert_eq!(patched(&mut topic, &[(RETENTION, SET, "9000")]), Ok(options(true, 9, 0)));
         topic.options.retention_enabled = true;
-        assert_eq!(
-            patched(&mut topic, &[(RETENTION, SET, "-1")]),
-            Ok((Patch::Set(true), Patch::Set(0), Patch::Set(5)))
-        );
+        assert_eq!(patched(&mut topic, &[(RETENTION, SET, "-1")]), Ok(options(true, 0, 5)));
     }
 }

@@ -29,7 +29,7 @@ fn stored_type<A: Api>(call: &Call<'_, A>, group: &str) -> String {
 
 /// Whether a group has a cursor or a subscription.
 pub(crate) async fn is_stored<A: Api>(call: &Call<'_, A>, group: &str) -> Result<bool, Code> {
-    let queues = call.api.group(call.tenant, group.to_owned(), 1).await;
+    let queues = call.api.group_limited(call.tenant, group.to_owned(), 1).await;
     Ok(!queues.map_err(|error| Failure::from(error).of_coordinator())?.is_empty())
 }
 

@@ -14,7 +14,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
 use queen_access::Need;
-use queen_api::{Api, Bounds, PositionSet, PushBatch, Subscribe, Transaction, TransactionAnswer};
+use queen_api::{Api, Bounds, CommitRequest, PositionSet, PushBatch, Subscribe, TransactionAnswer};
 use queen_kafka_wire::request::{Commit, CommittedOffset, OffsetFetch, Topic};
 use queen_record::ids::Offset;
 
@@ -114,10 +114,10 @@ async fn write<A: Api>(call: &Call<'_, A>, positions: Vec<PositionSet>) -> Resul
     if positions.is_empty() {
         return Ok(());
     }
-    let (acks, kv, timers) = Default::default();
     let (tenant, pushes, request) = (call.tenant, PushBatch::Items(&[]), rows::request_id());
-    let transaction = Transaction { tenant, acks, pushes, positions, kv, timers, request };
-    match call.api.transaction(transaction, call.server.options.write_timeout).await {
+    let mut transaction = CommitRequest::new(tenant, pushes, request);
+    transaction.positions = positions;
+    match call.api.commit(transaction, call.server.options.write_timeout).await {
         Ok(TransactionAnswer::Committed { .. }) => Ok(()),
         // A topic was deleted after the check. The retry names the partitions.
         Ok(_) => Err(Code::CoordinatorLoadInProgress),

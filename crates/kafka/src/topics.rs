@@ -4,8 +4,8 @@ use std::num::NonZeroU32;
 
 use queen_access::Need;
 use queen_api::kafka::topic_key;
-use queen_api::{Api, Expiry};
-use queen_model::{OptionsPatch, Patch, QueueOptions};
+use queen_api::{Api, Expiry, QueueChange};
+use queen_model::{OptionChanges, QueueOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
@@ -96,7 +96,7 @@ impl<A: Api> Call<'_, A> {
         &self,
         name: &str,
         topic: &Topic,
-        patch: Option<OptionsPatch>,
+        patch: Option<OptionChanges>,
     ) -> Result<(), Failure> {
         let partitions =
             NonZeroU32::new(topic.partitions.unsigned_abs()).ok_or(Code::InvalidPartitions)?;
@@ -107,16 +107,18 @@ impl<A: Api> Call<'_, A> {
         self.rows().write(vec![row]).await?;
         if let Some(patch) = patch {
             let timeout = self.server.options.write_timeout;
-            self.api.configure(self.tenant, name.to_owned(), patch, false, timeout).await?;
+            self.api
+                .configure_queue(QueueChange::new(self.tenant, name.to_owned(), patch), timeout)
+                .await?;
         }
         Ok(())
     }
 
     /// The options that a new topic starts with.
-    pub(crate) fn dedup_patch(&self) -> OptionsPatch {
+    pub(crate) fn dedup_patch(&self) -> OptionChanges {
         let seconds = self.server.options.dedup_window_s;
-        let dedup_window_seconds = if seconds > 0 { Patch::Set(seconds) } else { Patch::Absent };
-        OptionsPatch { dedup_window_seconds, ..OptionsPatch::default() }
+        let changes = OptionChanges::default();
+        if seconds > 0 { changes.dedup_window_seconds(seconds) } else { changes }
     }
 
     pub(crate) fn may_auto_create(&self, name: &str) -> bool {

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::kafka::transaction_key;
-use queen_api::{Api, PushBatch, Transaction, TransactionAnswer};
+use queen_api::{Api, CommitRequest, PushBatch, TransactionAnswer};
 use queen_kafka_coordinator::Order;
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Commit, InitProducerId, Producer, Topic};
@@ -384,17 +384,13 @@ async fn commit<A: Api>(
     for batch in &stage.batches {
         items.extend(batch.items(call.caller.subject.as_deref()));
     }
-    let transaction = Transaction {
-        tenant: call.tenant,
-        acks: Vec::new(),
-        pushes: PushBatch::Items(&items),
-        positions: stage.positions().cloned().collect(),
-        kv: vec![Row { state: State::Committed, ..row }.put(&producer.transactional_id, version)?],
-        timers: Vec::new(),
-        request: rows::request_id(),
-    };
+    let mut transaction =
+        CommitRequest::new(call.tenant, PushBatch::Items(&items), rows::request_id());
+    transaction.positions = stage.positions().cloned().collect();
+    transaction.kv =
+        vec![Row { state: State::Committed, ..row }.put(&producer.transactional_id, version)?];
     let _admitted = call.api.admit(transaction.pushes.bytes()).await?;
-    Ok(match call.api.transaction(transaction, call.server.options.write_timeout).await? {
+    Ok(match call.api.commit(transaction, call.server.options.write_timeout).await? {
         TransactionAnswer::Committed { .. } => {
             call.server.metrics.produced.increment(stage.records as u64);
             let groups: std::collections::BTreeSet<_> =

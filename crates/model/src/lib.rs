@@ -6,6 +6,8 @@
 
 mod clock_reading;
 mod codec;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod delivery;
 mod effect;
 mod effect_codec;
@@ -19,6 +21,8 @@ mod retry;
 
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
+#[expect(deprecated, reason = "released paths")]
+pub use compat::{OptionsPatch, RetryPatch};
 pub use delivery::{DELIVERY_VERSION, DeliveryEffect};
 pub use effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
@@ -36,13 +40,12 @@ pub use ephemeral::{
 pub use flag::{Flag, Flags};
 pub use link::{LINK_VERSION, Link, LinkEffect, LinkRole, LogPosition};
 pub use options::{
-    LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OptionsPatch, Patch, QueueOptions,
-    SINK_HOLD_MAX_SECONDS_DEFAULT,
+    LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OptionChanges, OptionKind, OptionRange, OptionUnit,
+    OptionValue, Patch, QUEUE_OPTIONS, QueueOption, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT,
+    StoredOptions,
 };
 pub use refusal::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX};
-pub use retry::{
-    DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPatch, RetryPolicy, RetryState,
-};
+pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};
 
 /// The key namespace that holds the permits of locks and semaphores.
 pub const LOCK_NAMESPACE: &str = "queen-locks";

@@ -1,9 +1,61 @@
-//! A queue's options: what `POST /api/v1/configure` reads and every listing shows.
+//! The stored form of a queue's options. `table.rs` declares each option, and `changes.rs` applies a configure request.
 
-/// The options of one queue.
-///
-/// Shape: integers are stored as `i32`, as the replicated effect carries them. Units stand at each field.
-/// Source: the configure page of the API.
+mod changes;
+mod declaration;
+mod table;
+
+pub use changes::{OptionChanges, Patch};
+pub use declaration::{OptionKind, OptionRange, OptionUnit, OptionValue, QueueOption};
+pub use table::QUEUE_OPTIONS;
+
+use crate::RetryOptions;
+
+/// All options of one queue. The default is that of a queue that `configure` creates.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredOptions {
+    /// The options in the `QueueUpsert` effect.
+    pub base: QueueOptions,
+    /// The options in the `QueueRetry` effect.
+    pub retry: RetryOptions,
+}
+
+impl StoredOptions {
+    /// The starting point to which the table's defaults are applied.
+    const ZERO: Self = Self {
+        base: QueueOptions {
+            namespace: String::new(),
+            task: String::new(),
+            priority: 0,
+            lease_time: 0,
+            retry_limit: 0,
+            retry_delay: 0,
+            ttl: 0,
+            dead_letter_queue: false,
+            dlq_after_max_retries: false,
+            delayed_processing: 0,
+            window_buffer: 0,
+            retention_seconds: 0,
+            completed_retention_seconds: 0,
+            retention_enabled: false,
+            encryption_enabled: false,
+            max_wait_time_seconds: 0,
+            max_queue_size: 0,
+            min_pop_wait_time: 0,
+            dedup_window_seconds: 0,
+            retention_sink_hold: String::new(),
+            retention_sink_hold_max_seconds: 0,
+        },
+        retry: RetryOptions::ZERO,
+    };
+
+    /// Joins the two stored parts.
+    pub fn new(base: QueueOptions, retry: RetryOptions) -> Self {
+        Self { base, retry }
+    }
+}
+
+/// The options that every cluster version stores. This struct cannot grow: new options are fields of [`RetryOptions`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the API has them, each on its own")]
 pub struct QueueOptions {
@@ -62,29 +114,7 @@ impl QueueOptions {
     /// The options of a queue made by `configure` that names none.
     #[must_use]
     pub fn configured() -> Self {
-        Self {
-            namespace: String::new(),
-            task: String::new(),
-            priority: 0,
-            lease_time: LEASE_TIME_DEFAULT,
-            retry_limit: 3,
-            retry_delay: 1000,
-            ttl: 3600,
-            dead_letter_queue: true,
-            dlq_after_max_retries: true,
-            delayed_processing: 0,
-            window_buffer: 0,
-            retention_seconds: 0,
-            completed_retention_seconds: 0,
-            retention_enabled: false,
-            encryption_enabled: false,
-            max_wait_time_seconds: 0,
-            max_queue_size: 0,
-            min_pop_wait_time: 0,
-            dedup_window_seconds: 3600,
-            retention_sink_hold: String::new(),
-            retention_sink_hold_max_seconds: SINK_HOLD_MAX_SECONDS_DEFAULT,
-        }
+        StoredOptions::default().base
     }
 
     /// The options of a queue born from its first use: labels are the first two dotted parts of its name.
@@ -112,95 +142,6 @@ impl QueueOptions {
     }
 }
 
-/// What a `configure` call says about one option.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Patch<T> {
-    /// Not mentioned: merge keeps the stored value, replace takes the default.
-    #[default]
-    Absent,
-    /// `null`: back to the default.
-    Reset,
-    /// A new value.
-    Set(T),
-}
-
-/// The options that a `configure` call mentions; same names and units as [`QueueOptions`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each field is documented at QueueOptions under the same name")]
-pub struct OptionsPatch {
-    pub namespace: Patch<String>,
-    pub task: Patch<String>,
-    pub priority: Patch<i32>,
-    pub lease_time: Patch<i32>,
-    pub retry_limit: Patch<i32>,
-    pub retry_delay: Patch<i32>,
-    pub ttl: Patch<i32>,
-    pub dead_letter_queue: Patch<bool>,
-    pub dlq_after_max_retries: Patch<bool>,
-    pub delayed_processing: Patch<i32>,
-    pub window_buffer: Patch<i32>,
-    pub retention_seconds: Patch<i32>,
-    pub completed_retention_seconds: Patch<i32>,
-    pub retention_enabled: Patch<bool>,
-    pub encryption_enabled: Patch<bool>,
-    pub max_wait_time_seconds: Patch<i32>,
-    pub max_queue_size: Patch<i32>,
-    pub min_pop_wait_time: Patch<i32>,
-    pub dedup_window_seconds: Patch<i32>,
-    pub retention_sink_hold: Patch<String>,
-    pub retention_sink_hold_max_seconds: Patch<i32>,
-}
-
-impl OptionsPatch {
-    /// The options after this call.
-    ///
-    /// Shape: `stored` is `None` for a new queue; `replace` sends every option that is not mentioned back to
-    /// its default. Values out of range are clamped as the API says; what it refuses is refused before.
-    #[must_use]
-    pub fn applied(self, stored: Option<&QueueOptions>, replace: bool) -> QueueOptions {
-        let default = QueueOptions::configured();
-        let base = match stored {
-            Some(stored) if !replace => stored.clone(),
-            _ => default.clone(),
-        };
-        macro_rules! pick {
-            ($($field:ident),* $(,)?) => {
-                QueueOptions { $($field: match self.$field {
-                    Patch::Absent => base.$field,
-                    Patch::Reset => default.$field,
-                    Patch::Set(value) => value,
-                }),* }
-            };
-        }
-        let mut options = pick!(
-            namespace,
-            task,
-            priority,
-            lease_time,
-            retry_limit,
-            retry_delay,
-            ttl,
-            dead_letter_queue,
-            dlq_after_max_retries,
-            delayed_processing,
-            window_buffer,
-            retention_seconds,
-            completed_retention_seconds,
-            retention_enabled,
-            encryption_enabled,
-            max_wait_time_seconds,
-            max_queue_size,
-            min_pop_wait_time,
-            dedup_window_seconds,
-            retention_sink_hold,
-            retention_sink_hold_max_seconds,
-        );
-        options.dedup_window_seconds = options.dedup_window_seconds.max(0);
-        options.min_pop_wait_time = options.min_pop_wait_time.clamp(0, 60_000);
-        options
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -212,18 +153,5 @@ mod tests {
         assert_eq!(options.lease_time, 60);
         let options = QueueOptions::implicit("orders");
         assert_eq!((&*options.namespace, &*options.task), ("orders", ""));
-    }
-
-    #[test]
-    fn merge_keeps_replace_resets_and_null_restores() {
-        let stored = QueueOptions { lease_time: 30, retry_limit: 9, ..QueueOptions::configured() };
-        let patch =
-            OptionsPatch { retry_limit: Patch::Reset, ttl: Patch::Set(7), ..Default::default() };
-        let merged = patch.clone().applied(Some(&stored), false);
-        assert_eq!((merged.lease_time, merged.retry_limit, merged.ttl), (30, 3, 7));
-        let replaced = patch.applied(Some(&stored), true);
-        assert_eq!((replaced.lease_time, replaced.retry_limit, replaced.ttl), (300, 3, 7));
-        let clamped = OptionsPatch { dedup_window_seconds: Patch::Set(-4), ..Default::default() };
-        assert_eq!(clamped.applied(None, false).dedup_window_seconds, 0);
     }
 }

@@ -2,7 +2,7 @@
 
 use queen_record::ids::{Micros, Offset};
 
-use crate::{Patch, QueueOptions, Refusal};
+use crate::{QueueOptions, StoredOptions};
 
 /// The default `retryDelay`. The first release stored it for every queue, so it counts only when it was set explicitly.
 pub const RETRY_DELAY_DEFAULT_MS: i32 = 1000;
@@ -10,9 +10,8 @@ pub const RETRY_DELAY_DEFAULT_MS: i32 = 1000;
 const DELAY_MAX_DEFAULT_MS: u32 = 3_600_000;
 /// 1.0 in the thousandths that factors are stored in.
 const ONE: u32 = 1000;
-const BACKOFF_MAX: u32 = 100 * ONE;
 
-/// The stored retry options of a queue, in addition to `retryLimit` and `retryDelay`.
+/// The stored options of a queue that [`QueueOptions`] does not have. This struct can grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RetryOptions {
@@ -28,60 +27,19 @@ pub struct RetryOptions {
     pub max_deliveries: u32,
 }
 
+impl RetryOptions {
+    pub(crate) const ZERO: Self = Self {
+        is_delay_explicit: false,
+        backoff: 0,
+        delay_max_ms: 0,
+        jitter: 0,
+        max_deliveries: 0,
+    };
+}
+
 impl Default for RetryOptions {
     fn default() -> Self {
-        Self {
-            is_delay_explicit: false,
-            backoff: ONE,
-            delay_max_ms: 0,
-            jitter: 0,
-            max_deliveries: 0,
-        }
-    }
-}
-
-/// The retry options that a configure request names, in the units of [`RetryOptions`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RetryPatch {
-    /// `retryBackoff`.
-    pub backoff: Patch<u32>,
-    /// `retryDelayMax`.
-    pub delay_max_ms: Patch<u32>,
-    /// `retryJitter`.
-    pub jitter: Patch<u32>,
-    /// `maxDeliveries`.
-    pub max_deliveries: Patch<u32>,
-}
-
-impl RetryPatch {
-    /// The options after a request whose `retryDelay` is `delay`.
-    ///
-    /// # Errors
-    /// A factor is out of range.
-    pub fn applied(&self, base: RetryOptions, delay: &Patch<i32>) -> Result<RetryOptions, Refusal> {
-        let pick = |patch: &Patch<u32>, stored: u32, default: u32| match patch {
-            Patch::Absent => stored,
-            Patch::Reset => default,
-            Patch::Set(value) => *value,
-        };
-        let options = RetryOptions {
-            is_delay_explicit: match delay {
-                Patch::Absent => base.is_delay_explicit,
-                named => *named == Patch::Set(RETRY_DELAY_DEFAULT_MS),
-            },
-            backoff: pick(&self.backoff, base.backoff, ONE),
-            delay_max_ms: pick(&self.delay_max_ms, base.delay_max_ms, 0),
-            jitter: pick(&self.jitter, base.jitter, 0),
-            max_deliveries: pick(&self.max_deliveries, base.max_deliveries, 0),
-        };
-        if !(ONE..=BACKOFF_MAX).contains(&options.backoff) {
-            return Err(Refusal::BadRequest("retryBackoff must be between 1 and 100".to_owned()));
-        }
-        if options.jitter > ONE {
-            return Err(Refusal::BadRequest("retryJitter must be between 0 and 1".to_owned()));
-        }
-        Ok(options)
+        StoredOptions::default().retry
     }
 }
 
@@ -182,7 +140,7 @@ mod tests {
     #[test]
     fn the_stored_default_delay_counts_only_when_it_was_named() {
         let plain = RetryOptions::default();
-        let named = RetryPatch::default().applied(plain, &Patch::Set(1000)).unwrap();
+        let named = RetryOptions { is_delay_explicit: true, ..plain };
         for (stored, options, node, expected) in [
             (1000, plain, 0, 0),
             (1000, plain, 250, 250),
@@ -193,8 +151,6 @@ mod tests {
         ] {
             assert_eq!(policy(stored, options, node).delay_ms, expected, "{stored} {node}");
         }
-        assert_eq!(RetryPatch::default().applied(named, &Patch::Absent), Ok(named));
-        assert_eq!(RetryPatch::default().applied(named, &Patch::Reset), Ok(plain));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Queues and groups: configure, delete, register.
 
 use queen_model::{
-    DELIVERY_VERSION, DeliveryEffect, Effect, GroupUpsert, OptionsPatch, QueueOptions, Refusal,
-    RetryOptions, RetryPatch, SubscriptionMode,
+    DeliveryEffect, Effect, GroupUpsert, OptionChanges, QueueOptions, Refusal, StoredOptions,
+    SubscriptionMode,
 };
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -13,12 +13,6 @@ use crate::draft::{Draft, Route};
 use crate::limits::check_names;
 use crate::overlay::{Overlay, QueueView, Registration, Subscription};
 use crate::push::create_queue;
-
-/// Options that the API refuses instead of clamping.
-const SINK_HOLD_LEN_MAX: usize = 64;
-/// Labels stay in memory, and ride in every change of their queue.
-const LABEL_BYTES_MAX: usize = 1024;
-const SINK_HOLD_SECONDS: std::ops::RangeInclusive<i32> = 60..=31_536_000;
 
 /// How a pop registers its group.
 #[derive(Clone, Copy, Debug)]
@@ -42,74 +36,60 @@ pub struct Catalog<'a> {
 }
 
 impl Catalog<'_> {
-    /// Makes a queue or changes its options; returns its id and options.
+    /// Creates a queue or changes its options; returns its id and options.
     ///
     /// # Errors
-    /// A refusal when a name or an option is out of range.
-    pub fn configure(
+    /// The name or an option is out of range, or an option needs a newer cluster version.
+    pub fn configure_queue(
         &mut self,
         draft: &mut Draft<'_>,
         (tenant, name): (Tenant, &str),
-        patch: OptionsPatch,
-        replace: bool,
-    ) -> Result<(Uuid, QueueOptions), Refusal> {
-        check_names(name, "")?;
-        let view = self.overlay.queue(self.state, tenant, name);
-        let stored = view.and_then(|_| self.overlay.options(self.state, tenant, name));
-        let options = patch.applied(stored.as_ref(), replace);
-        check_options(&options)?;
-        let (id, created, in_flight) = match view {
-            Some(view) => (view.id, view.created, view.in_flight),
-            None => (draft.mint(), draft.now(), true),
-        };
-        if stored.as_ref() != Some(&options) {
-            let view = QueueView::new(queue_id(tenant, name), id, created, &options, in_flight);
-            self.overlay.put_queue(self.plan, tenant, name, Some((view, options.clone())));
-            let queue = name.to_owned();
-            let effect =
-                Effect::QueueUpsert { tenant, queue, id, options: options.clone(), created };
-            let bytes = 200 + name.len() + options.namespace.len() + options.task.len();
-            draft.add(effect, Route::Queue(view.route), bytes);
-        }
-        Ok((id, options))
-    }
-
-    /// Like [`Catalog::configure`], with the retry options.
-    ///
-    /// # Errors
-    /// Also when a retry option is out of range, or needs a newer cluster version.
-    pub fn configure_with_retry(
-        &mut self,
-        draft: &mut Draft<'_>,
-        (tenant, name): (Tenant, &str),
-        (patch, retry): (OptionsPatch, &RetryPatch),
+        changes: &OptionChanges,
         replace: bool,
         cluster_version: u32,
     ) -> Result<(Uuid, QueueOptions), Refusal> {
-        let stored = self.overlay.retry_options(self.state, tenant, name);
-        let base = if replace { RetryOptions::default() } else { stored };
-        let mut options = retry.applied(base, &patch.retry_delay)?;
-        if cluster_version < DELIVERY_VERSION {
-            // Old clients send `retryDelay: 1000`, and must keep working during an upgrade.
-            options.is_delay_explicit = false;
-            if options != stored {
-                return Err(Refusal::BadRequest(format!(
-                    "retryBackoff, retryDelayMax, retryJitter and maxDeliveries need cluster version {DELIVERY_VERSION}: \
-                     upgrade every node first"
-                )));
-            }
-        }
-        let configured = self.configure(draft, (tenant, name), patch, replace)?;
-        if options != stored {
-            self.overlay.put_retry_options(self.plan, configured.0, options);
+        check_names(name, "")?;
+        let stored = self.stored_options(tenant, name);
+        let StoredOptions { base, retry: options, .. } =
+            changes.apply(&stored, replace, cluster_version)?;
+        let id = self.upsert(draft, (tenant, name), &stored.base, &base);
+        if options != stored.retry {
+            self.overlay.put_retry_options(self.plan, id, options);
             let effect = DeliveryEffect::QueueRetry { tenant, queue: name.to_owned(), options };
-            draft.add(
-                Effect::Delivery(effect),
-                Route::Queue(queue_id(tenant, name)),
-                80 + name.len(),
-            );
+            let route = Route::Queue(queue_id(tenant, name));
+            draft.add(Effect::Delivery(effect), route, 80 + name.len());
         }
-        Ok(configured)
+        Ok((id, base))
+    }
+
+    /// The options of a queue; the defaults if it does not exist.
+    pub(crate) fn stored_options(&self, tenant: Tenant, name: &str) -> StoredOptions {
+        let view = self.overlay.queue(self.state, tenant, name);
+        let base = view.and_then(|_| self.overlay.options(self.state, tenant, name));
+        let retry = self.overlay.retry_options(self.state, tenant, name);
+        StoredOptions::new(base.unwrap_or_else(QueueOptions::configured), retry)
+    }
+
+    /// Writes the queue's row, unless the queue exists and its options stay the same.
+    pub(crate) fn upsert(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (tenant, name): (Tenant, &str),
+        stored: &QueueOptions,
+        options: &QueueOptions,
+    ) -> Uuid {
+        let (id, created, in_flight) = match self.overlay.queue(self.state, tenant, name) {
+            Some(view) if options == stored => return view.id,
+            Some(view) => (view.id, view.created, view.in_flight),
+            None => (draft.mint(), draft.now(), true),
+        };
+        let view = QueueView::new(queue_id(tenant, name), id, created, options, in_flight);
+        self.overlay.put_queue(self.plan, tenant, name, Some((view, options.clone())));
+        let queue = name.to_owned();
+        let effect = Effect::QueueUpsert { tenant, queue, id, options: options.clone(), created };
+        let bytes = 200 + name.len() + options.namespace.len() + options.task.len();
+        draft.add(effect, Route::Queue(view.route), bytes);
+        id
     }
 
     /// Removes a queue; whether it existed.
@@ -239,31 +219,4 @@ impl Catalog<'_> {
         draft.add(effect, Route::Queue(view.route), 160 + queue.len() + group.len());
         true
     }
-}
-
-fn check_options(options: &QueueOptions) -> Result<(), Refusal> {
-    for (label, text) in [("namespace", &options.namespace), ("task", &options.task)] {
-        let bytes = text.len();
-        if bytes > LABEL_BYTES_MAX {
-            return Err(Refusal::BadRequest(format!(
-                "a {label} of {bytes} bytes is too long, at most {LABEL_BYTES_MAX}"
-            )));
-        }
-    }
-    let hold = &options.retention_sink_hold;
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    if hold.len() > SINK_HOLD_LEN_MAX || !hold.bytes().all(plain) {
-        return Err(Refusal::BadRequest(
-            "retentionSinkHold must match [A-Za-z0-9._-]{0,64}".to_owned(),
-        ));
-    }
-    let seconds = options.retention_sink_hold_max_seconds;
-    if seconds != 0 && !SINK_HOLD_SECONDS.contains(&seconds) {
-        return Err(Refusal::BadRequest(format!(
-            "retentionSinkHoldMaxSeconds must be {} to {}, got {seconds}",
-            SINK_HOLD_SECONDS.start(),
-            SINK_HOLD_SECONDS.end()
-        )));
-    }
-    Ok(())
 }

@@ -42,13 +42,15 @@ use crate::draft::{Draft, Route};
 use crate::limits::Limits;
 use crate::overlay::Overlay;
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{AckCall, AckDelays, AckItem, BundleAck};
 pub use ack::{
-    AckCall, AckFacts, AckItem, AckOutcome, AckQuestion, AckResult, DeadMessage, ItemResult,
+    AckFacts, AckOutcome, AckQuestion, AckResult, DeadMessage, ItemResult, MessageAck,
+    PartitionAcks,
 };
 use arrivals::QueueGroups;
-pub use backoff::AckDelays;
 pub use batch::{BatchDecision, BatchSettled, BatchStep};
-pub use bundle::{BundleAck, BundleStep, BundleVerdict, FILED_FROM_AT_ONCE};
+pub use bundle::{BundleStep, BundleVerdict, FILED_FROM_AT_ONCE, GroupAcks};
 pub use claim::{Claim, ClaimFrom, ClaimRequest, Delivered, Grant, LeaseTerms, Start, Taken};
 pub use clock::LeaseSet;
 use group::GroupState;
@@ -397,18 +399,8 @@ impl Engine {
         }
     }
 
-    /// Moves the expiry of every live part under a lease id; returns how many and the earliest new expiry.
-    pub fn extend(
-        &mut self,
-        state: &State,
-        tenant: Tenant,
-        lease: Uuid,
-        times: (Micros, i64),
-    ) -> (u32, Option<Micros>) {
-        self.extend_where(state, (tenant, lease), times, |_, _, _| true)
-    }
-
-    /// Like [`Self::extend`], for the parts whose queue, partition and group names `is_allowed` accepts.
+    /// Moves the expiry of the live parts under a lease id whose queue, partition and group names `is_allowed` accepts. Returns how
+    /// many there are, and the new expiry.
     pub fn extend_where(
         &mut self,
         state: &State,

@@ -8,6 +8,8 @@
 
 pub mod ack;
 pub mod catalog;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 pub mod consume;
 pub mod draft;
 pub mod ephemeral;

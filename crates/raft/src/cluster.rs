@@ -64,5 +64,5 @@ pub use routes::Owners;
 pub use runtime::Tasks;
 pub use snapshot::swap::{STAGED, load_staged};
 pub use snapshot::{Snapshot, SnapshotSource};
-pub use start::{ClusterError, ClusterOptions, ClusterParts, start, start_here, start_with};
+pub use start::{ClusterError, ClusterOptions, ClusterParts, start_here, start_with};
 pub use types::Member;

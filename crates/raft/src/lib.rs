@@ -8,6 +8,8 @@
 
 mod basis;
 mod cluster;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod local;
 mod payloads;
 mod replay;
@@ -24,9 +26,11 @@ pub use cluster::{
     Digested, DiskId, EmptyToken, Errands, FilesError, Link, Listen, LogRetention, Member,
     MemberView, Network, NotChanged, NotRun, Owners, PeerStats, STAGED, STATE, SecurityOptions,
     Snapshot, SnapshotSource, Tasks, Tokens, Traffic, View, WINDOW_ENTRIES_MAX, check_files,
-    load_staged, promote, remote, start, start_here, start_with,
+    load_staged, promote, remote, start_here, start_with,
 };
 pub use cluster::{CutOff, Group};
+#[expect(deprecated, reason = "released paths")]
+pub use compat::start;
 pub use local::LocalReplicator;
 pub use queen_cluster_types::{Refused, Skip, Skipped};
 pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, replay};

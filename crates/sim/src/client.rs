@@ -8,17 +8,16 @@ mod retention;
 use std::time::Duration;
 
 use queen_broker::api::{
-    AckItem, AckStatus, KvOp, KvOutcome, PopRequest, PopTarget, PushBatch, PushItem, Subscribe,
-    TransactionAck,
+    Ack, AckStatus, Acks, GroupAck, KvOp, KvOutcome, LeaseExtension, PopRequest, PopTarget,
+    PushBatch, PushItem, QueueChange, Subscribe,
 };
 use queen_broker::cipher::Sealing;
 use queen_broker::cycle::{
-    AckCommand, AckDoneItem, ConfigureCommand, DeleteGroupCommand, DeleteQueueCommand,
-    ExtendCommand, Input, PartAnswer, PopCommand, PopGranted, PushCommand, SeekCommand,
-    TransactionCommand, TransactionOutcome,
+    AckDoneItem, Command, DeleteGroupCommand, DeleteQueueCommand, PartAnswer, PopGranted,
+    PreparedTransaction, PushCommand, SeekCommand, TransactionOutcome,
 };
 use queen_broker::prepare::{Prepared, prepare};
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_planner::consume::Place as SeekPlace;
 use queen_planner::push::PushVerdict;
 use queen_qlog::ReadLimit;
@@ -112,7 +111,7 @@ impl Client {
     pub fn push(&mut self, node: &mut SimNode, items: Vec<Item>) -> Result<(), String> {
         let prepared = framed(node, &items)?;
         let (reply, answer) = channel();
-        node.send(Input::Push(PushCommand { parts: prepared.parts, reply }));
+        node.send(Command::Push(PushCommand { parts: prepared.parts, reply }));
         self.waiting.push(Waiting::Push(items, prepared.places, answer));
         Ok(())
     }
@@ -145,7 +144,7 @@ impl Client {
         };
         let (reply, answer) = channel();
         let token = node.token();
-        node.send(Input::Pop(PopCommand { token, request, reply }));
+        node.send(Command::Consume(token, request.into(), reply));
         let sent_at = node.applied();
         let of = |place: &Place| place.queue == queue && place.group == group;
         node.history.end(sent_at, |what| matches!(what, What::NoCursor(place) if of(place)));
@@ -165,7 +164,7 @@ impl Client {
         end_lease(node, &held.place);
         let (reply, answer) = channel();
         let (tenant, group) = (Tenant::DEFAULT, held.place.group.clone());
-        node.send(Input::Ack(AckCommand { tenant, group, items, reply }));
+        node.send(Command::Acknowledge(Acks::new(tenant, group, items), reply));
         self.waiting.push(Waiting::Ack(held, statuses, answer));
     }
 
@@ -196,7 +195,7 @@ impl Client {
         for (held, statuses) in &held {
             let group = || held.place.group.clone();
             let items = ack_items(held, statuses).into_iter();
-            acks.extend(items.map(|item| TransactionAck { group: group(), item }));
+            acks.extend(items.map(|item| GroupAck::new(group(), item)));
             if !spoiled {
                 end_lease(node, &held.place);
             }
@@ -208,19 +207,10 @@ impl Client {
             keys::end_keys(node, &kv);
         }
         let (reply, answer) = channel();
-        node.send(Input::Transaction(Box::new(TransactionCommand {
-            is_own: false,
-            tenant: Tenant::DEFAULT,
-            acks,
-            parts: prepared.parts,
-            positions: Vec::new(),
-            kv,
-            timers: Vec::new(),
-            cycle: None,
-            letter: None,
-            request: None,
-            reply,
-        })));
+        let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, prepared.parts);
+        transaction.acks = acks;
+        transaction.kv = kv;
+        node.send(Command::Commit(Box::new(transaction), reply));
         let places = prepared.places;
         let bundle = Bundle { held, items, places, keys, refused: spoiled };
         self.waiting.push(Waiting::Transaction(Box::new(bundle), answer));
@@ -236,7 +226,7 @@ impl Client {
         let applied = node.applied();
         let same = |what: &What| matches!(what, What::Committed(at, _) if *at == place);
         node.history.end(applied, same);
-        node.send(Input::Seek(SeekCommand {
+        node.send(Command::Seek(SeekCommand {
             tenant: Tenant::DEFAULT,
             queue: place.queue.clone(),
             group: place.group.clone(),
@@ -250,20 +240,22 @@ impl Client {
     pub fn extend(&mut self, node: &mut SimNode, seconds: i64) {
         let Some(held) = self.held.first() else { return };
         let (reply, answer) = channel();
-        let (tenant, lease) = (Tenant::DEFAULT, held.lease);
-        node.send(Input::Extend(ExtendCommand { tenant, lease, seconds, reply }));
+        let lease = held.lease.map(|lease| lease.to_string()).unwrap_or_default();
+        node.send(Command::ExtendLease(
+            LeaseExtension::new(Tenant::DEFAULT, lease, seconds),
+            reply,
+        ));
         self.waiting.push(Waiting::Extend(answer));
     }
 
     /// Makes or changes a queue.
-    pub fn configure(&mut self, node: &mut SimNode, queue: &str, patch: OptionsPatch) {
+    pub fn configure(&mut self, node: &mut SimNode, queue: &str, patch: impl Into<OptionChanges>) {
         let applied = node.applied();
         let same = |what: &What| matches!(what, What::Options(name, _) | What::NoQueue(name) if name == queue);
         node.history.end(applied, same);
         let (reply, answer) = channel();
-        let (tenant, replace) = (Tenant::DEFAULT, false);
-        let command = ConfigureCommand { tenant, queue: queue.to_owned(), patch, replace, reply };
-        node.send(Input::Configure(command));
+        let request = QueueChange::new(Tenant::DEFAULT, queue.to_owned(), patch.into());
+        node.send(Command::ConfigureQueue(request, reply));
         self.waiting.push(Waiting::Configure(queue.to_owned(), answer));
     }
 
@@ -273,7 +265,7 @@ impl Client {
         node.history.end_queue(applied, queue);
         self.held.retain(|held| held.place.queue != queue);
         let (reply, answer) = channel();
-        node.send(Input::DeleteQueue(DeleteQueueCommand(
+        node.send(Command::DeleteQueue(DeleteQueueCommand(
             (Tenant::DEFAULT, queue.to_owned()),
             reply,
         )));
@@ -287,7 +279,7 @@ impl Client {
         node.history.end(applied, |what| what.place().is_some_and(of));
         self.held.retain(|held| !of(&held.place));
         let (reply, answer) = channel();
-        node.send(Input::DeleteGroup(DeleteGroupCommand {
+        node.send(Command::DeleteGroup(DeleteGroupCommand {
             tenant: Tenant::DEFAULT,
             group: group.to_owned(),
             queue: Some(queue.to_owned()),
@@ -501,13 +493,15 @@ fn framed(node: &SimNode, items: &[Item]) -> Result<Prepared, String> {
 }
 
 /// Verdicts on the messages of a claim.
-fn ack_items(held: &Held, statuses: &[AckStatus]) -> Vec<AckItem> {
-    let item = |((_, transaction_id), status): (&(u64, String), &AckStatus)| AckItem {
-        transaction_id: transaction_id.clone(),
-        partition_id: Some(held.place.partition),
-        lease: held.lease.map(|lease| String::from_utf8_lossy(&lease.text()).into_owned()),
-        status: *status,
-        error: Some("the script says so".to_owned()),
+fn ack_items(held: &Held, statuses: &[AckStatus]) -> Vec<Ack> {
+    let item = |((_, transaction_id), status): (&(u64, String), &AckStatus)| {
+        Ack::new(
+            transaction_id.clone(),
+            Some(held.place.partition),
+            held.lease.map(|lease| String::from_utf8_lossy(&lease.text()).into_owned()),
+            *status,
+        )
+        .with_error(Some("the script says so".to_owned()))
     };
     held.messages.iter().zip(statuses).map(item).collect()
 }

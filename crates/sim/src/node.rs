@@ -11,7 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use queen_archive::Pack;
 use queen_broker::backup;
 use queen_broker::cipher::Vault;
-use queen_broker::cycle::{Cycle, CycleLimits, Input, hash_window_s};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, hash_window_s};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
 use queen_broker::prepare::MintIds;
@@ -248,7 +248,7 @@ pub struct SimNode {
     now: i64,
     rng: Rng,
     ids: SimIds,
-    inputs: Vec<Input>,
+    inputs: Vec<Command>,
     tokens: u64,
 }
 
@@ -304,8 +304,8 @@ impl SimNode {
     }
 
     /// Hands it a command for the next round.
-    pub fn send(&mut self, input: Input) {
-        self.inputs.push(input);
+    pub fn send(&mut self, input: impl Into<Command>) {
+        self.inputs.push(input.into());
     }
 
     /// Its clock.
@@ -347,7 +347,7 @@ impl SimNode {
         let rng = &mut self.rng;
         let before = self.sent.lock().calls.len();
         let applied = self.machine.state().read().applied().0;
-        let round = self.machine.round(Micros(self.now), &mut || rng.draw(), &mut self.inputs);
+        let round = self.machine.round_of(Micros(self.now), &mut || rng.draw(), &mut self.inputs);
         for (at, calls) in (1..).zip(self.sent.lock().calls.iter().skip(before)) {
             self.history.sent.push((*calls, applied + at));
         }
@@ -361,7 +361,7 @@ impl SimNode {
         self.history.answered.push((self.disk.calls(), self.applied()));
         for lookup in round.lookups {
             let found = self.machine.reader().answer(lookup);
-            self.inputs.push(Input::Found(found));
+            self.inputs.push(Command::Found(found));
         }
         Ok(())
     }
@@ -420,7 +420,7 @@ impl SimNode {
             if proposals.is_empty() {
                 return Ok(());
             }
-            self.send(Input::Retention(proposals));
+            self.send(Command::Retention(proposals));
             self.settle()?;
             self.now += AGAIN_US;
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 use queen_archive::{Place, Progress, read_archive};
 use queen_broker::api::AckStatus;
 use queen_io::sim::Choice;
-use queen_model::{OptionsPatch, Patch};
+use queen_model::OptionChanges;
 use queen_reclaim::Pass;
 
 use crate::client::{Client, Item, keys};
@@ -279,11 +279,7 @@ impl Script {
 
     /// First files; entries over one, two and ten logs; raw and compressed payloads.
     fn first_entries(&mut self, node: &mut SimNode) -> Result<(), String> {
-        let patch = OptionsPatch {
-            lease_time: Patch::Set(30),
-            retry_limit: Patch::Set(1),
-            ..OptionsPatch::default()
-        };
+        let patch = OptionChanges::default().lease_time(30).retry_limit(1);
         self.client.configure(node, "orders", patch);
         self.client.settle(node)?;
         let item = self.item("orders", 20);
@@ -455,16 +451,11 @@ impl Script {
     /// Messages that are too old go, under a lease and under a checkpoint, and those that every group has done; then
     /// partitions that nobody uses.
     fn retain(&mut self, node: &mut SimNode) -> Result<(), String> {
-        let kept = |seconds: i32| Patch::Set(seconds);
-        let base = OptionsPatch {
-            retention_enabled: Patch::Set(true),
-            dedup_window_seconds: kept(10),
-            lease_time: kept(8),
-            ..OptionsPatch::default()
-        };
-        let aging = OptionsPatch { retention_seconds: kept(20), ..base.clone() };
+        let base =
+            OptionChanges::default().retention_enabled(true).dedup_window_seconds(10).lease_time(8);
+        let aging = base.clone().retention_seconds(20);
         self.client.configure(node, "aging", aging);
-        let settled = OptionsPatch { completed_retention_seconds: kept(20), ..base };
+        let settled = base.completed_retention_seconds(20);
         self.client.configure(node, "settled", settled);
         self.client.settle(node)?;
         self.push_aging(node, 4)?;
@@ -539,9 +530,9 @@ impl Script {
             self.client.ack(node, &[AckStatus::Failed]);
             self.client.settle(node)?;
         }
-        let patch = OptionsPatch { lease_time: Patch::Set(90), ..OptionsPatch::default() };
+        let patch = OptionChanges::default().lease_time(90);
         self.client.configure(node, "orders", patch);
-        self.client.configure(node, "made", OptionsPatch::default());
+        self.client.configure(node, "made", OptionChanges::default());
         self.client.settle(node)
     }
 }

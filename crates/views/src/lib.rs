@@ -10,6 +10,8 @@ pub mod arrivals;
 mod backlog;
 mod browse;
 mod changed;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod context;
 mod dead_letters;
 mod depth;

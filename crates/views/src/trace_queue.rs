@@ -5,9 +5,12 @@
 //! and removed as messages are, and cost no memory. Only their names are rows, which expire with the last trace that has them.
 
 use queen_api::TracesOf;
-use queen_model::{OptionsPatch, Patch};
+use queen_model::OptionChanges;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{PartitionId, Tenant, Uuid};
+
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::options;
 
 /// The queue, and the namespace of the names.
 pub const QUEUE: &str = "traces";
@@ -30,14 +33,12 @@ pub fn place(of: &TracesOf) -> (String, String) {
 }
 
 /// The options of the queue.
-pub fn options(kept_s: i32, is_encrypted: bool) -> OptionsPatch {
-    OptionsPatch {
-        retention_enabled: Patch::Set(true),
-        retention_seconds: Patch::Set(kept_s),
-        dedup_window_seconds: Patch::Set(0),
-        encryption_enabled: Patch::Set(is_encrypted),
-        ..OptionsPatch::default()
-    }
+pub fn changes(kept_s: i32, is_encrypted: bool) -> OptionChanges {
+    OptionChanges::default()
+        .retention_enabled(true)
+        .retention_seconds(kept_s)
+        .dedup_window_seconds(0)
+        .encryption_enabled(is_encrypted)
 }
 
 #[cfg(test)]

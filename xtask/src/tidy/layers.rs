@@ -54,7 +54,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("config", &["auth", "cipher", "groups", "qlog", "tls"]),
     ("host", &["api", "config", "memory"]),
     ("telemetry", &["host", "traffic"]),
-    ("cli", &["archive", "kafka-wire", "time", "tls"]),
+    ("cli", &["archive", "kafka-wire", "model", "time", "tls"]),
     ("offline", &["cli", "config", "relayout"]),
     ("bin", &["front", "offline", "telemetry"]),
     ("sim", &["doctor"]),

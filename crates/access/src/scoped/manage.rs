@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use queen_api::{
     Api, BulkReplay, BulkReplayed, Configured, DeadLetterQuery, GroupDeleted, LetterRef,
-    LetterSelect, Replay, ReplayTo,
+    LetterSelect, QueueChange, Replay, ReplayRequest, ReplayTo,
 };
-use queen_model::{OptionsPatch, RetryPatch, RetryPolicy};
+use queen_model::RetryPolicy;
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -22,16 +22,13 @@ pub(super) fn letters_of(filter: &DeadLetterQuery) -> Resource<'_> {
 
 impl<A: Api> Scoped<'_, A> {
     /// Needs `manage` on the whole queue.
-    pub async fn configure_with_retry(
+    pub async fn configure_queue(
         self,
-        tenant: Tenant,
-        queue: String,
-        patches: (OptionsPatch, RetryPatch),
-        replace: bool,
+        request: QueueChange,
         deadline: Duration,
     ) -> Result<Configured, Error> {
-        self.require(Manage, Resource::queue(&queue).groups(None))?;
-        Ok(self.api.configure_with_retry(tenant, queue, patches, replace, deadline).await?)
+        self.require(Manage, Resource::queue(&request.queue).groups(None))?;
+        Ok(self.api.configure_queue(request, deadline).await?)
     }
 
     /// `None` without `read` on the queue.
@@ -64,32 +61,18 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.delete_group(tenant, group, queue, metadata, deadline).await?)
     }
 
-    /// Needs `manage` for all groups on the dead letter's partition, and `produce` on any other destination.
-    pub async fn replay(
+    /// Needs `manage` on the dead letter's partition for each group that receives the copy, and `produce` on any other
+    /// destination.
+    pub async fn replay_letter(
         self,
-        tenant: Tenant,
-        letter: LetterRef,
-        to: ReplayTo,
+        mut request: ReplayRequest,
         deadline: Duration,
     ) -> Result<Option<Replay>, Error> {
-        let Some(letter) = self.check_replay(tenant, letter, &to, false).await? else {
-            return Ok(None);
-        };
-        Ok(self.api.replay(tenant, letter, to, deadline).await?)
-    }
-
-    /// Needs `manage` on the dead letter's partition and group.
-    pub async fn replay_to_group(
-        self,
-        tenant: Tenant,
-        letter: LetterRef,
-        to: ReplayTo,
-        deadline: Duration,
-    ) -> Result<Option<Replay>, Error> {
-        let Some(letter) = self.check_replay(tenant, letter, &to, true).await? else {
-            return Ok(None);
-        };
-        Ok(self.api.replay_to_group(tenant, letter, to, deadline).await?)
+        let check =
+            self.check_replay(request.tenant, request.letter, &request.to, request.is_group_only);
+        let Some(letter) = check.await? else { return Ok(None) };
+        request.letter = letter;
+        Ok(self.api.replay_letter(request, deadline).await?)
     }
 
     /// Returns the ID of the dead letter that was checked: a reference to a message could select another one later.

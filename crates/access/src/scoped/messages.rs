@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    AckAnswer, AckItem, Acks, Api, Extended, PopAnswer, PopRequest, PopTarget, PushAnswer,
-    PushBatch, RequestId, Seek, Transaction, TransactionAnswer,
+    Ack, AckAnswer, Acks, Api, CommitRequest, ConsumeRequest, Extended, LeaseExtension, PopAnswer,
+    PopRequest, PopTarget, PushAnswer, PushBatch, RequestId, Seek, TransactionAnswer,
 };
 use queen_record::ids::{Micros, Tenant};
 
@@ -41,11 +41,13 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `consume` for the group on the partition, or on the whole queue. A pop by namespace or task takes only from
-    /// queues that the caller may consume as a whole.
-    pub async fn pop(self, request: PopRequest) -> Result<PopAnswer, Error> {
-        let Some(grants) = self.grants else { return Ok(self.api.pop(request).await?) };
-        self.check_pop(&request)?;
-        Ok(Box::pin(self.api.pop_within(request, grants.clone())).await?)
+    /// queues that the caller may consume as a whole. The grants replace the request's filter.
+    pub async fn consume(self, mut request: ConsumeRequest) -> Result<PopAnswer, Error> {
+        self.check_pop(&request.pop)?;
+        if let Some(grants) = self.grants {
+            request.filter = Some(grants.clone());
+        }
+        Ok(self.api.consume(request).await?)
     }
 
     /// Whether a pop's group already consumes the queue that the pop names. Needs the same as the pop.
@@ -70,19 +72,6 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `consume` for the group on the partition of each item.
-    pub async fn ack_with_delays(
-        self,
-        tenant: Tenant,
-        group: String,
-        (items, delays): (Vec<AckItem>, Vec<Option<u32>>),
-        deadline: Duration,
-    ) -> Result<Vec<AckAnswer>, Error> {
-        let mut acks = Acks::new(tenant, group, items);
-        acks.delays = delays;
-        self.acknowledge(acks, deadline).await
-    }
-
-    /// Needs `consume` for the group on the partition of each item.
     pub async fn acknowledge(
         self,
         mut acks: Acks,
@@ -96,7 +85,7 @@ impl<A: Api> Scoped<'_, A> {
     fn check_acks<'i>(
         self,
         tenant: Tenant,
-        acks: impl Iterator<Item = (&'i str, &'i mut AckItem)>,
+        acks: impl Iterator<Item = (&'i str, &'i mut Ack)>,
     ) -> Result<(), Forbidden> {
         let Some(grants) = self.grants else { return Ok(()) };
         let mut known = BTreeMap::new();
@@ -117,15 +106,12 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs the grants of each of its operations.
-    pub async fn transaction_with_delays(
+    pub async fn commit(
         self,
-        mut transaction: Transaction<'_>,
-        delays: Vec<Option<u32>>,
+        mut transaction: CommitRequest<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, Error> {
-        // No `..`: a new part of a transaction must get a rule.
-        let Transaction { tenant, acks, pushes, positions, kv, timers, request: _ } =
-            &mut transaction;
+        let CommitRequest { tenant, acks, pushes, positions, kv, timers, .. } = &mut transaction;
         self.check_acks(*tenant, acks.iter_mut().map(|ack| (&*ack.group, &mut ack.item)))?;
         self.check_pushes(*pushes)?;
         for set in &*positions {
@@ -136,21 +122,19 @@ impl<A: Api> Scoped<'_, A> {
         }
         self.check_keys(kv)?;
         self.check_timers(timers)?;
-        Ok(self.api.transaction_with_delays(transaction, delays, deadline).await?)
+        Ok(self.api.commit(transaction, deadline).await?)
     }
 
-    /// Extends the lease only on partitions that the caller may consume.
-    pub async fn extend(
+    /// Extends the lease only on partitions that the caller may consume. The grants replace the request's filter.
+    pub async fn extend_lease(
         self,
-        tenant: Tenant,
-        lease: String,
-        seconds: i64,
+        mut request: LeaseExtension,
         deadline: Duration,
     ) -> Result<Extended, Error> {
-        let Some(grants) = self.grants else {
-            return Ok(self.api.extend(tenant, lease, seconds, deadline).await?);
-        };
-        Ok(self.api.extend_within(tenant, (lease, seconds), grants.clone(), deadline).await?)
+        if let Some(grants) = self.grants {
+            request.filter = Some(grants.clone());
+        }
+        Ok(self.api.extend_lease(request, deadline).await?)
     }
 
     /// Needs `consume` for the group on the partition, or on the whole queue.

@@ -16,17 +16,6 @@ use crate::grants::Resource;
 
 impl<A: Api> Scoped<'_, A> {
     /// Needs `read` on the whole queue.
-    pub async fn queue(
-        self,
-        tenant: Tenant,
-        queue: String,
-        partitions_max: usize,
-    ) -> Result<Option<QueueDetail>, Error> {
-        self.require(Read, Resource::queue(&queue))?;
-        Ok(self.api.queue(tenant, queue, partitions_max).await?)
-    }
-
-    /// Needs `read` on the whole queue.
     pub async fn queue_with_totals(
         self,
         tenant: Tenant,

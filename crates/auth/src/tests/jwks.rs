@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
-use queen_auth::{Accepted, AuthOptions, Authenticator, Denied, JwksOptions};
+use queen_auth::{Accepted, AuthOptions, Authenticator, Denied, JwksOptions, Rejected};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -151,8 +151,13 @@ fn request(name: &str, id: Option<&str>) -> HeaderMap {
     headers
 }
 
+/// Keys that cannot be loaded count as an unknown key.
 async fn identify(authenticator: &Authenticator, headers: &HeaderMap) -> Result<(), Denied> {
-    authenticator.identify(headers, SystemTime::now()).await.map(drop)
+    match authenticator.authenticate(headers, SystemTime::now()).await {
+        Ok(_) => Ok(()),
+        Err(Rejected::Denied(denied)) => Err(denied),
+        Err(Rejected::KeysUnavailable(_)) => Err(Denied::KeyId),
+    }
 }
 
 async fn check(

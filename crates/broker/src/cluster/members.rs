@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use queen_api::{ClusterStats, Compared, Member, Members, MembersChange, MembersError, Place};
-use queen_cycle::Input;
+use queen_cycle::Command;
 use queen_raft::{Change, MemberView, NotChanged, View};
 use queen_record::hash::checksum;
 
@@ -97,7 +97,7 @@ pub(crate) async fn compare_members(
             "request the digest on the source: a standby then compares its members too",
         ));
     }
-    if shared.inbox.send_now(Input::Digest).is_err() {
+    if shared.inbox.send_now(Command::Digest).is_err() {
         return Err(error("no_leader", "this node is no longer accepting requests: retry"));
     }
     let is_new = |found: &Option<Compared>| found.as_ref().is_some_and(|it| it.index.0 > before);

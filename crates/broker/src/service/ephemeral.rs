@@ -10,7 +10,7 @@ use queen_api::ephemeral::{
     Outcome, Pop, Removed, Settle,
 };
 use queen_api::offload::offload;
-use queen_cycle::{DeclareCommand, Input};
+use queen_cycle::{Command, DeclareCommand};
 use queen_ephemeral::{Engine, Push};
 use queen_model::{EphemeralOptions, Flag};
 use queen_record::ids::{Micros, Tenant};
@@ -36,11 +36,15 @@ impl Broker {
         options: Option<EphemeralOptions>,
         deadline: Duration,
     ) -> Result<bool, CallError> {
-        let command = |reply| Input::Declare(DeclareCommand { tenant, queue, options, reply });
+        let command = |reply| Command::Declare(DeclareCommand { tenant, queue, options, reply });
         self.shared.call(deadline, command).await
     }
 }
 
+#[warn(
+    clippy::missing_trait_methods,
+    reason = "defaults are for implementations of earlier releases"
+)]
 impl EphemeralQueues for Broker {
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError> {
         self.shared.check_flag(Flag::Ephemeral)?;

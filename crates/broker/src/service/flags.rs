@@ -3,18 +3,22 @@
 use std::time::Duration;
 
 use queen_api::{CallError, Switches};
-use queen_cycle::{FlagsCommand, Input};
+use queen_cycle::{Command, FlagsCommand};
 use queen_model::{Flag, Flags};
 
 use super::Broker;
 
+#[warn(
+    clippy::missing_trait_methods,
+    reason = "defaults are for implementations of earlier releases"
+)]
 impl Switches for Broker {
     async fn set_flags(
         &self,
         set: Vec<(Flag, bool)>,
         deadline: Duration,
     ) -> Result<Flags, CallError> {
-        self.shared.call(deadline, |reply| Input::Flags(FlagsCommand { set, reply })).await
+        self.shared.call(deadline, |reply| Command::Flags(FlagsCommand { set, reply })).await
     }
 
     fn flags(&self) -> Flags {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use queen_api::{
     AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterOrigin, LetterRef,
     LetterSelect, PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd,
-    ReplayTo, Rollback, RollbackReason,
+    ReplayRequest, Rollback, RollbackReason,
 };
 use queen_cycle::{
-    Command, DeleteLettersCommand, Input, PartAnswer, ReplayedLetter, TransactionCommand,
+    Command, DeleteLettersCommand, PartAnswer, PreparedTransaction, ReplayedLetter,
     TransactionOutcome,
 };
 use queen_model::{DlqInsert, NIL, Refusal};
@@ -49,11 +49,9 @@ impl Broker {
         }
     }
 
-    pub(super) async fn replay_letter(
+    pub(super) async fn replay_one(
         &self,
-        tenant: Tenant,
-        of: LetterRef,
-        (to, is_group_only): (ReplayTo, bool),
+        ReplayRequest { tenant, letter: of, to, is_group_only, .. }: ReplayRequest,
         deadline: Duration,
     ) -> Result<Option<Replay>, CallError> {
         ready_to_read(&self.shared, deadline).await?;
@@ -164,7 +162,8 @@ impl Broker {
             }
             prepared => hand_over(prepared?),
         };
-        let moved = letters
+        let mut transaction = PreparedTransaction::new(tenant, parts);
+        transaction.letters = letters
             .iter()
             .zip(&places)
             .map(|(LoadedLetter { letter, .. }, place)| ReplayedLetter {
@@ -173,9 +172,7 @@ impl Broker {
                 only_for: is_group_only.then(|| (letter.group.clone(), *place)),
             })
             .collect();
-        let command = |reply| {
-            Command::Replay(Box::new(TransactionCommand::of_pushes(tenant, parts, reply)), moved)
-        };
+        let command = |reply| Command::Commit(Box::new(transaction), reply);
         Ok(match self.shared.call(deadline, command).await? {
             TransactionOutcome::LetterGone => None,
             TransactionOutcome::KeyRefused(_) | TransactionOutcome::NotThere(_) => {
@@ -261,7 +258,7 @@ impl Broker {
         for chunk in ids.chunks(ROWS_PER_COMMAND) {
             let (queue, ids) = (queue.to_owned(), chunk.to_vec());
             let command =
-                |reply| Input::DeleteLetters(DeleteLettersCommand { tenant, queue, ids, reply });
+                |reply| Command::DeleteLetters(DeleteLettersCommand { tenant, queue, ids, reply });
             removed += self.shared.call(deadline, command).await?;
         }
         Ok(removed)

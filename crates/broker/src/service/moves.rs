@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use queen_api::panic::fatal_future;
 use queen_api::{CallError, Seek, SeekTo};
-use queen_cycle::{Input, SeekCommand};
+use queen_cycle::{Command, SeekCommand};
 use queen_planner::consume::Place;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
@@ -38,7 +38,7 @@ impl Broker {
             moved += self
                 .shared
                 .call(deadline, |reply| {
-                    Input::Seek(SeekCommand { tenant, queue, group, places, reply })
+                    Command::Seek(SeekCommand { tenant, queue, group, places, reply })
                 })
                 .await?;
         }

@@ -1,12 +1,11 @@
 //! Sends a pop or a stream claim to the core, and gives its lease back if the response is not delivered.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use queen_api::offload::offload;
-use queen_api::{CallError, PartitionFilter, PopAnswer, PopRequest, QuietClaim, QuietClaimed};
-use queen_cycle::{Command, Input, PopCommand};
+use queen_api::{CallError, ConsumeRequest, PopAnswer, QuietClaim, QuietClaimed};
+use queen_cycle::Command;
 use queen_record::ids::Uuid;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -29,7 +28,7 @@ impl Drop for PopGuard<'_> {
     fn drop(&mut self) {
         if !self.answered {
             // A closed inbox has no pops any more.
-            drop(self.shared.inbox.send(Input::Abandon(self.token)));
+            drop(self.shared.inbox.send(Command::Abandon(self.token)));
         }
     }
 }
@@ -62,30 +61,23 @@ impl Broker {
     ) -> Result<Option<QuietClaimed>, CallError> {
         let (reply, claimed) = oneshot::channel();
         let mut guard = ClaimGuard { shared: &self.shared, claimed };
-        self.shared.call_with(deadline, Command::Claim(request, reply), &mut guard.claimed).await
+        self.shared
+            .send_and_wait(deadline, Command::Claim(request, reply), &mut guard.claimed)
+            .await
     }
 
-    pub(super) async fn pop_filtered(
+    pub(super) async fn pop_guarded(
         &self,
-        request: PopRequest,
-        filter: Option<Arc<dyn PartitionFilter>>,
+        request: ConsumeRequest,
     ) -> Result<PopAnswer, CallError> {
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
-        let _poll = self.shared.views.poll(&request);
-        let (frames, waits) = (request.frames, request.wait);
-        let deadline = request.timeout + Duration::from_millis(500);
-        let until = Instant::now() + request.timeout;
+        let _poll = self.shared.views.poll(&request.pop);
+        let (frames, waits) = (request.pop.frames, request.pop.wait);
+        let deadline = request.pop.timeout + Duration::from_millis(500);
+        let until = Instant::now() + request.pop.timeout;
         let mut guard = PopGuard { shared: &self.shared, token, answered: false };
-        let granted = self
-            .shared
-            .call(deadline, |reply| {
-                let command = PopCommand { token, request, reply };
-                match filter {
-                    None => Input::Pop(command).into(),
-                    Some(filter) => Command::Pop(Box::new(command), filter),
-                }
-            })
-            .await;
+        let granted =
+            self.shared.call(deadline, |reply| Command::Consume(token, request, reply)).await;
         guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
         match granted {
             Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),

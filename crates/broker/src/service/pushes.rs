@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use queen_api::panic::fatal_future;
 use queen_api::{CallError, Place, PushAnswer, PushBatch, RequestId};
-use queen_cycle::{Input, PartAnswer, PushCommand};
+use queen_cycle::{Command, PartAnswer, PushCommand};
 use queen_planner::push::{PushPart, PushVerdict, is_stored_as};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::time::Instant;
@@ -61,7 +61,7 @@ impl Broker {
             let repeated = lost.is_some().then(|| parts.clone());
             let left = until.saturating_duration_since(Instant::now());
             let relayed = if cluster::place(&self.shared) == Place::Here {
-                let command = |reply| Input::Push(PushCommand { parts, reply });
+                let command = |reply| Command::Push(PushCommand { parts, reply });
                 Relayed::Planned(self.shared.call(left, command).await)
             } else {
                 fatal_future(pin!(relay::push(&self.shared, &parts, left))).await

@@ -11,7 +11,7 @@ use queen_api::{
     TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
 };
 use queen_api::{ConsumerActivity, PartitionLag, PartitionLagQuery, SearchPage, SearchQuery};
-use queen_api::{LAGGING_DEFAULT, LagReport, Limited, QueueTotals};
+use queen_api::{LagReport, Limited, QueueTotals};
 use queen_model::Flag;
 use queen_record::ids::{PartitionId, Tenant};
 use queen_views::arrivals::Waiter;
@@ -54,7 +54,13 @@ impl Broker {
     }
 }
 
+#[warn(
+    clippy::missing_trait_methods,
+    reason = "defaults are for implementations of earlier releases"
+)]
 impl Reads for Broker {
+    queen_api::forward_superseded!(Reads);
+
     async fn queues(&self, tenant: Tenant, counts: bool) -> Result<Vec<QueueSummary>, CallError> {
         self.read(move |shared| views::queues(&shared.views, tenant, counts)).await
     }
@@ -120,15 +126,6 @@ impl Reads for Broker {
         self.read(move |shared| views::liveness(&shared.views, tenant)).await
     }
 
-    async fn queue(
-        &self,
-        tenant: Tenant,
-        queue: String,
-        partitions_max: usize,
-    ) -> Result<Option<QueueDetail>, CallError> {
-        Ok(self.queue_with_totals(tenant, queue, partitions_max).await?.map(|(detail, _)| detail))
-    }
-
     async fn queue_with_totals(
         &self,
         tenant: Tenant,
@@ -150,10 +147,6 @@ impl Reads for Broker {
     ) -> Result<Option<MessageDetail>, CallError> {
         self.read(move |shared| views::message(&shared.views, tenant, partition, &transaction_id))
             .await
-    }
-
-    async fn messages(&self, query: MessageQuery) -> Result<MessagePage, CallError> {
-        Ok(self.messages_limited(query).await?.value)
     }
 
     async fn messages_limited(
@@ -310,16 +303,6 @@ impl Reads for Broker {
         self.read(move |shared| views::groups(&shared.views, tenant)).await
     }
 
-    async fn group(
-        &self,
-        tenant: Tenant,
-        group: String,
-        cursors_max: usize,
-    ) -> Result<Vec<GroupOnQueue>, CallError> {
-        let queues = self.group_limited(tenant, group, cursors_max).await?;
-        Ok(queues.into_iter().map(|queue| queue.value).collect())
-    }
-
     async fn group_limited(
         &self,
         tenant: Tenant,
@@ -327,14 +310,6 @@ impl Reads for Broker {
         cursors_max: usize,
     ) -> Result<Vec<Limited<GroupOnQueue>>, CallError> {
         self.read(move |shared| views::group(&shared.views, tenant, &group, cursors_max)).await
-    }
-
-    async fn lagging(
-        &self,
-        tenant: Tenant,
-        seconds_min: i64,
-    ) -> Result<Vec<LaggingCursor>, CallError> {
-        Ok(self.lagging_limited(tenant, seconds_min, LAGGING_DEFAULT).await?.value)
     }
 
     async fn lagging_limited(

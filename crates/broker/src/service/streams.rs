@@ -6,7 +6,7 @@ use queen_api::{
     CallError, CycleAnswer, PushBatch, QueryCycle, Registered, Registration, RequestId, StateOp,
 };
 use queen_cycle::{
-    Input, Missing, PartAnswer, RegisterCommand, TransactionCommand, TransactionOutcome,
+    Command, Missing, PartAnswer, PreparedTransaction, RegisterCommand, TransactionOutcome,
 };
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
@@ -26,7 +26,7 @@ impl Broker {
         for queue in registration.sink.iter().chain([&registration.source]) {
             check_names(queue, "")?;
         }
-        let command = |reply| Input::Register(RegisterCommand { tenant, registration, reply });
+        let command = |reply| Command::Register(RegisterCommand { tenant, registration, reply });
         self.shared.call(deadline, command).await
     }
 
@@ -49,19 +49,10 @@ impl Broker {
         }
         let Handed { parts, minted, places } = hand_over(self.prepare(tenant, pushes)?);
         let outcome = self.shared.call(deadline, |reply| {
-            Input::Transaction(Box::new(TransactionCommand {
-                is_own: false,
-                tenant,
-                acks: Vec::new(),
-                parts,
-                positions: Vec::new(),
-                kv: Vec::new(),
-                timers: Vec::new(),
-                cycle: Some(cycle),
-                letter: None,
-                request,
-                reply,
-            }))
+            let mut transaction = PreparedTransaction::new(tenant, parts);
+            transaction.cycle = Some(cycle);
+            transaction.request = request;
+            Command::Commit(Box::new(transaction), reply)
         });
         Ok(match outcome.await? {
             TransactionOutcome::Committed { parts, cycle: Some(done), .. } => {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_api::{Api, CallError, PushBatch, PushItem, RequestId, Trace, TracesOf};
-use queen_cycle::{Input, TransactionCommand, TransactionOutcome};
-use queen_model::Refusal;
+use queen_api::{Api, CallError, PushBatch, PushItem, QueueChange, RequestId, Trace, TracesOf};
+use queen_cycle::{Command, PreparedTransaction, TransactionOutcome};
+use queen_model::{Refusal, StoredOptions};
 use queen_planner::kv::{Expiry, KvAction, KvOp};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Tenant, Uuid};
-use queen_views::trace_queue::{QUEUE, keeper, options, place};
+use queen_views::trace_queue::{QUEUE, changes, keeper, place};
 
 use super::{Broker, Handed, hand_over};
 
@@ -69,19 +69,11 @@ impl Broker {
         let kv = names.into_iter().map(note).collect();
         let request = self.shared_request(request);
         let outcome = self.shared.call(deadline, |reply| {
-            Input::Transaction(Box::new(TransactionCommand {
-                is_own: true,
-                tenant: keeper,
-                acks: Vec::new(),
-                parts,
-                positions: Vec::new(),
-                kv,
-                timers: Vec::new(),
-                cycle: None,
-                letter: None,
-                request,
-                reply,
-            }))
+            let mut transaction = PreparedTransaction::new(keeper, parts);
+            transaction.is_own = true;
+            transaction.kv = kv;
+            transaction.request = request;
+            Command::Commit(Box::new(transaction), reply)
         });
         match outcome.await? {
             TransactionOutcome::Committed { .. } => Ok(()),
@@ -100,16 +92,17 @@ impl Broker {
     /// Makes the queue of a tenant's traces, or gives it the options that it has by now.
     async fn open_traces(&self, tenant: Tenant, deadline: Duration) -> Result<(), CallError> {
         let keeper = keeper(tenant);
-        let patch = options(self.options.traces_kept_s, self.shared.reader.vault().has_key());
+        let changes = changes(self.options.traces_kept_s, self.shared.reader.vault().has_key());
         let is_open = {
             let state = self.shared.state.read();
-            let queue = state.queue(keeper, QUEUE);
-            queue.is_some_and(|queue| {
-                patch.clone().applied(Some(&queue.options), false) == queue.options
+            state.queue(keeper, QUEUE).is_some_and(|queue| {
+                let stored = StoredOptions::new(queue.options.clone(), queue.retry);
+                changes.apply(&stored, false, state.catalogue()) == Ok(stored)
             })
         };
         if !is_open {
-            self.configure(keeper, QUEUE.to_owned(), patch, false, deadline).await?;
+            self.configure_queue(QueueChange::new(keeper, QUEUE.to_owned(), changes), deadline)
+                .await?;
         }
         Ok(())
     }

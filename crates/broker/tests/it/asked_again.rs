@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use queen_broker::api::{CallError, RequestId, TimerAction, TimerOp, TimerResult};
-use queen_broker::cycle::{Input, TimersCommand};
+use queen_broker::cycle::{Command, TimersCommand};
 use queen_record::ids::Uuid;
 use tokio::sync::oneshot::{Receiver, channel};
 
@@ -13,10 +13,10 @@ use crate::support::T;
 
 type Answer = Receiver<Result<Vec<TimerResult>, CallError>>;
 
-fn call(id: u8, ops: Vec<TimerOp>, asked_before: Option<Duration>) -> (Input, Answer) {
+fn call(id: u8, ops: Vec<TimerOp>, asked_before: Option<Duration>) -> (Command, Answer) {
     let (reply, answer) = channel();
     let request = Some(RequestId { id: Uuid([id; 16]), asked_before });
-    (Input::Timers(TimersCommand { tenant: T, ops, request, reply }), answer)
+    (Command::Timers(TimersCommand { tenant: T, ops, request, reply }), answer)
 }
 
 fn timer(key: &str, action: TimerAction) -> TimerOp {

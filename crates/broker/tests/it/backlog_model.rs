@@ -6,15 +6,16 @@ use std::time::{Duration, Instant};
 
 use queen_broker::RetentionOptions;
 use queen_broker::api::{
-    AckStatus, Api, DeadLetterQuery, Label, LetterRef, MessageQuery, MessageStatus, PopAnswer,
-    PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayTo, Seek, SeekTo, Subscribe,
+    AckStatus, Api, DeadLetterQuery, LAGGING_DEFAULT, Label, LetterRef, MessageQuery,
+    MessageStatus, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayRequest, ReplayTo,
+    Seek, SeekTo, Subscribe,
 };
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::ids::Micros;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::support::{DEADLINE, Rig, T, pop, set};
+use crate::support::{DEADLINE, Rig, T, pop};
 
 const QUEUE: &str = "q";
 const CONFLATING: &str = "conflating";
@@ -124,7 +125,7 @@ impl Run {
             }
             _ => {}
         }
-        let popped = self.rig.api().pop(request).await.unwrap();
+        let popped = self.rig.api().consume(request.into()).await.unwrap();
         if popped.lease.is_some() {
             self.leases.push((group, popped));
         }
@@ -147,9 +148,11 @@ impl Run {
         for letter in api.dead_letters(query).await.unwrap().rows {
             let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());
             if letter.offset % 2 == 0 {
-                api.replay(T, id, to, DEADLINE).await.unwrap();
+                api.replay_letter(ReplayRequest::new(T, id, to), DEADLINE).await.unwrap();
             } else {
-                api.replay_to_group(T, id, to, DEADLINE).await.unwrap();
+                let mut request = ReplayRequest::new(T, id, to);
+                request.is_group_only = true;
+                api.replay_letter(request, DEADLINE).await.unwrap();
             }
         }
     }
@@ -157,7 +160,7 @@ impl Run {
     /// Runs retention until it has emptied a probe queue, whose partition it visits last. It is off otherwise, so that nothing is
     /// removed between a report and its drain.
     async fn retention(&mut self) {
-        let options = OptionsPatch { max_wait_time_seconds: set(1), ..OptionsPatch::default() };
+        let options = OptionChanges::default().max_wait_time_seconds(1);
         self.rig.configure("probe", options).await;
         self.push("probe", "p").await;
         self.rig.advance_seconds(2);
@@ -185,7 +188,7 @@ impl Run {
         let depth = api.depth(T, QUEUE.into(), None, 100).await.unwrap().unwrap();
         let reported =
             backlog(depth.partitions.into_iter().map(|(name, left)| (name, left.pending)));
-        let detail = api.queue(T, QUEUE.into(), 100).await.unwrap().unwrap();
+        let detail = api.queue_with_totals(T, QUEUE.into(), 100).await.unwrap().unwrap().0;
         assert_eq!(
             backlog(detail.partitions.into_iter().map(|row| (row.name, row.counts.pending))),
             reported
@@ -211,9 +214,10 @@ impl Run {
     /// The same for one group.
     async fn reported_for(&self, group: &str) -> Backlog {
         let api = self.rig.api();
-        let detail = api.group(T, group.into(), 100).await.unwrap().remove(0).partitions;
+        let detail =
+            api.group_limited(T, group.into(), 100).await.unwrap().remove(0).value.partitions;
         let reported = backlog(detail.into_iter().map(|row| (row.partition, row.lag)));
-        let mut lagging = api.lagging(T, 0).await.unwrap();
+        let mut lagging = api.lagging_limited(T, 0, LAGGING_DEFAULT).await.unwrap().value;
         lagging.retain(|row| *row.group == *group);
         assert_eq!(backlog(lagging.into_iter().map(|row| (row.partition, row.lag))), reported);
         let mut depth =
@@ -227,7 +231,7 @@ impl Run {
         let mut claims = Vec::new();
         loop {
             let request = PopRequest { commit_on_delivery: true, ..request(group, 1000) };
-            let popped = self.rig.api().pop(request).await.unwrap();
+            let popped = self.rig.api().consume(request.into()).await.unwrap();
             if popped.claims.is_empty() {
                 return backlog(claims);
             }
@@ -271,7 +275,7 @@ impl Run {
             assert_eq!(of_queue, slowest);
             let status = Some(MessageStatus::Pending);
             let query = MessageQuery { tenant: T, status, limit: 1, ..MessageQuery::default() };
-            assert_eq!(self.rig.api().messages(query).await.unwrap().rows, []);
+            assert_eq!(self.rig.api().messages_limited(query).await.unwrap().value.rows, []);
         } else if listed.is_empty() {
             assert_eq!(of_queue, self.drain(QUEUE_MODE).await);
         }
@@ -289,14 +293,12 @@ async fn every_reported_backlog_equals_what_a_drain_delivers() {
             pushed: 0,
             leases: Vec::new(),
         };
-        let options = OptionsPatch {
-            namespace: set("ns".into()),
-            retry_limit: set(1),
-            retention_enabled: set(true),
-            retention_seconds: set(20),
-            completed_retention_seconds: set(1),
-            ..OptionsPatch::default()
-        };
+        let options = OptionChanges::default()
+            .namespace("ns".into())
+            .retry_limit(1)
+            .retention_enabled(true)
+            .retention_seconds(20)
+            .completed_retention_seconds(1);
         run.rig.configure(QUEUE, options).await;
         for _ in 0..2 {
             for _ in 0..run.random.random_range(5..70) {
@@ -313,7 +315,7 @@ async fn subscribe_after(rig: &mut Rig, ids: &[&str], group: &str) {
     rig.push_payloads(QUEUE, "p1", &items).await;
     rig.advance_seconds(1);
     let request = PopRequest { subscribe: Subscribe::New, ..request(group, 1) };
-    assert!(rig.api().pop(request).await.unwrap().claims.is_empty());
+    assert!(rig.api().consume(request.into()).await.unwrap().claims.is_empty());
     rig.advance_seconds(1);
 }
 
@@ -322,7 +324,7 @@ async fn subscribe_after(rig: &mut Rig, ids: &[&str], group: &str) {
 async fn the_slowest_of_several_groups_without_a_cursor_counts() {
     let (rig, random) = (Rig::new(), StdRng::seed_from_u64(0));
     let mut run = Run { rig, random, pushed: 0, leases: Vec::new() };
-    let options = OptionsPatch { namespace: set("ns".into()), ..OptionsPatch::default() };
+    let options = OptionChanges::default().namespace("ns".into());
     run.rig.configure(QUEUE, options).await;
     let beginning = run.rig.clock_now();
     run.rig.advance_seconds(1);
@@ -350,7 +352,9 @@ async fn the_slowest_of_several_groups_without_a_cursor_counts() {
     assert_eq!(letters.len(), 2);
     for letter in letters {
         let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());
-        run.rig.api().replay_to_group(T, id, to, DEADLINE).await.unwrap();
+        let mut request = ReplayRequest::new(T, id, to);
+        request.is_group_only = true;
+        run.rig.api().replay_letter(request, DEADLINE).await.unwrap();
     }
     run.rig.advance_seconds(1);
     assert_eq!(run.reported_for_queue().await, pending(2));

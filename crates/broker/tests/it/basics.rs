@@ -1,11 +1,11 @@
 //! Push, pop, ack, and what a restart keeps of them.
 
 use queen_broker::api::{
-    AckDone, AckStatus, Api, DeadLetterQuery, MessageStatus, PartitionRef, Reads,
+    AckDone, AckStatus, Api, DeadLetterQuery, MessageStatus, PartitionRef, QueueChange, Reads,
 };
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 
-use crate::support::{DEADLINE, Rig, T, ids, queue_mode, set, statuses};
+use crate::support::{DEADLINE, Rig, T, ids, queue_mode, statuses};
 
 #[tokio::test]
 async fn a_pushed_message_is_popped_acked_and_gone() {
@@ -55,7 +55,7 @@ async fn an_expired_lease_gives_its_batch_back() {
 #[tokio::test]
 async fn an_exhausted_message_becomes_a_dead_letter() {
     let mut rig = Rig::new();
-    rig.configure("q", OptionsPatch { retry_limit: set(1), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().retry_limit(1)).await;
     rig.push("q", "p", &["poison", "good"]).await;
     for expected in [false, true] {
         let popped = rig.pop("q", queue_mode(), 10).await;
@@ -108,7 +108,7 @@ async fn message_detail_shows_who_consumed_it() {
     assert_eq!(detail.status, MessageStatus::Pending);
     let mut request = crate::support::pop("q", queue_mode(), 1);
     request.commit_on_delivery = true;
-    let popped = rig.api().pop(request).await.unwrap();
+    let popped = rig.api().consume(request.into()).await.unwrap();
     assert_eq!((popped.lease, ids(&popped)), (None, vec!["1".to_owned()]));
     let detail = rig.api().message(T, partition, "1".into()).await.unwrap().unwrap();
     assert_eq!(detail.status, MessageStatus::Completed);
@@ -127,7 +127,7 @@ async fn a_deleted_queue_starts_from_nothing() {
     assert_eq!(statuses(&rig.push("q", "p", &["1"]).await), [(true, 0)]);
     rig.restart();
     assert_eq!(ids(&rig.pop("q", queue_mode(), 10).await), ["1"]);
-    let detail = rig.api().queue(T, "q".into(), 10).await.unwrap().unwrap();
+    let detail = rig.api().queue_with_totals(T, "q".into(), 10).await.unwrap().unwrap().0;
     assert_eq!(detail.partitions.len(), 1);
     assert_eq!(detail.summary.counts.unwrap().total, 1);
 }
@@ -135,8 +135,9 @@ async fn a_deleted_queue_starts_from_nothing() {
 #[tokio::test]
 async fn a_label_is_short() {
     let rig = Rig::new();
-    let label = |bytes| OptionsPatch { namespace: set("n".repeat(bytes)), ..Default::default() };
+    let label = |bytes| OptionChanges::default().namespace("n".repeat(bytes));
     rig.configure("q", label(1024)).await;
-    let longer = rig.api().configure(T, "q".to_owned(), label(1025), false, DEADLINE).await;
+    let longer =
+        rig.api().configure_queue(QueueChange::new(T, "q".to_owned(), label(1025)), DEADLINE).await;
     assert!(longer.unwrap_err().to_string().contains("namespace of 1025 bytes is too long"));
 }

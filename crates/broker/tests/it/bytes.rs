@@ -28,7 +28,7 @@ async fn a_node_with_its_clock_and_id_writes_the_published_record() {
     let clock = Arc::new(ManualClock::new(CREATED_US - 1000));
     let rig = Rig::with(clock, Some(Arc::new(PublishedId)));
     for n in 1..ENTRY {
-        rig.configure(&format!("other-{n}"), queen_model::OptionsPatch::default()).await;
+        rig.configure(&format!("other-{n}"), queen_model::OptionChanges::default()).await;
     }
     rig.clock.set_us(CREATED_US);
     let item = PushItem {

@@ -1,14 +1,14 @@
 //! Pops that choose: by labels, only the newest message, sizes by the autopilot.
 
 use queen_broker::api::{
-    AckStatus, Api, Chosen, PopAnswer, PopRequest, PopTarget, PushStatus, Subscribe,
+    AckStatus, Api, Chosen, LeaseExtension, PopAnswer, PopRequest, PopTarget, PushStatus, Subscribe,
 };
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 
-use crate::support::{Rig, T, ids, pop, set};
+use crate::support::{Rig, T, ids, pop};
 
 async fn take(rig: &Rig, request: PopRequest) -> PopAnswer {
-    rig.api().pop(request).await.unwrap()
+    rig.api().consume(request.into()).await.unwrap()
 }
 
 fn newest(queue: &str, group: &str) -> PopRequest {
@@ -51,7 +51,11 @@ async fn labels_share_one_budget_and_one_lease() {
     let answer = take(&rig, request.clone()).await;
     assert_eq!((answer.claims.len(), ids(&answer).len()), (2, 5));
     let lease = answer.lease.unwrap().to_string();
-    let extended = rig.api().extend(T, lease, 60, crate::support::DEADLINE).await.unwrap();
+    let extended = rig
+        .api()
+        .extend_lease(LeaseExtension::new(T, lease, 60), crate::support::DEADLINE)
+        .await
+        .unwrap();
     assert_eq!(extended.renewed, 2);
     let rest = take(&rig, PopRequest { partitions: Some(9), ..request }).await;
     assert_eq!(ids(&rest).len(), 3);
@@ -98,7 +102,7 @@ async fn a_newest_message_that_fails_comes_again_as_whatever_is_newest_then() {
 #[tokio::test]
 async fn a_delay_counts_for_the_newest_message_too() {
     let rig = Rig::new();
-    rig.configure("q", OptionsPatch { delayed_processing: set(10), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().delayed_processing(10)).await;
     rig.push("q", "a", &["1"]).await;
     rig.advance_seconds(5);
     rig.push("q", "a", &["2"]).await;
@@ -139,7 +143,7 @@ async fn the_autopilot_shares_what_is_ready_and_leaves_what_is_given() {
 async fn labels_follow_the_options_of_the_queue() {
     let rig = Rig::new();
     assert!(matches!(rig.push("q", "p", &["1"]).await[0].status, PushStatus::Queued(_)));
-    let patch = OptionsPatch { namespace: set("late".to_owned()), ..Default::default() };
+    let patch = OptionChanges::default().namespace("late".to_owned());
     rig.configure("q", patch).await;
     let target = PopTarget::Labels { namespace: Some("late".into()), task: None };
     assert_eq!(ids(&take(&rig, PopRequest { target, ..pop("", "g", 5) }).await), ["1"]);

@@ -47,17 +47,17 @@ async fn leases_end_although_the_clock_is_behind() {
         request.lease_seconds = Some(10);
         request
     };
-    assert_eq!(rig.api().pop(request()).await.unwrap().claims.len(), 1);
+    assert_eq!(rig.api().consume(request().into()).await.unwrap().claims.len(), 1);
     rig.clock.advance_us(9_000_000);
-    assert_eq!(rig.api().pop(request()).await.unwrap().claims.len(), 0);
+    assert_eq!(rig.api().consume(request().into()).await.unwrap().claims.len(), 0);
     rig.clock.advance_us(4_000_000);
-    assert_eq!(rig.api().pop(request()).await.unwrap().claims.len(), 1);
+    assert_eq!(rig.api().consume(request().into()).await.unwrap().claims.len(), 1);
 }
 
 /// Whether a pop for a lease of 60 s gets the message.
 async fn is_delivered(rig: &Rig) -> bool {
     let request = PopRequest { lease_seconds: Some(60), ..pop("q", "g", 1) };
-    !rig.api().pop(request).await.unwrap().claims.is_empty()
+    !rig.api().consume(request.into()).await.unwrap().claims.is_empty()
 }
 
 /// Writes a key if it has version `expect`, and returns its new version.
@@ -127,7 +127,7 @@ async fn a_step_does_not_end_a_parked_pop() {
         rig.push("other", "p", &["2"]).await;
         rig.push("q", "p", &["3"]).await;
     };
-    let parked = api.pop(PopRequest { wait: true, ..pop("q", "g", 1) });
+    let parked = api.consume(PopRequest { wait: true, ..pop("q", "g", 1) }.into());
     let (answer, ()) = tokio::join!(biased; parked, step_and_push);
     assert_eq!(answer.unwrap().claims.len(), 1);
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{AckStatus, Api, PopRequest, PopTarget, Subscribe};
-use queen_model::OptionsPatch;
+use queen_broker::api::{AckStatus, Api, LeaseExtension, PopRequest, PopTarget, Subscribe};
+use queen_model::OptionChanges;
 
-use crate::support::{Rig, T, ids, pop, queue_mode, set};
+use crate::support::{Rig, T, ids, pop, queue_mode};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
@@ -22,7 +22,7 @@ async fn a_parked_pop_wakes_for_a_push() {
         };
         let request = PopRequest { target, wait: true, ..pop("", queue_mode(), 5) };
         let api = rig.api();
-        let waiting = tokio::spawn(async move { api.pop(request).await.unwrap() });
+        let waiting = tokio::spawn(async move { api.consume(request.into()).await.unwrap() });
         // Parked or not yet: either way the message must arrive.
         rig.push(&queue, "p", &["1"]).await;
         assert_eq!(ids(&waiting.await.unwrap()), ["1"]);
@@ -38,7 +38,7 @@ async fn a_group_that_starts_with_what_is_new_stays_there() {
         let partition = rig.pop("q", "other", 1).await.claims[0].partition_id;
         rig.advance_seconds(1);
         let request = PopRequest { subscribe: Subscribe::New, ..pop("q", "late", 9) };
-        assert!(ids(&rig.api().pop(request).await.unwrap()).is_empty());
+        assert!(ids(&rig.api().consume(request.into()).await.unwrap()).is_empty());
         rig.advance_seconds(1);
         let new = &["4"][..later];
         if !new.is_empty() {
@@ -58,7 +58,7 @@ async fn an_ack_wakes_the_next_in_line() {
     let first = rig.pop("q", "g", 1).await;
     let api = rig.api();
     let request = PopRequest { wait: true, ..pop("q", "g", 1) };
-    let waiting = tokio::spawn(async move { api.pop(request).await.unwrap() });
+    let waiting = tokio::spawn(async move { api.consume(request.into()).await.unwrap() });
     let id = first.claims[0].partition_id;
     rig.ack("g", first.lease, id, &[("1", AckStatus::Completed)]).await;
     assert_eq!(ids(&waiting.await.unwrap()), ["2"]);
@@ -72,7 +72,7 @@ async fn the_budget_is_shared_by_partitions_and_groups_are_apart() {
     }
     let mut request = pop("q", "g", 10);
     request.partitions = Some(3);
-    let popped = rig.api().pop(request).await.unwrap();
+    let popped = rig.api().consume(request.into()).await.unwrap();
     assert_eq!(popped.claims.iter().map(|claim| claim.messages.len()).sum::<usize>(), 10);
     assert_eq!(popped.claims.len(), 3);
     assert_eq!(rig.pop("q", "other", 4).await.claims.len(), 1);
@@ -85,7 +85,7 @@ async fn a_new_group_skips_the_backlog_and_sees_later_partitions() {
     rig.advance_seconds(1);
     let mut request = pop("q", "g", 10);
     request.subscribe = Subscribe::New;
-    assert!(rig.api().pop(request).await.unwrap().claims.is_empty());
+    assert!(rig.api().consume(request.into()).await.unwrap().claims.is_empty());
     rig.push("q", "a", &["new"]).await;
     rig.push("q", "b", &["later"]).await;
     rig.restart();
@@ -101,7 +101,7 @@ async fn a_new_group_skips_the_backlog_and_sees_later_partitions() {
 #[tokio::test]
 async fn a_delayed_message_comes_after_its_time() {
     let rig = Rig::new();
-    rig.configure("q", OptionsPatch { delayed_processing: set(2), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().delayed_processing(2)).await;
     rig.push("q", "p", &["1"]).await;
     assert!(rig.pop("q", queue_mode(), 10).await.claims.is_empty());
     rig.advance_seconds(1);
@@ -115,12 +115,12 @@ async fn a_delayed_message_comes_after_its_time() {
 #[tokio::test]
 async fn a_window_counts_from_the_oldest_message_under_steady_writes() {
     let rig = Rig::new();
-    rig.configure("q", OptionsPatch { window_buffer: set(1), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().window_buffer(1)).await;
     let mut sizes = Vec::new();
     for step in 0..15 {
         rig.push("q", "p", &[&step.to_string()]).await;
         let request = PopRequest { commit_on_delivery: true, ..pop("q", "g", 100) };
-        sizes.push(ids(&rig.api().pop(request).await.unwrap()).len());
+        sizes.push(ids(&rig.api().consume(request.into()).await.unwrap()).len());
         rig.clock.advance_us(300_000);
     }
     assert_eq!(sizes, [0, 0, 0, 0, 5].repeat(3));
@@ -129,7 +129,7 @@ async fn a_window_counts_from_the_oldest_message_under_steady_writes() {
 #[tokio::test]
 async fn a_delayed_partition_does_not_hide_a_ready_one() {
     let rig = Rig::new();
-    rig.configure("q", OptionsPatch { delayed_processing: set(5), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().delayed_processing(5)).await;
     rig.push("q", "a", &["a1"]).await;
     rig.advance_seconds(6);
     let popped = rig.pop("q", "g", 1).await;
@@ -147,15 +147,16 @@ async fn a_lease_can_be_extended_while_it_lives() {
     rig.push("q", "p", &["1"]).await;
     let mut request = pop("q", "g", 1);
     request.lease_seconds = Some(10);
-    let popped = rig.api().pop(request).await.unwrap();
+    let popped = rig.api().consume(request.into()).await.unwrap();
     let lease = popped.lease.unwrap().to_string();
-    let extended = rig.api().extend(T, lease.clone(), 60, DEADLINE).await.unwrap();
+    let extended =
+        rig.api().extend_lease(LeaseExtension::new(T, lease.clone(), 60), DEADLINE).await.unwrap();
     assert_eq!(extended.renewed, 1);
     rig.advance_seconds(30);
     assert!(rig.pop("q", "g", 1).await.claims.is_empty());
     let id = popped.claims[0].partition_id;
     rig.ack("g", popped.lease, id, &[("1", AckStatus::Completed)]).await;
-    let gone = rig.api().extend(T, lease, 60, DEADLINE).await.unwrap();
+    let gone = rig.api().extend_lease(LeaseExtension::new(T, lease, 60), DEADLINE).await.unwrap();
     assert_eq!((gone.renewed, gone.expires), (0, None));
 }
 
@@ -183,7 +184,7 @@ async fn a_deleted_group_wakes_those_who_waited_for_its_leases() {
             assert_eq!(ids(&rig.pop("q", "g", 1).await), ["1"]);
             let api = rig.api();
             let request = PopRequest { wait: true, target: target.clone(), ..pop("q", "g", 5) };
-            let waiting = tokio::spawn(async move { api.pop(request).await.unwrap() });
+            let waiting = tokio::spawn(async move { api.consume(request.into()).await.unwrap() });
             // Parked or not yet: either way the deletion must reach it.
             rig.api().delete_group(T, "g".into(), queue, true, DEADLINE).await.unwrap();
             assert_eq!(ids(&waiting.await.unwrap()), ["1"]);
@@ -197,7 +198,7 @@ async fn a_dropped_pop_leaves_no_lease() {
     for round in 0..30 {
         let api = rig.api();
         let request = PopRequest { wait: true, ..pop("q", "g", 5) };
-        let waiting = tokio::spawn(async move { api.pop(request).await });
+        let waiting = tokio::spawn(async move { api.consume(request.into()).await });
         let id = format!("{round}");
         let pushed = [&*id];
         let push = rig.push("q", "p", &pushed);
@@ -205,7 +206,7 @@ async fn a_dropped_pop_leaves_no_lease() {
         push.await;
         // Whether the claim was made or not, the next pop gets the message.
         let request = PopRequest { wait: true, ..pop("q", "g", 5) };
-        let popped = rig.api().pop(request).await.unwrap();
+        let popped = rig.api().consume(request.into()).await.unwrap();
         assert_eq!(ids(&popped), pushed);
         let claim = &popped.claims[0];
         assert_eq!(claim.attempt, 1, "round {round}");

@@ -1,9 +1,9 @@
 //! A transactionId is stored once per partition within the window.
 
 use queen_broker::api::AckStatus;
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 
-use crate::support::{Rig, ids, queue_mode, set, statuses};
+use crate::support::{Rig, ids, queue_mode, statuses};
 
 #[tokio::test]
 async fn a_repeat_is_answered_with_the_original() {
@@ -73,7 +73,7 @@ async fn the_window_ends_and_can_be_off() {
     rig.advance_seconds(3601);
     assert_eq!(statuses(&rig.push("q", "p", &["1"]).await), [(true, 1)]);
     assert_eq!(statuses(&rig.push("q", "p", &["1"]).await), [(false, 1)]);
-    rig.configure("off", OptionsPatch { dedup_window_seconds: set(0), ..Default::default() }).await;
+    rig.configure("off", OptionChanges::default().dedup_window_seconds(0)).await;
     let twice = rig.push("off", "p", &["1", "1"]).await;
     assert_eq!(
         statuses(&twice),

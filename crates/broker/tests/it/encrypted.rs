@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use queen_broker::api::{
-    AckStatus, Api, CallError, CycleAnswer, DeadLetterQuery, FetchEntry, FetchRequest, FramedGroup,
-    LetterRef, MessageDetail, MessageQuery, PartitionRef, PopAnswer, PopRequest, PushBatch,
-    PushItem, QueryCycle, Reads, Registered, Registration, ReplayEnd, ReplayTo, Transaction,
-    TransactionAnswer,
+    AckStatus, Api, CallError, CommitRequest, CycleAnswer, DeadLetterQuery, FetchEntry,
+    FetchRequest, FramedGroup, LetterRef, MessageDetail, MessageQuery, PartitionRef, PopAnswer,
+    PopRequest, PushBatch, PushItem, QueryCycle, Reads, Registered, Registration, ReplayEnd,
+    ReplayRequest, ReplayTo, TransactionAnswer,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_io::SimDisk;
 use queen_io::sim::{Explorer, Image};
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::compress::{PayloadCompressor, decompress};
 use queen_record::frame::FrameRef;
 use queen_record::header::HEADER_LEN;
 use queen_record::ids::{PartitionId, Uuid};
 use queen_record::scan::{Scanner, Step};
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop, queue_mode, set, statuses};
+use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop, queue_mode, statuses};
 
 const FILE: &str = "/data/ENCRYPTION";
 const MARKER: &str = "attack-at-dawn";
@@ -28,13 +28,13 @@ fn key(digit: char) -> EncryptionKey {
     EncryptionKey::parse(&digit.to_string().repeat(64)).unwrap()
 }
 
-fn encrypted(wanted: bool) -> OptionsPatch {
-    OptionsPatch { encryption_enabled: set(wanted), ..Default::default() }
+fn encrypted(wanted: bool) -> OptionChanges {
+    OptionChanges::default().encryption_enabled(wanted)
 }
 
 async fn rig() -> Rig {
     let rig = Rig::with_key(key('a'));
-    rig.configure("q", OptionsPatch { retry_limit: set(0), ..encrypted(true) }).await;
+    rig.configure("q", encrypted(true).retry_limit(0)).await;
     rig
 }
 
@@ -216,7 +216,7 @@ async fn a_message_that_does_not_open_is_an_error_and_stays() {
             let api = rig.api();
             let mut request = pop("q", queue_mode(), 10);
             request.commit_on_delivery = commit_on_delivery;
-            async move { api.pop(request).await }
+            async move { api.consume(request.into()).await }
         };
         for commit_on_delivery in [false, true, false] {
             let error = request(commit_on_delivery).await.unwrap_err();
@@ -250,7 +250,7 @@ async fn by_offset(rig: &Rig, offset: u64) -> Result<(String, String, bool), Cal
         FetchRequest { tenant: T, entries: vec![entry], bytes_max: u64::MAX, wait, bytes_min };
     let fetched = rig.api().fetch(request).await;
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
-    let listed = rig.api().messages(query).await?;
+    let listed = rig.api().messages_limited(query).await?.value;
     assert_eq!(fetched.is_err(), !listed.damaged.is_empty(), "{listed:?}");
     let mut fetched = fetched?;
     let text = |payload: &[u8]| String::from_utf8(payload.to_vec()).unwrap();
@@ -294,12 +294,12 @@ async fn an_unexpected_envelope_gives_its_lease_back() {
     // The lease goes back a moment after the answer.
     request.wait = true;
     for _ in 0..3 {
-        let error = rig.api().pop(request.clone()).await.unwrap_err();
+        let error = rig.api().consume(request.clone().into()).await.unwrap_err();
         assert!(error.to_string().contains("cannot be read"), "{error}");
     }
     is_unhealthy(&rig, "offset 0").await;
     let leased = || async {
-        let detail = rig.api().queue(T, "q".to_owned(), 10).await.unwrap().unwrap();
+        let detail = rig.api().queue_with_totals(T, "q".to_owned(), 10).await.unwrap().unwrap().0;
         detail.summary.counts.unwrap().processing > 0
     };
     while leased().await {
@@ -317,10 +317,10 @@ async fn what_opens_is_served_around_what_does_not() {
     rig.push("q", "good", &["3", "4"]).await;
     let mut request = pop("q", queue_mode(), 10);
     request.partitions = Some(5);
-    let popped = rig.api().pop(request.clone()).await.unwrap();
+    let popped = rig.api().consume(request.clone().into()).await.unwrap();
     assert_eq!(payloads(&popped), ["{\"id\":\"3\"}", "{\"id\":\"4\"}"]);
     is_unhealthy(&rig, "partition p").await;
-    assert!(rig.api().pop(request).await.is_err(), "only the other partition is left");
+    assert!(rig.api().consume(request.into()).await.is_err(), "only the other partition is left");
 
     // In one partition: up to the first that does not open.
     rig.push("q", "p", &["5"]).await;
@@ -329,11 +329,11 @@ async fn what_opens_is_served_around_what_does_not() {
     rig.start_with(Some(key('a')));
     let mut request = pop("q", "g", 10);
     request.partitions = Some(5);
-    let popped = rig.api().pop(request).await.unwrap();
+    let popped = rig.api().consume(request.into()).await.unwrap();
     assert_eq!(ids(&popped), ["1", "2"]);
     let id = popped.claims[0].partition_id;
     rig.ack("g", popped.lease, id, &[("2", AckStatus::Completed)]).await;
-    let error = rig.api().pop(pop("q", "g", 10)).await.unwrap_err();
+    let error = rig.api().consume(pop("q", "g", 10).into()).await.unwrap_err();
     assert!(error.to_string().contains("offset"), "{error}");
 }
 
@@ -377,17 +377,8 @@ async fn every_way_in_is_encrypted() {
         trace_id: Some(Uuid([1; 16])),
     };
     let pushes = PushBatch::Items(&[item]);
-    let (acks, positions, kv) = (Vec::new(), Vec::new(), Vec::new());
-    let bundle = Transaction {
-        tenant: T,
-        acks,
-        pushes,
-        positions,
-        timers: Vec::new(),
-        kv,
-        request: REQUEST,
-    };
-    let done = api.transaction(bundle, DEADLINE).await.unwrap();
+    let transaction = CommitRequest::new(T, pushes, REQUEST);
+    let done = api.commit(transaction, DEADLINE).await.unwrap();
     assert!(matches!(done, TransactionAnswer::Committed { .. }), "{done:?}");
     // What a stream writes: its cycle reads some partition of another queue.
     rig.push("source", "p", &["read"]).await;
@@ -425,7 +416,9 @@ async fn every_way_in_is_encrypted() {
         partition: PartitionRef::Number(PartitionId(1)),
         transaction_id: id.to_owned(),
     };
-    let replayed = api.replay(T, letter("framed-1"), ReplayTo::default(), DEADLINE).await;
+    let replayed = api
+        .replay_letter(ReplayRequest::new(T, letter("framed-1"), ReplayTo::default()), DEADLINE)
+        .await;
     let replayed = replayed.unwrap().unwrap();
     assert!(matches!(replayed.end, ReplayEnd::Moved(_)), "{replayed:?}");
     let popped = rig.pop("q", queue_mode(), 10).await;
@@ -439,7 +432,11 @@ async fn every_way_in_is_encrypted() {
     rig.restart();
     let to = ReplayTo { queue: Some("open".to_owned()), partition: None };
     let api = rig.api();
-    let moved = api.replay(T, letter(&replayed.copy_id), to, DEADLINE).await.unwrap().unwrap();
+    let moved = api
+        .replay_letter(ReplayRequest::new(T, letter(&replayed.copy_id), to), DEADLINE)
+        .await
+        .unwrap()
+        .unwrap();
     assert!(matches!(moved.end, ReplayEnd::Moved(_)), "{moved:?}");
     assert_eq!(payloads(&rig.pop("open", queue_mode(), 10).await), [&*text]);
     assert!(!places_of(&rig.disk, MARKER).is_empty());
@@ -455,7 +452,7 @@ async fn a_framed_pop_falls_back_to_json_only_for_encrypted_records() {
     let mixed = [r#"{"id":"2"}"#, r#"{"id":"3"}"#];
     for (batch, json, framed) in [(1, &[][..], 1), (2, &mixed, 0), (1, &[], 1)] {
         let request = PopRequest { frames: true, commit_on_delivery: true, ..pop("q", "g", batch) };
-        let answer = rig.api().pop(request).await.unwrap();
+        let answer = rig.api().consume(request.into()).await.unwrap();
         assert_eq!(payloads(&answer), json);
         assert_eq!(answer.records.len(), framed);
     }

@@ -41,7 +41,7 @@ async fn push(rig: &Rig, groups: &[FramedGroup], sub: Option<&str>) -> Vec<PushA
 /// The records of one partition, as a framed pop gives them.
 async fn records(rig: &Rig, consumer: &str) -> Vec<(u64, bool, Bytes)> {
     let request = PopRequest { frames: true, ..pop("q", consumer, 100) };
-    let answer = rig.api().pop(request).await.unwrap();
+    let answer = rig.api().consume(request.into()).await.unwrap();
     assert!(answer.claims.is_empty());
     let claim = &answer.records[0];
     let record = |record: &queen_broker::api::FramedRecord| {
@@ -98,7 +98,7 @@ async fn groups_of_one_partition_are_one_append_and_a_subject_is_stamped() {
     assert_eq!(answers[3].status, PushStatus::Queued(Offset(1)));
     let mut request = pop("q", "g", 9);
     request.partitions = Some(2);
-    let taken = rig.api().pop(request).await.unwrap();
+    let taken = rig.api().consume(request.into()).await.unwrap();
     let subs: Vec<_> = taken.claims.iter().flat_map(|claim| &claim.messages).collect();
     assert_eq!(subs.len(), 3);
     assert!(subs.iter().all(|message| message.producer_sub.as_deref() == Some(b"svc")));
@@ -109,7 +109,7 @@ async fn a_framed_pop_leases_and_may_hold_more_than_was_taken() {
     let rig = Rig::new();
     push(&rig, &[group("p", &[(1, "a"), (2, "b"), (3, "c")])], None).await;
     let request = PopRequest { frames: true, ..pop("q", "g", 2) };
-    let answer = rig.api().pop(request).await.unwrap();
+    let answer = rig.api().consume(request.into()).await.unwrap();
     assert!(answer.lease.is_some());
     let claim = &answer.records[0];
     assert_eq!((claim.first, claim.last, claim.attempt), (Offset(0), Offset(1), 1));
@@ -117,7 +117,7 @@ async fn a_framed_pop_leases_and_may_hold_more_than_was_taken() {
     assert_eq!(Frames::new(&frames).count(), 3);
     // A group that only wants the newest message is answered with messages.
     let newest = PopRequest { frames: true, conflation: Some(true), ..pop("q", "n", 1) };
-    let answer = rig.api().pop(newest).await.unwrap();
+    let answer = rig.api().consume(newest.into()).await.unwrap();
     assert_eq!((ids(&answer), answer.records.len()), (vec!["c".to_owned()], 0));
 }
 

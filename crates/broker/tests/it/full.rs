@@ -118,5 +118,5 @@ async fn timers_wait_while_the_disk_is_full() {
     looked(&rig, false).await;
     rig.advance_seconds(2);
     let request = queen_broker::api::PopRequest { wait: true, ..pop("q", "g", 1) };
-    assert_eq!(ids(&rig.api().pop(request).await.unwrap()), ["timed"]);
+    assert_eq!(ids(&rig.api().consume(request.into()).await.unwrap()), ["timed"]);
 }

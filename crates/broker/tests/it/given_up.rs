@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use queen_broker::LeaderClock;
-use queen_broker::api::{AckItem, AckStatus, PushBatch, PushItem};
+use queen_broker::api::{Ack, AckStatus, Acks, PushBatch, PushItem};
 use queen_broker::cipher::Sealing;
-use queen_broker::cycle::{AckCommand, Input, PushCommand};
+use queen_broker::cycle::{Command, PushCommand};
 use queen_broker::lookup::{Found, Lookup};
 use queen_broker::prepare::{ClockIds, prepare};
 use queen_io::ManualClock;
@@ -20,7 +20,7 @@ use crate::support::T;
 const PARTITIONS: u64 = 40;
 const TRANSACTION_ID: &str = "t";
 
-fn pushes() -> Input {
+fn pushes() -> Command {
     let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5_000_000))));
     let names: Vec<String> = (0..PARTITIONS).map(|n| n.to_string()).collect();
     let item = |partition| PushItem {
@@ -34,7 +34,7 @@ fn pushes() -> Input {
     let items: Vec<PushItem<'_>> = names.iter().map(|name| item(&**name)).collect();
     let ids = ClockIds::new(clock, Micros(0));
     let parts = prepare(T, PushBatch::Items(&items), &ids, 0, Sealing::PLAIN).unwrap().parts;
-    Input::Push(PushCommand { parts, reply: channel().0 })
+    Command::Push(PushCommand { parts, reply: channel().0 })
 }
 
 /// The answer of a log in which each partition has one message.
@@ -67,12 +67,13 @@ fn their_messages_are_read_a_few_partitions_at_a_time() {
     let mut node = Member::new();
     let entry = node.plan(10, pushes()).0.unwrap();
     node.apply(&entry, true);
-    let item = |partition| AckItem {
-        transaction_id: TRANSACTION_ID.to_owned(),
-        partition_id: Some(PartitionId(partition)),
-        lease: None,
-        status: AckStatus::DeadLetter,
-        error: None,
+    let item = |partition| {
+        Ack::new(
+            TRANSACTION_ID.to_owned(),
+            Some(PartitionId(partition)),
+            None,
+            AckStatus::DeadLetter,
+        )
     };
     let first = entry.effects.iter().find_map(|effect| match effect {
         queen_model::Effect::PartitionCreate(made) => Some(made.id.0),
@@ -80,8 +81,8 @@ fn their_messages_are_read_a_few_partitions_at_a_time() {
     });
     let items = (0..PARTITIONS).map(|n| item(first.unwrap() + n)).collect();
     let (reply, mut done) = channel();
-    let command = AckCommand { tenant: T, group: "g".to_owned(), items, reply };
-    let (mut entry, mut open) = node.plan(11, Input::Ack(command));
+    let command = Command::Acknowledge(Acks::new(T, "g".to_owned(), items), reply);
+    let (mut entry, mut open) = node.plan(11, command);
     let mut read = 0usize;
     loop {
         if let Some(entry) = entry.take() {
@@ -94,7 +95,7 @@ fn their_messages_are_read_a_few_partitions_at_a_time() {
         assert!(large <= 8, "{large} partitions are read at once");
         let Some(lookup) = open.pop() else { break };
         read += usize::from(is_large(&&lookup));
-        let planned = node.plan(11 + i64::try_from(read).unwrap(), Input::Found(answer(lookup)));
+        let planned = node.plan(11 + i64::try_from(read).unwrap(), Command::Found(answer(lookup)));
         entry = planned.0;
         open.extend(planned.1);
     }

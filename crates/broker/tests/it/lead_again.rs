@@ -5,7 +5,7 @@ use std::sync::Arc;
 use queen_broker::LeaderClock;
 use queen_broker::api::{CallError, PushBatch, PushItem};
 use queen_broker::cipher::Sealing;
-use queen_broker::cycle::{Input, PartAnswer, PushCommand};
+use queen_broker::cycle::{Command, PartAnswer, PushCommand};
 use queen_broker::prepare::{ClockIds, prepare};
 use queen_io::ManualClock;
 use queen_planner::push::PushVerdict;
@@ -15,7 +15,7 @@ use tokio::sync::oneshot::{Receiver, channel};
 use crate::member::{Member, SECOND};
 use crate::support::T;
 
-fn push(id: &str) -> (Input, Receiver<Result<Vec<PartAnswer>, CallError>>) {
+fn push(id: &str) -> (Command, Receiver<Result<Vec<PartAnswer>, CallError>>) {
     let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5_000_000))));
     let ids = ClockIds::new(clock, Micros(0));
     let items = [PushItem {
@@ -28,7 +28,7 @@ fn push(id: &str) -> (Input, Receiver<Result<Vec<PartAnswer>, CallError>>) {
     }];
     let parts = prepare(T, PushBatch::Items(&items), &ids, 0, Sealing::PLAIN).unwrap().parts;
     let (reply, answer) = channel();
-    (Input::Push(PushCommand { parts, reply }), answer)
+    (Command::Push(PushCommand { parts, reply }), answer)
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! Dead letters that are replayed or deleted, and cursors that are moved by hand.
 
 use queen_broker::api::{
-    AckItem, AckStatus, Api, DeadLetterQuery, LetterRef, LetterSelect, PartitionRef, PopRequest,
-    PushBatch, Reads, ReplayEnd, ReplayTo, Seek, SeekTo, Subscribe, Transaction, TransactionAck,
-    TransactionAnswer,
+    Ack, AckStatus, Api, CommitRequest, DeadLetterQuery, GroupAck, LetterRef, LetterSelect,
+    PartitionRef, PopRequest, PushBatch, Reads, ReplayEnd, ReplayRequest, ReplayTo, Seek, SeekTo,
+    Subscribe, TransactionAnswer,
 };
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId, Uuid};
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop, set};
+use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop};
 
 /// Pushes a message and gives up on it; returns its partition.
 async fn bury(rig: &Rig, queue: &str, id: &str) -> PartitionId {
@@ -26,7 +26,11 @@ async fn letters(rig: &Rig) -> Vec<(Uuid, String)> {
 }
 
 async fn replay(rig: &Rig, letter: LetterRef, to: ReplayTo) -> Option<ReplayEnd> {
-    rig.api().replay(T, letter, to, DEADLINE).await.unwrap().map(|replay| replay.end)
+    rig.api()
+        .replay_letter(ReplayRequest::new(T, letter, to), DEADLINE)
+        .await
+        .unwrap()
+        .map(|replay| replay.end)
 }
 
 #[tokio::test]
@@ -136,23 +140,25 @@ async fn more_than_an_entry_holds_is_not_filed_at_once() {
         assert!(error.contains("too large"), "{error}");
     }
     assert!(letters(&rig).await.is_empty());
-    let item = |(name, status): &(&str, AckStatus)| TransactionAck {
-        group: "g".to_owned(),
-        item: AckItem {
-            transaction_id: (*name).to_owned(),
-            partition_id: Some(partition),
-            lease: taken.lease.map(|lease| lease.to_string()),
-            status: *status,
-            error: None,
-        },
+    let item = |(name, status): &(&str, AckStatus)| {
+        GroupAck::new(
+            "g".to_owned(),
+            Ack::new(
+                (*name).to_owned(),
+                Some(partition),
+                taken.lease.map(|lease| lease.to_string()),
+                *status,
+            ),
+        )
     };
-    let transaction = |acks: Vec<TransactionAck>| {
+    let transaction = |acks: Vec<GroupAck>| {
         let (pushes, request) = (PushBatch::Items(&[]), REQUEST);
-        let (positions, timers, kv) = (Vec::new(), Vec::new(), Vec::new());
-        Transaction { tenant: T, acks, pushes, positions, timers, kv, request }
+        let mut transaction = CommitRequest::new(T, pushes, request);
+        transaction.acks = acks;
+        transaction
     };
     let all = transaction(dead(0, 60).iter().map(item).collect());
-    let answer = rig.api().transaction(all, DEADLINE).await.unwrap();
+    let answer = rig.api().commit(all, DEADLINE).await.unwrap();
     let TransactionAnswer::RolledBack(rollback) = answer else { panic!("{answer:?}") };
     assert!(rollback.error.contains("too large"), "{rollback:?}");
     let mut lease = taken.lease;
@@ -161,7 +167,7 @@ async fn more_than_an_entry_holds_is_not_filed_at_once() {
         for ack in &mut half.acks {
             ack.item.lease = lease.map(|lease| lease.to_string());
         }
-        let answer = rig.api().transaction(half, DEADLINE).await.unwrap();
+        let answer = rig.api().commit(half, DEADLINE).await.unwrap();
         assert!(matches!(answer, TransactionAnswer::Committed { .. }), "{answer:?}");
         lease = rig.pop("q", "g", 60).await.lease;
     }
@@ -257,7 +263,7 @@ async fn a_seek_wakes_a_parked_pop() {
     rig.api().seek(seek(None, SeekTo::End), DEADLINE).await.unwrap();
     let api = rig.api();
     let request = PopRequest { wait: true, ..pop("q", "g", 1) };
-    let waiting = tokio::spawn(async move { api.pop(request).await.unwrap() });
+    let waiting = tokio::spawn(async move { api.consume(request.into()).await.unwrap() });
     // Parked or not yet: either way the seek must reach it.
     rig.api().seek(seek(None, SeekTo::Time(Micros(0))), DEADLINE).await.unwrap();
     assert_eq!(ids(&waiting.await.unwrap()), ["1"]);
@@ -268,17 +274,17 @@ async fn a_changed_subscription_counts_for_partitions_without_a_cursor() {
     let rig = Rig::new();
     let new = PopRequest { subscribe: Subscribe::New, ..pop("q", "g", 9) };
     rig.push("q", "a", &["1"]).await;
-    assert!(ids(&rig.api().pop(new.clone()).await.unwrap()).is_empty());
+    assert!(ids(&rig.api().consume(new.clone().into()).await.unwrap()).is_empty());
     let changed = rig.api().resubscribe(T, "g".into(), Micros(1), DEADLINE).await.unwrap();
     assert_eq!(changed, 1);
     assert_eq!(rig.api().resubscribe(T, "h".into(), Micros(1), DEADLINE).await.unwrap(), 0);
-    assert_eq!(ids(&rig.api().pop(new).await.unwrap()), ["1"]);
+    assert_eq!(ids(&rig.api().consume(new.into()).await.unwrap()), ["1"]);
 }
 
 #[tokio::test]
 async fn a_letter_deleted_with_its_queue_is_not_deleted_twice() {
     let rig = Rig::new();
-    rig.configure("q", OptionsPatch { retry_limit: set(0), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().retry_limit(0)).await;
     bury(&rig, "q", "1").await;
     let select = LetterSelect::Queue { queue: "q".into(), group: None };
     let (api, other) = (rig.api(), rig.api());

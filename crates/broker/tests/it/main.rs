@@ -23,6 +23,7 @@ mod read_limits;
 mod read_waits;
 mod reads;
 mod refuse;
+mod released;
 mod remembered;
 mod retention;
 mod retries;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use queen_broker::cipher::Vault;
-use queen_broker::cycle::{Cycle, CycleLimits, Input};
+use queen_broker::cycle::{Command, Cycle, CycleLimits};
 use queen_broker::lookup::{Lookup, Reader};
 use queen_broker::recover::{self, Kind};
 use queen_io::{Disk, SimDisk};
@@ -37,11 +37,12 @@ impl Member {
     }
 
     /// The entry that comes of a command, and what the log is asked first.
-    pub(crate) fn plan(&mut self, seconds: i64, input: Input) -> (Option<Entry>, Vec<Lookup>) {
+    pub(crate) fn plan(&mut self, seconds: i64, input: Command) -> (Option<Entry>, Vec<Lookup>) {
         let now = Micros(seconds * SECOND);
         self.cycle.clock(now);
         let stamp = Stamp { now, entropy: &mut || 7 };
-        let planned = self.cycle.plan(&self.state, &self.reader, stamp, [input].into_iter());
+        let planned =
+            self.cycle.plan_commands(&self.state, &self.reader, stamp, [input].into_iter());
         (planned.entry.map(|(entry, _)| entry), planned.lookups)
     }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use queen_broker::api::{AckStatus, Api, PopAnswer, Reads};
-use queen_model::OptionsPatch;
+use queen_broker::api::{AckStatus, Api, LeaseExtension, PopAnswer, Reads};
+use queen_model::OptionChanges;
 use queen_record::ids::{PartitionId, Uuid};
 
-use crate::support::{Rig, T, pop, set, statuses};
+use crate::support::{Rig, T, pop, statuses};
 
 const QUEUE: &str = "q";
 const GROUPS: [&str; 2] = ["g", "h"];
@@ -119,11 +119,9 @@ impl Model {
 
 async fn run(ops: Vec<Op>) {
     let mut rig = Rig::new();
-    let options = OptionsPatch {
-        retry_limit: set(i32::try_from(RETRY_LIMIT).unwrap()),
-        lease_time: set(i32::try_from(LEASE_S).unwrap()),
-        ..Default::default()
-    };
+    let options = OptionChanges::default()
+        .retry_limit(i32::try_from(RETRY_LIMIT).unwrap())
+        .lease_time(i32::try_from(LEASE_S).unwrap());
     rig.configure(QUEUE, options).await;
     let (mut model, mut held) = (Model::default(), Vec::<Held>::new());
     for op in ops {
@@ -132,7 +130,7 @@ async fn run(ops: Vec<Op>) {
             Op::Pop { group, batch, partitions, commit } => {
                 let mut request = pop(QUEUE, GROUPS[group], batch);
                 (request.partitions, request.commit_on_delivery) = (Some(partitions), commit);
-                let answer = rig.api().pop(request).await.unwrap();
+                let answer = rig.api().consume(request.into()).await.unwrap();
                 held.extend(check_pop(&mut model, group, batch, &answer));
             }
             Op::Ack { held: at, upto, then } if !held.is_empty() => {
@@ -150,7 +148,11 @@ async fn run(ops: Vec<Op>) {
                 let claim = held[at % held.len()].clone();
                 let lease = claim.lease.to_string();
                 let deadline = std::time::Duration::from_secs(20);
-                let done = rig.api().extend(T, lease, LEASE_S, deadline).await.unwrap();
+                let done = rig
+                    .api()
+                    .extend_lease(LeaseExtension::new(T, lease, LEASE_S), deadline)
+                    .await
+                    .unwrap();
                 assert_eq!(done.renewed > 0, any_live(&mut model, &held, claim.lease), "{claim:?}");
                 let now = model.now_s;
                 for cursor in model.cursors.values_mut() {

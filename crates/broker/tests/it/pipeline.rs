@@ -7,20 +7,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 use queen_broker::LeaderClock;
 use queen_broker::api::{
-    AckItem, AckStatus, CallError, PopRequest, PositionSet, PushBatch, PushItem,
+    Ack, AckStatus, Acks, CallError, PopRequest, PositionSet, PushBatch, PushItem, QueueChange,
 };
 use queen_broker::cipher::{Sealing, Vault};
 use queen_broker::cycle::{
-    AckCommand, AckDoneItem, ConfigureCommand, Cycle, CycleLimits, DeleteGroupCommand,
-    DeleteQueueCommand, Input, PopCommand, PopGranted, PushCommand, Reply, SeekCommand,
-    TransactionCommand,
+    AckDoneItem, Command, Cycle, CycleLimits, DeleteGroupCommand, DeleteQueueCommand, PopGranted,
+    PreparedTransaction, PushCommand, Reply, SeekCommand,
 };
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
 use queen_broker::prepare::{ClockIds, prepare};
 use queen_broker::recover::{self, Kind};
 use queen_io::{Disk, ManualClock, SimDisk};
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_planner::consume::Place;
 use queen_planner::filter::DuplicateFilter;
 use queen_planner::retention::{self, Boundary, Expiry};
@@ -33,7 +32,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
 use crate::member::SECOND;
-use crate::support::{T, dir, pop, set};
+use crate::support::{T, dir, pop};
 
 type Response<T> = oneshot::Receiver<Result<T, CallError>>;
 
@@ -75,7 +74,7 @@ impl Replicator for Delayed {
 struct Leader {
     machine: Machine,
     allowed: Arc<AtomicUsize>,
-    inputs: Vec<Input>,
+    inputs: Vec<Command>,
     ids: ClockIds,
     now: Micros,
     counter: u64,
@@ -119,10 +118,10 @@ impl Leader {
             self.counter += 1;
             self.counter << 8
         };
-        let round = self.machine.try_round(self.now, &mut entropy, &mut self.inputs).unwrap();
+        let round = self.machine.try_round_of(self.now, &mut entropy, &mut self.inputs).unwrap();
         assert!(round.damage.is_none(), "{:?}", round.damage);
         let found = round.lookups.into_iter().map(|lookup| self.machine.reader().answer(lookup));
-        self.inputs.extend(found.map(Input::Found));
+        self.inputs.extend(found.map(Command::Found));
     }
 
     fn settle(&mut self) {
@@ -131,7 +130,7 @@ impl Leader {
         }
     }
 
-    fn send<T>(&mut self, input: impl FnOnce(Reply<T>) -> Input) -> Response<T> {
+    fn send<T>(&mut self, input: impl FnOnce(Reply<T>) -> Command) -> Response<T> {
         let (reply, response) = oneshot::channel();
         self.inputs.push(input(reply));
         self.round(0);
@@ -150,14 +149,14 @@ impl Leader {
         }];
         let parts =
             prepare(T, PushBatch::Items(&items), &self.ids, 0, Sealing::PLAIN).unwrap().parts;
-        self.send(|reply| Input::Push(PushCommand { parts, reply }));
+        self.send(|reply| Command::Push(PushCommand { parts, reply }));
     }
 
     fn pop(&mut self, commit_on_delivery: bool, wait: bool) -> Response<PopGranted> {
         self.counter += 1;
         let (token, request) =
             (self.counter, PopRequest { commit_on_delivery, wait, ..pop("q", "g", 3) });
-        self.send(|reply| Input::Pop(PopCommand { token, request, reply }))
+        self.send(|reply| Command::Consume(token, request.into(), reply))
     }
 
     /// Pops and commits; the first offset and the count of each claim.
@@ -176,32 +175,18 @@ impl Leader {
 
     fn ack(&mut self, partition: &str, id: &str, status: AckStatus) -> Response<Vec<AckDoneItem>> {
         let partition_id = Some(self.id_of(partition));
-        let items = vec![AckItem {
-            transaction_id: id.to_owned(),
-            partition_id,
-            lease: None,
-            status,
-            error: None,
-        }];
-        self.send(|reply| Input::Ack(AckCommand { tenant: T, group: "g".into(), items, reply }))
+        let items = vec![Ack::new(id.to_owned(), partition_id, None, status)];
+        self.send(|reply| Command::Acknowledge(Acks::new(T, "g".into(), items), reply))
     }
 
-    fn configure(&mut self, patch: OptionsPatch) {
-        self.send(|reply| {
-            Input::Configure(ConfigureCommand {
-                tenant: T,
-                queue: "q".into(),
-                patch,
-                replace: false,
-                reply,
-            })
-        });
+    fn configure(&mut self, patch: OptionChanges) {
+        self.send(|reply| Command::ConfigureQueue(QueueChange::new(T, "q".into(), patch), reply));
     }
 
     fn seek(&mut self, partition: &str, place: Place) {
         let places = vec![(self.id_of(partition), place)];
         self.send(|reply| {
-            Input::Seek(SeekCommand {
+            Command::Seek(SeekCommand {
                 tenant: T,
                 queue: "q".into(),
                 group: "g".into(),
@@ -215,23 +200,9 @@ impl Leader {
         let (queue, partition, group) = ("q".into(), partition.into(), "g".into());
         let positions =
             vec![PositionSet { queue, partition, group, offset, note: None, subscribe: None }];
-        let (acks, parts, kv, timers, cycle, letter, request) = Default::default();
-        self.send(|reply| {
-            let command = TransactionCommand {
-                is_own: false,
-                tenant: T,
-                acks,
-                parts,
-                positions,
-                kv,
-                timers,
-                cycle,
-                letter,
-                request,
-                reply,
-            };
-            Input::Transaction(Box::new(command))
-        });
+        let mut transaction = PreparedTransaction::new(T, Vec::new());
+        transaction.positions = positions;
+        self.send(|reply| Command::Commit(Box::new(transaction), reply));
     }
 
     /// Proposes to remove all applied messages of a partition, and the partition.
@@ -248,7 +219,7 @@ impl Leader {
             }
         });
         let proposals = expiry.map(retention::Proposal::Expire).into_iter();
-        self.inputs.push(Input::Retention(
+        self.inputs.push(Command::Retention(
             proposals.chain([retention::Proposal::Remove(partition)]).collect(),
         ));
         self.round(0);
@@ -261,8 +232,8 @@ impl Leader {
     }
 }
 
-fn expires_after(seconds: i32) -> OptionsPatch {
-    OptionsPatch { max_wait_time_seconds: set(seconds), ..OptionsPatch::default() }
+fn expires_after(seconds: i32) -> OptionChanges {
+    OptionChanges::default().max_wait_time_seconds(seconds)
 }
 
 #[test]
@@ -341,13 +312,13 @@ fn random_commands_with_random_commit_delays() {
                 25..28 => leader.expire(partition),
                 28 if seed % 2 == 0 => {
                     leader.send(|reply| {
-                        Input::DeleteQueue(DeleteQueueCommand((T, "q".into()), reply))
+                        Command::DeleteQueue(DeleteQueueCommand((T, "q".into()), reply))
                     });
                 }
                 29 if seed % 3 == 0 => {
                     let (group, metadata) = ("g".into(), rng.random());
                     leader.send(|reply| {
-                        Input::DeleteGroup(DeleteGroupCommand {
+                        Command::DeleteGroup(DeleteGroupCommand {
                             tenant: T,
                             group,
                             queue: None,
@@ -384,8 +355,12 @@ fn an_entry_out_of_order_is_a_node_local_failure_without_advice_to_skip_it() {
     leader.push("p", "second");
     *leader.machine.state().write() = queen_state::State::default();
     leader.allowed.store(1, Ordering::Relaxed);
-    let failure =
-        leader.machine.try_round(leader.now, &mut || 1, &mut Vec::new()).err().unwrap().to_string();
+    let failure = leader
+        .machine
+        .try_round_of(leader.now, &mut || 1, &mut Vec::<Command>::new())
+        .err()
+        .unwrap()
+        .to_string();
     assert!(failure.contains("APPLY FAILED NODE-LOCAL") && !failure.contains("SKIP"), "{failure}");
 }
 

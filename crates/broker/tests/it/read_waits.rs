@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use queen_broker::api::{
     Changed, ChangedQuery, FetchEntry, FetchError, FetchRequest, Fetched, Reads,
 };
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::ids::Micros;
 use tokio::task::JoinHandle;
 
@@ -30,7 +30,7 @@ fn waiting(rig: &Rig, request: FetchRequest) -> JoinHandle<Vec<Fetched>> {
 async fn settle(rig: &Rig) {
     for _ in 0..4 {
         tokio::task::yield_now().await;
-        rig.configure("settle", OptionsPatch::default()).await;
+        rig.configure("settle", OptionChanges::default()).await;
     }
 }
 
@@ -151,7 +151,7 @@ async fn changed(rig: &Rig) -> Changed {
 #[tokio::test]
 async fn a_safe_time_is_never_undercut() {
     let mut rig = Rig::new();
-    rig.configure("q", OptionsPatch::default()).await;
+    rig.configure("q", OptionChanges::default()).await;
     let mut seen: Vec<Changed> = Vec::new();
     for round in 0..60 {
         match round % 6 {

@@ -6,13 +6,13 @@ use std::time::Duration;
 use proptest::prelude::*;
 use queen_broker::PageLimits;
 use queen_broker::api::{
-    AckStatus, Api, ChangedQuery, FetchEntry, FetchError, FetchRequest, MessageQuery,
-    MessageStatus, OffsetQuery, PartitionRef, Reads,
+    AckStatus, Api, ChangedQuery, FetchEntry, FetchError, FetchRequest, LAGGING_DEFAULT,
+    MessageQuery, MessageStatus, OffsetQuery, PartitionRef, Reads,
 };
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId};
 
-use crate::support::{Rig, T, pop, queue_mode, set};
+use crate::support::{Rig, T, pop, queue_mode};
 
 const QUEUES: [&str; 3] = ["a", "b.n", "missing"];
 const GROUPS: [&str; 2] = ["g", "__QUEUE_MODE__"];
@@ -88,8 +88,7 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
     rig.pages = pages;
     rig.restart();
     for queue in &QUEUES[..2] {
-        let options =
-            OptionsPatch { retry_limit: set(0), lease_time: set(1), ..Default::default() };
+        let options = OptionChanges::default().retry_limit(0).lease_time(1);
         rig.configure(queue, options).await;
     }
     let mut model = Model::default();
@@ -104,7 +103,7 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
             Op::Advance(micros) => rig.clock.advance_us(micros),
             Op::DeleteQueue(queue) => {
                 assert_eq!(rig.delete_queue(QUEUES[queue]).await, Ok(true));
-                rig.configure(QUEUES[queue], OptionsPatch::default()).await;
+                rig.configure(QUEUES[queue], OptionChanges::default()).await;
                 model.pushed.retain(|(of, _), _| *of != queue);
             }
             Op::Restart => rig.restart(),
@@ -121,7 +120,7 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
                     limit: 3,
                     offset: 0,
                 };
-                rig.api().messages(query).await.unwrap();
+                rig.api().messages_limited(query).await.unwrap();
             }
         }
     }
@@ -150,7 +149,7 @@ impl Model {
 }
 
 async fn take(rig: &Rig, queue: usize, group: usize, batch: u32, verdict: Option<AckStatus>) {
-    let popped = rig.api().pop(pop(QUEUES[queue], GROUPS[group], batch)).await.unwrap();
+    let popped = rig.api().consume(pop(QUEUES[queue], GROUPS[group], batch).into()).await.unwrap();
     for claim in &popped.claims {
         let last = claim.messages.last().unwrap();
         let id = std::str::from_utf8(&last.transaction_id).unwrap();
@@ -164,7 +163,8 @@ async fn take(rig: &Rig, queue: usize, group: usize, batch: u32, verdict: Option
 async fn check_fetch_of_all(rig: &Rig, model: &Model) -> Vec<Part> {
     let mut parts = Vec::new();
     for (queue, queue_name) in QUEUES.into_iter().enumerate().take(2) {
-        let detail = rig.api().queue(T, queue_name.into(), 100).await.unwrap().unwrap();
+        let detail =
+            rig.api().queue_with_totals(T, queue_name.into(), 100).await.unwrap().unwrap().0;
         assert_eq!(
             detail.partitions.len(),
             model.pushed.keys().filter(|(of, _)| *of == queue).count()
@@ -334,7 +334,7 @@ async fn check_browse(rig: &Rig, parts: &[Part], dice: &mut Roll) {
             )
         })
         .collect();
-    let page = rig.api().messages(query.clone()).await.unwrap();
+    let page = rig.api().messages_limited(query.clone()).await.unwrap().value;
     let found: Vec<_> = page
         .rows
         .iter()
@@ -411,7 +411,7 @@ async fn check_groups(rig: &Rig, parts: &[Part]) {
     // The node's own time may be somewhat later: each of its entries and starts is, although the clock stands.
     let now = rig.clock_now();
     let listed = rig.api().groups(T).await.unwrap();
-    let lagging = rig.api().lagging(T, 0).await.unwrap();
+    let lagging = rig.api().lagging_limited(T, 0, LAGGING_DEFAULT).await.unwrap().value;
     assert!(lagging.is_sorted_by_key(|row| row.oldest));
     let mut seen = 0;
     for group in [GROUPS[0], queue_mode()] {

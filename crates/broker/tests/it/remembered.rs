@@ -1,21 +1,21 @@
 //! What an acknowledgment means after a restart: the same as without one.
 
 use queen_broker::api::{AckStatus, Api, DeadLetterQuery, PopRequest, Reads};
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 
-use crate::support::{Rig, T, ids, pop, set};
+use crate::support::{Rig, T, ids, pop};
 
 /// The id names four messages of which one was delivered; the first of them was filed, and the last came again.
 #[tokio::test]
 async fn a_message_that_stands_for_others_is_the_one_that_is_given_up() {
     let mut rig = Rig::new();
-    let options = OptionsPatch { dedup_window_seconds: set(0), ..OptionsPatch::default() };
+    let options = OptionChanges::default().dedup_window_seconds(0);
     rig.configure("prices", options).await;
     for price in ["1", "2", "3", "4"] {
         rig.push_payloads("prices", "p", &[("eur", price)]).await;
     }
     let newest = || PopRequest { conflation: Some(true), ..pop("prices", "screen", 1) };
-    let taken = rig.api().pop(newest()).await.unwrap();
+    let taken = rig.api().consume(newest().into()).await.unwrap();
     rig.restart();
     let dead = [("eur", AckStatus::DeadLetter)];
     rig.ack("screen", taken.lease, taken.claims[0].partition_id, &dead).await;
@@ -23,7 +23,7 @@ async fn a_message_that_stands_for_others_is_the_one_that_is_given_up() {
     let letters = rig.api().dead_letters(query).await.unwrap().rows;
     let filed: Vec<_> = letters.iter().map(|row| (row.offset, &row.payload[..])).collect();
     assert_eq!(filed, [(3, &b"4"[..])]);
-    assert!(ids(&rig.api().pop(newest()).await.unwrap()).is_empty());
+    assert!(ids(&rig.api().consume(newest().into()).await.unwrap()).is_empty());
 }
 
 #[tokio::test]

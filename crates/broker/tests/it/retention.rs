@@ -7,10 +7,10 @@ use queen_broker::api::{
     QueueDetail, Reads, Seek, SeekTo,
 };
 use queen_broker::cycle::CycleLimits;
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::ids::PartitionId;
 
-use crate::support::{DEADLINE, Rig, T, ids, pop, queue_mode, set, statuses};
+use crate::support::{DEADLINE, Rig, T, ids, pop, queue_mode, statuses};
 
 /// Steps move over up to three pushes; hashes are kept as long as a queue's window says.
 fn rig() -> Rig {
@@ -18,20 +18,16 @@ fn rig() -> Rig {
     Rig::with_retention(3, cycle)
 }
 
-fn retained(seconds: i32) -> OptionsPatch {
-    OptionsPatch { retention_enabled: set(true), retention_seconds: set(seconds), ..window(0) }
+fn retained(seconds: i32) -> OptionChanges {
+    window(0).retention_enabled(true).retention_seconds(seconds)
 }
 
-fn completed(seconds: i32) -> OptionsPatch {
-    OptionsPatch {
-        retention_enabled: set(true),
-        completed_retention_seconds: set(seconds),
-        ..window(0)
-    }
+fn completed(seconds: i32) -> OptionChanges {
+    window(0).retention_enabled(true).completed_retention_seconds(seconds)
 }
 
-fn window(seconds: i32) -> OptionsPatch {
-    OptionsPatch { dedup_window_seconds: set(seconds), ..OptionsPatch::default() }
+fn window(seconds: i32) -> OptionChanges {
+    OptionChanges::default().dedup_window_seconds(seconds)
 }
 
 async fn fetch(rig: &Rig, queue: &str, offset: u64) -> Fetched {
@@ -52,7 +48,7 @@ async fn fetch(rig: &Rig, queue: &str, offset: u64) -> Fetched {
 }
 
 async fn detail(rig: &Rig, queue: &str) -> QueueDetail {
-    rig.api().queue(T, queue.to_owned(), 100).await.unwrap().unwrap()
+    rig.api().queue_with_totals(T, queue.to_owned(), 100).await.unwrap().unwrap().0
 }
 
 async fn start(rig: &Rig, queue: &str) -> u64 {
@@ -278,12 +274,8 @@ async fn a_cursor_that_was_moved_back_holds_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_waited_too_long_goes_without_retention_and_unconsumed() {
     let rig = rig();
-    let patch = OptionsPatch {
-        max_wait_time_seconds: set(20),
-        retention_sink_hold: set("archive".to_owned()),
-        ..retained(5)
-    };
-    rig.configure("q", OptionsPatch { retention_enabled: set(false), ..patch }).await;
+    let patch = retained(5).max_wait_time_seconds(20).retention_sink_hold("archive".to_owned());
+    rig.configure("q", patch.retention_enabled(false)).await;
     rig.push("q", "p", &["1"]).await;
     rig.advance_seconds(10);
     stays(&rig, "q", 0).await;
@@ -295,7 +287,7 @@ async fn what_waited_too_long_goes_without_retention_and_unconsumed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_that_fell_behind_goes_on_at_the_start() {
     let mut rig = rig();
-    let options = OptionsPatch { lease_time: set(30), retry_limit: set(1), ..retained(60) };
+    let options = retained(60).lease_time(30).retry_limit(1);
     rig.configure("q", options).await;
     for n in 0..3 {
         rig.push("q", "p", &[&format!("a{n}"), &format!("b{n}")]).await;
@@ -335,7 +327,7 @@ async fn a_consumer_that_fell_behind_goes_on_at_the_start() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_outlives_its_payload_for_deduplication() {
     let mut rig = rig();
-    let patch = OptionsPatch { dedup_window_seconds: set(100), ..retained(10) };
+    let patch = retained(10).dedup_window_seconds(100);
     rig.configure("q", patch).await;
     rig.push("q", "p", &["once", "twice"]).await;
     rig.advance_seconds(50);
@@ -372,7 +364,7 @@ async fn a_partition_that_nobody_uses_is_removed() {
         CycleLimits { hash_window_min_s: 0, cleanup_s: Some(3 * 86_400), ..CycleLimits::default() };
     let mut rig = Rig::with_retention(100, cycle);
     rig.configure("q", retained(60)).await;
-    rig.configure("kept", OptionsPatch::default()).await;
+    rig.configure("kept", OptionChanges::default()).await;
     rig.push("q", "p", &["1"]).await;
     rig.push("kept", "p", &["1"]).await;
     let first = partition(&rig, "q").await;
@@ -446,13 +438,16 @@ async fn completed_retention_waits_for_paused_workers_without_a_group() {
             partitions: Some(2),
             ..pop("q", group, 10)
         };
-        rig.api().pop(take(queue_mode())).await.unwrap();
+        rig.api().consume(take(queue_mode()).into()).await.unwrap();
         rig.restart();
         rig.push("q", "p", &["kept"]).await;
-        assert!(ids(&rig.api().pop(take("named")).await.unwrap()).contains(&"kept".to_owned()));
+        assert!(
+            ids(&rig.api().consume(take("named").into()).await.unwrap())
+                .contains(&"kept".to_owned())
+        );
         rig.advance_seconds(2);
         stays(&rig, "q", 0).await;
-        assert_eq!(ids(&rig.api().pop(take(queue_mode())).await.unwrap()), ["kept"]);
+        assert_eq!(ids(&rig.api().consume(take(queue_mode()).into()).await.unwrap()), ["kept"]);
         wait_start(&rig, "q", 1).await;
     }
 }

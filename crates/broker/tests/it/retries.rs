@@ -1,23 +1,17 @@
 //! Retry delays and `maxDeliveries`, on a manual clock.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 
 use queen_broker::api::{AckStatus, Api, PopAnswer, PopRequest, PopTarget, Reads, Seek, SeekTo};
-use queen_model::{OptionsPatch, RetryPatch};
+use queen_model::OptionChanges;
 use queen_record::ids::Micros;
 
-use crate::support::{DEADLINE, Rig, T, ids, pop, set};
+use crate::support::{DEADLINE, Rig, T, ids, pop};
 
-async fn configure(rig: &Rig, delay_ms: i32, change: impl FnOnce(&mut RetryPatch)) {
-    let patch = OptionsPatch {
-        retry_delay: set(delay_ms),
-        retry_limit: set(4),
-        lease_time: set(1),
-        ..OptionsPatch::default()
-    };
-    let mut retry = RetryPatch::default();
-    change(&mut retry);
-    rig.api().configure_with_retry(T, "q".into(), (patch, retry), false, DEADLINE).await.unwrap();
+async fn configure(rig: &Rig, delay_ms: i32, change: impl FnOnce(OptionChanges) -> OptionChanges) {
+    let changes = OptionChanges::default().retry_delay(delay_ms).retry_limit(4).lease_time(1);
+    rig.configure("q", change(changes)).await;
 }
 
 async fn ack_all(rig: &Rig, popped: &PopAnswer, status: AckStatus) {
@@ -40,10 +34,7 @@ fn dead_letters(rig: &Rig) -> u64 {
 #[tokio::test]
 async fn waits_grow_to_the_cap_survive_restarts_and_hold_one_partition_of_one_group() {
     let mut rig = Rig::new();
-    configure(&rig, 60_000, |retry| {
-        (retry.backoff, retry.delay_max_ms) = (set(2000), set(200_000));
-    })
-    .await;
+    configure(&rig, 60_000, |retry| retry.retry_backoff(2000).retry_delay_max(200_000)).await;
     rig.push("q", "p", &["bad", "next"]).await;
     for wait_s in [60, 120, 200, 200] {
         ack_all(&rig, &rig.pop("q", "g", 1).await, AckStatus::Failed).await;
@@ -51,7 +42,11 @@ async fn waits_grow_to_the_cap_survive_restarts_and_hold_one_partition_of_one_gr
         rig.advance_seconds(wait_s - 1);
         let target = PopTarget::Partition { queue: "q".into(), partition: "p".into() };
         assert_eq!(
-            rig.api().pop(PopRequest { target, ..pop("q", "g", 1) }).await.unwrap().claims,
+            rig.api()
+                .consume(PopRequest { target, ..pop("q", "g", 1) }.into())
+                .await
+                .unwrap()
+                .claims,
             []
         );
         assert_eq!(ids(&rig.pop("q", "other", 1).await), ["bad"]);
@@ -71,7 +66,7 @@ async fn waits_grow_to_the_cap_survive_restarts_and_hold_one_partition_of_one_gr
 #[tokio::test]
 async fn an_ack_or_a_seek_ends_a_wait() {
     let rig = Rig::new();
-    configure(&rig, 60_000, |_| ()).await;
+    configure(&rig, 60_000, identity).await;
     rig.push("q", "p", &["1", "2"]).await;
     let popped = rig.pop("q", "g", 1).await;
     ack_all(&rig, &popped, AckStatus::Failed).await;
@@ -94,14 +89,14 @@ async fn only_the_message_that_fails_its_consumer_is_dead_lettered() {
         [(3, None), (1, None), (3, Some(AckStatus::Failed)), (2, Some(AckStatus::Retry))]
     {
         let mut rig = Rig::new();
-        configure(&rig, 0, |retry| retry.max_deliveries = set(max)).await;
+        configure(&rig, 0, |retry| retry.max_deliveries(max)).await;
         rig.push("q", "a", &["a1"]).await;
         rig.push("q", "b", &["b1", "poison", "b3"]).await;
         rig.push("q", "c", &["c1"]).await;
         let (mut deliveries, mut completed) = (BTreeMap::<String, u32>::new(), 0);
         while completed < 4 {
             let request = PopRequest { partitions: Some(8), wait: true, ..pop("q", "g", 10) };
-            let popped = rig.api().pop(request).await.unwrap();
+            let popped = rig.api().consume(request.into()).await.unwrap();
             for id in ids(&popped) {
                 *deliveries.entry(id).or_default() += 1;
             }
@@ -130,7 +125,7 @@ async fn only_the_message_that_fails_its_consumer_is_dead_lettered() {
 #[tokio::test]
 async fn a_stuck_partition_is_reported_until_a_limit_frees_it() {
     let mut rig = Rig::new();
-    configure(&rig, 0, |_| ()).await;
+    configure(&rig, 0, identity).await;
     rig.push("q", "p", &["poison", "next"]).await;
     for _ in 0..4 {
         assert_eq!(rig.api().stuck_partitions(None, 9).total, 0);
@@ -139,10 +134,11 @@ async fn a_stuck_partition_is_reported_until_a_limit_frees_it() {
     }
     rig.restart();
     assert_eq!(rig.api().stuck_partitions(Some(T), 9).rows[0].partition, "p");
-    configure(&rig, 0, |retry| retry.max_deliveries = set(3)).await;
+    configure(&rig, 0, |retry| retry.max_deliveries(3)).await;
     assert_eq!(ids(&rig.pop("q", "g", 9).await), ["poison"]);
     rig.advance_seconds(2);
-    let next = rig.api().pop(PopRequest { wait: true, ..pop("q", "g", 9) }).await.unwrap();
+    let next =
+        rig.api().consume(PopRequest { wait: true, ..pop("q", "g", 9) }.into()).await.unwrap();
     assert_eq!(ids(&next), ["next"]);
     assert_eq!((dead_letters(&rig), rig.api().stuck_partitions(None, 9).total), (1, 0));
 }

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use metrics::NoopRecorder;
 use queen_broker::api::{
-    AckAnswer, AckItem, AckStatus, Api, CallError, PopAnswer, PopRequest, PopTarget, PushAnswer,
-    PushBatch, PushItem, PushStatus, QUEUE_MODE, RequestId, Subscribe,
+    Ack, AckAnswer, AckStatus, Acks, Api, CallError, PopAnswer, PopRequest, PopTarget, PushAnswer,
+    PushBatch, PushItem, PushStatus, QUEUE_MODE, QueueChange, RequestId, Subscribe,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::prepare::MintIds;
 use queen_broker::{
-    Broker, BrokerOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness, RetentionOptions,
-    ScrubPace, SpaceLimits, StartError, StoreScrubPace,
+    Broker, BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness,
+    RetentionOptions, ScrubPace, SpaceLimits, StartError, StoreScrubPace,
 };
 use queen_io::{Clock, Disk, ManualClock, SimDisk};
-use queen_model::{OptionsPatch, Patch};
+use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_record::layout::Shards;
 use queen_store::DiskStore;
@@ -122,7 +122,7 @@ impl Rig {
             pages: self.pages,
             ..options(self.shards)
         };
-        Node::open(&options, parts, &NoopRecorder)
+        Node::start(&options, &ExtendedOptions::default(), parts, &NoopRecorder)
     }
 
     /// Stops in order.
@@ -179,7 +179,7 @@ impl Rig {
     }
 
     pub(crate) async fn pop(&self, queue: &str, group: &str, batch: u32) -> PopAnswer {
-        self.api().pop(pop(queue, group, batch)).await.unwrap()
+        self.api().consume(pop(queue, group, batch).into()).await.unwrap()
     }
 
     pub(crate) async fn ack(
@@ -191,19 +191,24 @@ impl Rig {
     ) -> Vec<AckAnswer> {
         let items = items
             .iter()
-            .map(|(id, status)| AckItem {
-                transaction_id: (*id).to_owned(),
-                partition_id: Some(partition),
-                lease: lease.map(|lease| lease.to_string()),
-                status: *status,
-                error: Some("boom".to_owned()),
+            .map(|(id, status)| {
+                Ack::new(
+                    (*id).to_owned(),
+                    Some(partition),
+                    lease.map(|lease| lease.to_string()),
+                    *status,
+                )
+                .with_error(Some("boom".to_owned()))
             })
             .collect();
-        self.api().ack(T, group.to_owned(), items, DEADLINE).await.unwrap()
+        self.api().acknowledge(Acks::new(T, group.to_owned(), items), DEADLINE).await.unwrap()
     }
 
-    pub(crate) async fn configure(&self, queue: &str, patch: OptionsPatch) {
-        let call = self.api().configure(T, queue.to_owned(), patch, false, DEADLINE).await;
+    pub(crate) async fn configure(&self, queue: &str, patch: OptionChanges) {
+        let call = self
+            .api()
+            .configure_queue(QueueChange::new(T, queue.to_owned(), patch), DEADLINE)
+            .await;
         call.unwrap();
     }
 
@@ -268,10 +273,6 @@ pub(crate) fn pop(queue: &str, group: &str, batch: u32) -> PopRequest {
         conflation: None,
         frames: false,
     }
-}
-
-pub(crate) fn set<T>(value: T) -> Patch<T> {
-    Patch::Set(value)
 }
 
 pub(crate) fn queue_mode() -> &'static str {

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use queen_broker::api::{Api, PopRequest, Reads, TimerAction, TimerOp};
 use queen_broker::cipher::EncryptionKey;
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::ids::Uuid;
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, pop, queue_mode, set};
+use crate::support::{DEADLINE, REQUEST, Rig, T, pop, queue_mode};
 
 fn timer(key: &str, delay_us: i64, payload: Bytes) -> TimerOp {
     let action = TimerAction::Set {
@@ -27,7 +27,7 @@ async fn all(rig: &Rig, count: usize) -> Vec<(String, i64, Uuid)> {
     while found.len() < count {
         rig.clock.advance_us(1000);
         let request = PopRequest { commit_on_delivery: true, ..pop("q", queue_mode(), 100) };
-        let answer = rig.api().pop(request).await.unwrap();
+        let answer = rig.api().consume(request.into()).await.unwrap();
         let now = rig.clock_now();
         for message in answer.claims.iter().flat_map(|claim| &claim.messages) {
             // Leases end by the clock that these times carry ahead.
@@ -101,7 +101,7 @@ async fn timers_that_are_sealed_when_they_are_due_still_fit() {
         let timers = vec![timer(&format!("t{n}"), 1_000_000, payload.clone())];
         rig.api().timers(T, timers, REQUEST, DEADLINE).await.unwrap();
     }
-    rig.configure("q", OptionsPatch { encryption_enabled: set(true), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().encryption_enabled(true)).await;
     rig.advance_seconds(2);
     assert_eq!(all(&rig, 60).await.len(), 60);
 }

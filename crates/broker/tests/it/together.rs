@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use queen_broker::api::{
-    AckStatus, Api, CallError, DeadLetterQuery, PopAnswer, PopRequest, PopTarget, PushBatch,
-    PushItem, Reads, Subscribe,
+    Ack, AckStatus, Acks, Api, CallError, DeadLetterQuery, PopAnswer, PopRequest, PopTarget,
+    PushBatch, PushItem, Reads, Subscribe,
 };
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use tokio::task::JoinHandle;
 
-use crate::support::{REQUEST, Rig, T, ids, pop, queue_mode, set, statuses};
+use crate::support::{REQUEST, Rig, T, ids, pop, queue_mode, statuses};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
 fn waiting(rig: &Rig, request: PopRequest) -> JoinHandle<PopAnswer> {
     let api = rig.api();
     let request = PopRequest { wait: true, ..request };
-    tokio::spawn(async move { api.pop(request).await.unwrap() })
+    tokio::spawn(async move { api.consume(request.into()).await.unwrap() })
 }
 
 fn pinned(queue: &str, partition: &str, group: &str) -> PopRequest {
@@ -28,7 +28,7 @@ fn pinned(queue: &str, partition: &str, group: &str) -> PopRequest {
 async fn settle(rig: &Rig) {
     for _ in 0..3 {
         tokio::task::yield_now().await;
-        rig.configure("settle", OptionsPatch::default()).await;
+        rig.configure("settle", OptionChanges::default()).await;
     }
 }
 
@@ -42,7 +42,7 @@ async fn deletes_of_one_group_and_queue_may_meet() {
         let group = |metadata| api.delete_group(T, "g".into(), None, metadata, DEADLINE);
         let on_queue = || api.delete_group(T, "g".into(), Some("q".into()), true, DEADLINE);
         let queue = || api.delete_queue(T, "q".into(), DEADLINE);
-        let popped = || api.pop(pop("q", "g", 1));
+        let popped = || api.consume(pop("q", "g", 1).into());
         let answered = tokio::try_join!(
             group(true),
             group(round % 2 == 0),
@@ -116,10 +116,10 @@ async fn a_pinned_new_pop_sees_the_first_message_of_a_partition_made_meanwhile()
     rig.push("end", "p", &["old"]).await;
     let new = || PopRequest { subscribe: Subscribe::New, ..pinned("end", "p", "g") };
     rig.advance_seconds(1);
-    assert!(rig.api().pop(new()).await.unwrap().claims.is_empty());
+    assert!(rig.api().consume(new().into()).await.unwrap().claims.is_empty());
     rig.push("end", "p", &["new"]).await;
     rig.advance_seconds(1);
-    assert_eq!(ids(&rig.api().pop(new()).await.unwrap()), ["new"]);
+    assert_eq!(ids(&rig.api().consume(new().into()).await.unwrap()), ["new"]);
 }
 
 #[tokio::test]
@@ -170,12 +170,10 @@ async fn a_group_that_is_deleted_while_it_acks_starts_over() {
 #[tokio::test]
 async fn dead_letters_outlive_their_group_and_are_filed_on_demand() {
     let mut rig = Rig::new();
-    let none = OptionsPatch {
-        dead_letter_queue: set(false),
-        dlq_after_max_retries: set(false),
-        retry_limit: set(0),
-        ..Default::default()
-    };
+    let none = OptionChanges::default()
+        .dead_letter_queue(false)
+        .dlq_after_max_retries(false)
+        .retry_limit(0);
     rig.configure("q", none).await;
     rig.push("q", "p", &["dropped", "filed", "done"]).await;
     let popped = rig.pop("q", "g", 3).await;
@@ -199,19 +197,19 @@ async fn dead_letters_outlive_their_group_and_are_filed_on_demand() {
 #[tokio::test]
 async fn a_shorter_delay_frees_what_waited_for_the_longer_one() {
     let rig = Rig::new();
-    rig.configure("q", OptionsPatch { delayed_processing: set(3600), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().delayed_processing(3600)).await;
     rig.push("q", "p", &["1"]).await;
     assert!(rig.pop("q", queue_mode(), 1).await.claims.is_empty());
     let parked = waiting(&rig, pop("q", queue_mode(), 1));
     settle(&rig).await;
-    rig.configure("q", OptionsPatch { delayed_processing: set(0), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().delayed_processing(0)).await;
     assert_eq!(ids(&parked.await.unwrap()), ["1"]);
 }
 
 #[tokio::test]
 async fn repeats_name_the_next_message_and_names_are_limited_on_every_call() {
     let rig = Rig::new();
-    rig.configure("q", OptionsPatch { dedup_window_seconds: set(0), ..Default::default() }).await;
+    rig.configure("q", OptionChanges::default().dedup_window_seconds(0)).await;
     for _ in 0..3 {
         rig.push("q", "p", &["same"]).await;
     }
@@ -224,14 +222,8 @@ async fn repeats_name_the_next_message_and_names_are_limited_on_every_call() {
     assert!(rig.pop("q", "g", 3).await.claims.is_empty());
 
     let long = "g".repeat(412);
-    let item = queen_broker::api::AckItem {
-        transaction_id: "same".into(),
-        partition_id: Some(partition),
-        lease: None,
-        status: AckStatus::Completed,
-        error: None,
-    };
-    let acked = rig.api().ack(T, long.clone(), vec![item], DEADLINE).await;
+    let item = Ack::new("same".into(), Some(partition), None, AckStatus::Completed);
+    let acked = rig.api().acknowledge(Acks::new(T, long.clone(), vec![item]), DEADLINE).await;
     assert!(matches!(acked, Err(CallError::Refused(_))), "{acked:?}");
     let deleted = rig.api().delete_group(T, long, None, true, DEADLINE).await;
     assert!(matches!(deleted, Err(CallError::Refused(_))), "{deleted:?}");
@@ -266,6 +258,6 @@ async fn trap_t8_the_longest_names_reach_the_checkpoint_and_longer_ones_reach_no
     };
     let pushed = rig.api().push(T, PushBatch::Items(&[item]), REQUEST, DEADLINE).await;
     assert!(matches!(pushed, Err(CallError::Refused(_))), "{pushed:?}");
-    let popped = rig.api().pop(pop(&queue, &(group + "x"), 1)).await;
+    let popped = rig.api().consume(pop(&queue, &(group + "x"), 1).into()).await;
     assert!(matches!(popped, Err(CallError::Refused(_))), "{popped:?}");
 }

@@ -1,19 +1,19 @@
 //! Transactions: all of it or nothing, whatever guard fails.
 
 use queen_broker::api::{
-    AckItem, AckStatus, Api, Expiry, KvAction, KvLost, KvOp, KvOutcome, KvResult, Number,
-    PopAnswer, PositionSet, PushBatch, PushItem, PushStatus, Reads, RollbackReason, Transaction,
-    TransactionAck, TransactionAnswer,
+    Ack, AckStatus, Api, CommitRequest, Expiry, GroupAck, KvAction, KvLost, KvOp, KvOutcome,
+    KvResult, Number, PopAnswer, PositionSet, PushBatch, PushItem, PushStatus, Reads,
+    RollbackReason, TransactionAnswer,
 };
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_record::ids::Offset;
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, ids, queue_mode, set};
+use crate::support::{DEADLINE, REQUEST, Rig, T, ids, queue_mode};
 
 /// A transaction under construction.
 #[derive(Default)]
 struct Parts {
-    acks: Vec<TransactionAck>,
+    acks: Vec<GroupAck>,
     pushes: Vec<(&'static str, &'static str, String)>,
     positions: Vec<PositionSet>,
     keys: Vec<KvOp>,
@@ -24,14 +24,13 @@ impl Parts {
     fn ack(mut self, group: &str, answer: &PopAnswer, count: usize, status: AckStatus) -> Self {
         let claim = &answer.claims[0];
         for message in &claim.messages[..count] {
-            let item = AckItem {
-                transaction_id: String::from_utf8(message.transaction_id.to_vec()).unwrap(),
-                partition_id: Some(claim.partition_id),
-                lease: answer.lease.map(|lease| lease.to_string()),
+            let item = Ack::new(
+                String::from_utf8(message.transaction_id.to_vec()).unwrap(),
+                Some(claim.partition_id),
+                answer.lease.map(|lease| lease.to_string()),
                 status,
-                error: None,
-            };
-            self.acks.push(TransactionAck { group: group.to_owned(), item });
+            );
+            self.acks.push(GroupAck::new(group.to_owned(), item));
         }
         self
     }
@@ -74,9 +73,11 @@ impl Parts {
         let (acks, positions) = (self.acks, self.positions);
         let pushes = PushBatch::Items(&items);
         let (kv, request) = (self.keys, REQUEST);
-        let call =
-            Transaction { tenant: T, acks, pushes, positions, timers: Vec::new(), kv, request };
-        rig.api().transaction(call, DEADLINE).await.unwrap()
+        let mut transaction = CommitRequest::new(T, pushes, request);
+        transaction.acks = acks;
+        transaction.positions = positions;
+        transaction.kv = kv;
+        rig.api().commit(transaction, DEADLINE).await.unwrap()
     }
 }
 
@@ -174,7 +175,7 @@ async fn what_is_wrong_with_an_ack_is_said_before_what_is_wrong_with_a_push() {
 #[tokio::test]
 async fn acks_of_one_lease_are_one_decision_and_later_ones_see_earlier_ones() {
     let rig = Rig::new();
-    rig.configure("in", OptionsPatch { retry_limit: set(0), ..Default::default() }).await;
+    rig.configure("in", OptionChanges::default().retry_limit(0)).await;
     rig.push("in", "a", &["1", "2", "3", "4"]).await;
     let taken = rig.pop("in", "g", 4).await;
     let mut bundle = Parts::default().ack("g", &taken, 3, AckStatus::Completed);
@@ -241,7 +242,7 @@ async fn positions_move_forget_and_are_refused() {
 #[tokio::test]
 async fn a_partition_made_by_a_position_is_as_old_as_its_first_message() {
     let mut rig = Rig::new();
-    rig.configure("q", OptionsPatch::default()).await;
+    rig.configure("q", OptionChanges::default()).await;
     assert!(statuses(&Parts::default().position("q", "p", Some(0)).run(&rig).await).is_empty());
     rig.advance_seconds(600);
     rig.push("q", "p", &["1"]).await;

@@ -10,7 +10,7 @@ import { bytes, count, of, short, span } from "../format.js";
 import { confirm, field, isTyped, text } from "../forms.js";
 import { groups } from "../groups.js";
 import { lagging } from "../lag.js";
-import { edit, notable } from "../options.js";
+import { edit, loadOptions, notable } from "../options.js";
 import { bar, button, facts, figure, figures, head, link, part, say, section, table, to, when } from "../parts.js";
 import { push } from "../push.js";
 import { RECORDED_GAP_MS, joined, watchBacklog, withIdleMinutes } from "../recorded.js";
@@ -144,7 +144,7 @@ export function open(root, [queue], life) {
 }
 
 async function load(queue, signal) {
-  const { queues } = await get("api/v1/resources/queues", { signal });
+  const [{ queues }] = await Promise.all([get("api/v1/resources/queues", { signal }), loadOptions(signal)]);
   const row = queues.find((each) => each.name === queue);
   if (!row) throw new Failure(404, "Queue not found.");
   if (row.partitions > PARTITIONS_MAX) {

@@ -1,7 +1,7 @@
 //! `POST /api/v1/ack` and `POST /api/v1/ack/batch`: both read both shapes, and respond with an array or with counts.
 
 use queen_api::offload::offload;
-use queen_api::{AckAnswer, AckDone, AckItem, AckStatus, Acks, Api, escaped_len};
+use queen_api::{Ack, AckAnswer, AckDone, AckStatus, Acks, Api, escaped_len};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError};
 use queen_http_core::json::Json;
@@ -66,7 +66,7 @@ pub(super) async fn run<A: Api>(
     pop_group: Option<&str>,
 ) -> Result<Answer, ApiError> {
     call.count(|stats| &stats.ack_requests, 1);
-    let Request { group, items, delays, wants_counts } = offload(body.len(), || request(body))?;
+    let Request { group, items, wants_counts } = offload(body.len(), || request(body))?;
     if items.is_empty() {
         return Ok(error::ok(if wants_counts { render_counts(&[]) } else { render(&[], &[]) }));
     }
@@ -75,7 +75,7 @@ pub(super) async fn run<A: Api>(
     let room = call.mirror_room(listed.iter().map(json_len).sum()).await?;
     let ids: Vec<String> = listed.iter().map(|item| item.transaction_id.clone()).collect();
     let mut acks = Acks::new(call.tenant, group, items);
-    (acks.delays, acks.request) = (delays, Some(call.request));
+    acks.request = Some(call.request);
     let answers = call.api()?.acknowledge(acks, call.deadline()).await?;
     count(call, &answers);
     let mut response = if wants_counts {
@@ -103,7 +103,7 @@ pub(super) fn count<A>(call: &Call<'_, A>, answers: &[AckAnswer]) {
 }
 
 /// Bytes of an acknowledgment's element of the answer at most: what is wrong may name the id and the lease.
-fn json_len(item: &AckItem) -> u64 {
+fn json_len(item: &Ack) -> u64 {
     let lease = item.lease.as_ref().map_or(0, escaped_len);
     ELEMENT_JSON_MAX + 2 * escaped_len(&item.transaction_id) + lease
 }
@@ -111,8 +111,7 @@ fn json_len(item: &AckItem) -> u64 {
 /// A parsed body.
 pub(crate) struct Request {
     pub(crate) group: String,
-    pub(crate) items: Vec<AckItem>,
-    delays: Vec<Option<u32>>,
+    pub(crate) items: Vec<Ack>,
     wants_counts: bool,
 }
 
@@ -135,11 +134,9 @@ pub(crate) fn request(body: &[u8]) -> Result<Request, ApiError> {
             quoted(&group)
         ));
     }
-    let delays = delays(items.iter().map(|item| item.delay));
     Ok(Request {
         group,
         items: items.into_iter().map(Acknowledgment::into_item).collect(),
-        delays,
         wants_counts,
     })
 }
@@ -157,14 +154,6 @@ impl<'de> serde::Deserialize<'de> for Delay {
             Error::custom(format_args!("delayMs must be a number from 0 to {}", u32::MAX))
         })
     }
-}
-
-/// The delay of each item; empty if none has one.
-pub(super) fn delays(delays: impl Iterator<Item = Option<Delay>> + Clone) -> Vec<Option<u32>> {
-    if delays.clone().all(|delay| delay.is_none()) {
-        return Vec::new();
-    }
-    delays.map(|delay| delay.map(|delay| delay.0)).collect()
 }
 
 fn render_counts(answers: &[AckAnswer]) -> Json {
@@ -302,7 +291,7 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
 }
 
 impl Acknowledgment<'_> {
-    pub(super) fn into_item(self) -> AckItem {
+    pub(super) fn into_item(self) -> Ack {
         let owned = |text: Text<'_>| text.0.into_owned();
         let error = self.error.and_then(|raw| reason(raw.0));
         if error.is_some() && self.status.is_none() {
@@ -314,13 +303,12 @@ impl Acknowledgment<'_> {
         if self.delay.is_some() && !matches!(status, AckStatus::Failed | AckStatus::Retry) {
             warn("delayMs has no effect unless status is failed or retry");
         }
-        AckItem {
-            transaction_id: self.transaction_id.map(owned).unwrap_or_default(),
-            partition_id: self.partition_id.and_then(|raw| partition_id(raw.0)),
-            lease: self.lease.map(owned).filter(|lease| !lease.is_empty()),
-            status,
-            error,
-        }
+        let transaction_id = self.transaction_id.map(owned).unwrap_or_default();
+        let partition_id = self.partition_id.and_then(|raw| partition_id(raw.0));
+        let lease = self.lease.map(owned).filter(|lease| !lease.is_empty());
+        Ack::new(transaction_id, partition_id, lease, status)
+            .with_error(error)
+            .with_delay_ms(self.delay.map(|delay| delay.0))
     }
 }
 

@@ -1,6 +1,6 @@
 //! `POST /api/v1/lease/:leaseId/extend`.
 
-use queen_api::Api;
+use queen_api::{Api, LeaseExtension};
 use queen_http_core::call::Call;
 use queen_http_core::error::{Answer, ApiError};
 use queen_http_core::read::{self, Lenient};
@@ -37,7 +37,8 @@ async fn extend<A: Api>(
     };
     // A lease's length is an i32 everywhere else.
     let seconds = queen_http_core::warning::clamp("seconds", seconds, 1, i64::from(i32::MAX));
-    let extended = call.api()?.extend(call.tenant, lease.clone(), seconds, call.deadline()).await?;
+    let request = LeaseExtension::new(call.tenant, lease.clone(), seconds);
+    let extended = call.api()?.extend_lease(request, call.deadline()).await?;
     let expires = extended.expires.filter(|_| extended.renewed > 0);
     wire::ok(&ExtendResponse {
         lease_id: lease,

@@ -5,8 +5,9 @@ use std::borrow::Cow;
 use queen_api::{Api, ConsumeMode, MessageDetail, QUEUE_MODE};
 use queen_http_core::call::Call;
 use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::queue_options::Options;
 use queen_http_core::routes;
-use queen_http_core::shared::{self, MessageState, Mode, Options, options, partition_ref};
+use queen_http_core::shared::{self, MessageState, Mode, partition_ref};
 use queen_http_core::wire::{self, ErrorResponse, Id, Payload, TimeMicros};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -59,7 +60,7 @@ fn render(detail: &MessageDetail) -> MessageResponse<'_> {
         error_message: detail.error.as_deref(),
         retry_count: detail.retries,
         is_encrypted: detail.encrypted,
-        queue_config: options(&detail.options),
+        queue_config: Options::of(&detail.options),
         mode: shared::mode(ConsumeMode { queue_mode: named < detail.groups.len(), groups: named }),
         consumer_groups: detail
             .groups
@@ -97,7 +98,7 @@ pub(crate) struct MessageResponse<'a> {
     error_message: Option<&'a str>,
     retry_count: u32,
     is_encrypted: bool,
-    queue_config: Options<'a>,
+    queue_config: Options,
     mode: Mode,
     consumer_groups: Vec<MessageGroupRow<'a>>,
 }

@@ -112,7 +112,7 @@ pub(super) async fn deliver<A: Api>(
     call.some_room().await?;
     let queues = &call.options.stats.queues;
     let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
-    let answer = call.api()?.pop(request).await.map_err(ApiError::of_pop)?;
+    let answer = call.api()?.consume(request.into()).await.map_err(ApiError::of_pop)?;
     let receipt = answer.lease.and_then(|lease| call.receipt(1, move |api| api.give_back(lease)));
     drop(waiting);
     if answer.records.is_empty() && answer.claims.is_empty() && !queue.is_empty() {

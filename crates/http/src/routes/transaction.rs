@@ -7,8 +7,8 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckDone, Api, KvOp, KvRefused, KvResult, PushAnswer, PushBatch, PushItem, PushStatus, Rollback,
-    RollbackReason, TimerAction, TimerOp, TimerResult, Transaction, TransactionAck,
+    AckDone, Api, CommitRequest, GroupAck, KvOp, KvRefused, KvResult, PushAnswer, PushBatch,
+    PushItem, PushStatus, Rollback, RollbackReason, TimerAction, TimerOp, TimerResult,
     TransactionAnswer, escaped_len,
 };
 use queen_history::queues::QueueCount;
@@ -103,10 +103,9 @@ pub(super) async fn run<A: Api>(
     let (kv, key_names) = Riders::of(keys);
     let (timers, timer_names) = timers::named(timers, call.sub);
     let pushes = PushBatch::Items(&items);
-    let (tenant, request) = (call.tenant, call.request);
-    let request = Transaction { tenant, acks, pushes, positions, kv, timers, request };
-    let answer =
-        call.api()?.transaction_with_delays(request, bundle.ack_delays(), call.deadline()).await;
+    let mut request = CommitRequest::new(call.tenant, pushes, call.request);
+    (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
+    let answer = call.api()?.commit(request, call.deadline()).await;
     let answer = answer.map_err(ApiError::of_transaction)?;
     Ok(match answer {
         TransactionAnswer::RolledBack(rollback) => rolled_back(&id, &rollback),
@@ -139,7 +138,7 @@ pub(super) async fn run<A: Api>(
 
 /// Bytes of the answer at most, when it has an element for each part.
 fn json_len<'a>(
-    acks: &[TransactionAck],
+    acks: &[GroupAck],
     pushes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
     positions: usize,
 ) -> u64 {

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use queen_api::{
-    AckAnswer, AckDone, AckItem, Admission, Api, Backup, BatchSettled, CallError, Compared,
-    Configured, CycleAnswer, CycleDone, Extended, FramedGroup, GroupDeleted, Health, KvOp,
-    KvOutcome, KvResult, LetterRef, LetterSelect, Members, MembersChange, MembersError, Place,
-    PopAnswer, PopRequest, PositionSet, PushAnswer, PushBatch, PushStatus, QueryCycle, Registered,
-    Registration, Replay, ReplayTo, RequestId, Seek, TimerOp, TimerResult, Trace, Transaction,
-    TransactionAck, TransactionAnswer,
+    Ack, AckAnswer, AckDone, Acks, Admission, Api, Backup, BatchSettled, BulkReplay, BulkReplayed,
+    CallError, ClusterStats, CommitRequest, Compared, Configured, ConsumeRequest, CycleAnswer,
+    CycleDone, DeadLetterQuery, DemotionToken, Extended, FramedGroup, GroupAck, GroupDeleted,
+    Health, KvOp, KvOutcome, KvResult, LeaseExtension, LetterRef, LetterSelect, LinkChange,
+    LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Place, PopAnswer,
+    PopRequest, PositionSet, PushAnswer, PushBatch, PushStatus, QueryCycle, QueueChange,
+    QuietClaim, QuietClaimed, Registered, Registration, Replay, ReplayRequest, ReplayTo, RequestId,
+    Seek, StuckPartitions, TimerOp, TimerResult, Trace, TransactionAnswer, WriteHold,
 };
-use queen_model::OptionsPatch;
+use queen_model::{KINDS_VERSION, RetryPolicy, StoredOptions};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 use tokio::sync::{mpsc, oneshot};
 
@@ -52,7 +54,7 @@ pub(crate) struct Pushed {
 
 /// One transaction as it came.
 pub(crate) struct Asked {
-    pub(crate) acks: Vec<TransactionAck>,
+    pub(crate) acks: Vec<GroupAck>,
     pub(crate) traced: Vec<Option<Uuid>>,
     pub(crate) producers: Vec<Option<String>>,
     pub(crate) positions: Vec<PositionSet>,
@@ -89,7 +91,7 @@ pub(crate) struct Fake {
     pub(crate) pops: Mutex<VecDeque<Pop>>,
     pub(crate) popped: Mutex<Vec<PopRequest>>,
     pub(crate) acks: Mutex<VecDeque<Result<Vec<AckAnswer>, CallError>>>,
-    pub(crate) acked: Mutex<Vec<(String, Vec<AckItem>)>>,
+    pub(crate) acked: Mutex<Vec<(String, Vec<Ack>)>>,
     pub(crate) extends: Mutex<VecDeque<Extended>>,
     pub(crate) extended: Mutex<Vec<(String, i64)>>,
     pub(crate) keys: Mutex<Vec<Vec<KvOp>>>,
@@ -98,8 +100,9 @@ pub(crate) struct Fake {
     /// Who leads once a call about keys has ended.
     pub(crate) place_after_call: Mutex<Option<Place>>,
     pub(crate) key_ends: Mutex<VecDeque<Result<KvOutcome, CallError>>>,
-    pub(crate) configures: Mutex<VecDeque<Configured>>,
-    pub(crate) configured: Mutex<Vec<(String, OptionsPatch, bool)>>,
+    pub(crate) configured: Mutex<Vec<QueueChange>>,
+    /// The options of the queue that was configured last.
+    options: Mutex<StoredOptions>,
     pub(crate) deleted: Mutex<Vec<String>>,
     pub(crate) groups: Mutex<Vec<(String, Option<String>, bool)>>,
     pub(crate) reads: FakeReads,
@@ -119,7 +122,10 @@ pub(crate) struct Fake {
     pub(crate) is_stopped: Mutex<bool>,
 }
 
+#[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl Api for Fake {
+    queen_api::forward_superseded!(Api);
+
     async fn place(&self, _: Duration) -> Place {
         self.places_asked.fetch_add(1, Ordering::Relaxed);
         self.place.lock().unwrap().clone().unwrap_or(Place::Here)
@@ -179,9 +185,9 @@ impl Api for Fake {
         Ok((0..items.len() as u64).map(answer).collect())
     }
 
-    async fn transaction(
+    async fn commit(
         &self,
-        transaction: Transaction<'_>,
+        transaction: CommitRequest<'_>,
         _: Duration,
     ) -> Result<TransactionAnswer, CallError> {
         let (items, count) = match transaction.pushes {
@@ -211,8 +217,8 @@ impl Api for Fake {
         self.ends.lock().unwrap().pop_front().unwrap_or(Ok(committed))
     }
 
-    async fn pop(&self, request: PopRequest) -> Result<PopAnswer, CallError> {
-        self.popped.lock().unwrap().push(request);
+    async fn consume(&self, request: ConsumeRequest) -> Result<PopAnswer, CallError> {
+        self.popped.lock().unwrap().push(request.pop);
         let scripted = self.pops.lock().unwrap().pop_front();
         match scripted {
             None => Ok(PopAnswer::default()),
@@ -227,11 +233,9 @@ impl Api for Fake {
         }
     }
 
-    async fn ack(
+    async fn acknowledge(
         &self,
-        _: Tenant,
-        group: String,
-        items: Vec<AckItem>,
+        Acks { group, items, .. }: Acks,
         _: Duration,
     ) -> Result<Vec<AckAnswer>, CallError> {
         let count = items.len();
@@ -303,11 +307,9 @@ impl Api for Fake {
         Ok(())
     }
 
-    async fn extend(
+    async fn extend_lease(
         &self,
-        _: Tenant,
-        lease: String,
-        seconds: i64,
+        LeaseExtension { lease, seconds, .. }: LeaseExtension,
         _: Duration,
     ) -> Result<Extended, CallError> {
         self.extended.lock().unwrap().push((lease, seconds));
@@ -315,17 +317,20 @@ impl Api for Fake {
         Ok(self.extends.lock().unwrap().pop_front().unwrap_or(none))
     }
 
-    async fn configure(
+    async fn configure_queue(
         &self,
-        _: Tenant,
-        queue: String,
-        patch: OptionsPatch,
-        replace: bool,
+        request: QueueChange,
         _: Duration,
     ) -> Result<Configured, CallError> {
-        self.configured.lock().unwrap().push((queue, patch.clone(), replace));
-        let made = Configured { queue_id: ID, options: patch.applied(None, replace) };
-        Ok(self.configures.lock().unwrap().pop_front().unwrap_or(made))
+        let mut options = self.options.lock().unwrap();
+        *options = request.changes.apply(&options, request.replace, KINDS_VERSION)?;
+        self.configured.lock().unwrap().push(request);
+        Ok(Configured { queue_id: ID, options: options.base.clone() })
+    }
+
+    fn retry_policy(&self, _: Tenant, _: &str) -> Option<RetryPolicy> {
+        let options = self.options.lock().unwrap();
+        Some(RetryPolicy::new(&options.base, options.retry, 0))
     }
 
     async fn delete_queue(&self, _: Tenant, queue: String, _: Duration) -> Result<bool, CallError> {
@@ -347,11 +352,9 @@ impl Api for Fake {
         Ok(GroupDeleted { partitions: 2, metadata, queues })
     }
 
-    async fn replay(
+    async fn replay_letter(
         &self,
-        _: Tenant,
-        letter: LetterRef,
-        to: ReplayTo,
+        ReplayRequest { letter, to, .. }: ReplayRequest,
         _: Duration,
     ) -> Result<Option<Replay>, CallError> {
         self.replays.lock().unwrap().push((letter, to));
@@ -425,5 +428,87 @@ impl Api for Fake {
             reason: is_stopped.then(|| "No space left on device".to_owned()),
             damage: None,
         }
+    }
+
+    // No test scripts the following calls. They answer as an empty single node does.
+
+    fn cut_off(&self) -> Option<String> {
+        None
+    }
+
+    fn leader_address(&self) -> Option<String> {
+        None
+    }
+
+    fn leader_probed(&self, _: &str, _: Duration, _: Result<(), String>) {}
+
+    fn give_back(&self, _: Uuid) {}
+
+    fn stuck_partitions(&self, _: Option<Tenant>, _: usize) -> StuckPartitions {
+        StuckPartitions::default()
+    }
+
+    async fn replay_matching(&self, _: BulkReplay, _: Duration) -> Result<BulkReplayed, CallError> {
+        Ok(BulkReplayed { matched: 0, replayed: 0, remaining: 0, before: Micros(0), refusal: None })
+    }
+
+    async fn delete_listed_letters(
+        &self,
+        _: DeadLetterQuery,
+        _: Duration,
+    ) -> Result<u64, CallError> {
+        Ok(0)
+    }
+
+    async fn claim_quiet(
+        &self,
+        _: QuietClaim,
+        _: Duration,
+    ) -> Result<Option<QuietClaimed>, CallError> {
+        Ok(None)
+    }
+
+    fn memory_pressure(&self) -> MemoryPressure {
+        MemoryPressure::None
+    }
+
+    fn cluster_stats(&self) -> Option<ClusterStats> {
+        None
+    }
+
+    fn link_status(&self) -> LinkStatus {
+        LinkStatus::default()
+    }
+
+    async fn leader_link_status(&self, _: Duration) -> Result<LinkStatus, LinkError> {
+        Ok(self.link_status())
+    }
+
+    async fn promote_cluster(
+        &self,
+        _: Option<DemotionToken>,
+        _: Duration,
+    ) -> Result<(), LinkError> {
+        Err(LinkError::new("unsupported", "alone"))
+    }
+
+    async fn demote_cluster(&self, _: Duration) -> Result<DemotionToken, LinkError> {
+        Err(LinkError::new("no_standby", "alone"))
+    }
+
+    async fn change_link(&self, _: LinkChange, _: Duration) -> Result<(), LinkError> {
+        Err(LinkError::new("unsupported", "alone"))
+    }
+
+    fn write_hold(&self, _: Duration) -> WriteHold {
+        WriteHold::Refuse
+    }
+
+    fn was_demoted_within(&self, _: Duration) -> bool {
+        false
+    }
+
+    async fn transfer_leadership(&self, _: u64, _: Duration) -> Result<(), MembersError> {
+        Err(MembersError { code: "unsupported", text: "alone".to_owned() })
     }
 }

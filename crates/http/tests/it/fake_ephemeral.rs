@@ -40,7 +40,10 @@ pub(crate) const OPTIONS: EphemeralOptions = EphemeralOptions {
     window: None,
 };
 
+#[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl EphemeralQueues for Fake {
+    fn ephemeral_give_back(&self, _: &Pop, _: &[Delivered]) {}
+
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError> {
         let texts = push.payloads.iter().map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
         let (queue, partition) = (push.queue.to_owned(), push.partition.to_owned());

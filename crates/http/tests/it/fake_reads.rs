@@ -3,13 +3,16 @@
 use std::sync::Mutex;
 
 use queen_api::{
-    BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery,
-    FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label,
-    LabelSummary, LaggingCursor, MessageDetail, MessagePage, MessageQuery, OffsetFound,
-    OffsetQuery, Overview, PartitionRef, Position, QueryStateQuery, QueryStateRow, QueueDepth,
-    QueueDetail, QueueLiveness, QueueSummary, QueueTally, Reads, Stored, TimerPage, TimerQuery,
-    TimerRow, TraceNames, TracePage, TraceQuery,
+    Bounds, BusyPartitions, CallError, Changed, ChangedQuery, ConsumerActivity, DeadLetterPage,
+    DeadLetterQuery, FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage,
+    KvQuery, KvRead, Label, LabelSummary, LagReport, LaggingCursor, LetterOrigin, LetterRef,
+    Limited, MessageDetail, MessagePage, MessageQuery, OffsetFound, OffsetQuery, Overview,
+    PartitionLag, PartitionLagQuery, PartitionRef, Position, QueryStateQuery, QueryStateRow,
+    QuerySummary, QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally, QueueTotals,
+    Reads, SearchPage, SearchQuery, StatePartitions, StatePartitionsQuery, Stored, TimerPage,
+    TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery, WindowEnd,
 };
+use queen_model::QueueOptions;
 use queen_record::ids::{Micros, PartitionId, Tenant};
 
 use crate::fake::Fake;
@@ -59,7 +62,10 @@ pub(crate) struct FakeReads {
     pub(crate) changed_queries: Mutex<Vec<ChangedQuery>>,
 }
 
+#[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl Reads for Fake {
+    queen_api::forward_superseded!(Reads);
+
     async fn queues(&self, _: Tenant, counts: bool) -> Result<Vec<QueueSummary>, CallError> {
         let mut queues = self.reads.queues.lock().unwrap().clone();
         if !counts {
@@ -121,13 +127,15 @@ impl Reads for Fake {
         Ok(7)
     }
 
-    async fn queue(
+    async fn queue_with_totals(
         &self,
         _: Tenant,
         _: String,
         _: usize,
-    ) -> Result<Option<QueueDetail>, CallError> {
-        Ok(self.reads.queue.lock().unwrap().clone())
+    ) -> Result<Option<(QueueDetail, QueueTotals)>, CallError> {
+        let consumed = self.reads.groups.lock().unwrap().iter().map(|group| group.consumed).sum();
+        let totals = QueueTotals { consumed, age_seconds: 0 };
+        Ok(self.reads.queue.lock().unwrap().clone().map(|detail| (detail, totals)))
     }
 
     async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage, CallError> {
@@ -145,9 +153,12 @@ impl Reads for Fake {
         Ok(self.reads.message.lock().unwrap().clone())
     }
 
-    async fn messages(&self, query: MessageQuery) -> Result<MessagePage, CallError> {
+    async fn messages_limited(
+        &self,
+        query: MessageQuery,
+    ) -> Result<Limited<MessagePage>, CallError> {
         self.reads.page_queries.lock().unwrap().push(query);
-        Ok(self.reads.page.lock().unwrap().clone())
+        Ok(Limited::whole(self.reads.page.lock().unwrap().clone()))
     }
 
     async fn query_state(
@@ -210,13 +221,23 @@ impl Reads for Fake {
         Ok(self.reads.groups.lock().unwrap().clone())
     }
 
-    async fn group(&self, _: Tenant, _: String, _: usize) -> Result<Vec<GroupOnQueue>, CallError> {
-        Ok(self.reads.group.lock().unwrap().clone())
+    async fn group_limited(
+        &self,
+        _: Tenant,
+        _: String,
+        _: usize,
+    ) -> Result<Vec<Limited<GroupOnQueue>>, CallError> {
+        Ok(self.reads.group.lock().unwrap().iter().cloned().map(Limited::whole).collect())
     }
 
-    async fn lagging(&self, _: Tenant, seconds_min: i64) -> Result<Vec<LaggingCursor>, CallError> {
+    async fn lagging_limited(
+        &self,
+        _: Tenant,
+        seconds_min: i64,
+        _: usize,
+    ) -> Result<Limited<Vec<LaggingCursor>>, CallError> {
         self.reads.lagging_queries.lock().unwrap().push(seconds_min);
-        Ok(self.reads.lagging.lock().unwrap().clone())
+        Ok(Limited::whole(self.reads.lagging.lock().unwrap().clone()))
     }
 
     async fn positions(
@@ -247,5 +268,75 @@ impl Reads for Fake {
         self.reads.changed_queries.lock().unwrap().extend(queries);
         let none = Changed { safe_time: Micros(0), pages: Vec::new() };
         Ok(self.reads.changed.lock().unwrap().clone().unwrap_or(none))
+    }
+
+    async fn lag_report(&self) -> Result<LagReport, CallError> {
+        let groups = self.reads.groups.lock().unwrap().clone();
+        let groups = groups.into_iter().map(|group| (Tenant::DEFAULT, group)).collect();
+        Ok(LagReport { groups, ..LagReport::default() })
+    }
+
+    // No test scripts the following reads. They find nothing, except that every group consumes.
+
+    async fn state_partitions(
+        &self,
+        _: StatePartitionsQuery,
+    ) -> Result<Option<StatePartitions>, CallError> {
+        Ok(None)
+    }
+
+    async fn stream_queries(
+        &self,
+        _: Tenant,
+        _: WindowEnd,
+    ) -> Result<Vec<QuerySummary>, CallError> {
+        Ok(Vec::new())
+    }
+
+    async fn consumer_activity(&self, _: Tenant) -> Result<ConsumerActivity, CallError> {
+        Ok(ConsumerActivity::default())
+    }
+
+    async fn partition_lag(
+        &self,
+        _: PartitionLagQuery,
+    ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
+        Ok(Limited::whole(Vec::new()))
+    }
+
+    async fn search(&self, _: SearchQuery) -> Result<Option<SearchPage>, CallError> {
+        Ok(None)
+    }
+
+    async fn locate_letter(
+        &self,
+        _: Tenant,
+        _: LetterRef,
+    ) -> Result<Option<LetterOrigin>, CallError> {
+        Ok(None)
+    }
+
+    fn partition_names(&self, _: Tenant, _: PartitionId) -> Option<(String, String)> {
+        None
+    }
+
+    fn is_consumer(&self, _: Tenant, _: &str, _: &str) -> bool {
+        true
+    }
+
+    fn queue_options(&self, _: Tenant, _: &str) -> Option<QueueOptions> {
+        None
+    }
+
+    fn numbered_bounds(&self, _: Tenant, _: &str, numbers: &[i32]) -> Vec<Bounds> {
+        vec![Bounds::default(); numbers.len()]
+    }
+
+    fn kafka_row(&self, _: Tenant, _: &str) -> Option<KvRead> {
+        None
+    }
+
+    fn query_source(&self, _: Tenant, _: &str) -> Option<String> {
+        None
     }
 }

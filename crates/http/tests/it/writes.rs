@@ -321,13 +321,17 @@ async fn configure_merges_or_replaces() {
             "delayedProcessing":0,"windowBuffer":0,"retentionSeconds":0,
             "completedRetentionSeconds":0,"retentionEnabled":false,"encryptionEnabled":false,
             "maxWaitTimeSeconds":0,"minPopWaitTime":0,"dedupWindowSeconds":3600,
-            "retentionSinkHold":"","retentionSinkHoldMaxSeconds":604_800}})
+            "retentionSinkHold":"","retentionSinkHoldMaxSeconds":604_800,
+            "retryBackoff":1,"retryJitter":0,"retryDelayMax":0,"maxDeliveries":0},
+            "retryPolicy":{"delayMs":0,"source":"none","backoff":1,"delayMaxMs":3_600_000,"jitter":0,
+            "retryLimit":5,"maxDeliveries":0},
+            "warnings":["maxSize has no effect: the size of a queue is not limited"]})
     );
     let body = r#"{"queue":"orders","mode":"replace","ttl":null}"#;
     assert_eq!(node.post("/api/v1/configure", body).await.status, 200);
     let calls = node.fake.configured.lock().unwrap();
-    assert_eq!((calls[0].2, calls[1].2), (false, true));
-    assert_eq!(calls[1].1.ttl, Patch::Reset);
+    assert_eq!((calls[0].replace, calls[1].replace), (false, true));
+    assert_eq!(calls[1].changes.get("ttl"), Patch::Reset);
 }
 
 #[tokio::test]

@@ -127,10 +127,10 @@ mod tests {
     fn a_sync_ends_with_the_sync_of_a_regular_file() {
         let dir = tempfile::tempdir().unwrap();
         let volume = RealVolume::new(dir.path(), tempfile::tempfile().unwrap()).unwrap();
-        volume.sync().unwrap();
+        assert!(volume.try_sync().unwrap());
         // `/dev/null` cannot be synced, so the error shows that the call is made and its result counts.
         let volume = RealVolume { flusher: File::open("/dev/null").unwrap(), ..volume };
-        assert_eq!(volume.sync().unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        assert_eq!(volume.try_sync().unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }
 
     #[test]

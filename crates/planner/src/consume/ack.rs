@@ -9,7 +9,7 @@ use queen_state::{Partition, State};
 
 use super::named::Named;
 use super::part::Part;
-use super::{AckDelays, Engine, EngineGroup, PartKey, Start};
+use super::{Engine, EngineGroup, PartKey, Start};
 use crate::ack::{AckCursor, AckDecision, ItemVerdict, Marker, Place, Verdict, decide};
 use crate::draft::{Draft, Route};
 use crate::limits::cut_reason;
@@ -18,28 +18,51 @@ use crate::overlay::QueueView;
 /// How far below the cursor a message is still recognised.
 const RECOGNISED_BELOW: u64 = 65_536;
 
-/// One acknowledgment of a call for one partition and lease.
+/// The acknowledgment of one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AckItem {
+#[non_exhaustive]
+pub struct MessageAck {
     /// Hash of the transactionId.
     pub hash: TxHash,
     /// The verdict.
     pub verdict: Verdict,
     /// Reason, for a dead letter.
     pub error: Option<String>,
+    /// The redelivery delay that replaces the queue's policy.
+    pub delay_ms: Option<u32>,
+}
+
+impl MessageAck {
+    /// An acknowledgment without a delay.
+    pub fn new(hash: TxHash, verdict: Verdict, error: Option<String>) -> Self {
+        Self { hash, verdict, error, delay_ms: None }
+    }
 }
 
 /// The acknowledgments of one call for one partition and lease.
 #[derive(Clone, Debug)]
-pub struct AckCall {
-    /// Whose.
+#[non_exhaustive]
+pub struct PartitionAcks {
+    /// The caller's tenant.
     pub tenant: Tenant,
     /// The partition.
     pub partition: PartitionId,
     /// Whether the call presents a lease, and which; a text that is no UUID matches none.
     pub lease: Option<Option<Uuid>>,
     /// In input order.
-    pub items: Vec<AckItem>,
+    pub items: Vec<MessageAck>,
+}
+
+impl PartitionAcks {
+    /// The arguments are the fields of the same names.
+    pub fn new(
+        tenant: Tenant,
+        partition: PartitionId,
+        lease: Option<Option<Uuid>>,
+        items: Vec<MessageAck>,
+    ) -> Self {
+        Self { tenant, partition, lease, items }
+    }
 }
 
 /// A message as a dead letter keeps it.
@@ -158,26 +181,13 @@ pub(super) enum Judged {
 
 impl Engine {
     /// Settles the items of one call for one partition and lease.
-    pub fn ack(
+    pub fn acknowledge(
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
         group: EngineGroup,
         queue: &QueueView,
-        call: &AckCall,
-        facts: &AckFacts,
-    ) -> AckOutcome {
-        self.ack_with_delays(state, draft, group, queue, (call, &[]), facts)
-    }
-
-    /// Like [`Engine::ack`], for items that may ask for a redelivery delay.
-    pub fn ack_with_delays(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        group: EngineGroup,
-        queue: &QueueView,
-        (call, delays): (&AckCall, &AckDelays),
+        call: &PartitionAcks,
         facts: &AckFacts,
     ) -> AckOutcome {
         let key = (call.partition, group);
@@ -208,8 +218,7 @@ impl Engine {
             }
             Judged::Decided(decision) => {
                 self.file(state, draft, key, (call, facts, &decision));
-                let retry_at =
-                    self.retry_time(state, draft, (key, queue), (call, delays), &decision);
+                let retry_at = self.retry_time(state, draft, (key, queue), call, &decision);
                 self.settle_and_wait(state, key, &decision, now, retry_at);
                 AckOutcome::Done(results(&decision, leased))
             }
@@ -222,7 +231,7 @@ impl Engine {
         &self,
         state: &State,
         key: PartKey,
-        (call, facts): (&AckCall, &AckFacts),
+        (call, facts): (&PartitionAcks, &AckFacts),
         results: &mut AckResult,
     ) {
         let Some(queue) = super::backoff::queue_of(state, key.0) else { return };
@@ -266,7 +275,7 @@ impl Engine {
         state: &State,
         draft: &mut Draft<'_>,
         key: PartKey,
-        (call, facts, decision): (&AckCall, &AckFacts, &AckDecision),
+        (call, facts, decision): (&PartitionAcks, &AckFacts, &AckDecision),
     ) {
         let group = self.state_of(key.1);
         let Some(part) = self.parts.get(&key) else { return };
@@ -410,7 +419,7 @@ pub(super) fn advance(part: &mut Part, decision: &AckDecision, now: Micros) -> M
 /// Decides a call for a part, changing nothing.
 pub(super) fn judge(
     part: &Part,
-    (call, facts): (&AckCall, &AckFacts),
+    (call, facts): (&PartitionAcks, &AckFacts),
     queue: &QueueView,
     (now, row, letters_max): (Micros, &Partition, usize),
 ) -> Judged {
@@ -476,7 +485,7 @@ fn drop_removed(decision: &mut AckDecision, places: &[Place], known_from: Offset
 fn repeated(
     part: &Part,
     presented: Option<Uuid>,
-    (call, facts): (&AckCall, &AckFacts),
+    (call, facts): (&PartitionAcks, &AckFacts),
     known_from: Offset,
 ) -> Judged {
     let Some(released) = part.released.filter(|released| Some(released.worker) == presented) else {
@@ -497,14 +506,14 @@ fn repeated(
             to: released.high,
         });
     }
-    let inside = |item: &AckItem| {
+    let inside = |item: &MessageAck| {
         facts.offsets.get(&item.hash).is_some_and(|offsets| {
             offsets.iter().any(|offset| {
                 (released.low..=released.high).contains(offset) && signed(*offset) <= part.committed
             })
         })
     };
-    let result = |item: &AckItem| {
+    let result = |item: &MessageAck| {
         if inside(item) {
             ItemResult::Done { released: true, dead_lettered: false, noop: false }
         } else {
@@ -517,7 +526,7 @@ fn repeated(
 /// Where each item's message stands; what must be asked when the leased batch does not tell.
 fn places(
     part: &Part,
-    (call, facts): (&AckCall, &AckFacts),
+    (call, facts): (&PartitionAcks, &AckFacts),
     (known_from, end): (Offset, i64),
     (unique, conflated): (bool, bool),
 ) -> Result<Vec<Place>, AckQuestion> {

@@ -7,13 +7,10 @@ use queen_model::RetryPolicy;
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{Queue, State};
 
-use super::{AckCall, Engine, PartKey};
+use super::{Engine, PartKey, PartitionAcks};
 use crate::ack::{AckDecision, ItemVerdict, Verdict};
 use crate::draft::Draft;
 use crate::overlay::QueueView;
-
-/// The delay in milliseconds that each item of an ack asks for. Missing elements ask for none.
-pub type AckDelays = [Option<u32>];
 
 pub(super) fn queue_of(state: &State, id: PartitionId) -> Option<&Queue> {
     state.queue_by_number(state.partition(id)?.queue)
@@ -31,7 +28,7 @@ impl Engine {
         state: &State,
         draft: &mut Draft<'_>,
         (key, view): (PartKey, &QueueView),
-        (call, delays): (&AckCall, &AckDelays),
+        call: &PartitionAcks,
         decision: &AckDecision,
     ) -> Option<Micros> {
         if decision.settled || !decision.release {
@@ -40,10 +37,10 @@ impl Engine {
         let (part, queue) = (self.parts.get(&key)?, queue_of(state, key.0)?);
         let has_retries_left = part.retries < part.retry_limit(view);
         let (mut requested, mut has_failed) = (None, false);
-        for (at, (item, result)) in call.items.iter().zip(&decision.items).enumerate() {
+        for (item, result) in call.items.iter().zip(&decision.items) {
             let is_failed = item.verdict == Verdict::Failed && has_retries_left;
             if *result == ItemVerdict::Done && (is_failed || item.verdict == Verdict::Retry) {
-                requested = requested.max(delays.get(at).copied().flatten());
+                requested = requested.max(item.delay_ms);
                 has_failed |= is_failed;
             }
         }

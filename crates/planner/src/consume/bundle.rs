@@ -10,7 +10,7 @@ use queen_state::State;
 use super::ack::{Judged, Moved, advance, check_letters, judge, results};
 use super::part::Part;
 use super::{
-    AckCall, AckDelays, AckFacts, AckQuestion, AckResult, Engine, EngineGroup, ItemResult, PartKey,
+    AckFacts, AckQuestion, AckResult, Engine, EngineGroup, ItemResult, PartKey, PartitionAcks,
     Start, Table,
 };
 use crate::ack::{AckDecision, ItemVerdict};
@@ -22,19 +22,27 @@ pub const FILED_FROM_AT_ONCE: usize = 8;
 
 /// One call of a transaction.
 #[derive(Clone, Debug)]
-pub struct BundleAck {
+#[non_exhaustive]
+pub struct GroupAcks {
     /// The group that settles.
     pub group: EngineGroup,
     /// The partition's queue.
     pub queue: QueueView,
     /// What is settled.
-    pub call: AckCall,
+    pub call: PartitionAcks,
+}
+
+impl GroupAcks {
+    /// The arguments are the fields of the same names.
+    pub fn new(group: EngineGroup, queue: QueueView, call: PartitionAcks) -> Self {
+        Self { group, queue, call }
+    }
 }
 
 /// What a transaction's calls come to.
 #[derive(Debug)]
 pub enum BundleVerdict {
-    /// All hold: carried out with [`Engine::settle_bundle`] in this same plan.
+    /// All hold: carried out with [`Engine::settle_transaction`] in this same plan.
     Holds(Vec<BundleStep>),
     /// The log must be asked first: the question of each call that needs one.
     NeedLog(Vec<(usize, AckQuestion)>),
@@ -64,17 +72,17 @@ fn settles_nothing(decision: &AckDecision) -> bool {
 
 impl Engine {
     /// Judges all calls in order, each on what those before it left; changes nothing.
-    pub fn judge_bundle(
+    pub fn judge_transaction(
         &mut self,
         state: &State,
         now: Micros,
-        acks: &[(BundleAck, AckFacts)],
+        acks: &[(GroupAcks, AckFacts)],
     ) -> BundleVerdict {
         let max = self.limits.command_bytes_max;
         if let Err(refusal) = check_letters(acks.iter().map(|(_, facts)| facts), max) {
             return BundleVerdict::TooLarge(refusal);
         }
-        let key_of = |ack: &BundleAck| (ack.call.partition, ack.group);
+        let key_of = |ack: &GroupAcks| (ack.call.partition, ack.group);
         // The last call on each part.
         let last: Table<PartKey, usize> =
             acks.iter().enumerate().map(|(at, (ack, _))| (key_of(ack), at)).collect();
@@ -142,7 +150,7 @@ impl Engine {
         &mut self,
         state: &State,
         now: Micros,
-        (ack, facts): (&BundleAck, &AckFacts),
+        (ack, facts): (&GroupAcks, &AckFacts),
         shadows: &Table<PartKey, Part>,
     ) -> Judged {
         let (call, max) = (&ack.call, self.limits.command_bytes_max);
@@ -181,24 +189,12 @@ impl Engine {
     }
 
     /// Carries out what was judged to hold; returns the results of each call.
-    pub fn settle_bundle(
+    pub fn settle_transaction(
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
-        acks: &[(BundleAck, AckFacts)],
+        acks: &[(GroupAcks, AckFacts)],
         steps: Vec<BundleStep>,
-    ) -> Vec<AckResult> {
-        self.settle_bundle_with_delays(state, draft, acks, steps, std::iter::empty())
-    }
-
-    /// Like [`Engine::settle_bundle`], with the redelivery delays that each call asks for.
-    pub fn settle_bundle_with_delays<'d>(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        acks: &[(BundleAck, AckFacts)],
-        steps: Vec<BundleStep>,
-        mut delays: impl Iterator<Item = &'d AckDelays>,
     ) -> Vec<AckResult> {
         let now = draft.now();
         let mut answers = Vec::with_capacity(steps.len());
@@ -206,8 +202,7 @@ impl Engine {
             let part = self.load_part(state, key.0, key.1, Start::Stored);
             let leased = part.is_some_and(|part| part.live_lease(now).is_some());
             self.file(state, draft, key, (&ack.call, facts, &decision));
-            let call = (&ack.call, delays.next().unwrap_or_default());
-            let retry_at = self.retry_time(state, draft, (key, &ack.queue), call, &decision);
+            let retry_at = self.retry_time(state, draft, (key, &ack.queue), &ack.call, &decision);
             self.settle_and_wait(state, key, &decision, now, retry_at);
             answers.push(results(&decision, leased));
         }

@@ -494,22 +494,14 @@ impl Engine {
         }
     }
 
-    /// Like [`Self::revoke`], on every partition of a lease.
+    /// Takes back a lease whose response was not delivered, without counting an attempt.
     pub fn revoke_lease(&mut self, state: &State, lease: Uuid) {
         for (partition, group) in self.leases.get(&lease).cloned().unwrap_or_default() {
-            self.revoke(state, group, partition, lease);
+            self.revoke_part(state, (partition, group), lease);
         }
     }
 
-    /// Takes back what a pop was granted but could not be told: lease, attempt and all.
-    pub fn revoke(
-        &mut self,
-        state: &State,
-        group: EngineGroup,
-        partition: PartitionId,
-        lease: Uuid,
-    ) {
-        let key = (partition, group);
+    pub(crate) fn revoke_part(&mut self, state: &State, key: PartKey, lease: Uuid) {
         let Some(part) = self.parts.get_mut(&key) else { return };
         if part.lease.is_none_or(|held| held.worker != lease) {
             return;

@@ -10,7 +10,9 @@ use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::State;
 
 use super::backoff::queue_of;
-use super::{AckCall, AckFacts, AckItem, DeadMessage, Engine, EngineGroup, PartKey, Start};
+use super::{
+    AckFacts, DeadMessage, Engine, EngineGroup, MessageAck, PartKey, PartitionAcks, Start,
+};
 use crate::ack::{AckDecision, Marker, Verdict};
 use crate::draft::Draft;
 
@@ -125,8 +127,8 @@ impl Engine {
         }
         let error =
             Some(format!("maxDeliveries reached: not completed after {deliveries} deliveries"));
-        let items = vec![AckItem { hash: TxHash([0; 16]), verdict: Verdict::Dead, error }];
-        let call = AckCall { tenant: queue.tenant, partition, lease: None, items };
+        let items = vec![MessageAck::new(TxHash([0; 16]), Verdict::Dead, error)];
+        let call = PartitionAcks::new(queue.tenant, partition, None, items);
         let mut facts = AckFacts::default();
         facts.messages.insert(offset, message);
         let decision = AckDecision {

@@ -64,18 +64,18 @@ impl Volume for TestDisk {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.probe.volume_syncs.fetch_add(1, SeqCst);
-        if self.probe.is_volume_failing.swap(false, SeqCst) {
-            return Err(io::Error::other("the volume failed"));
-        }
-        self.sync_tree(Path::new("/"))
+        unreachable!("the log calls `try_sync`")
     }
 
     fn try_sync(&self) -> io::Result<bool> {
         if self.probe.has_file_error.load(SeqCst) {
             return Ok(false);
         }
-        self.sync().map(|()| true)
+        self.probe.volume_syncs.fetch_add(1, SeqCst);
+        if self.probe.is_volume_failing.swap(false, SeqCst) {
+            return Err(io::Error::other("the volume failed"));
+        }
+        self.sync_tree(Path::new("/")).map(|()| true)
     }
 }
 

@@ -172,17 +172,6 @@ pub enum ClusterError {
 ///
 /// # Errors
 /// [`ClusterError`]: refuse to start.
-pub fn start(
-    options: &ClusterOptions,
-    parts: ClusterParts,
-) -> Result<(Cluster, ClusterReplicator), ClusterError> {
-    start_with(options, &SecurityOptions::default(), parts)
-}
-
-/// Like [`start`], with TLS or with tokens that can be rotated.
-///
-/// # Errors
-/// As [`start`].
 pub fn start_with(
     options: &ClusterOptions,
     security: &SecurityOptions,

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use queen_broker::api::{CallError, PopRequest, PopTarget, PushBatch, PushItem, Subscribe};
+use queen_broker::api::{
+    CallError, PopRequest, PopTarget, PushBatch, PushItem, QueueChange, Subscribe,
+};
 use queen_broker::cipher::{Sealing, Vault};
 use queen_broker::cycle::{
-    ConfigureCommand, Cycle, CycleLimits, DeleteQueueCommand, Input, PopCommand, PushCommand,
-    hash_window_s,
+    Command, Cycle, CycleLimits, DeleteQueueCommand, PushCommand, hash_window_s,
 };
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
@@ -19,7 +20,7 @@ use queen_broker::prepare::{MintIds, prepare};
 use queen_broker::recover::{self, Kind};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_io::{Disk, ManualClock, RealDisk};
-use queen_model::OptionsPatch;
+use queen_model::OptionChanges;
 use queen_planner::push::PushVerdict;
 use queen_qlog::{Qlog, ReadLimit, Stats};
 use queen_raft::LocalReplicator;
@@ -83,7 +84,7 @@ pub(super) struct Aging {
     now: i64,
     rng: Rng,
     ids: Ids,
-    inputs: Vec<Input>,
+    inputs: Vec<Command>,
     tokens: u64,
     reclaimed: [u64; 4],
 }
@@ -197,13 +198,13 @@ impl Aging {
             self.now += ROUND_US;
             let rng = &mut self.rng;
             let round =
-                self.machine.round(Micros(self.now), &mut || rng.draw(), &mut self.inputs)?;
+                self.machine.round_of(Micros(self.now), &mut || rng.draw(), &mut self.inputs)?;
             if let Some(damage) = round.damage {
                 return Err(format!("damage met while serving: {damage}"));
             }
             for lookup in round.lookups {
                 let found = self.machine.reader().answer(lookup);
-                self.inputs.push(Input::Found(found));
+                self.inputs.push(Command::Found(found));
             }
         }
         self.clock.set_us(self.now);
@@ -212,7 +213,7 @@ impl Aging {
 
     fn ask<T>(
         &mut self,
-        input: Input,
+        input: Command,
         answer: Receiver<Result<T, CallError>>,
     ) -> Result<T, String> {
         self.inputs.push(input);
@@ -225,17 +226,16 @@ impl Aging {
         }
     }
 
-    pub(super) fn configure(&mut self, queue: &str, patch: OptionsPatch) -> Result<(), String> {
+    pub(super) fn configure(&mut self, queue: &str, patch: OptionChanges) -> Result<(), String> {
         let (reply, answer) = channel();
-        let (tenant, queue, replace) = (Tenant::DEFAULT, queue.to_owned(), false);
-        let command = ConfigureCommand { tenant, queue, patch, replace, reply };
-        self.ask(Input::Configure(command), answer).map(drop)
+        let request = QueueChange::new(Tenant::DEFAULT, queue.to_owned(), patch);
+        self.ask(Command::ConfigureQueue(request, reply), answer).map(drop)
     }
 
     pub(super) fn delete_queue(&mut self, queue: &str) -> Result<(), String> {
         let (reply, answer) = channel();
         let name = (Tenant::DEFAULT, queue.to_owned());
-        self.ask(Input::DeleteQueue(DeleteQueueCommand(name, reply)), answer).map(drop)
+        self.ask(Command::DeleteQueue(DeleteQueueCommand(name, reply)), answer).map(drop)
     }
 
     /// Pushes, and tells the model.
@@ -256,7 +256,7 @@ impl Aging {
             prepare(Tenant::DEFAULT, batch, &self.ids, 1, Sealing::PLAIN).map_err(text)?;
         let (reply, answer) = channel();
         let answers =
-            self.ask(Input::Push(PushCommand { parts: prepared.parts, reply }), answer)?;
+            self.ask(Command::Push(PushCommand { parts: prepared.parts, reply }), answer)?;
         for (item, (part, at)) in items.iter().zip(&prepared.places) {
             let verdicts = answers.get(*part as usize).ok_or("a part has no answer")?;
             let verdicts = verdicts.as_ref().map_err(text)?;
@@ -300,7 +300,7 @@ impl Aging {
         };
         let (reply, answer) = channel();
         let token = self.tokens;
-        let granted = self.ask(Input::Pop(PopCommand { token, request, reply }), answer)?;
+        let granted = self.ask(Command::Consume(token, request.into(), reply), answer)?;
         for claim in granted.claims {
             let end = claim.first.0 + claim.count as u64;
             for (offset, found) in messages_of(&claim.records)? {
@@ -354,7 +354,7 @@ impl Aging {
             if proposals.is_empty() {
                 return Ok(());
             }
-            self.inputs.push(Input::Retention(proposals));
+            self.inputs.push(Command::Retention(proposals));
             self.settle()?;
             self.now += AGAIN_US;
         }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use queen_model::{OptionsPatch, Patch};
+use queen_model::OptionChanges;
 
 use super::STEPS_PER_DAY;
 use super::model::Model;
@@ -54,17 +54,11 @@ pub(super) const QUEUES: [QueueSpec; 8] = [
 ];
 
 impl QueueSpec {
-    pub(super) fn options(&self) -> OptionsPatch {
-        let base = OptionsPatch {
-            retention_enabled: Patch::Set(true),
-            dedup_window_seconds: Patch::Set(600),
-            ..OptionsPatch::default()
-        };
+    pub(super) fn options(&self) -> OptionChanges {
+        let base = OptionChanges::default().retention_enabled(true).dedup_window_seconds(600);
         match self.life {
-            Life::Age(seconds) => OptionsPatch { retention_seconds: Patch::Set(seconds), ..base },
-            Life::Done(seconds) => {
-                OptionsPatch { completed_retention_seconds: Patch::Set(seconds), ..base }
-            }
+            Life::Age(seconds) => base.retention_seconds(seconds),
+            Life::Done(seconds) => base.completed_retention_seconds(seconds),
             Life::Kept | Life::Reborn(_) => base,
         }
     }

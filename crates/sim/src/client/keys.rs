@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use queen_broker::api::{Expiry, KvAction, KvOp, KvOutcome, KvResult, Number};
-use queen_broker::cycle::{Input, KvCommand};
+use queen_broker::cycle::{Command, KvCommand};
 use queen_record::ids::Tenant;
 use tokio::sync::oneshot::channel;
 
@@ -69,7 +69,7 @@ impl Client {
         end_keys(node, &ops);
         let (reply, answer) = channel();
         let names = ops.iter().map(|op| op.key().to_owned()).collect();
-        node.send(Input::Kv(KvCommand { tenant: Tenant::DEFAULT, ops, request: None, reply }));
+        node.send(Command::Kv(KvCommand { tenant: Tenant::DEFAULT, ops, request: None, reply }));
         self.waiting.push(Waiting::Keys(names, answer));
     }
 }

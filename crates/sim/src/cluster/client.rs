@@ -8,13 +8,12 @@ mod stream;
 use std::time::Duration;
 
 use queen_broker::api::{
-    AckItem, AckStatus, CallError, KvOp, KvOutcome, KvResult, PopRequest, PopTarget, PushBatch,
-    PushItem, RequestId, Subscribe, TimerAction, TimerOp, TransactionAck,
+    Ack, AckStatus, Acks, CallError, GroupAck, KvOp, KvOutcome, KvResult, PopRequest, PopTarget,
+    PushBatch, PushItem, RequestId, Subscribe, TimerAction, TimerOp,
 };
 use queen_broker::cipher::Sealing;
 use queen_broker::cycle::{
-    AckCommand, Command, Input, KvCommand, PopCommand, PopGranted, PushCommand, Reply,
-    TransactionCommand, TransactionOutcome,
+    Command, KvCommand, PopGranted, PreparedTransaction, PushCommand, Reply, TransactionOutcome,
 };
 use queen_broker::prepare::{Prepared, prepare};
 use queen_planner::push::PushVerdict;
@@ -158,7 +157,7 @@ impl Client {
     ) -> Outcome<KvOutcome> {
         let made = |_: &LiveNode, reply| {
             let (tenant, request) = (Tenant::DEFAULT, Some(request));
-            Ok(Input::Kv(KvCommand { tenant, ops, request, reply }))
+            Ok(Command::Kv(KvCommand { tenant, ops, request, reply }))
         };
         self.call(what, made).await
     }
@@ -242,7 +241,7 @@ impl Client {
             let by = reached.as_deref().unwrap_or(node);
             let Prepared { parts, places: found } = prepared(by, queue, items)?;
             places = found;
-            Ok(Input::Push(PushCommand { parts, reply }))
+            Ok(Command::Push(PushCommand { parts, reply }))
         };
         let Outcome::Done(answers) = self.call("a push", made).await else { return false };
         for ((lane, id, _), (part, at)) in items.iter().zip(&places) {
@@ -385,26 +384,18 @@ impl Client {
         for held in claims {
             self.judge().settles(group, held.partition);
             let items = ack_items(held, held.messages.len()).into_iter();
-            acks.extend(items.map(|item| TransactionAck { group: group.to_owned(), item }));
+            acks.extend(items.map(|item| GroupAck::new(group.to_owned(), item)));
         }
         let mut call = self.repeated();
         for _ in 0..TRIES_MAX {
             let (request, acks, timers) = (Some(call.request()), acks.clone(), timers.clone());
             let made = |node: &LiveNode, reply| {
                 let Prepared { parts, .. } = prepared(node, to, &outputs)?;
-                Ok(Input::Transaction(Box::new(TransactionCommand {
-                    is_own: false,
-                    tenant: Tenant::DEFAULT,
-                    acks,
-                    parts,
-                    positions: Vec::new(),
-                    kv: Vec::new(),
-                    timers,
-                    cycle: None,
-                    letter: None,
-                    request,
-                    reply,
-                })))
+                let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, parts);
+                transaction.acks = acks;
+                transaction.timers = timers;
+                transaction.request = request;
+                Ok(Command::Commit(Box::new(transaction), reply))
             };
             if let Outcome::Done(outcome) = self.call("a transaction", made).await {
                 return self.transacted(&lane, group, claims, &outputs, outcome);
@@ -466,7 +457,7 @@ impl Client {
         let mut by = (0, 0);
         let made = |node: &LiveNode, reply| {
             by = (node.node, node.tenure());
-            Ok(Input::Pop(PopCommand { token, request, reply }))
+            Ok(Command::Consume(token, request.into(), reply))
         };
         let Outcome::Done(granted) = self.call("a pop", made).await else { return None };
         self.judge().count("pops");
@@ -518,7 +509,7 @@ impl Client {
         let items = ack_items(held, count);
         let made = |_: &LiveNode, reply| {
             let (tenant, group) = (Tenant::DEFAULT, group.to_owned());
-            Ok(Input::Ack(AckCommand { tenant, group, items, reply }))
+            Ok(Command::Acknowledge(Acks::new(tenant, group, items), reply))
         };
         let Outcome::Done(answers) = self.call("an ack", made).await else { return false };
         let is_done = answers.len() == count && answers.iter().all(Result::is_ok);
@@ -574,13 +565,14 @@ fn prepared(
         .map_err(|refused| refused.to_string())
 }
 
-fn ack_items(held: &Held, count: usize) -> Vec<AckItem> {
-    let item = |(_, transaction_id): &(u64, String)| AckItem {
-        transaction_id: transaction_id.clone(),
-        partition_id: Some(held.partition),
-        lease: held.lease.map(|lease| String::from_utf8_lossy(&lease.text()).into_owned()),
-        status: AckStatus::Completed,
-        error: None,
+fn ack_items(held: &Held, count: usize) -> Vec<Ack> {
+    let item = |(_, transaction_id): &(u64, String)| {
+        Ack::new(
+            transaction_id.clone(),
+            Some(held.partition),
+            held.lease.map(|lease| String::from_utf8_lossy(&lease.text()).into_owned()),
+            AckStatus::Completed,
+        )
     };
     held.messages.iter().take(count).map(item).collect()
 }

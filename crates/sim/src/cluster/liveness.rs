@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_broker::api::{KvOp, KvOutcome};
-use queen_broker::cycle::{Input, KvCommand};
+use queen_broker::cycle::{Command, KvCommand};
 use queen_raft::CutOff;
 use queen_record::ids::Tenant;
 use tokio::sync::oneshot;
@@ -211,7 +211,7 @@ pub(super) async fn serves(leader: &LiveNode, term: u64, duration: Duration) -> 
 /// Sends one operation on a key to a node; `None` if it has no outcome.
 pub(super) async fn write(node: &LiveNode, op: KvOp) -> Option<KvOutcome> {
     let (reply, response) = oneshot::channel();
-    node.send(Input::Kv(KvCommand {
+    node.send(Command::Kv(KvCommand {
         tenant: Tenant::DEFAULT,
         ops: vec![op],
         request: None,

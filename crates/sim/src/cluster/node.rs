@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use queen_broker::cipher::Vault;
-use queen_broker::cycle::{Command, Cycle, CycleLimits, Input, hash_window_s};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, hash_window_s};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::{Machine, Round};
 use queen_broker::prepare::ClockIds;
@@ -311,7 +311,7 @@ pub(crate) async fn start(
     let copies = Arc::new(Copies::default());
     let wake = {
         let inbox = inbox.clone();
-        move || inbox.put(Input::Progress)
+        move || inbox.put(Command::Progress)
     };
     let standby = Standby::new(link, state.clone(), wake.clone());
     let parts = ClusterParts {
@@ -572,7 +572,7 @@ impl Core {
         }
         for lookup in round.lookups {
             let found = self.machine.reader().answer(lookup);
-            self.inbox.put(Input::Found(found));
+            self.inbox.put(Command::Found(found));
         }
     }
 

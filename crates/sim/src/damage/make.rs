@@ -8,7 +8,7 @@ use queen_broker::api::AckStatus;
 use queen_broker::cipher::{EncryptionKey, fingerprint};
 use queen_doctor::StoreKind;
 use queen_io::SimDisk;
-use queen_model::{OptionsPatch, Patch};
+use queen_model::OptionChanges;
 use queen_record::layout::Shards;
 use queen_state::Keyspace;
 use queen_store::{Change, Checkpoint, DiskStore, LmdbOptions, LmdbStore};
@@ -178,7 +178,7 @@ impl Script {
 
     /// A sealed file of the first log, a compressed record, an entry over both.
     fn first(&mut self, node: &mut SimNode) -> Result<(), String> {
-        let patch = OptionsPatch { lease_time: Patch::Set(30), ..OptionsPatch::default() };
+        let patch = OptionChanges::default().lease_time(30);
         self.client.configure(node, "orders", patch);
         self.client.settle(node)?;
         let items = vec![self.item("orders", 20), self.item("mail", 30), self.item("orders", 9)];

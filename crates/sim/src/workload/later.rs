@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use queen_broker::api::{QueryCycle, Registered, Registration, StateOp, TimerAction, TimerOp};
 use queen_broker::cycle::{
-    Input, RegisterCommand, TimersCommand, TransactionCommand, TransactionOutcome,
+    Command, PreparedTransaction, RegisterCommand, TimersCommand, TransactionOutcome,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;
@@ -54,7 +54,7 @@ impl Script {
         ];
         for ops in calls {
             let (tenant, request, (reply, done)) = (Tenant::DEFAULT, None, channel());
-            node.send(Input::Timers(TimersCommand { tenant, ops, request, reply }));
+            node.send(Command::Timers(TimersCommand { tenant, ops, request, reply }));
             node.settle()?;
             answer(done)?;
         }
@@ -96,7 +96,7 @@ impl Script {
             reset,
         };
         let (tenant, (reply, done)) = (Tenant::DEFAULT, channel());
-        node.send(Input::Register(RegisterCommand { tenant, registration, reply }));
+        node.send(Command::Register(RegisterCommand { tenant, registration, reply }));
         node.settle()?;
         match answer(done)? {
             Registered::Fresh(id) | Registered::Reset(id) => Ok(id),
@@ -111,19 +111,9 @@ impl Script {
     ) -> Result<(), String> {
         let (reply, done) = channel();
         let cycle = Some(QueryCycle { query, partition, settle: None, ops });
-        node.send(Input::Transaction(Box::new(TransactionCommand {
-            is_own: false,
-            tenant: Tenant::DEFAULT,
-            acks: Vec::new(),
-            parts: Vec::new(),
-            positions: Vec::new(),
-            kv: Vec::new(),
-            timers: Vec::new(),
-            cycle,
-            letter: None,
-            request: None,
-            reply,
-        })));
+        let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
+        transaction.cycle = cycle;
+        node.send(Command::Commit(Box::new(transaction), reply));
         node.settle()?;
         match answer(done)? {
             TransactionOutcome::Committed { .. } => Ok(()),

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use queen_doctor::{Finding, Progress, StoreKind, Target, examine};
+use queen_doctor::{Finding, Progress, RecoveryOptions, StoreKind, Target, examine_with};
 use queen_io::Disk;
 use queen_io::sim::Choice;
 use queen_record::ids::Micros;
@@ -143,7 +143,8 @@ fn what_reclaim_recorded_and_had_not_done_is_no_finding() {
         now,
         hash_window_min_s: 900,
     };
-    let report = examine(&image, &target, &Progress::new()).unwrap();
+    let report =
+        examine_with(&image, &target, RecoveryOptions::default(), &Progress::new()).unwrap();
     assert!(report.starts() && report.is_clean(), "{:?}", report.findings);
     let given_back = |finding: &Finding| finding.what.contains("already reclaimed");
     assert!(report.findings.iter().any(given_back), "{:?}", report.findings);

@@ -1,6 +1,7 @@
 //! Queues and groups: made, changed, deleted, begun.
 
-use serde_json::json;
+use queen_model::{OptionKind, OptionValue, QUEUE_OPTIONS};
+use serde_json::{Map, Value, json};
 
 use super::{Rig, numbers};
 
@@ -25,6 +26,40 @@ fn configure_queue() {
     for name in ["leaseTime", "retryLimit", "priority", "maxSize"] {
         assert_eq!(answer[name], options[name], "{name}");
     }
+}
+
+/// The first restart follows a kill, and replays the log. The second loads the checkpoint.
+#[test]
+fn every_option_of_the_table_is_stored_and_shown() {
+    let mut options = Map::new();
+    for (position, option) in (1..).zip(QUEUE_OPTIONS) {
+        // Not the default, and different for each number, so that two options cannot share a field.
+        let value = match option.default_value() {
+            OptionValue::Boolean(default) => json!(!default),
+            OptionValue::Number(default) if option.kind == OptionKind::Decimal => {
+                option.number_text(default + position).parse().unwrap()
+            }
+            OptionValue::Number(default) => json!(default + 1000 + position),
+            OptionValue::Text(_) => json!(option.name),
+            other => panic!("choose a value of {} that is not {other:?}", option.name),
+        };
+        options.insert(option.name.to_owned(), value);
+    }
+    let check = |queue: &Value| {
+        for option in QUEUE_OPTIONS {
+            let shown = if option.is_label() { queue } else { &queue["options"] };
+            for name in option.names() {
+                assert_eq!(shown[name], options[option.name], "{name}");
+            }
+        }
+    };
+    let mut rig = Rig::new();
+    check(&rig.configure("q", &options.clone().into()));
+    let Rig { dir, node, .. } = rig;
+    drop(node);
+    let mut rig = Rig::over(dir, &[]);
+    check(&rig.client.get("/api/v1/resources/queues/q"));
+    check(&rig.restarted(&[]).client.get("/api/v1/resources/queues/q"));
 }
 
 #[test]

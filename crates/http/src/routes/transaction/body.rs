@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use queen_api::{PositionSet, PushItem, Subscribe, TransactionAck};
+use queen_api::{GroupAck, PositionSet, PushItem, Subscribe};
 use queen_http_core::error::ApiError;
 use queen_http_core::item;
 use queen_http_core::options::{KvLimits, SubscribeDefault};
@@ -38,7 +38,7 @@ pub(crate) struct Bundle<'a> {
 /// A checked transaction.
 #[derive(Debug)]
 pub(crate) struct Shape<'a> {
-    pub(crate) acks: Vec<TransactionAck>,
+    pub(crate) acks: Vec<GroupAck>,
     /// The transactionId of each.
     pub(crate) ack_ids: Vec<&'a str>,
     pub(crate) items: Vec<PushItem<'a>>,
@@ -125,16 +125,6 @@ impl<'a> Bundle<'a> {
             return Err("the transaction is empty: add at least one operation".to_owned());
         }
         Ok(Shape { acks, ack_ids, items, positions, order })
-    }
-
-    /// The redelivery delay that each acknowledgment asks for.
-    pub(crate) fn ack_delays(&self) -> Vec<Option<u32>> {
-        ack::delays(
-            self.operations
-                .iter()
-                .filter(|operation| operation.kind == Kind::Ack)
-                .map(|operation| operation.delay),
-        )
     }
 
     /// The one lease id that the whole body names, if it is one.
@@ -337,7 +327,7 @@ impl Operation<'_> {
         }
     }
 
-    fn ack(&self) -> Result<(&str, TransactionAck), String> {
+    fn ack(&self) -> Result<(&str, GroupAck), String> {
         let Some(id) = &self.transaction_id else {
             return Err("transactionId is required in every ack".to_owned());
         };
@@ -351,7 +341,7 @@ impl Operation<'_> {
             delay: self.delay,
         };
         let group = shared::group(self.group.as_ref().map(|group| &*group.0));
-        Ok((&id.0, TransactionAck { group, item: item.into_item() }))
+        Ok((&id.0, GroupAck::new(group, item.into_item())))
     }
 
     fn put_items<'t>(&'t self, to: &mut Vec<PushItem<'t>>) -> Result<(), String> {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use queen_api::{
-    Api, FramedGroup, PushBatch, Rollback, RollbackReason, Transaction, TransactionAnswer,
+    Api, CommitRequest, FramedGroup, PushBatch, Rollback, RollbackReason, TransactionAnswer,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
@@ -61,10 +61,9 @@ pub(super) async fn transaction<A: Api>(
     let (timers, timer_names) = timers::named(timers, call.sub);
     let before = acks.len();
     let pushes = PushBatch::Framed(&groups, call.sub);
-    let (tenant, request) = (call.tenant, call.request);
-    let request = Transaction { tenant, acks, pushes, positions, kv, timers, request };
-    let answer =
-        call.api()?.transaction_with_delays(request, bundle.ack_delays(), call.deadline()).await;
+    let mut request = CommitRequest::new(call.tenant, pushes, call.request);
+    (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
+    let answer = call.api()?.commit(request, call.deadline()).await;
     let (acks, pushes, kv, timers) = match answer.map_err(ApiError::of_transaction)? {
         TransactionAnswer::RolledBack(rollback) => return Ok(rolled_back(&id, &rollback)),
         TransactionAnswer::KeyRefused(refused) => {

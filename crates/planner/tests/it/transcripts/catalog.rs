@@ -1,6 +1,6 @@
 //! Queues, groups, cursors and dead letters of a story, changed by hand.
 
-use queen_model::{Effect, OptionsPatch, Patch, QueueOptions, Refusal};
+use queen_model::{Effect, OptionChanges, Patch, QueueOption, QueueOptions, Refusal};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
 use queen_planner::draft::{Draft, Route};
@@ -23,10 +23,12 @@ impl World {
     pub(crate) fn configure(&mut self, draft: &mut Draft<'_>, mut words: Words, says: &mut Says) {
         let queue = expand(&words.next("queue"));
         let replace = words.flag("replace");
-        let patch = patch(&mut words);
+        let changes = changes(&mut words);
         words.end();
         let before = self.overlay.options(&self.state, TENANT, &queue);
-        let done = self.catalog().configure(draft, (TENANT, &queue), patch, replace);
+        let version = self.state.catalogue();
+        let done =
+            self.catalog().configure_queue(draft, (TENANT, &queue), &changes, replace, version);
         if done.is_ok() {
             self.engine.release_held(TENANT, &queue);
         }
@@ -160,17 +162,20 @@ impl World {
     }
 }
 
-fn patch(words: &mut Words) -> OptionsPatch {
+/// Uses the setters, which check nothing: the planner must refuse what is out of range.
+fn changes(words: &mut Words) -> OptionChanges {
+    let mut changes = OptionChanges::default();
     macro_rules! read {
-        ($($field:ident $name:literal),+ $(,)?) => {
-            OptionsPatch {
-                $($field: match words.value($name) {
-                    None => Patch::Absent,
-                    Some(text) if text == "null" => Patch::Reset,
-                    Some(text) => Patch::Set(text.parse().unwrap()),
-                }),+
+        ($($field:ident $name:literal),+ $(,)?) => {{$(
+            match words.value($name) {
+                None => {}
+                Some(text) if text == "null" => {
+                    changes.set(QueueOption::named($name).unwrap(), Patch::Reset).unwrap();
+                }
+                Some(text) => changes = changes.$field(text.parse().unwrap()),
             }
-        };
+        )+}};
     }
-    with_options!(read)
+    with_options!(read);
+    changes
 }

@@ -252,10 +252,10 @@ impl World {
     /// `revoke queue/partition group L1`: the pop's answer could not be delivered.
     pub(crate) fn revoke(&mut self, mut words: Words) {
         let (id, _) = self.live(&words.next("place")).expect("a live partition");
-        let group = self.group_of(id, &words.next("group"));
+        self.group_of(id, &words.next("group"));
         let lease = self.names.id(&words.next("lease"));
         words.end();
-        self.engine.revoke(&self.state, group, id, lease);
+        self.engine.revoke_lease(&self.state, lease);
     }
 
     /// `extend L1 seconds [foreign]`; `foreign` is another tenant.
@@ -265,7 +265,8 @@ impl World {
         let tenant = if words.flag("foreign") { Tenant(Uuid([2; 16])) } else { TENANT };
         words.end();
         let times = (draft.now(), seconds);
-        let (renewed, expires) = self.engine.extend(&self.state, tenant, lease, times);
+        let (renewed, expires) =
+            self.engine.extend_where(&self.state, (tenant, lease), times, |_, _, _| true);
         self.seen.note(if renewed > 0 { "extended" } else { "not extended" });
         says.push(match expires {
             Some(expires) => format!("{renewed} renewed until {}", time(expires)),

@@ -2,7 +2,8 @@
 
 use queen_planner::ack::Verdict;
 use queen_planner::consume::{
-    AckCall, AckFacts, AckItem, AckOutcome, AckQuestion, AckResult, EngineGroup, ItemResult,
+    AckFacts, AckOutcome, AckQuestion, AckResult, EngineGroup, ItemResult, MessageAck,
+    PartitionAcks,
 };
 use queen_planner::draft::Draft;
 use queen_planner::limits::check_names;
@@ -19,7 +20,7 @@ use super::world::{Says, TENANT, Waiting, World};
 pub(crate) struct Acks {
     pub(crate) group: EngineGroup,
     pub(crate) queue: QueueView,
-    pub(crate) call: AckCall,
+    pub(crate) call: PartitionAcks,
     /// How the story calls its items.
     pub(crate) shown: Vec<String>,
 }
@@ -58,11 +59,11 @@ impl World {
             self.seen.refusal(&refusal);
             format!("refused: {refusal}")
         })?;
-        let call = AckCall { tenant: TENANT, partition, lease, items };
+        let call = PartitionAcks::new(TENANT, partition, lease, items);
         Ok(Acks { group: self.group_of(partition, &group), queue, call, shown })
     }
 
-    fn ack_item(&mut self, word: &str) -> (String, AckItem) {
+    fn ack_item(&mut self, word: &str) -> (String, MessageAck) {
         let (name, verdict) = word.split_once('=').unwrap_or((word, "completed"));
         let (verdict, error) = match verdict.split_once(':') {
             Some((verdict, error)) => (verdict, Some(error.to_owned())),
@@ -75,7 +76,7 @@ impl World {
         } else {
             self.names.note(name, name)
         };
-        (name.to_owned(), AckItem { hash, verdict, error })
+        (name.to_owned(), MessageAck::new(hash, verdict, error))
     }
 
     fn queue_of(&self, partition: PartitionId) -> (Uuid, String) {
@@ -92,7 +93,7 @@ impl World {
 
     fn decide_acks(&mut self, draft: &mut Draft<'_>, acks: Acks, facts: AckFacts, says: &mut Says) {
         let (state, engine) = (&self.state, &mut self.engine);
-        let outcome = engine.ack(state, draft, acks.group, &acks.queue, &acks.call, &facts);
+        let outcome = engine.acknowledge(state, draft, acks.group, &acks.queue, &acks.call, &facts);
         self.seen.ack_outcome(&outcome);
         match outcome {
             AckOutcome::Done(result) => self.tell_results(&acks, &result, says),

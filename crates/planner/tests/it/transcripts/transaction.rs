@@ -3,7 +3,7 @@
 use queen_model::Refusal;
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::{
-    AckFacts, AckQuestion, BundleAck, BundleStep, BundleVerdict, Place, Start,
+    AckFacts, AckQuestion, BundleStep, BundleVerdict, GroupAcks, Place, Start,
 };
 use queen_planner::draft::Draft;
 use queen_planner::push::{HashQuestion, PushFacts, PushJudged};
@@ -118,7 +118,7 @@ impl World {
         let mut questions = Questions::default();
         let mut steps = Vec::new();
         let acks = bundle_acks(bundle);
-        let verdict = self.engine.judge_bundle(&self.state, draft.now(), &acks);
+        let verdict = self.engine.judge_transaction(&self.state, draft.now(), &acks);
         self.seen.bundle(&verdict);
         match verdict {
             BundleVerdict::Holds(found) => steps = found,
@@ -174,7 +174,7 @@ impl World {
         says: &mut Says,
     ) {
         let acks = bundle_acks(&bundle);
-        let settled = self.engine.settle_bundle(&self.state, draft, &acks, steps);
+        let settled = self.engine.settle_transaction(&self.state, draft, &acks, steps);
         for ((acks, _), result) in bundle.acks.iter().zip(&settled) {
             self.tell_results(acks, result, says);
         }
@@ -220,10 +220,10 @@ impl World {
     }
 }
 
-fn bundle_acks(bundle: &Bundle) -> Vec<(BundleAck, AckFacts)> {
+fn bundle_acks(bundle: &Bundle) -> Vec<(GroupAcks, AckFacts)> {
     let ack = |(acks, facts): &(Acks, AckFacts)| {
         let Acks { group, queue, call, .. } = acks.clone();
-        (BundleAck { group, queue, call }, facts.clone())
+        (GroupAcks::new(group, queue, call), facts.clone())
     };
     bundle.acks.iter().map(ack).collect()
 }

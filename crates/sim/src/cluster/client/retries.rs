@@ -11,12 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{AckItem, AckStatus, PopRequest, PopTarget, Subscribe};
-use queen_broker::cycle::{
-    AckCommand, Command, ConfigureCommand, Input, PopCommand, ReplayedLetter, TransactionCommand,
-    TransactionOutcome,
-};
-use queen_model::{DELIVERY_VERSION, DlqInsert, OptionsPatch, Patch, RetryPatch};
+use queen_broker::api::{Ack, AckStatus, Acks, PopRequest, PopTarget, QueueChange, Subscribe};
+use queen_broker::cycle::{Command, PreparedTransaction, ReplayedLetter, TransactionOutcome};
+use queen_model::{DELIVERY_VERSION, DlqInsert, OptionChanges};
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
@@ -113,21 +110,14 @@ impl Client {
     }
 
     async fn configure_retries(&self) -> bool {
-        let mut retry = RetryPatch::default();
-        (retry.backoff, retry.jitter) = (Patch::Set(2000), Patch::Set(250));
-        (retry.delay_max_ms, retry.max_deliveries) =
-            (Patch::Set(DELAY_MAX_MS), Patch::Set(MAX_DELIVERIES));
-        let patch = OptionsPatch { retry_delay: Patch::Set(DELAY_MS), ..OptionsPatch::default() };
-        let command = |_: &LiveNode, reply| {
-            let command = ConfigureCommand {
-                tenant: TENANT,
-                queue: QUEUE.to_owned(),
-                patch,
-                replace: false,
-                reply,
-            };
-            Ok(Command::Configure(Box::new(command), retry))
-        };
+        let changes = OptionChanges::default()
+            .retry_delay(DELAY_MS)
+            .retry_backoff(2000)
+            .retry_jitter(250)
+            .retry_delay_max(DELAY_MAX_MS)
+            .max_deliveries(MAX_DELIVERIES);
+        let request = QueueChange::new(TENANT, QUEUE.to_owned(), changes);
+        let command = |_: &LiveNode, reply| Ok(Command::ConfigureQueue(request, reply));
         self.on_leader(State::catalogue) >= Some(DELIVERY_VERSION)
             && matches!(self.call("a configure", command).await, Outcome::Done(_))
     }
@@ -224,14 +214,14 @@ impl Client {
         let copy = (partition.clone(), format!("dlq:{}", letter.id), letter.payload.to_vec());
         self.judge().push_begins(&(QUEUE.to_owned(), partition), &copy.1, &copy.2);
         let command = |node: &LiveNode, reply| {
-            let command =
-                TransactionCommand::of_pushes(TENANT, prepared(node, QUEUE, &[copy])?.parts, reply);
-            let moved = ReplayedLetter {
+            let mut transaction =
+                PreparedTransaction::new(TENANT, prepared(node, QUEUE, &[copy])?.parts);
+            transaction.letters.push(ReplayedLetter {
                 queue: QUEUE.to_owned(),
                 id: letter.id,
                 only_for: Some((WORKER.to_owned(), (0, 0))),
-            };
-            Ok(Command::Replay(Box::new(command), vec![moved]))
+            });
+            Ok(Command::Commit(Box::new(transaction), reply))
         };
         match self.call("a replay", command).await {
             Outcome::Done(TransactionOutcome::Committed { .. }) => {
@@ -265,7 +255,7 @@ impl Client {
         };
         let command = |node: &LiveNode, reply| {
             state = Some(node.state.clone());
-            Ok(Input::Pop(PopCommand { token, request, reply }))
+            Ok(Command::Consume(token, request.into(), reply))
         };
         let Outcome::Done(granted) = self.call("a pop", command).await else {
             // Without a leader nothing was sent.
@@ -287,12 +277,12 @@ impl Client {
     }
 
     /// Whether the ack is confirmed and dead-lettered nothing.
-    async fn ack_jobs(&self, group: &str, items: Vec<AckItem>, delay_ms: Option<u32>) -> bool {
+    async fn ack_jobs(&self, group: &str, mut items: Vec<Ack>, delay_ms: Option<u32>) -> bool {
+        if let Some(first) = items.first_mut() {
+            first.delay_ms = delay_ms;
+        }
         let command = |_: &LiveNode, reply| {
-            Ok(Command::Ack(
-                AckCommand { tenant: TENANT, group: group.to_owned(), items, reply },
-                vec![delay_ms],
-            ))
+            Ok(Command::Acknowledge(Acks::new(TENANT, group.to_owned(), items), reply))
         };
         let Outcome::Done(results) = self.call("an ack", command).await else { return false };
         results.iter().all(|result| result.as_ref().is_ok_and(|done| !done.dead_lettered))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use queen_broker::api::{BatchSettle, BatchStep, QueryCycle, Registered, Registration, StateOp};
-use queen_broker::cycle::{Input, RegisterCommand, TransactionCommand, TransactionOutcome};
+use queen_broker::cycle::{Command, PreparedTransaction, RegisterCommand, TransactionOutcome};
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;
 use tokio::time::sleep;
@@ -78,7 +78,7 @@ impl Client {
         };
         let made = |_: &LiveNode, reply| {
             let tenant = Tenant::DEFAULT;
-            Ok(Input::Register(RegisterCommand { tenant, registration, reply }))
+            Ok(Command::Register(RegisterCommand { tenant, registration, reply }))
         };
         match self.call("a registration", made).await {
             Outcome::Done(Registered::Fresh(id) | Registered::Known(id)) => Some(id),
@@ -113,19 +113,10 @@ impl Client {
                 let ops = vec![StateOp::Put { key: COUNT.to_owned(), value }];
                 let step = BatchStep::Whole;
                 let settle = Some(BatchSettle { group: group.to_owned(), lease, step });
-                Ok(Input::Transaction(Box::new(TransactionCommand {
-                    is_own: false,
-                    tenant: Tenant::DEFAULT,
-                    acks: Vec::new(),
-                    parts: Vec::new(),
-                    positions: Vec::new(),
-                    kv: Vec::new(),
-                    timers: Vec::new(),
-                    cycle: Some(QueryCycle { query, partition, settle, ops }),
-                    letter: None,
-                    request,
-                    reply,
-                })))
+                let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
+                transaction.cycle = Some(QueryCycle { query, partition, settle, ops });
+                transaction.request = request;
+                Ok(Command::Commit(Box::new(transaction), reply))
             };
             match self.call("a cycle", made).await {
                 Outcome::Done(TransactionOutcome::Committed { .. }) => {

@@ -1,0 +1,95 @@
+//! Items of earlier releases that have been superseded. They still work, and nothing else in the workspace uses them.
+#![expect(deprecated, reason = "this module implements the deprecated items")]
+
+pub(crate) mod fallback;
+mod methods;
+
+use queen_record::ids::{PartitionId, Tenant};
+
+use crate::{
+    Ack, AckStatus, CommitRequest, GroupAck, KvOp, PositionSet, PushBatch, RequestId, TimerOp,
+};
+pub(crate) use methods::{superseded_reads, superseded_writes};
+
+/// One acknowledgment, as the request gave it.
+#[deprecated(note = "use `Ack`")]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AckItem {
+    /// Of the popped message.
+    pub transaction_id: String,
+    /// `None`: what the request sent is not a partition id.
+    pub partition_id: Option<PartitionId>,
+    /// The text as sent; `None` is an unfenced ack. A text that is no UUID fences and matches no lease.
+    pub lease: Option<String>,
+    /// The verdict.
+    pub status: AckStatus,
+    /// Reason, recorded when the message is dead-lettered.
+    pub error: Option<String>,
+}
+
+/// One transaction.
+#[deprecated(note = "use `CommitRequest`")]
+#[derive(Clone, Debug)]
+pub struct Transaction<'a> {
+    /// Whose.
+    pub tenant: Tenant,
+    /// Decided first, in order.
+    pub acks: Vec<TransactionAck>,
+    /// Decided next.
+    pub pushes: PushBatch<'a>,
+    /// Decided next.
+    pub positions: Vec<PositionSet>,
+    /// Decided last; checked, without pages.
+    pub kv: Vec<KvOp>,
+    /// Carried out with the rest.
+    pub timers: Vec<TimerOp>,
+    /// The call.
+    pub request: RequestId,
+}
+
+/// One acknowledgment of a transaction: each names its own group.
+#[deprecated(note = "use `GroupAck`")]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionAck {
+    /// Group name; `QUEUE_MODE` when the request names none.
+    pub group: String,
+    /// What is acknowledged.
+    pub item: AckItem,
+}
+
+impl From<AckItem> for Ack {
+    fn from(item: AckItem) -> Self {
+        Self::new(item.transaction_id, item.partition_id, item.lease, item.status)
+            .with_error(item.error)
+    }
+}
+
+/// Drops the delay.
+impl From<Ack> for AckItem {
+    fn from(Ack { transaction_id, partition_id, lease, status, error, .. }: Ack) -> Self {
+        Self { transaction_id, partition_id, lease, status, error }
+    }
+}
+
+/// Joins items with the delays at the same positions.
+pub fn acks(items: Vec<AckItem>, delays: Vec<Option<u32>>) -> Vec<Ack> {
+    let mut delays = delays.into_iter();
+    items.into_iter().map(|item| Ack::from(item).with_delay_ms(delays.next().flatten())).collect()
+}
+
+/// Joins the acknowledgments of a transaction with the delays at the same positions.
+pub fn group_acks(items: Vec<TransactionAck>, delays: Vec<Option<u32>>) -> Vec<GroupAck> {
+    let (groups, items): (Vec<_>, _) = items.into_iter().map(|ack| (ack.group, ack.item)).unzip();
+    groups
+        .into_iter()
+        .zip(acks(items, delays))
+        .map(|(group, ack)| GroupAck::new(group, ack))
+        .collect()
+}
+
+/// Joins a transaction with the delays of its acknowledgments.
+pub fn transaction(transaction: Transaction<'_>, delays: Vec<Option<u32>>) -> CommitRequest<'_> {
+    let Transaction { tenant, acks, pushes, positions, kv, timers, request } = transaction;
+    let acks = group_acks(acks, delays);
+    CommitRequest { tenant, acks, pushes, positions, kv, timers, request }
+}

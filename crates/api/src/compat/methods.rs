@@ -1,0 +1,184 @@
+//! The superseded methods of `Api` and `Reads`. They must stay inside the traits and their implementations, so they are macros.
+//!
+//! Each macro needs `CallError`, `Duration` and `Tenant` in scope where it is used.
+
+/// Declares the superseded methods of `Api`.
+macro_rules! superseded_writes {
+    () => {
+        /// Does all of a transaction or nothing.
+        #[deprecated(note = "use `commit`")]
+        fn transaction(
+            &self,
+            transaction: $crate::Transaction<'_>,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<$crate::TransactionAnswer, CallError>> + Send;
+
+        /// With the redelivery delay that each acknowledgment asks for.
+        #[deprecated(note = "use `commit`")]
+        fn transaction_with_delays(
+            &self,
+            transaction: $crate::Transaction<'_>,
+            delays: Vec<Option<u32>>,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<$crate::TransactionAnswer, CallError>> + Send {
+            async move {
+                fallback::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
+                self.transaction(transaction, deadline).await
+            }
+        }
+
+        /// Takes messages.
+        #[deprecated(note = "use `consume`")]
+        fn pop(
+            &self,
+            request: $crate::PopRequest,
+        ) -> impl Future<Output = Result<$crate::PopAnswer, CallError>> + Send;
+
+        /// A pop by labels skips the queues that `filter` does not allow as a whole.
+        #[deprecated(note = "use `consume`")]
+        fn pop_within(
+            &self,
+            _request: $crate::PopRequest,
+            _filter: ::std::sync::Arc<dyn $crate::PartitionFilter>,
+        ) -> impl Future<Output = Result<$crate::PopAnswer, CallError>> + Send {
+            async { Err(fallback::unsupported("grants")) }
+        }
+
+        /// Settles messages; one answer per item in input order.
+        #[deprecated(note = "use `acknowledge`")]
+        fn ack(
+            &self,
+            tenant: Tenant,
+            group: String,
+            items: Vec<$crate::AckItem>,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<Vec<$crate::AckAnswer>, CallError>> + Send;
+
+        /// With the redelivery delay in milliseconds that each item asks for.
+        #[deprecated(note = "use `acknowledge`")]
+        fn ack_with_delays(
+            &self,
+            tenant: Tenant,
+            group: String,
+            (items, delays): (Vec<$crate::AckItem>, Vec<Option<u32>>),
+            deadline: Duration,
+        ) -> impl Future<Output = Result<Vec<$crate::AckAnswer>, CallError>> + Send {
+            async move {
+                fallback::refuse_if(delays.iter().any(Option::is_some), "delayMs")?;
+                self.ack(tenant, group, items, deadline).await
+            }
+        }
+
+        /// Moves the expiry of every live partition lease of this id.
+        #[deprecated(note = "use `extend_lease`")]
+        fn extend(
+            &self,
+            tenant: Tenant,
+            lease: String,
+            seconds: i64,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<$crate::Extended, CallError>> + Send;
+
+        /// Only on the partitions that `filter` allows.
+        #[deprecated(note = "use `extend_lease`")]
+        fn extend_within(
+            &self,
+            _tenant: Tenant,
+            _lease_and_seconds: (String, i64),
+            _filter: ::std::sync::Arc<dyn $crate::PartitionFilter>,
+            _deadline: Duration,
+        ) -> impl Future<Output = Result<$crate::Extended, CallError>> + Send {
+            async { Err(fallback::unsupported("grants")) }
+        }
+
+        /// Creates a queue or changes its options.
+        #[deprecated(note = "use `configure_queue`")]
+        fn configure(
+            &self,
+            tenant: Tenant,
+            queue: String,
+            patch: ::queen_model::OptionsPatch,
+            replace: bool,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<$crate::Configured, CallError>> + Send;
+
+        /// With the retry options.
+        #[deprecated(note = "use `configure_queue`")]
+        fn configure_with_retry(
+            &self,
+            tenant: Tenant,
+            queue: String,
+            patches: (::queen_model::OptionsPatch, ::queen_model::RetryPatch),
+            replace: bool,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<$crate::Configured, CallError>> + Send {
+            async move {
+                let has_retry = patches.1 != ::queen_model::RetryPatch::default();
+                fallback::refuse_if(has_retry, "backoff and maxDeliveries")?;
+                self.configure(tenant, queue, patches.0, replace, deadline).await
+            }
+        }
+
+        /// Pushes a copy of a dead letter and removes it; `None` when it is not there.
+        #[deprecated(note = "use `replay_letter`")]
+        fn replay(
+            &self,
+            tenant: Tenant,
+            letter: $crate::LetterRef,
+            to: $crate::ReplayTo,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<Option<$crate::Replay>, CallError>> + Send;
+
+        /// Only the group that failed the message receives the copy.
+        #[deprecated(note = "use `replay_letter`")]
+        fn replay_to_group(
+            &self,
+            _tenant: Tenant,
+            _letter: $crate::LetterRef,
+            _to: $crate::ReplayTo,
+            _deadline: Duration,
+        ) -> impl Future<Output = Result<Option<$crate::Replay>, CallError>> + Send {
+            async { Err(fallback::unsupported("failedGroupOnly")) }
+        }
+    };
+}
+
+/// Declares the superseded methods of `Reads`.
+macro_rules! superseded_reads {
+    () => {
+        /// One queue with its partitions.
+        #[deprecated(note = "use `queue_with_totals`")]
+        fn queue(
+            &self,
+            tenant: Tenant,
+            queue: String,
+            partitions_max: usize,
+        ) -> impl Future<Output = Result<Option<$crate::QueueDetail>, CallError>> + Send;
+
+        /// A page of messages, newest first.
+        #[deprecated(note = "use `messages_limited`")]
+        fn messages(
+            &self,
+            query: $crate::MessageQuery,
+        ) -> impl Future<Output = Result<$crate::MessagePage, CallError>> + Send;
+
+        /// A group's cursors, queue by queue.
+        #[deprecated(note = "use `group_limited`")]
+        fn group(
+            &self,
+            tenant: Tenant,
+            group: String,
+            cursors_max: usize,
+        ) -> impl Future<Output = Result<Vec<$crate::GroupOnQueue>, CallError>> + Send;
+
+        /// Cursors whose oldest unconsumed message is older than this, oldest first.
+        #[deprecated(note = "use `lagging_limited`")]
+        fn lagging(
+            &self,
+            tenant: Tenant,
+            seconds_min: i64,
+        ) -> impl Future<Output = Result<Vec<$crate::LaggingCursor>, CallError>> + Send;
+    };
+}
+
+pub(crate) use {superseded_reads, superseded_writes};

@@ -1,0 +1,175 @@
+//! The options that a configure request names, and their effect on the stored ones.
+
+use std::collections::BTreeMap;
+
+use super::{OptionRange, OptionValue, QUEUE_OPTIONS, QueueOption, StoredOptions};
+use crate::{RETRY_DELAY_DEFAULT_MS, Refusal};
+
+/// What a `configure` call says about one option.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Patch<T> {
+    /// Not mentioned: merge keeps the stored value, replace takes the default.
+    #[default]
+    Absent,
+    /// `null`: back to the default.
+    Reset,
+    /// A new value.
+    Set(T),
+}
+
+/// Changes to a queue's options. Each option has a setter: `OptionChanges::default().lease_time(30)`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OptionChanges {
+    /// By name; `None` resets the option. Each value fits its option's field.
+    values: BTreeMap<&'static str, Option<OptionValue>>,
+}
+
+impl OptionChanges {
+    pub(super) fn with(mut self, row: usize, value: OptionValue) -> Self {
+        self.values.extend(QUEUE_OPTIONS.get(row).map(|option| (option.name, Some(value))));
+        self
+    }
+
+    /// The change to the option with this name, which is not its alias.
+    pub fn get(&self, name: &str) -> Patch<OptionValue> {
+        match self.values.get(name) {
+            None => Patch::Absent,
+            Some(None) => Patch::Reset,
+            Some(Some(value)) => Patch::Set(value.clone()),
+        }
+    }
+
+    /// Sets the change to one option.
+    ///
+    /// # Errors
+    /// The value has the wrong type or is out of range.
+    pub fn set(&mut self, option: &QueueOption, patch: Patch<OptionValue>) -> Result<(), Refusal> {
+        if let Patch::Set(value) = &patch {
+            option.check(value)?;
+            (option.set)(&mut StoredOptions::default(), value.clone()).ok_or_else(|| {
+                Refusal::BadRequest(format!("{} cannot hold the value {value:?}", option.name))
+            })?;
+        }
+        self.put(option.name, patch);
+        Ok(())
+    }
+
+    /// A value must have the type of the option's field.
+    pub(crate) fn put(&mut self, name: &'static str, patch: Patch<impl Into<OptionValue>>) {
+        match patch {
+            Patch::Absent => self.values.remove(name),
+            Patch::Reset => self.values.insert(name, None),
+            Patch::Set(value) => self.values.insert(name, Some(value.into())),
+        };
+    }
+
+    /// The options of a queue after these changes. With `replace`, options that are not named go back to their defaults.
+    ///
+    /// # Errors
+    /// An option is out of range, or its change needs a newer cluster version.
+    pub fn apply(
+        &self,
+        stored: &StoredOptions,
+        replace: bool,
+        cluster_version: u32,
+    ) -> Result<StoredOptions, Refusal> {
+        let mut options =
+            self.merge(if replace { StoredOptions::default() } else { stored.clone() });
+        // Old clients send `retryDelay: 1000`, and must keep working during an upgrade.
+        options.retry.is_delay_explicit &= cluster_version >= crate::DELIVERY_VERSION;
+        for option in QUEUE_OPTIONS {
+            option.check_stored(&options)?;
+            if option.cluster_version > cluster_version
+                && option.value(&options) != option.value(stored)
+            {
+                return Err(needs_version(option.cluster_version));
+            }
+        }
+        Ok(options)
+    }
+
+    /// Applies the changes without checking the result.
+    pub(crate) fn merge(&self, mut options: StoredOptions) -> StoredOptions {
+        for option in QUEUE_OPTIONS {
+            let Some(value) = self.values.get(option.name) else { continue };
+            let mut value = value.clone().unwrap_or_else(|| option.default_value());
+            if let (OptionRange::Clamped(min, max), OptionValue::Number(number)) =
+                (option.range, &mut value)
+            {
+                *number = (*number).clamp(min, max);
+            }
+            let fits = (option.set)(&mut options, value).is_some();
+            debug_assert!(fits, "the value of {} was checked when it was set", option.name);
+        }
+        if let Some(delay) = self.values.get("retryDelay") {
+            options.retry.is_delay_explicit = *delay == Some(RETRY_DELAY_DEFAULT_MS.into());
+        }
+        options
+    }
+}
+
+fn needs_version(version: u32) -> Refusal {
+    let options = QUEUE_OPTIONS.iter().filter(|option| option.cluster_version == version);
+    let names = options.map(|option| option.name).collect::<Vec<_>>().join(", ");
+    let subject = match names.rsplit_once(", ") {
+        Some((others, last)) => format!("{others} and {last} need"),
+        None => format!("{names} needs"),
+    };
+    Refusal::BadRequest(format!("{subject} cluster version {version}: upgrade every node first"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::KINDS_VERSION;
+
+    fn applied(changes: &OptionChanges, stored: &StoredOptions) -> StoredOptions {
+        changes.apply(stored, false, KINDS_VERSION).unwrap()
+    }
+
+    fn reset(name: &str) -> OptionChanges {
+        let mut changes = OptionChanges::default();
+        changes.set(QueueOption::named(name).unwrap(), Patch::Reset).unwrap();
+        changes
+    }
+
+    #[test]
+    fn merge_keeps_replace_resets_and_null_restores() {
+        let changes = OptionChanges::default().lease_time(30).retry_limit(9);
+        let stored = applied(&changes, &StoredOptions::default());
+        for (replace, lease_time) in [(false, 30), (true, 300)] {
+            let changes = reset("retryLimit").ttl(7).dedup_window_seconds(-4);
+            let base = changes.apply(&stored, replace, KINDS_VERSION).unwrap().base;
+            assert_eq!((base.lease_time, base.retry_limit, base.ttl), (lease_time, 3, 7));
+            assert_eq!(base.dedup_window_seconds, 0);
+        }
+    }
+
+    #[test]
+    fn the_default_retry_delay_is_explicit_until_it_is_reset() {
+        let plain = StoredOptions::default();
+        let named = applied(&OptionChanges::default().retry_delay(1000), &plain);
+        assert!(named.retry.is_delay_explicit);
+        assert_eq!(applied(&OptionChanges::default(), &named), named);
+        assert_eq!(applied(&reset("retryDelay"), &named), plain);
+    }
+
+    #[test]
+    fn an_old_cluster_refuses_newer_options() {
+        let plain = StoredOptions::default();
+        let changes = OptionChanges::default().retry_delay(1000);
+        assert_eq!(changes.apply(&plain, false, 6), Ok(plain.clone()));
+        assert_eq!(
+            changes.max_deliveries(1).apply(&plain, false, 6).unwrap_err().to_string(),
+            "retryBackoff, retryDelayMax, retryJitter and maxDeliveries need cluster version 7: upgrade every node first"
+        );
+    }
+
+    #[test]
+    fn a_value_of_another_type_is_refused() {
+        let option = QueueOption::named("maxQueueSize").unwrap();
+        for value in [OptionValue::Boolean(true), OptionValue::Number(1 << 40)] {
+            assert!(OptionChanges::default().set(option, Patch::Set(value)).is_err());
+        }
+    }
+}

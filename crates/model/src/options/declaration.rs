@@ -1,0 +1,209 @@
+//! What the table says about one queue option, and how a value is checked against it.
+
+use super::StoredOptions;
+use crate::Refusal;
+
+/// The declaration of a queue option.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct QueueOption {
+    /// The name in the API.
+    pub name: &'static str,
+    /// A second name, which requests may use and responses repeat.
+    pub alias: Option<&'static str>,
+    /// The name in the dashboard.
+    pub title: &'static str,
+    /// The section of the dashboard's form; `None` for an option that the form does not offer.
+    pub section: Option<&'static str>,
+    /// The flag of `queen queue`, without dashes. `--set` takes every option.
+    pub flag: Option<&'static str>,
+    /// The type of its value.
+    pub kind: OptionKind,
+    /// The unit of a duration.
+    pub unit: Option<OptionUnit>,
+    /// The valid values.
+    pub range: OptionRange,
+    /// Whether the default is a placeholder, so that the effective value depends on the queue or the node.
+    pub is_unset_by_default: bool,
+    /// The cluster version that is needed to change it; 0 for any.
+    pub cluster_version: u32,
+    pub(super) description: &'static str,
+    pub(super) get: fn(&StoredOptions) -> OptionValue,
+    /// `None` if the value does not fit the field.
+    pub(super) set: fn(&mut StoredOptions, OptionValue) -> Option<()>,
+}
+
+/// The type of an option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OptionKind {
+    /// True or false.
+    Boolean,
+    /// A signed 32-bit integer.
+    Integer,
+    /// An unsigned 32-bit integer.
+    Unsigned,
+    /// A decimal number. Values and ranges count thousandths.
+    Decimal,
+    /// A string.
+    Text,
+}
+
+/// The unit of an option that is a duration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OptionUnit {
+    /// Seconds.
+    Seconds,
+    /// Milliseconds.
+    Milliseconds,
+}
+
+/// The valid values of an option, and what happens to the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OptionRange {
+    /// Every value of the type.
+    Any,
+    /// A lower number is stored, and acts as this one.
+    Floor(i64),
+    /// A number outside these bounds is replaced by the nearest bound.
+    Clamped(i64, i64),
+    /// A number outside these bounds is refused.
+    Between(i64, i64),
+    /// Any text of at most this many bytes. Requests and responses have a label beside `options`.
+    Label(usize),
+    /// At most this many letters, digits, dots, underscores and hyphens.
+    Identifier(usize),
+}
+
+/// The value of an option.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OptionValue {
+    /// Of a [`OptionKind::Boolean`].
+    Boolean(bool),
+    /// Of any numeric kind.
+    Number(i64),
+    /// Of a [`OptionKind::Text`].
+    Text(String),
+}
+
+/// Conversions between [`OptionValue`] and the types of stored fields.
+macro_rules! convert {
+    ($($type:ty: $variant:ident),*) => {$(
+        impl From<$type> for OptionValue {
+            fn from(value: $type) -> Self {
+                Self::$variant(value.into())
+            }
+        }
+
+        impl TryFrom<OptionValue> for $type {
+            type Error = ();
+
+            fn try_from(value: OptionValue) -> Result<Self, ()> {
+                let OptionValue::$variant(value) = value else { return Err(()) };
+                value.try_into().map_err(drop)
+            }
+        }
+    )*};
+}
+
+convert!(bool: Boolean, i32: Number, u32: Number, String: Text);
+
+impl QueueOption {
+    /// The fields that a row of the table may omit.
+    pub(super) const OMITTED: Self = Self {
+        name: "",
+        alias: None,
+        title: "",
+        section: None,
+        flag: None,
+        kind: OptionKind::Boolean,
+        unit: None,
+        range: OptionRange::Any,
+        is_unset_by_default: false,
+        cluster_version: 0,
+        description: "",
+        get: |_| OptionValue::Boolean(false),
+        set: |_, _| None,
+    };
+
+    /// The option with this name or alias.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        super::QUEUE_OPTIONS.iter().find(|option| option.names().any(|known| known == name))
+    }
+
+    /// The name, and then the alias.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        [self.name].into_iter().chain(self.alias)
+    }
+
+    /// What the option does, as Markdown. It does not state the unit, range or default.
+    pub fn description(&self) -> &'static str {
+        self.description.trim_start()
+    }
+
+    /// Whether the range is [`OptionRange::Label`].
+    pub fn is_label(&self) -> bool {
+        matches!(self.range, OptionRange::Label(_))
+    }
+
+    /// The value in a queue that `configure` creates.
+    pub fn default_value(&self) -> OptionValue {
+        (self.get)(&StoredOptions::default())
+    }
+
+    /// The value in `options`. A queue that was created by its first use may store 0 for the default of a positive number.
+    pub fn value(&self, options: &StoredOptions) -> OptionValue {
+        match ((self.get)(options), self.kind, self.range) {
+            (OptionValue::Number(0), OptionKind::Integer, OptionRange::Between(1.., _)) => {
+                self.default_value()
+            }
+            (value, ..) => value,
+        }
+    }
+
+    /// A number of this option as the API writes it.
+    pub fn number_text(&self, number: i64) -> String {
+        if self.kind != OptionKind::Decimal {
+            return number.to_string();
+        }
+        let text = format!("{}.{:03}", number / 1000, number % 1000);
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    }
+
+    /// Refuses a value of a request that is out of range.
+    pub(super) fn check(&self, value: &OptionValue) -> Result<(), Refusal> {
+        let name = self.name;
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        Err(Refusal::BadRequest(match (self.range, value) {
+            (OptionRange::Between(min, max), OptionValue::Number(number))
+                if !(min..=max).contains(number) =>
+            {
+                let (min, max) = (self.number_text(min), self.number_text(max));
+                format!("{name} must be between {min} and {max}")
+            }
+            (OptionRange::Label(max), OptionValue::Text(text)) if text.len() > max => {
+                format!("a {name} of {} bytes is too long, at most {max}", text.len())
+            }
+            (OptionRange::Identifier(max), OptionValue::Text(text))
+                if text.len() > max || !text.bytes().all(is_plain) =>
+            {
+                format!("{name} must match [A-Za-z0-9._-]{{0,{max}}}")
+            }
+            _ => return Ok(()),
+        }))
+    }
+
+    /// Refuses options in which this one is out of range.
+    pub(super) fn check_stored(&self, options: &StoredOptions) -> Result<(), Refusal> {
+        let value = self.value(options);
+        self.check(&value).map_err(|refusal| match (self.kind, self.range, value) {
+            (OptionKind::Integer, OptionRange::Between(min, max), OptionValue::Number(number)) => {
+                Refusal::BadRequest(format!("{} must be {min} to {max}, got {number}", self.name))
+            }
+            _ => refusal,
+        })
+    }
+}

@@ -1,0 +1,192 @@
+//! Every queue option, declared once.
+//!
+//! The API's schema and validation, the flags of `queen queue`, the dashboard's form and the reference come from this table, in its
+//! order. A row is `setter: kind = default => stored field { other fields of QueueOption }`, and its comment is the description
+//! that users read. CONTRIBUTING.md has the steps for adding one.
+
+use super::OptionRange::{Between, Clamped, Floor, Identifier, Label};
+use super::OptionUnit::{Milliseconds, Seconds};
+use super::{
+    LEASE_TIME_DEFAULT, OptionChanges, OptionKind, QueueOption, SINK_HOLD_MAX_SECONDS_DEFAULT,
+    StoredOptions,
+};
+use crate::{DELIVERY_VERSION, RETRY_DELAY_DEFAULT_MS};
+
+const DELIVERY: &str = "Delivery";
+const RETENTION: &str = "Retention";
+const LABELS: &str = "Labels and storage";
+
+/// Labels stay in memory, and are part of every change of their queue.
+const LABEL_BYTES_MAX: usize = 1024;
+
+/// The type of the stored field of each [`OptionKind`].
+mod field {
+    pub(super) type Boolean = bool;
+    pub(super) type Integer = i32;
+    pub(super) type Unsigned = u32;
+    pub(super) type Decimal = u32;
+    pub(super) type Text = String;
+}
+
+macro_rules! queue_options {
+    ($(
+        $(#[doc = $doc:literal])+
+        $setter:ident: $kind:ident = $default:expr => $part:ident.$field:ident { $($key:ident: $value:expr,)+ }
+    )+) => {
+        /// Every queue option.
+        pub static QUEUE_OPTIONS: &[QueueOption] = &[$(QueueOption {
+            $($key: $value,)+
+            kind: OptionKind::$kind,
+            description: concat!($($doc),+),
+            get: |options| Clone::clone(&options.$part.$field).into(),
+            set: |options, value| {
+                options.$part.$field = value.try_into().ok()?;
+                Some(())
+            },
+            ..QueueOption::OMITTED
+        }),+];
+
+        /// The positions in [`QUEUE_OPTIONS`].
+        #[expect(non_camel_case_types, reason = "named like the setters")]
+        enum Row { $($setter),+ }
+
+        impl Default for StoredOptions {
+            fn default() -> Self {
+                let mut options = Self::ZERO;
+                $(options.$part.$field = $default;)+
+                options
+            }
+        }
+
+        impl OptionChanges {$(
+            $(#[doc = $doc])+
+            #[must_use]
+            pub fn $setter(self, value: field::$kind) -> Self {
+                self.with(Row::$setter as usize, value.into())
+            }
+        )+}
+    };
+}
+
+queue_options! {
+    /// How long a consumer has to ack a message before it is redelivered. A queue that is created by its first use starts with
+    /// one minute.
+    lease_time: Integer = LEASE_TIME_DEFAULT => base.lease_time {
+        name: "leaseTime", title: "Lease time", section: Some(DELIVERY),
+        flag: Some("lease-time"), unit: Some(Seconds), range: Floor(1),
+    }
+    /// Retries after `failed` acks. The next failure dead-letters the message.
+    retry_limit: Integer = 3 => base.retry_limit {
+        name: "retryLimit", title: "Retry limit", section: Some(DELIVERY),
+        flag: Some("retry-limit"), range: Floor(0),
+    }
+    /// Delay before the first retry; 0 retries at once. If it is not set, the node's default applies.
+    retry_delay: Integer = RETRY_DELAY_DEFAULT_MS => base.retry_delay {
+        name: "retryDelay", title: "Retry delay", section: Some(DELIVERY),
+        flag: Some("retry-delay"), unit: Some(Milliseconds), range: Floor(0), is_unset_by_default: true,
+    }
+    /// Multiplier for the delay of each further retry.
+    retry_backoff: Decimal = 1000 => retry.backoff {
+        name: "retryBackoff", title: "Backoff multiplier", section: Some(DELIVERY),
+        flag: Some("retry-backoff"), range: Between(1000, 100_000), cluster_version: DELIVERY_VERSION,
+    }
+    /// Longest delay between retries; 0 means one hour, or the first delay if that is longer.
+    retry_delay_max: Unsigned = 0 => retry.delay_max_ms {
+        name: "retryDelayMax", title: "Maximum retry delay", section: Some(DELIVERY),
+        flag: Some("retry-delay-max"), unit: Some(Milliseconds), cluster_version: DELIVERY_VERSION,
+    }
+    /// Each retry delay is shortened at random by up to this fraction.
+    retry_jitter: Decimal = 0 => retry.jitter {
+        name: "retryJitter", title: "Jitter", section: Some(DELIVERY),
+        range: Between(0, 1000), cluster_version: DELIVERY_VERSION,
+    }
+    /// Deliveries, including expired leases, before a message becomes a dead letter; 0 is no limit.
+    max_deliveries: Unsigned = 0 => retry.max_deliveries {
+        name: "maxDeliveries", title: "Delivery limit", section: Some(DELIVERY),
+        flag: Some("max-deliveries"), cluster_version: DELIVERY_VERSION,
+    }
+    /// Keep a message that runs out of retries as a dead letter. It is dropped if this option and the next are both off.
+    dead_letter_queue: Boolean = true => base.dead_letter_queue {
+        name: "deadLetterQueue", title: "Dead-letter queue", section: Some(DELIVERY),
+    }
+    /// Has the same effect as the previous option.
+    dlq_after_max_retries: Boolean = true => base.dlq_after_max_retries {
+        name: "dlqAfterMaxRetries", title: "Dead-letter after the last retry", section: Some(DELIVERY),
+    }
+    /// How long a `transactionId` is remembered for deduplication; 0 disables it.
+    dedup_window_seconds: Integer = 3600 => base.dedup_window_seconds {
+        name: "dedupWindowSeconds", title: "Deduplication window", section: Some(DELIVERY),
+        flag: Some("dedup-window"), unit: Some(Seconds), range: Clamped(0, i32::MAX as i64),
+    }
+    /// Delay between the push of a message and its first delivery.
+    delayed_processing: Integer = 0 => base.delayed_processing {
+        name: "delayedProcessing", title: "Delivery delay", section: Some(DELIVERY),
+        flag: Some("delivery-delay"), unit: Some(Seconds), range: Floor(0),
+    }
+    /// How long a partition accumulates messages, counted from its oldest undelivered message.
+    window_buffer: Integer = 0 => base.window_buffer {
+        name: "windowBuffer", title: "Batching window", section: Some(DELIVERY),
+        unit: Some(Seconds), range: Floor(0),
+    }
+    /// Enables the next two options.
+    retention_enabled: Boolean = false => base.retention_enabled {
+        name: "retentionEnabled", title: "Enable retention", section: Some(RETENTION),
+    }
+    /// Delete messages older than this, consumed or not; 0 disables it.
+    retention_seconds: Integer = 0 => base.retention_seconds {
+        name: "retentionSeconds", title: "Delete all messages after", section: Some(RETENTION),
+        flag: Some("retention"), unit: Some(Seconds), range: Floor(0),
+    }
+    /// Delete messages older than this once every group has consumed them; 0 disables it. A subscribed group that has not read
+    /// a partition blocks deletion there. Without any group, nothing is deleted.
+    completed_retention_seconds: Integer = 0 => base.completed_retention_seconds {
+        name: "completedRetentionSeconds", title: "Delete completed messages after", section: Some(RETENTION),
+        flag: Some("completed-retention"), unit: Some(Seconds), range: Floor(0),
+    }
+    /// Delete messages older than this, consumed or not, even if retention is disabled; 0 disables it.
+    max_wait_time_seconds: Integer = 0 => base.max_wait_time_seconds {
+        name: "maxWaitTimeSeconds", title: "Maximum message age", section: Some(RETENTION),
+        unit: Some(Seconds), range: Floor(0),
+    }
+    /// While this name is set, retention deletes no message that is younger than the hold period.
+    retention_sink_hold: Text = String::new() => base.retention_sink_hold {
+        name: "retentionSinkHold", title: "Retention hold", section: Some(RETENTION),
+        range: Identifier(64),
+    }
+    /// The hold period. It does not override `maxWaitTimeSeconds`.
+    retention_sink_hold_max_seconds: Integer = SINK_HOLD_MAX_SECONDS_DEFAULT => base.retention_sink_hold_max_seconds {
+        name: "retentionSinkHoldMaxSeconds", title: "Retention hold period", section: Some(RETENTION),
+        unit: Some(Seconds), range: Between(60, 31_536_000),
+    }
+    /// A label by which a pop can select queues. A queue that is created by its first use takes the first dot-separated part
+    /// of its name.
+    namespace: Text = String::new() => base.namespace {
+        name: "namespace", title: "Namespace", section: Some(LABELS),
+        range: Label(LABEL_BYTES_MAX), is_unset_by_default: true,
+    }
+    /// A second label. A queue that is created by its first use takes the second part of its name.
+    task: Text = String::new() => base.task {
+        name: "task", title: "Task", section: Some(LABELS),
+        range: Label(LABEL_BYTES_MAX), is_unset_by_default: true,
+    }
+    /// Encrypt payloads at rest, if the node has a key.
+    encryption_enabled: Boolean = false => base.encryption_enabled {
+        name: "encryptionEnabled", title: "Encrypt payloads at rest", section: Some(LABELS),
+    }
+    /// Stored and returned, but has no effect.
+    priority: Integer = 0 => base.priority {
+        name: "priority",
+    }
+    /// Stored and returned, but has no effect.
+    ttl: Integer = 3600 => base.ttl {
+        name: "ttl", unit: Some(Seconds),
+    }
+    /// Stored and returned, but has no effect.
+    max_queue_size: Integer = 0 => base.max_queue_size {
+        name: "maxSize", alias: Some("maxQueueSize"),
+    }
+    /// Stored and returned, but has no effect.
+    min_pop_wait_time: Integer = 0 => base.min_pop_wait_time {
+        name: "minPopWaitTime", unit: Some(Milliseconds), range: Clamped(0, 60_000),
+    }
+}

@@ -1,0 +1,204 @@
+//! Items of earlier releases that have been superseded. They still work, and nothing else in the workspace uses them.
+#![expect(deprecated, reason = "this module implements the deprecated items")]
+
+use queen_model::{OptionChanges, OptionsPatch, QueueOptions, Refusal, RetryPatch};
+use queen_record::ids::{Micros, PartitionId, Tenant, TxHash, Uuid};
+use queen_state::State;
+
+use crate::ack::Verdict;
+use crate::catalog::Catalog;
+use crate::consume::{
+    AckFacts, AckOutcome, AckResult, BundleStep, BundleVerdict, Engine, EngineGroup, GroupAcks,
+    MessageAck, PartitionAcks,
+};
+use crate::draft::Draft;
+use crate::limits::check_names;
+use crate::overlay::QueueView;
+
+/// One acknowledgment of a call for one partition and lease.
+#[deprecated(note = "use `MessageAck`")]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AckItem {
+    /// Hash of the transactionId.
+    pub hash: TxHash,
+    /// The verdict.
+    pub verdict: Verdict,
+    /// Reason, for a dead letter.
+    pub error: Option<String>,
+}
+
+/// The acknowledgments of one call for one partition and lease.
+#[deprecated(note = "use `PartitionAcks`")]
+#[derive(Clone, Debug)]
+pub struct AckCall {
+    /// Whose.
+    pub tenant: Tenant,
+    /// The partition.
+    pub partition: PartitionId,
+    /// Whether the call presents a lease, and which; a text that is no UUID matches none.
+    pub lease: Option<Option<Uuid>>,
+    /// In input order.
+    pub items: Vec<AckItem>,
+}
+
+/// One call of a transaction.
+#[deprecated(note = "use `GroupAcks`")]
+#[derive(Clone, Debug)]
+pub struct BundleAck {
+    /// The group that settles.
+    pub group: EngineGroup,
+    /// The partition's queue.
+    pub queue: QueueView,
+    /// What is settled.
+    pub call: AckCall,
+}
+
+/// The delay in milliseconds that each item of an ack asks for. Missing elements ask for none.
+#[deprecated(note = "use `MessageAck::delay_ms`")]
+pub type AckDelays = [Option<u32>];
+
+fn partition_acks(call: &AckCall, delays: &AckDelays) -> PartitionAcks {
+    let item = |(at, item): (usize, &AckItem)| MessageAck {
+        delay_ms: delays.get(at).copied().flatten(),
+        ..MessageAck::new(item.hash, item.verdict, item.error.clone())
+    };
+    let items = call.items.iter().enumerate().map(item).collect();
+    PartitionAcks::new(call.tenant, call.partition, call.lease, items)
+}
+
+fn group_acks<'d>(
+    acks: &[(BundleAck, AckFacts)],
+    mut delays: impl Iterator<Item = &'d AckDelays>,
+) -> Vec<(GroupAcks, AckFacts)> {
+    let convert = |(ack, facts): &(BundleAck, AckFacts)| {
+        let call = partition_acks(&ack.call, delays.next().unwrap_or_default());
+        (GroupAcks::new(ack.group, ack.queue, call), facts.clone())
+    };
+    acks.iter().map(convert).collect()
+}
+
+impl Engine {
+    /// Settles the items of one call for one partition and lease.
+    #[deprecated(note = "use `acknowledge`")]
+    pub fn ack(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        group: EngineGroup,
+        queue: &QueueView,
+        call: &AckCall,
+        facts: &AckFacts,
+    ) -> AckOutcome {
+        self.ack_with_delays(state, draft, group, queue, (call, &[]), facts)
+    }
+
+    /// Like [`Engine::ack`], for items that may ask for a redelivery delay.
+    #[deprecated(note = "use `acknowledge`")]
+    pub fn ack_with_delays(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        group: EngineGroup,
+        queue: &QueueView,
+        (call, delays): (&AckCall, &AckDelays),
+        facts: &AckFacts,
+    ) -> AckOutcome {
+        self.acknowledge(state, draft, group, queue, &partition_acks(call, delays), facts)
+    }
+
+    /// Judges all calls in order; changes nothing.
+    #[deprecated(note = "use `judge_transaction`")]
+    pub fn judge_bundle(
+        &mut self,
+        state: &State,
+        now: Micros,
+        acks: &[(BundleAck, AckFacts)],
+    ) -> BundleVerdict {
+        self.judge_transaction(state, now, &group_acks(acks, std::iter::empty()))
+    }
+
+    /// Carries out what was judged to hold; returns the results of each call.
+    #[deprecated(note = "use `settle_transaction`")]
+    pub fn settle_bundle(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        acks: &[(BundleAck, AckFacts)],
+        steps: Vec<BundleStep>,
+    ) -> Vec<AckResult> {
+        self.settle_bundle_with_delays(state, draft, acks, steps, std::iter::empty())
+    }
+
+    /// Like [`Engine::settle_bundle`], with the redelivery delays that each call asks for.
+    #[deprecated(note = "use `settle_transaction`")]
+    pub fn settle_bundle_with_delays<'d>(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        acks: &[(BundleAck, AckFacts)],
+        steps: Vec<BundleStep>,
+        delays: impl Iterator<Item = &'d AckDelays>,
+    ) -> Vec<AckResult> {
+        self.settle_transaction(state, draft, &group_acks(acks, delays), steps)
+    }
+
+    /// Moves the expiry of every live part under a lease id.
+    #[deprecated(note = "use `extend_where`")]
+    pub fn extend(
+        &mut self,
+        state: &State,
+        tenant: Tenant,
+        lease: Uuid,
+        times: (Micros, i64),
+    ) -> (u32, Option<Micros>) {
+        self.extend_where(state, (tenant, lease), times, |_, _, _| true)
+    }
+
+    /// Takes back one partition of a lease whose response was not delivered.
+    #[deprecated(note = "use `revoke_lease`")]
+    pub fn revoke(
+        &mut self,
+        state: &State,
+        group: EngineGroup,
+        partition: PartitionId,
+        lease: Uuid,
+    ) {
+        self.revoke_part(state, (partition, group), lease);
+    }
+}
+
+impl Catalog<'_> {
+    /// Creates a queue or changes its options, and leaves its retry options as they are.
+    ///
+    /// # Errors
+    /// A name or an option is out of range.
+    #[deprecated(note = "use `configure_queue`")]
+    pub fn configure(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (tenant, name): (Tenant, &str),
+        patch: OptionsPatch,
+        replace: bool,
+    ) -> Result<(Uuid, QueueOptions), Refusal> {
+        check_names(name, "")?;
+        let stored = self.stored_options(tenant, name);
+        let options = OptionChanges::from(patch).apply(&stored, replace, u32::MAX)?.base;
+        Ok((self.upsert(draft, (tenant, name), &stored.base, &options), options))
+    }
+
+    /// Like [`Catalog::configure`], with the retry options.
+    ///
+    /// # Errors
+    /// Also when a retry option is out of range, or needs a newer cluster version.
+    #[deprecated(note = "use `configure_queue`")]
+    pub fn configure_with_retry(
+        &mut self,
+        draft: &mut Draft<'_>,
+        queue: (Tenant, &str),
+        (patch, retry): (OptionsPatch, &RetryPatch),
+        replace: bool,
+        cluster_version: u32,
+    ) -> Result<(Uuid, QueueOptions), Refusal> {
+        self.configure_queue(draft, queue, &(patch, retry.clone()).into(), replace, cluster_version)
+    }
+}
