@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import socket
 import subprocess
 import time
@@ -31,12 +32,19 @@ def until(condition: Callable[[], T | None], seconds: float = 60) -> T:
     return value
 
 
-def free_ports(count: int) -> list[int]:
-    sockets = [socket.create_server((HOST, 0)) for _ in range(count)]
-    ports = [each.getsockname()[1] for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
+def reserve_ports() -> socket.socket:
+    """Locks a block of 20 ports as `crates/testkit/src/ports.rs` does. The socket has the first port."""
+    for first in random.sample(range(20_000, 32_000, 20), k=600):
+        lock = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            lock.bind(("127.0.0.1", first))
+            for port in range(first, first + 20):
+                socket.create_server((HOST, port)).close()
+        except OSError:
+            lock.close()
+        else:
+            return lock
+    raise OSError("all test ports are in use")
 
 
 class Node:
@@ -44,7 +52,9 @@ class Node:
 
     def __init__(self, home: Path, **settings: str) -> None:
         home.mkdir(parents=True, exist_ok=True)
-        self.http_port, self.port, self.raft_port = free_ports(3)
+        self.ports = reserve_ports()
+        first: int = self.ports.getsockname()[1]
+        self.http_port, self.port, self.raft_port = first, first + 1, first + 4
         self.bootstrap = f"{HOST}:{self.port}"
         self.url = f"http://{HOST}:{self.http_port}"
         self.log_path = home / "log"

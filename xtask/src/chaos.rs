@@ -1,11 +1,10 @@
 //! `cargo xtask chaos`: a real node under load, killed or cut from its power at random moments.
 //!
-//! The load's histories are kept and judged at the end ([`oracle`]); the nemesis is the loop below. A kill shows
+//! The load's histories are kept and judged at the end ([`queen_testkit::history`]); the nemesis is the loop below. A kill shows
 //! wrong bookkeeping, a power cut shows what was answered before it was on the disk ([`crate::device`]).
 
 mod load;
 mod nemesis;
-mod oracle;
 mod stalls;
 mod state;
 mod three;
@@ -14,13 +13,12 @@ pub(crate) mod upgrade;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
+use queen_testkit::ports::RAFT_PORTS;
 use rustix::process::Signal;
 
-use crate::cluster::RAFT_PORTS;
 use crate::device::{Device, FileSystem};
 use crate::node::{self, Node, NodeOptions};
 use crate::rng::Rng;
@@ -29,8 +27,6 @@ use crate::test::Tally;
 
 use load::{Load, Shared};
 
-/// How long the load may take to settle once nobody disturbs it.
-const SETTLE_LIMIT: Duration = Duration::from_mins(2);
 /// Again within this long after a restart began, while the node recovers.
 const AGAIN_WITHIN_MS: u64 = 300;
 /// Violations that are printed.
@@ -149,7 +145,7 @@ pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
     let mut rng = Rng::new(options.seed);
     tune(&mut node_options, &mut rng);
     let node = Node::start(&node_options)?;
-    let shared = Arc::new(Shared::new(vec![node_options.address]));
+    let shared = Arc::new(Shared::new(vec![node_options.address], load::CONSUMERS));
     load::configure(&shared)?;
     let load = Load::start(&shared, options.seed);
 
@@ -172,23 +168,18 @@ pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
             return Ok(Tally::one(false));
         }
     };
-    let settled = settle(&mut node, &shared);
+    let settled = node.wait("the load to settle", |_| shared.is_settled().then_some(()));
     shared.is_over.store(true, Ordering::SeqCst);
-    let (histories, seen) = load.join()?;
-    settled?;
+    let observed = load.join()?;
+    settled.with_context(|| shared.state())?;
     // At rest: an orderly stop, then a last kill, and only then the whole log is read.
     node.stop().context("the stop at rest")?;
     node = Node::start(&node_options)?;
     node.kill();
     count.kills += 1;
     node = Node::start(&node_options)?;
-    let log = load::read_all(&shared, "audit")?;
-    let rest = state::read(&shared, &seen)?;
+    let verdict = load::judge(&shared, &observed, &load::read_all(&shared, "audit")?)?;
     node.stop()?;
-
-    let mut verdict = oracle::judge(&histories, &log);
-    verdict.violations.extend(state::judge(&seen, &rest, &load::ids_of(&log)));
-    println!("{}", seen.summary());
     for violation in verdict.violations.iter().take(SHOWN_MAX) {
         println!("VIOLATION {violation}");
     }
@@ -222,8 +213,10 @@ pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
 /// Settings that make the interesting moments frequent; other ones after every restart.
 fn tune(options: &mut NodeOptions, rng: &mut Rng) {
     let mut set = |name: &str, values: &[&str]| {
-        let at = usize::try_from(rng.next() % values.len() as u64).unwrap_or_default();
-        (name.to_owned(), values.get(at).copied().unwrap_or_default().to_owned())
+        (
+            name.to_owned(),
+            values.get(rng.index(values.len())).copied().unwrap_or_default().to_owned(),
+        )
     };
     options.settings = vec![
         set("QUEEN_RAFT_SEGMENT_BYTES", &["65536", "262144", "1048576"]),
@@ -252,7 +245,7 @@ fn disturb(
         // One that ended by itself is a crash, and so is one that cannot start again.
         node.check_running().context("crash")?;
         if let Some(device) = device.as_mut().filter(|_| !options.has_kills || rng.chance(40)) {
-            cut_power(&mut node, device, rng).context("power cut")?;
+            cut_power(&node, device, rng).context("power cut")?;
             node.kill();
             device.restore_power().context("power cut")?;
             count.power_cuts += 1;
@@ -274,22 +267,7 @@ fn disturb(
 }
 
 /// Loses the page cache, and all or a random half of the device's cache. The node is stopped, and is to be killed next.
-fn cut_power(node: &mut Node, device: &mut Device, rng: &mut Rng) -> anyhow::Result<()> {
+fn cut_power(node: &Node, device: &mut Device, rng: &mut Rng) -> anyhow::Result<()> {
     node.signal(Signal::STOP)?;
     device.cut_power(rng.within(0, 1) * 50, rng.next()).map(drop)
-}
-
-/// Lets the pushers finish and the consumers drain.
-fn settle(node: &mut Node, shared: &Arc<Shared>) -> anyhow::Result<()> {
-    let until = Instant::now() + SETTLE_LIMIT;
-    loop {
-        node.check_running().context("crash while settling")?;
-        if shared.is_settled() {
-            return Ok(());
-        }
-        if Instant::now() > until {
-            bail!("the load does not settle: {}", shared.state());
-        }
-        thread::park_timeout(Duration::from_millis(50));
-    }
 }

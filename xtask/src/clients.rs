@@ -55,18 +55,15 @@ pub(crate) fn run(
 ) -> anyhow::Result<Tally> {
     println!("clients: seed {}, {} s", options.seed, options.seconds);
     let mut scratch = Scratch::new("clients")?;
-    let mut cluster = Cluster::new(scratch.path(), binary, None)?;
-    cluster.launch_all()?;
-    cluster.wait_equal()?;
+    let mut cluster = Cluster::new(scratch.path(), binary)?;
+    cluster.start_all()?;
     let mut workloads = Vec::new();
     for name in WORKLOADS {
-        let output = fs::File::create(scratch.path().join(name))?;
         let mut command = python.command();
         command.arg(python::directory().join("clients.py")).arg(name);
         command.args([options.seconds.to_string(), options.seed.to_string()]);
         command.args(cluster.addresses().iter().map(|address| format!("http://{address}")));
-        command.stdout(output.try_clone()?).stderr(output);
-        workloads.push((name, Running::start(&mut command)?));
+        workloads.push((name, Running::logged(&mut command, &scratch.path().join(name))?));
     }
     let kills = kill_leaders(&mut cluster, options)?;
     let mut tally = Tally::default();

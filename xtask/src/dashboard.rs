@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use crate::cluster::Cluster;
-use crate::node::{self, Node, NodeOptions};
+use crate::node::{Node, NodeOptions};
 use crate::python::Python;
 use crate::shell::{self, Scratch, capture, tail};
-use crate::test::{Job, Parts, Tally};
+use crate::test::{Lane, Parts, Tally};
 use crate::{demo, npm};
 
 /// Files that want a node alone, the longest first.
@@ -26,39 +26,39 @@ const REMEMBERS: [(&str, &str); 1] = [("METRICS_FLUSH_MS", "1000")];
 /// Secret of the node that wants tokens.
 const SECRET: &str = "a secret of the tests, long enough for every HMAC";
 
-/// Runs every file as a part of its own.
-pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: bool) {
-    let name = |file: &str| format!("dashboard, {file}");
-    if !ALONE.iter().chain(&[TOKENS, CLUSTER, STANDBY]).any(|file| parts.wants(&name(file))) {
-        return;
-    }
-    let browser = match Browser::set_up(python, is_slow) {
-        Ok(browser) => browser,
-        Err(reason) => return parts.run("dashboard, preparation", || Err(reason)),
-    };
-    let browser = &browser;
-    let alone = |file: &'static str| -> Job<'_> {
-        (name(file), Box::new(move || browser.alone(binary, file, &REMEMBERS)))
-    };
-    let mut jobs: Vec<Job<'_>> = ALONE.into_iter().map(alone).collect();
-    let settings = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
-    jobs.push((name(TOKENS), Box::new(move || browser.alone(binary, TOKENS, &settings))));
-    parts.run_in_pairs(jobs);
-    if is_slow {
-        parts.run(&name(CLUSTER), || browser.cluster(binary));
-        parts.run(&name(STANDBY), || browser.standby(binary));
-    }
+fn name(file: &str) -> String {
+    format!("dashboard, {file}")
 }
 
 /// A copy of the tests below the target directory, with the packages that they need beside them.
-struct Browser {
+pub(crate) struct Browser {
     place: PathBuf,
     flights: PathBuf,
     is_slow: bool,
 }
 
 impl Browser {
-    fn set_up(python: &Python, is_slow: bool) -> anyhow::Result<Self> {
+    /// Whether any part has a wanted name.
+    pub(crate) fn is_wanted(wants: impl Fn(&str) -> bool) -> bool {
+        ALONE.iter().chain(&[TOKENS, CLUSTER, STANDBY]).any(|file| wants(&name(file)))
+    }
+
+    /// Adds a part for each file that needs one node.
+    pub(crate) fn parts<'a>(&'a self, parts: Parts<'_, 'a>, binary: &'a Path) {
+        for file in ALONE {
+            parts.add(Lane::Busy, name(file), move || self.alone(binary, file, &REMEMBERS));
+        }
+        let settings = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
+        parts.add(Lane::Busy, name(TOKENS), move || self.alone(binary, TOKENS, &settings));
+    }
+
+    /// Adds the files that need several nodes.
+    pub(crate) fn slow_parts<'a>(&'a self, parts: Parts<'_, 'a>, binary: &'a Path) {
+        parts.add(Lane::Serial, name(CLUSTER), || self.cluster(binary));
+        parts.add(Lane::Serial, name(STANDBY), || self.standby(binary));
+    }
+
+    pub(crate) fn set_up(python: &Python, is_slow: bool) -> anyhow::Result<Self> {
         shell::need(&[("chromium", "chromium")])?;
         let place = npm::install("browser")?;
         let (flights, _) = demo::unpack(python, &place, None)?;
@@ -68,9 +68,7 @@ impl Browser {
     /// One file against a node of its own.
     fn alone(&self, binary: &Path, file: &str, settings: &[(&str, &str)]) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("dashboard")?;
-        let options = NodeOptions::below(scratch.path(), binary)?;
-        let options =
-            settings.iter().fold(options, |options, (name, value)| options.set(name, value));
+        let options = NodeOptions::below(scratch.path(), binary)?.with(settings);
         let node = Node::start(&options)?;
         let tally = self.run(file, &options, &[])?;
         node.stop()?;
@@ -80,15 +78,12 @@ impl Browser {
     /// Three nodes, of which one is replaced and then two are lost.
     fn cluster(&self, binary: &Path) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("dashboard")?;
-        let mut cluster = Cluster::new(scratch.path(), binary, None)?;
-        cluster.launch_all()?;
-        cluster.wait_equal()?;
+        let mut cluster = Cluster::new(scratch.path(), binary)?;
+        cluster.start_all()?;
         let first = cluster.options(0)?.clone();
-        let third = cluster.options(2)?.clone();
-        let raft = third.settings.iter().find(|(name, _)| name == "QUEEN_RAFT_LISTEN");
-        let (_, raft) = raft.context("no raft address")?;
-        let http = third.address.to_string();
-        let addresses = [("QUEEN_THIRD_RAFT", &**raft), ("QUEEN_THIRD_HTTP", &http)];
+        let raft = cluster.raft_addresses().last().context("no members")?.to_string();
+        let http = cluster.options(2)?.address.to_string();
+        let addresses = [("QUEEN_THIRD_RAFT", &*raft), ("QUEEN_THIRD_HTTP", &http)];
         let mut tally = self.run("cluster-remove", &first, &addresses)?;
         cluster.stop(2)?;
         cluster.move_data(2, scratch.path().join("anew"));
@@ -108,25 +103,9 @@ impl Browser {
 
     /// A standby and its source, of one node each.
     fn standby(&self, binary: &Path) -> anyhow::Result<Tally> {
-        let member = |scratch: &Scratch, raft: &str| -> anyhow::Result<NodeOptions> {
-            let options = NodeOptions::below(scratch.path(), binary)?;
-            let peers = format!("1={raft}/{}", options.address);
-            Ok(options
-                .set("QUEEN_RAFT_REPLICATOR", "openraft")
-                .set("QUEEN_RAFT_NODE_ID", "1")
-                .set("QUEEN_RAFT_PEERS", &peers))
-        };
-        let (first, second) = (Scratch::new("source")?, Scratch::new("standby")?);
-        let raft = node::free_address()?.to_string();
-        let source = member(&first, &raft)?.set("QUEEN_LINK_TOKEN", SECRET);
-        let _source = Node::start(&source)?;
-        let standby = member(&second, &node::free_address()?.to_string())?
-            .set("QUEEN_LINK_STANDBY", "true")
-            .set("QUEEN_LINK_NAME", "dublin")
-            .set("QUEEN_LINK_SOURCE", &raft)
-            .set("QUEEN_LINK_SOURCE_TOKEN", SECRET);
-        let _standby = Node::start(&standby)?;
-        self.run(STANDBY, &standby, &[("QUEEN_SOURCE_URL", &source.url())])
+        let (scratch, name) = (Scratch::new("dashboard")?, [("QUEEN_LINK_NAME", "dublin")]);
+        let [source, standby] = crate::standby::linked(scratch.path(), binary, &name)?;
+        self.run(STANDBY, standby.options(0)?, &[("QUEEN_SOURCE_URL", &source.options(0)?.url())])
     }
 
     fn run(

@@ -8,13 +8,13 @@ mod content;
 mod generate;
 mod standby;
 
-use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use queen_testkit::wait::retry;
 
 use self::checks::Checks;
 use crate::baseline::{self, RELEASES, Release};
@@ -139,9 +139,7 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
         let (_lock, mut cluster) = start_cluster(base, binary)?;
         checks.verify(&cluster.addresses())?;
         cluster.check_digests()?;
-        for at in 0..MEMBERS {
-            cluster.kill(at);
-        }
+        cluster.kill_all();
         return (0..MEMBERS).try_for_each(|at| doctor(cluster.options(at)?));
     }
     let options = node_options(fixture, base, binary)?;
@@ -174,31 +172,21 @@ fn node_options(fixture: Fixture, base: &Path, binary: &Path) -> anyhow::Result<
         Fixture::Groups | Fixture::GroupsBackup => Some(("QUEEN_RAFT_GROUPS", "2")),
         _ => None,
     };
-    let settings = SETTINGS.into_iter().chain(layout);
-    let options = NodeOptions::below(base, binary)?;
-    Ok(settings.fold(options, |options, (name, value)| options.set(name, value)))
+    Ok(NodeOptions::below(base, binary)?.with(&SETTINGS).with(layout.as_slice()))
 }
 
 /// The listener is a lock that keeps other test runs on this machine off the fixed addresses.
 fn lock_addresses() -> anyhow::Result<TcpListener> {
-    let until = Instant::now() + LIMIT;
-    loop {
-        match TcpListener::bind((MEMBER_IPS[0], LOCK_PORT)) {
-            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < until => {
-                shell::pause(Duration::from_millis(100));
-            }
-            bound => return bound.context("cannot reserve the addresses of the cluster fixture"),
-        }
-    }
+    retry(|| {
+        TcpListener::bind((MEMBER_IPS[0], LOCK_PORT))
+            .context("cannot reserve the fixture's addresses")
+    })
 }
 
 fn start_cluster(base: &Path, binary: &Path) -> anyhow::Result<(TcpListener, Cluster)> {
     let lock = lock_addresses()?;
-    let mut cluster = Cluster::on(base, binary, MEMBER_IPS)?;
-    for (name, value) in SETTINGS {
-        cluster.set(name, value);
-    }
-    cluster.launch_all()?;
-    cluster.wait_equal()?;
+    let mut cluster = Cluster::on(base, binary, &MEMBER_IPS)?;
+    cluster.set_all(&SETTINGS);
+    cluster.start_all()?;
     Ok((lock, cluster))
 }

@@ -9,7 +9,6 @@ mod bench;
 mod chaos;
 mod ci;
 mod clients;
-mod cluster;
 mod dashboard;
 mod decode;
 mod demo;
@@ -19,7 +18,6 @@ mod examples;
 mod fixtures;
 mod flush;
 mod fuzz;
-mod http;
 mod kafka;
 mod monitoring;
 mod network;
@@ -32,7 +30,6 @@ mod procedures;
 mod python;
 mod readme;
 mod restart;
-mod rng;
 mod schema;
 mod scripts;
 mod shell;
@@ -41,11 +38,11 @@ mod standby;
 mod suite;
 mod test;
 mod tidy;
-mod tls;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use queen_testkit::{cluster, http, rng};
 
 /// Build, test and release automation for Queen
 #[derive(Parser)]

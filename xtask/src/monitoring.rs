@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
+use queen_testkit::ports::free_address;
+use queen_testkit::wait::retry;
 use serde_json::{Value, json};
 
 use crate::http::Client;
-use crate::node::{self, Node, NodeOptions};
+use crate::node::{Node, NodeOptions};
 use crate::shell::{self, Scratch, capture};
 use crate::test::Tally;
 
@@ -66,27 +68,25 @@ fn scrape(scratch: &Scratch, options: &NodeOptions) -> anyhow::Result<BTreeSet<S
     let text = text.replace("localhost:6632", &options.address.to_string());
     let text = text.replace("15s", "1s").replace("rule_files: [queen.rules.yml]", "");
     fs::write(&config, text)?;
-    let address = node::free_address()?;
-    let log = fs::File::create(scratch.path().join("prometheus.log"))?;
+    let address = free_address()?;
+    let log = scratch.path().join("prometheus.log");
     let mut command = Command::new("prometheus");
     command.arg(format!("--config.file={}", config.display()));
     command.arg(format!("--storage.tsdb.path={}", data.display()));
     command.arg(format!("--web.listen-address={address}"));
-    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    let _running = shell::Running::start(&mut command)?;
-    let (mut client, until) = (Client::new(address, LIMIT), Instant::now() + LIMIT);
-    loop {
-        let up = client.get("/api/v1/query?query=up").map(|answer| answer.json());
-        let value = up.ok().and_then(|up| up.pointer("/data/result/0/value/1").cloned());
-        if value.as_ref().and_then(Value::as_str) == Some("1") {
-            break;
-        }
-        if Instant::now() > until {
-            let log = fs::read_to_string(scratch.path().join("prometheus.log"))?;
-            bail!("Prometheus does not scrape the node: {value:?}\n{}", shell::tail(&log, 40));
-        }
-        shell::pause(Duration::from_millis(200));
-    }
+    let _running = shell::Running::logged(&mut command, &log)?;
+    let mut client = Client::new(address, LIMIT);
+    let scraped = retry(|| {
+        let up = client.get("/api/v1/query?query=up")?.json();
+        ensure!(
+            up.pointer("/data/result/0/value/1") == Some(&json!("1")),
+            "the node is not scraped: {up}"
+        );
+        Ok(())
+    });
+    scraped.with_context(|| {
+        shell::tail(&fs::read_to_string(&log).unwrap_or_default(), 40).to_owned()
+    })?;
     let names = client.get("/api/v1/label/__name__/values")?.json();
     let names = names.get("data").and_then(Value::as_array).context("no names")?;
     Ok(names.iter().filter_map(Value::as_str).map(str::to_owned).collect())

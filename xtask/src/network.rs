@@ -16,14 +16,16 @@
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
+use queen_testkit::wait::until;
 
-use crate::shell::{self, Running, must};
+use crate::cluster::Cluster;
+use crate::shell::{Running, must};
 
 /// How long a call of `ip` may take.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
@@ -44,14 +46,9 @@ impl Namespace {
         command.args(["--net", "cat"]).stdin(Stdio::piped());
         let mut process = Running::start(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
         let holder = process.child().id();
-        let until = Instant::now() + CALL_LIMIT;
         let own = fs::read_link("/proc/thread-self/ns/net")?;
         // It begins in our own.
-        while fs::read_link(place(holder)).is_ok_and(|its| its == own) {
-            ensure!(process.ended()?.is_none(), "a network namespace needs root");
-            ensure!(Instant::now() < until, "`unshare --net` does not begin");
-            shell::pause(Duration::from_millis(2));
-        }
+        until("`unshare --net`", || Ok(!fs::read_link(place(holder)).is_ok_and(|its| its == own)))?;
         ensure!(process.ended()?.is_none(), "a network namespace needs root");
         Ok(Self { holder, _process: process })
     }
@@ -89,7 +86,7 @@ fn place(holder: u32) -> String {
 /// The networks of a cluster.
 pub(crate) struct Network {
     hub: Namespace,
-    members: Vec<Arc<Namespace>>,
+    members: Vec<Namespace>,
 }
 
 impl Network {
@@ -114,7 +111,7 @@ impl Network {
             member.ip(&format!("addr add {}/24 dev eth0", address(at)))?;
             member.ip("link set eth0 up")?;
             member.ip(&format!("route add default via 10.77.{number}.1"))?;
-            members.push(Arc::new(member));
+            members.push(member);
         }
         Ok(Self { hub, members })
     }
@@ -124,9 +121,15 @@ impl Network {
         &self.hub
     }
 
-    /// A member's own.
-    pub(crate) fn member(&self, at: usize) -> Option<Arc<Namespace>> {
-        self.members.get(at).cloned()
+    /// A cluster with each member in its own namespace.
+    pub(crate) fn cluster(&self, base: &Path, binary: &Path) -> anyhow::Result<Cluster> {
+        let ips: Vec<_> = (0..self.members.len()).map(address).collect();
+        let mut cluster = Cluster::on(base, binary, &ips)?;
+        for (options, namespace) in cluster.members().iter_mut().zip(&self.members) {
+            options.wrapper =
+                vec!["nsenter".into(), format!("--net={}", place(namespace.holder)).into()];
+        }
+        Ok(cluster)
     }
 
     /// Drops what one member sends to another.
@@ -178,14 +181,8 @@ impl Network {
 }
 
 /// A member's address in networks of our own.
-pub(crate) fn address(at: usize) -> Ipv4Addr {
+fn address(at: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, u8::try_from(at + 1).unwrap_or(u8::MAX), 2)
-}
-
-/// An address of loopback that belongs to this process as long as its id does.
-pub(crate) fn own_loopback() -> Ipv4Addr {
-    let [low, middle, high, _] = std::process::id().to_le_bytes();
-    Ipv4Addr::new(127, 64 + high % 128, middle, low)
 }
 
 #[cfg(test)]
@@ -193,10 +190,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_members_and_of_this_process() {
+    fn addresses_of_members() {
         assert_eq!(address(0).to_string(), "10.77.1.2");
         assert_eq!(address(2).to_string(), "10.77.3.2");
-        assert!(own_loopback().is_loopback());
-        assert_ne!(own_loopback(), Ipv4Addr::LOCALHOST);
     }
 }

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
+use queen_testkit::ports::Ports;
 
 use self::control_plane::{Api, ControlPlane};
 use self::kubelet::Kubelet;
@@ -58,11 +59,7 @@ pub(crate) fn run(binary: &Path, groups: u16) -> anyhow::Result<Tally> {
     shell::need(&[("promtool", "prometheus")])?;
     let rules = shell::root().join("deploy/operator/operator.rules.test.yml");
     shell::must(Command::new("promtool").args(["test", "rules"]).arg(rules), BUILD_LIMIT)?;
-    let mut scratch = Scratch::new("operator")?;
-    if let Err(error) = on_control_plane(binary, scratch.path(), groups) {
-        scratch.keep();
-        return Err(error.context(format!("the logs are in {}", scratch.path().display())));
-    }
+    Scratch::keep_on_error("operator", |base| on_control_plane(binary, base, groups))?;
     Ok(Tally { passed: stages::STAGES.len() as u64 + 2, failed: 0 })
 }
 
@@ -73,9 +70,10 @@ fn on_control_plane(binary: &Path, base: &Path, groups: u16) -> anyhow::Result<(
     plane.kubectl("create namespace queen")?;
     plane.kubectl("label namespace queen pod-security.kubernetes.io/enforce=restricted")?;
     plane.start_controllers()?;
-    let (shared, port) = (Shared::default(), node::free_address()?.port());
+    let (shared, ports) = (Shared::default(), Ports::reserve()?);
+    let port = ports.http().port();
     let program = shell::target()?.join("operator/debug/queen-operator");
-    let mut rig = Rig::start(&plane, &shared, &program, base, (port, groups))?;
+    let mut rig = Rig::start(&plane, &shared, &program, base, (&ports, groups))?;
     let mut kubelet = Kubelet::new(Api::new(plane.proxy), base, binary);
     let stop = || shared.stop.store(true, Ordering::Relaxed);
     let play_kubelet = || {

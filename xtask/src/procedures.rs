@@ -1,20 +1,20 @@
-//! The commands of docs/cluster.md, run as they stand there against three nodes: only addresses and directories are others.
+//! Runs the commands of the cluster guides against three nodes, changing only the addresses and directories.
 
 use std::fs;
-use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use queen_testkit::ports::Ports;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, MEMBERS};
+use crate::node;
 use crate::shell::{self, Scratch, capture};
 use crate::test::Tally;
-use crate::{network, node};
 
-const PAGE: &str = "docs/cluster.md";
+const PAGES: [&str; 2] = ["docs/cluster.md", "docs/cluster-membership.md"];
 /// Where the page's nodes are, and their directories.
 const NETWORK: &str = "10.0.0.";
 const DIRECTORY: &str = "/var/lib/queen/raft";
@@ -37,13 +37,17 @@ type Procedure = fn(&Page, Cluster) -> anyhow::Result<()>;
 /// Runs them; each procedure counts as one.
 pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
     shell::need(&TOOLS)?;
-    let [a, b, c, _] = network::own_loopback().octets();
+    let ports = Ports::reserve()?;
+    let [a, b, c, _] = ports.host(0).octets();
     let page = Page {
-        text: fs::read_to_string(shell::root().join(PAGE))?,
+        text: PAGES
+            .iter()
+            .map(|page| fs::read_to_string(shell::root().join(page)))
+            .collect::<Result<_, _>>()?,
         network: format!("{a}.{b}.{c}."),
         binary: binary.display().to_string(),
     };
-    let ips: [Ipv4Addr; MEMBERS] = [11, 12, 13].map(|host| Ipv4Addr::new(a, b, c, host));
+    let ips = [11, 12, 13].map(|host| ports.host(host));
     let mut tally = Tally::default();
     let scratch = Scratch::new("procedures")?;
     let procedures: [(&str, Procedure); 3] =
@@ -51,7 +55,7 @@ pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
     for (name, procedure) in procedures {
         let base = scratch.path().join(name);
         fs::create_dir(&base)?;
-        let done = procedure(&page, Cluster::on(&base, binary, ips)?);
+        let done = procedure(&page, Cluster::on(&base, binary, &ips)?);
         if let Err(error) = &done {
             println!("{name}: {error:#}");
         }
@@ -169,7 +173,7 @@ fn until(
         match holds() {
             Ok(()) => return Ok(()),
             Err(missing) if started.elapsed() > WAIT_MAX => return Err(missing),
-            Err(_) => shell::pause(Duration::from_millis(200)),
+            Err(_) => shell::pause(Duration::from_millis(50)),
         }
     }
 }
@@ -187,7 +191,7 @@ impl Page {
         let found = blocks(&self.text, heading);
         let count = found.len();
         found.try_into().map_err(|_| {
-            anyhow::anyhow!("{PAGE}: {count} shell blocks below {heading:?}, {N} are known here")
+            anyhow::anyhow!("{PAGES:?}: {count} shell blocks below {heading:?}, {N} are known here")
         })
     }
 

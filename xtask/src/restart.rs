@@ -44,11 +44,7 @@ pub(crate) fn run(
     rounds: u32,
     groups: u16,
 ) -> anyhow::Result<Tally> {
-    let mut scratch = Scratch::new("restart")?;
-    if let Err(error) = under_load(binary, python, scratch.path(), (rounds, groups)) {
-        scratch.keep();
-        return Err(error.context(format!("the logs are in {}", scratch.path().display())));
-    }
+    Scratch::keep_on_error("restart", |base| under_load(binary, python, base, (rounds, groups)))?;
     Ok(Tally::one(true))
 }
 
@@ -58,18 +54,15 @@ fn under_load(
     base: &Path,
     (rounds, groups): (u32, u16),
 ) -> anyhow::Result<()> {
-    let mut cluster = Cluster::new(base, binary, None)?;
-    let groups = groups.to_string();
-    let settings = [("QUEEN_RAFT_GROUPS", &*groups)];
-    (0..MEMBERS).try_for_each(|at| cluster.launch_with(at, &settings))?;
-    cluster.wait_equal()?;
+    let mut cluster = Cluster::new(base, binary)?;
+    cluster.set("QUEEN_RAFT_GROUPS", &groups.to_string());
+    cluster.start_all()?;
     let urls: Vec<String> =
         cluster.addresses().iter().map(|address| format!("http://{address}")).collect();
     let (log, stop) = (base.join("client.log"), base.join("stop"));
-    let output = File::create(&log)?;
     let mut command = python.command();
     command.arg(python::directory().join("restart.py")).arg(&stop).args(&urls);
-    let mut client = Running::start(command.stdout(output.try_clone()?).stderr(output))?;
+    let mut client = Running::logged(&mut command, &log)?;
     cluster.wait("the first acknowledged message", |_| {
         fs::read_to_string(&log).is_ok_and(|text| !text.is_empty())
     })?;
@@ -77,7 +70,7 @@ fn under_load(
         let leader = cluster.leader()?;
         for at in (1..=MEMBERS).map(|step| (leader + step) % MEMBERS) {
             cluster.stop(at)?;
-            cluster.launch_with(at, &settings)?;
+            cluster.launch(at)?;
             let url = urls.get(at).context("no such member")?;
             shell::must(Command::new(binary).args(["cluster", "wait", "--url", url]), LIMIT)?;
         }

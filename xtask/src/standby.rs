@@ -6,35 +6,37 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use crate::node::{self, Node, NodeOptions};
+use crate::cluster::Cluster;
+use crate::node;
 use crate::python::{self, Python};
 use crate::shell::{self, Scratch};
 use crate::test::Tally;
 
 const TEST_LIMIT: Duration = Duration::from_mins(4);
 
+/// Starts a source and a standby of one node each. `settings` go to the standby.
+pub(crate) fn linked(
+    base: &Path,
+    binary: &Path,
+    settings: &[(&str, &str)],
+) -> anyhow::Result<[Cluster; 2]> {
+    let site = |name| Cluster::of_size(&base.join(name), binary, 1);
+    let (mut source, mut standby) = (site("source")?, site("standby")?);
+    source.link_to(standby.raft_addresses(), false);
+    standby.link_to(source.raft_addresses(), true);
+    standby.set_all(settings);
+    source.start_all()?;
+    standby.start_all()?;
+    Ok([source, standby])
+}
+
 /// Runs `switchover.py` against two linked clusters of one node each.
 pub(crate) fn switchover(binary: &Path, client: &Python) -> anyhow::Result<Tally> {
-    let site = |scratch: &Scratch, own: &str, other: &str, is_standby: &str| {
-        let options = NodeOptions::below(scratch.path(), binary)?;
-        let peers = format!("1={own}/{}", options.address);
-        let options = options
-            .set("QUEEN_RAFT_REPLICATOR", "openraft")
-            .set("QUEEN_RAFT_NODE_ID", "1")
-            .set("QUEEN_RAFT_PEERS", &peers)
-            .set("QUEEN_LINK_TOKEN", "the link's token")
-            .set("QUEEN_LINK_HOLD_DISK_PCT", "100")
-            .set("QUEEN_LINK_SOURCE", other)
-            .set("QUEEN_LINK_SOURCE_TOKEN", "the link's token")
-            .set("QUEEN_LINK_STANDBY", is_standby);
-        anyhow::Ok((Node::start(&options)?, options.url()))
-    };
-    let (first, second) = (Scratch::new("source")?, Scratch::new("standby")?);
-    let (one, other) = (node::free_address()?.to_string(), node::free_address()?.to_string());
-    let (_source, source) = site(&first, &one, &other, "false")?;
-    let (_standby, standby) = site(&second, &other, &one, "true")?;
+    let scratch = Scratch::new("switchover")?;
+    let [source, standby] = linked(scratch.path(), binary, &[])?;
     let mut command = client.command();
-    command.arg(python::directory().join("switchover.py")).arg(binary).args([source, standby]);
+    command.arg(python::directory().join("switchover.py")).arg(binary);
+    command.args([source.options(0)?.url(), standby.options(0)?.url()]);
     shell::must(&mut command, TEST_LIMIT).map(|_| Tally::one(true))
 }
 /// Measure a standby's lag and a switchover's write pause

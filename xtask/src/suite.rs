@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, MEMBERS};
 use crate::node::{Node, NodeOptions};
 use crate::python::Python;
 use crate::shell::{Scratch, capture, tail};
-use crate::test::{Job, Parts, Tally};
+use crate::test::{Lane, Parts, Tally};
 
 /// How long one file may take; the longest sleeps for most of a minute by itself.
 const FILE_LIMIT: Duration = Duration::from_mins(15);
@@ -75,44 +75,6 @@ const FOLLOWED: [&str; 13] = [
 /// Secret of the node that the tests of authentication talk to.
 const SECRET: &str = "a secret of the tests, long enough for every HMAC";
 
-/// Runs every file as a part of its own, in each way.
-pub(crate) fn parts(parts: &mut Parts, binary: &Path, python: &Python, is_slow: bool) {
-    let tests = match python.client_tests() {
-        Ok(tests) => tests,
-        Err(reason) => return parts.run("client tests", || Err(reason)),
-    };
-    let suite = Suite { tests: &tests, binary, python };
-    let suite = &suite;
-    let job = |name: String, run: Run| -> Job<'_> { (name, Box::new(move || suite.alone(&run))) };
-    let with_tokens = Run { only: Some("jwt"), secret: Some(SECRET), ..Run::of("test_auth") };
-    let runs: Vec<Run> = FOLLOWED.into_iter().map(Run::of).collect();
-    // The longest parts come first: this one, and then the files in reverse.
-    let mut jobs: Vec<Job<'_>> =
-        vec![("client, through a follower".to_owned(), Box::new(|| suite.following(&runs)))];
-    jobs.extend(FILES.into_iter().rev().map(|file| job(format!("client {file}"), Run::of(file))));
-    jobs.push(job("client test_auth, tokens".to_owned(), with_tokens));
-    parts.run_in_pairs(jobs);
-    if is_slow {
-        for file in FORMS {
-            let run = Run { forms: true, ..Run::of(file) };
-            parts.run(&format!("client {file}, binary"), || suite.alone(&run));
-        }
-        parts.run("client, a restart between files", || suite.restarting());
-        // Each on a cluster of its own: a file that runs twice over one directory finds what it left.
-        let others = FILES.into_iter().filter(|file| !FOLLOWED.contains(file)).map(Run::of);
-        let others: Vec<Run> = others.collect();
-        parts.run("client, follower, others", || suite.following(&others));
-        let forms = FORMS.into_iter().map(|file| Run { forms: true, ..Run::of(file) });
-        let forms: Vec<Run> = forms.collect();
-        parts.run("client, follower, binary", || suite.following(&forms));
-        parts.run("client, follower, tokens", || suite.following(&[with_tokens]));
-        let all = FILES.map(|file| Run { tls: true, ..Run::of(file) });
-        parts.run("client, follower, TLS", || suite.following(&all));
-        let with_tokens = Run { tls: true, ..with_tokens };
-        parts.run("client, follower, TLS, tokens", || suite.following(&[with_tokens]));
-    }
-}
-
 /// One run of one file.
 #[derive(Clone, Copy)]
 struct Run {
@@ -132,15 +94,58 @@ impl Run {
         let only = (file == "test_auth").then_some("without_auth");
         Self { file, only, secret: None, forms: false, tls: false }
     }
+
+    fn with_tokens() -> Self {
+        Self { only: Some("jwt"), secret: Some(SECRET), ..Self::of("test_auth") }
+    }
 }
 
-struct Suite<'a> {
-    tests: &'a Path,
-    binary: &'a Path,
-    python: &'a Python,
+/// The client's tests, and what they run against.
+#[derive(Clone, Copy)]
+pub(crate) struct Suite<'a> {
+    pub(crate) tests: &'a Path,
+    pub(crate) binary: &'a Path,
+    pub(crate) python: &'a Python,
 }
 
-impl Suite<'_> {
+impl<'a> Suite<'a> {
+    /// Adds a part for each file, and one for the main files through a follower. The longest come first.
+    pub(crate) fn parts(self, parts: Parts<'_, 'a>) {
+        parts.add(Lane::Waiting, "client, through a follower", move || {
+            self.following(&FOLLOWED.map(Run::of))
+        });
+        for file in FILES.into_iter().rev() {
+            parts.add(Lane::Waiting, format!("client {file}"), move || self.alone(&Run::of(file)));
+        }
+        parts.add(Lane::Waiting, "client test_auth, tokens", move || {
+            self.alone(&Run::with_tokens())
+        });
+    }
+
+    /// Adds the runs with binary formats, restarts, tokens and TLS.
+    pub(crate) fn slow_parts(self, parts: Parts<'_, 'a>) {
+        let binary = FORMS.map(|file| Run { forms: true, ..Run::of(file) });
+        for run in binary {
+            parts.add(Lane::Serial, format!("client {}, binary", run.file), move || {
+                self.alone(&run)
+            });
+        }
+        parts.add(Lane::Serial, "client, a restart between files", move || self.restarting());
+        let others = FILES.into_iter().filter(|file| !FOLLOWED.contains(file)).map(Run::of);
+        // Each gets a new cluster, because a file that runs twice on one directory finds its old data.
+        for (name, runs) in [
+            ("others", others.collect()),
+            ("binary", binary.to_vec()),
+            ("tokens", vec![Run::with_tokens()]),
+            ("TLS", FILES.map(|file| Run { tls: true, ..Run::of(file) }).to_vec()),
+            ("TLS, tokens", vec![Run { tls: true, ..Run::with_tokens() }]),
+        ] {
+            parts.add(Lane::Serial, format!("client, follower, {name}"), move || {
+                self.following(&runs)
+            });
+        }
+    }
+
     /// One file against a node of its own.
     fn alone(&self, run: &Run) -> anyhow::Result<Tally> {
         let scratch = Scratch::new(run.file)?;
@@ -180,7 +185,7 @@ impl Suite<'_> {
     /// Files one after the other, all through one member that does not lead. The runs have the same secret and TLS.
     fn following(&self, runs: &[Run]) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("following")?;
-        let mut cluster = Cluster::new(scratch.path(), self.binary, None)?;
+        let mut cluster = Cluster::new(scratch.path(), self.binary)?;
         if let Some(secret) = runs.first().and_then(|run| run.secret) {
             cluster.set("JWT_ENABLED", "true");
             cluster.set("JWT_SECRET", secret);
@@ -190,8 +195,7 @@ impl Suite<'_> {
         }
         // On a machine that is busy with the rest of the tests a leader is not to be given up for a late call.
         cluster.set("QUEEN_RAFT_ELECTION_MS", "3000");
-        cluster.launch_all()?;
-        cluster.wait_equal()?;
+        cluster.start_all()?;
         let leader = cluster.leader()?;
         let follower = cluster.options((leader + 1) % MEMBERS)?.clone();
         let mut sum = Tally::default();

@@ -6,10 +6,10 @@
 //! before.
 
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::load::Shared;
 use super::stalls::Fault;
@@ -22,8 +22,6 @@ use crate::shell::{Running, pause};
 /// How long the cluster may take to be whole again once nothing is done to it. Late in a long run that is a snapshot of some
 /// hundred MiB.
 const HEAL_MAX: Duration = Duration::from_mins(5);
-/// How long a member may take to leave, come back empty and vote.
-const MEMBER_MAX: Duration = Duration::from_secs(90);
 /// How much longer a sync takes on a slow disk.
 const SLOW_US: u32 = 200_000;
 
@@ -97,8 +95,6 @@ pub(super) struct Nemesis<'a> {
     pub(super) shared: &'a Shared,
     pub(super) rng: Rng,
     pub(super) faults: Vec<Fault>,
-    /// Members that were started again because they had been sent a snapshot.
-    pub(super) snapshots: u64,
 }
 
 impl Nemesis<'_> {
@@ -112,7 +108,7 @@ impl Nemesis<'_> {
         let is_hasty = self.rng.chance(25);
         if is_hasty {
             // The next one meets members that are still on their way back.
-            self.tend()?;
+            self.cluster.tend()?;
         } else {
             self.heal().with_context(|| format!("after {}", kind.name()))?;
         }
@@ -124,7 +120,7 @@ impl Nemesis<'_> {
     /// Waits until one member leads and all serve.
     pub(super) fn heal(&mut self) -> anyhow::Result<()> {
         self.cluster.launch_all()?;
-        self.wait(HEAL_MAX, "all members serve", |cluster| {
+        self.cluster.wait_for("all members to serve", HEAL_MAX, |cluster| {
             let healths = (0..MEMBERS).filter_map(|at| cluster.health(at).ok());
             let serving = healths.filter(|health| health.is_serving);
             (serving.count() == MEMBERS && cluster.leader_now().is_some()).then_some(())
@@ -133,8 +129,8 @@ impl Nemesis<'_> {
 
     fn act(&mut self, kind: Kind) -> anyhow::Result<()> {
         let leader = self.leader()?;
-        let any = self.below(MEMBERS);
-        let follower = (leader + 1 + self.below(MEMBERS - 1)) % MEMBERS;
+        let any = self.rng.index(MEMBERS);
+        let follower = (leader + 1 + self.rng.index(MEMBERS - 1)) % MEMBERS;
         let others = others_of(leader);
         let either = if self.rng.chance(60) { leader } else { follower };
         match kind {
@@ -152,7 +148,7 @@ impl Nemesis<'_> {
             }
             Kind::CutOneWay => {
                 let [one, two] = others;
-                match self.below(4) {
+                match self.rng.index(4) {
                     0 => self.cut(&[(leader, one), (leader, two)]),
                     1 => self.cut(&[(one, leader), (two, leader)]),
                     2 => self.cut(&[(leader, follower)]),
@@ -187,7 +183,7 @@ impl Nemesis<'_> {
     }
 
     fn terminate(&mut self, victim: usize) -> anyhow::Result<()> {
-        self.tend()?;
+        self.cluster.tend()?;
         self.cluster.stop(victim)?;
         self.rest(0, 1_000)?;
         self.cluster.launch(victim)
@@ -231,7 +227,7 @@ impl Nemesis<'_> {
     }
 
     fn cut_power(&mut self, victims: &[usize]) -> anyhow::Result<()> {
-        self.tend()?;
+        self.cluster.tend()?;
         // All at one moment, as far as their disks go.
         for victim in victims {
             self.cluster.signal(*victim, Signal::STOP)?;
@@ -271,9 +267,8 @@ impl Nemesis<'_> {
         let rested = self.rest(2_000, 8_000);
         for tracer in &mut tracers {
             ensure!(tracer.ended()?.is_none(), "strace ended by itself");
-            let id = i32::try_from(tracer.child().id())?;
             // It lets go of the node first.
-            kill_process(Pid::from_raw(id).context("no such process id")?, Signal::TERM)?;
+            tracer.signal(Signal::TERM)?;
             tracer.wait(HEAL_MAX)?;
         }
         rested
@@ -284,73 +279,32 @@ impl Nemesis<'_> {
         let [one, two] = others;
         let through = if self.rng.chance(50) { one } else { two };
         self.heal()?;
-        self.until_done("removed", |cluster| cluster.remove(through, victim))?;
+        self.cluster.remove(through, victim)?;
         self.rest(0, 500)?;
         self.cluster.kill(victim);
         let directory = self.cluster.options(victim)?.directory.clone();
         std::fs::remove_dir_all(&directory).with_context(|| directory.display().to_string())?;
         self.cluster.launch_with(victim, &[("QUEEN_RAFT_JOIN", "true")])?;
         let is_killed = self.rng.chance(40);
-        self.until_done("added", |cluster| cluster.add(through, victim))?;
+        self.cluster.add(through, victim)?;
         if is_killed {
             // While it reads what it lacks.
             self.rest(0, 300)?;
             self.cluster.kill(victim);
             self.cluster.launch_with(victim, &[("QUEEN_RAFT_JOIN", "true")])?;
         }
-        self.until_done("promoted", |cluster| cluster.promote(through, victim))
-    }
-
-    fn until_done(
-        &mut self,
-        what: &str,
-        change: impl Fn(&Cluster) -> anyhow::Result<bool>,
-    ) -> anyhow::Result<()> {
-        // Every call can be sent again; one that is not answered may have been made.
-        self.wait(MEMBER_MAX, what, |cluster| {
-            change(cluster).is_ok_and(|is_done| is_done).then_some(())
-        })
+        self.cluster.promote(through, victim)
     }
 
     fn leader(&mut self) -> anyhow::Result<usize> {
         self.cluster.launch_all()?;
-        self.wait(HEAL_MAX, "somebody leads", Cluster::leader_now)
-    }
-
-    fn wait<T>(
-        &mut self,
-        limit: Duration,
-        what: &str,
-        look: impl Fn(&Cluster) -> Option<T>,
-    ) -> anyhow::Result<T> {
-        let until = Instant::now() + limit;
-        loop {
-            if let Some(found) = look(self.cluster) {
-                return Ok(found);
-            }
-            self.tend()?;
-            ensure!(
-                Instant::now() < until,
-                "not within {limit:?}: {what}\n{}",
-                self.cluster.log_tails()
-            );
-            pause(Duration::from_millis(20));
-        }
+        self.cluster.wait_for("a leader", HEAL_MAX, Cluster::leader_now)
     }
 
     /// Lets the load run for a time.
     pub(super) fn rest(&mut self, low_ms: u64, high_ms: u64) -> anyhow::Result<()> {
         pause(Duration::from_millis(self.rng.within(low_ms, high_ms)));
-        self.tend()
-    }
-
-    fn tend(&mut self) -> anyhow::Result<()> {
-        self.snapshots += self.cluster.tend()?;
-        Ok(())
-    }
-
-    fn below(&mut self, count: usize) -> usize {
-        usize::try_from(self.rng.next() % count as u64).unwrap_or_default()
+        self.cluster.tend()
     }
 }
 

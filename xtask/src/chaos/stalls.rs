@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::oracle::History;
+use queen_testkit::history::History;
 
 /// A pause that is longer is a stall: a lost leader costs four seconds at most, and a request that was sent to a silent
 /// node is given up after five.

@@ -11,13 +11,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use queen_testkit::history::{Delivered, Verdict};
 use rustix::process::Signal;
 
 use super::load::{self, Load, Shared};
 use super::nemesis::{Kind, Nemesis};
-use super::oracle::{self, Delivered, Verdict};
-use super::{ChaosOptions, SETTLE_LIMIT, SHOWN_MAX};
-use super::{stalls, state};
+use super::{ChaosOptions, SHOWN_MAX, stalls};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::device::Device;
 use crate::network::Network;
@@ -57,7 +56,10 @@ fn run_in(
 ) -> anyhow::Result<Tally> {
     let mut scratch = Scratch::new("chaos")?;
     let mut rng = Rng::new(options.seed);
-    let mut cluster = Cluster::new(scratch.path(), binary, network)?;
+    let mut cluster = match network {
+        Some(network) => network.cluster(scratch.path(), binary)?,
+        None => Cluster::new(scratch.path(), binary)?,
+    };
     tune(&mut cluster, &mut rng);
     let tenants = place_tenants(&mut cluster, options.groups);
     let kinds = kinds(options, network)?;
@@ -73,9 +75,8 @@ fn run_in(
             disks.push(disk);
         }
     }
-    cluster.launch_all()?;
-    cluster.wait_equal()?;
-    let shared = Arc::new(Shared::new(cluster.addresses()));
+    cluster.start_all()?;
+    let shared = Arc::new(Shared::new(cluster.addresses(), load::CONSUMERS));
     let mut each: Vec<_> = tenants.into_iter().map(|id| Arc::new(shared.for_tenant(id))).collect();
     if each.is_empty() {
         each.push(Arc::clone(&shared));
@@ -90,7 +91,6 @@ fn run_in(
         shared: &shared,
         rng: rng.clone(),
         faults: Vec::new(),
-        snapshots: 0,
     };
     let until = Instant::now() + Duration::from_secs(options.seconds);
     let disturbed = disturb(&mut nemesis, &kinds, until);
@@ -99,27 +99,25 @@ fn run_in(
         shared.is_calm.store(true, Ordering::SeqCst);
     }
     let settled =
-        disturbed.and_then(|()| each.iter().try_for_each(|shared| settle(&mut nemesis, shared)));
+        disturbed.and_then(|()| each.iter().try_for_each(|shared| settle(nemesis.cluster, shared)));
     for shared in &each {
         shared.is_over.store(true, Ordering::SeqCst);
     }
     let results = loads.into_iter().map(Load::join).collect::<anyhow::Result<Vec<_>>>()?;
-    let Nemesis { faults, snapshots, disks, .. } = nemesis;
+    let Nemesis { faults, disks, .. } = nemesis;
+    let snapshots = cluster.snapshot_restarts;
     let judged = settled.and_then(|()| {
         let mut all = Verdict::default();
-        for (shared, (histories, seen)) in each.iter().zip(&results) {
+        for (shared, observed) in each.iter().zip(&results) {
             let read = if options.groups > 1 { read_after_transfers } else { read_everywhere };
             let log = read(&mut cluster, shared)?;
-            let verdict = oracle::judge(histories, &log.first);
-            let rest = state::read(shared, seen)?;
+            let verdict = load::judge(shared, observed, &log.first)?;
             all.violations.extend(verdict.violations);
-            all.violations.extend(state::judge(seen, &rest, &load::ids_of(&log.first)));
             all.violations.extend(log.differences);
             all.acknowledged += verdict.acknowledged;
             all.given_up += verdict.given_up;
             all.duplicates += verdict.duplicates;
             all.deliveries += verdict.deliveries;
-            println!("{}", seen.summary());
         }
         compare_rows(cluster, binary)?;
         Ok(all)
@@ -228,8 +226,7 @@ fn kinds(options: &ChaosOptions, network: Option<&Network>) -> anyhow::Result<Ve
 /// Settings that make the interesting moments frequent.
 fn tune(cluster: &mut Cluster, rng: &mut Rng) {
     let mut set = |name: &str, values: &[&str]| {
-        let at = usize::try_from(rng.next() % values.len() as u64).unwrap_or_default();
-        cluster.set(name, values.get(at).copied().unwrap_or_default());
+        cluster.set(name, values.get(rng.index(values.len())).copied().unwrap_or_default());
     };
     set("QUEEN_RAFT_SEGMENT_BYTES", &["65536", "262144", "1048576"]);
     set("QUEEN_RAFT_DURABLE_EVERY_MS", &["20", "100", "500", "1000"]);
@@ -247,9 +244,7 @@ fn disturb(nemesis: &mut Nemesis<'_>, kinds: &[Kind], until: Instant) -> anyhow:
         if order.is_empty() {
             order = kinds.to_vec();
             for last in (1..order.len()).rev() {
-                let other =
-                    usize::try_from(nemesis.rng.next() % (last as u64 + 1)).unwrap_or_default();
-                order.swap(last, other);
+                order.swap(last, nemesis.rng.index(last + 1));
             }
         }
         nemesis.rest(200, 2_000)?;
@@ -261,15 +256,8 @@ fn disturb(nemesis: &mut Nemesis<'_>, kinds: &[Kind], until: Instant) -> anyhow:
 }
 
 /// Lets the pushers finish and the consumers drain.
-fn settle(nemesis: &mut Nemesis<'_>, shared: &Shared) -> anyhow::Result<()> {
-    let until = Instant::now() + SETTLE_LIMIT;
-    while !shared.is_settled() {
-        nemesis.rest(50, 50).context("crash while settling")?;
-        if Instant::now() > until {
-            bail!("the load does not settle: {}\n{}", shared.state(), nemesis.cluster.log_tails());
-        }
-    }
-    Ok(())
+pub(super) fn settle(cluster: &mut Cluster, shared: &Shared) -> anyhow::Result<()> {
+    cluster.wait("the load to settle", |_| shared.is_settled()).with_context(|| shared.state())
 }
 
 /// The log as members hold it.
@@ -333,7 +321,7 @@ fn compare_logs(logs: Vec<Option<Vec<(u64, Delivered)>>>) -> anyhow::Result<Logs
 /// Stops all members and compares what their checkpoints hold, row by row, after `queen doctor` read every byte.
 pub(super) fn compare_rows(mut cluster: Cluster, binary: &Path) -> anyhow::Result<()> {
     cluster.wait_equal()?;
-    cluster.stop_members()?;
+    cluster.stop_all()?;
     let mut first: Option<String> = None;
     for at in 0..MEMBERS {
         let directory = cluster.options(at)?.directory.clone();

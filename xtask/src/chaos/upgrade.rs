@@ -2,7 +2,6 @@
 //!
 //! Every mix of builds serves for a while: each build leads followers of the other and sends one of them a snapshot.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 use super::load::{self, Load, Shared};
-use super::{SHOWN_MAX, oracle, state, three};
+use super::{SHOWN_MAX, three};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::rng::Rng;
 use crate::shell::Scratch;
@@ -66,37 +65,28 @@ pub(crate) fn upgrade(args: Args) -> anyhow::Result<()> {
 
 /// Upgrades a cluster from `old` to `new`. After a failure its directories and logs are kept.
 pub(crate) fn run(old: &Path, new: &Path, seed: u64) -> anyhow::Result<Tally> {
-    let mut scratch = Scratch::new("upgrade")?;
-    run_in(scratch.path(), old, new, seed).with_context(|| {
-        scratch.keep();
-        format!("the upgrade failed (seed {seed}, data in {})", scratch.path().display())
-    })?;
+    Scratch::keep_on_error("upgrade", |base| run_in(base, old, new, seed))
+        .with_context(|| format!("the upgrade failed with seed {seed}"))?;
     Ok(Tally::one(true))
 }
 
 fn run_in(base: &Path, old: &Path, new: &Path, seed: u64) -> anyhow::Result<()> {
-    let mut cluster = Cluster::new(base, old, None)?;
-    for (name, value) in SETTINGS {
-        cluster.set(name, value);
-    }
-    cluster.launch_all()?;
-    cluster.wait_equal()?;
-    let shared = Arc::new(Shared::new(cluster.addresses()));
+    let mut cluster = Cluster::new(base, old)?;
+    cluster.set_all(&SETTINGS);
+    cluster.start_all()?;
+    let shared = Arc::new(Shared::new(cluster.addresses(), load::CONSUMERS));
     load::configure(&shared)?;
     let load = Load::start(&shared, seed);
     let rolled = roll(&mut cluster, old, new);
     shared.is_calm.store(true, Ordering::SeqCst);
-    let settled = rolled.and_then(|()| cluster.wait("a drained load", |_| shared.is_settled()));
+    let settled = rolled.and_then(|()| three::settle(&mut cluster, &shared));
     shared.is_over.store(true, Ordering::SeqCst);
-    let (histories, seen) = load.join()?;
+    let observed = load.join()?;
     settled?;
 
     let logs = three::read_everywhere(&mut cluster, &shared)?;
-    let verdict = oracle::judge(&histories, &logs.first);
-    let rest = state::read(&shared, &seen)?;
-    let of_state = state::judge(&seen, &rest, &load::ids_of(&logs.first));
-    let mut violations = [verdict.violations, of_state, logs.differences].concat();
-    println!("{}", seen.summary());
+    let verdict = load::judge(&shared, &observed, &logs.first)?;
+    let mut violations = [verdict.violations, logs.differences].concat();
     println!(
         "acknowledged pushes {}, deliveries {}, violations {}, seed {seed}",
         verdict.acknowledged,
@@ -182,7 +172,7 @@ fn lead(cluster: &mut Cluster, wanted: usize) -> anyhow::Result<()> {
 
 fn restart(cluster: &mut Cluster, at: usize, binary: &Path) -> anyhow::Result<()> {
     cluster.stop(at)?;
-    cluster.set_binary(at, binary);
+    binary.clone_into(&mut cluster.members().get_mut(at).context("no such member")?.binary);
     cluster.launch(at)?;
     catch_up(cluster)
 }
@@ -192,12 +182,10 @@ fn fall_behind(cluster: &mut Cluster, at: usize) -> anyhow::Result<()> {
     cluster.stop(at)?;
     let leader = cluster.leader()?;
     let missed = cluster.health(leader)?.commit + 100;
-    let state = cluster.options(leader)?.directory.join("raft/state.json");
-    let purged = || {
-        let state: Value = serde_json::from_slice(&fs::read(&state).ok()?).ok()?;
-        state.pointer("/purged/index")?.as_u64()
-    };
-    cluster.wait("a purge past the stopped member", |_| purged() > Some(missed))?;
+    let options = cluster.options(leader)?.clone();
+    cluster.wait("a purge past the stopped member", |_| {
+        options.purged().is_ok_and(|it| it > missed)
+    })?;
     cluster.launch(at)?;
     catch_up(cluster)
 }
@@ -213,26 +201,22 @@ fn commit_entries(cluster: &mut Cluster, leader: usize) -> anyhow::Result<()> {
 
 fn wait_applied(cluster: &mut Cluster, index: u64) -> anyhow::Result<()> {
     cluster.wait(&format!("entry {index} on every running member"), |cluster| {
-        running(cluster).all(|at| {
+        cluster.running().all(|at| {
             cluster.health(at).is_ok_and(|health| health.is_serving && health.applied >= index)
         })
     })
 }
 
 fn check_version(cluster: &Cluster, expected: u64) -> anyhow::Result<()> {
-    for at in running(cluster) {
+    for at in cluster.running() {
         let found = raft_field(cluster, at, "clusterVersion")?;
         ensure!(found == expected, "node {} has cluster version {found}, not {expected}", at + 1);
     }
     Ok(())
 }
 
-fn running(cluster: &Cluster) -> impl Iterator<Item = usize> {
-    (0..MEMBERS).filter(|at| cluster.is_running(*at))
-}
-
 fn raft_field(cluster: &Cluster, at: usize, name: &str) -> anyhow::Result<u64> {
-    let health = cluster.ask(at, "GET", "/health", &Value::Null, REQUEST_LIMIT)?.json();
+    let health = cluster.options(at)?.ask("GET", "/health", &Value::Null, REQUEST_LIMIT)?.json();
     let field = health.pointer(&format!("/raft/{name}")).and_then(Value::as_u64);
     field.with_context(|| format!("no {name} in {health}"))
 }

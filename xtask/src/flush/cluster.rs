@@ -1,19 +1,14 @@
 //! The cases of a cluster: votes and snapshots.
 
-use std::fs;
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, ensure};
-use serde_json::Value;
+use queen_testkit::wait::until;
 
+use super::Rig;
 use super::load::{Pushes, QUIET};
-use super::{LIMIT, Rig};
-use crate::cluster::{Cluster, MEMBERS};
+use crate::cluster::{Cluster, MEMBERS, RESTART_CODE};
 use crate::device::Device;
-use crate::shell::pause;
 
 const ELECTIONS: u64 = 3;
-const RESTART_CODE: i32 = 75;
 
 /// Three members with a device each.
 struct Members {
@@ -24,18 +19,15 @@ struct Members {
 
 impl Members {
     fn start(rig: &Rig<'_>, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let cluster = Cluster::new(rig.base, rig.binary, None)?;
+        let cluster = Cluster::new(rig.base, rig.binary)?;
         let mut members = Self { cluster, devices: Vec::new() };
-        for (name, value) in settings {
-            members.cluster.set(name, value);
-        }
+        members.cluster.set_all(settings);
         for at in 0..MEMBERS {
             let device = Device::new(&rig.base.join(format!("node{}", at + 1)), rig.kind)?;
             members.cluster.move_data(at, device.root().join("data"));
             members.devices.push(device);
         }
-        members.cluster.launch_all()?;
-        members.cluster.wait_equal()?;
+        members.cluster.start_all()?;
         Ok(members)
     }
 
@@ -50,23 +42,14 @@ impl Members {
         Ok(())
     }
 
-    /// A field of a member's `raft/state.json`.
-    fn stored(&self, at: usize, pointer: &str) -> anyhow::Result<Value> {
-        let path = self.cluster.options(at)?.directory.join("raft/state.json");
-        let text = fs::read(&path).with_context(|| path.display().to_string())?;
-        let state: Value = serde_json::from_slice(&text).context("state.json is not valid")?;
-        Ok(state.pointer(pointer).cloned().unwrap_or_default())
-    }
-
     /// Makes a member lead, so that it serves from its own files, and verifies the messages and all states.
     fn finish(mut self, rig: &Rig<'_>, at: usize, pushes: &mut Pushes) -> anyhow::Result<usize> {
-        self.cluster.launch_all()?;
-        self.cluster.wait_equal()?;
+        self.cluster.start_all()?;
         self.cluster.transfer_leader(at)?;
         self.cluster.wait_equal()?;
         let messages = pushes.check(self.cluster.options(at)?.address)?;
         self.cluster.check_digests()?;
-        self.cluster.stop_members()?;
+        self.cluster.stop_all()?;
         (0..MEMBERS).try_for_each(|at| rig.doctor(&self.cluster.options(at)?.directory))?;
         Ok(messages)
     }
@@ -76,8 +59,7 @@ impl Members {
 pub(super) fn votes(rig: &Rig<'_>) -> anyhow::Result<String> {
     let (mut members, mut pushes) = (Members::start(rig, &QUIET)?, Pushes::default());
     for _ in 0..ELECTIONS {
-        members.cluster.launch_all()?;
-        members.cluster.wait_equal()?;
+        members.cluster.start_all()?;
         let old = members.cluster.leader()?;
         pushes.push(members.cluster.options(old)?.address, 8)?;
         members.power_cycle(&[old])?;
@@ -86,7 +68,7 @@ pub(super) fn votes(rig: &Rig<'_>) -> anyhow::Result<String> {
         let voters = [(old + 1) % MEMBERS, (old + 2) % MEMBERS];
         members.power_cycle(&voters)?;
         for at in voters {
-            let stored = members.stored(at, "/vote/term")?.as_u64();
+            let stored = members.cluster.options(at)?.raft_state("/vote/term")?.as_u64();
             ensure!(
                 stored >= Some(term),
                 "node {} voted in term {term}, but has {stored:?}",
@@ -111,17 +93,13 @@ pub(super) fn snapshots(rig: &Rig<'_>) -> anyhow::Result<String> {
     let (address, behind) = (members.cluster.options(leader)?.address, (leader + 1) % MEMBERS);
     pushes.push(address, 8)?;
     members.cluster.stop(behind)?;
-    let (missed, until) = (members.cluster.health(leader)?.commit + 10, Instant::now() + LIMIT);
-    while members.stored(leader, "/purged/index")?.as_u64() < Some(missed) {
-        ensure!(Instant::now() < until, "the leader does not purge its log");
+    let missed = members.cluster.health(leader)?.commit + 10;
+    until("the leader to purge its log", || {
         pushes.push(address, 8)?;
-    }
+        Ok(members.cluster.options(leader)?.purged()? >= missed)
+    })?;
     members.cluster.launch(behind)?;
-    while members.cluster.node(behind)?.ended()?.is_none() {
-        ensure!(Instant::now() < until, "the member receives no snapshot");
-        pause(Duration::from_millis(5));
-    }
-    let status = members.cluster.node(behind)?.ended()?.and_then(|status| status.code());
+    let status = members.cluster.node(behind)?.wait_end()?.code();
     ensure!(status == Some(RESTART_CODE), "the member ended with {status:?}");
     members.power_cycle(&[behind])?;
 
@@ -129,14 +107,12 @@ pub(super) fn snapshots(rig: &Rig<'_>) -> anyhow::Result<String> {
     let others = [leader, (leader + 2) % MEMBERS];
     members.power_cycle(&others)?;
     members.cluster.launch(behind)?;
-    let log = members.cluster.options(behind)?.log.clone();
-    let is_open = |text: String| {
-        text.split_once("snapshot: loaded").is_some_and(|(_, rest)| rest.contains("node opened"))
-    };
-    members.cluster.wait("the loaded snapshot", |_| fs::read_to_string(&log).is_ok_and(is_open))?;
+    members.cluster.node(behind)?.wait("the loaded snapshot", |node| {
+        node.log().split_once("snapshot: loaded")?.1.contains("node opened").then_some(())
+    })?;
     members.power_cycle(&[behind])?;
-    let purged = members.stored(behind, "/purged/index")?.as_u64();
-    ensure!(purged >= Some(missed), "the member is back at entry {purged:?}");
+    let purged = members.cluster.options(behind)?.purged()?;
+    ensure!(purged >= missed, "the member is back at entry {purged}");
     rig.doctor(&members.cluster.options(behind)?.directory)?;
     Ok(format!("{} messages survived", members.finish(rig, behind, &mut pushes)?))
 }

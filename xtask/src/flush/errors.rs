@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, ensure};
 
@@ -12,7 +12,6 @@ use super::single::{finish, power_cycle};
 use super::{LIMIT, Rig};
 use crate::device::Device;
 use crate::node::{Node, NodeOptions};
-use crate::shell::pause;
 
 const BAD_TEXT: &str = "unwritable";
 /// What the node logs when `syncfs` reports the error of some file.
@@ -67,11 +66,7 @@ pub(super) fn own(rig: &Rig<'_>) -> anyhow::Result<String> {
         let pushed = pushes.push(options.address, queues);
         ensure!(device.fail_writes_of(BAD_TEXT)? > 0, "the device did not see the payload");
         ensure!(pushed.is_err(), "a push was confirmed although its write failed");
-        let until = Instant::now() + Duration::from_secs(30);
-        while node.ended()?.is_none() && Instant::now() < until {
-            pause(Duration::from_millis(10));
-        }
-        let status = node.ended()?.context("the node is still running after its log failed")?;
+        let status = node.wait_end().context("the node did not exit after its log failed")?;
         ensure!(status.code() == Some(STORAGE_FAILED), "the node ended with {status}");
     }
     let node = Node::start(&options)?;

@@ -1,14 +1,14 @@
 //! Pushes to many queues at once, and the check that the confirmed ones are still there.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use anyhow::{Context, ensure};
+use queen_testkit::history::{self, Delivered, History, Push, Stored, Verdict};
 use serde_json::{Value, json};
 
 use super::{LIMIT, Rig};
 use crate::device::Device;
-use crate::http::Client;
+use crate::http::{Answer, Client};
 use crate::node::NodeOptions;
 
 /// Enough queues for one `syncfs` to replace their syncs.
@@ -28,7 +28,7 @@ pub(super) const QUIET: [(&str, &str); 5] = [
 pub(super) fn node_on(rig: &Rig<'_>, device: &Device) -> anyhow::Result<NodeOptions> {
     let mut options = NodeOptions::below(rig.base, rig.binary)?;
     options.directory = device.root().join("queen/data");
-    Ok(QUIET.into_iter().fold(options, |options, (name, value)| options.set(name, value)))
+    Ok(options.with(&QUIET))
 }
 
 /// A node uses `syncfs` only while the machine has little dirty data, and the device's image adds to that.
@@ -45,7 +45,7 @@ pub(super) fn limit_dirty_data() -> anyhow::Result<()> {
 /// The syncs of a node's logs so far. One `syncfs` counts once.
 pub(super) fn syncs(node: SocketAddr) -> anyhow::Result<u64> {
     let metrics = Client::new(node, LIMIT).get("/metrics/prometheus")?;
-    number_after(&String::from_utf8_lossy(&metrics.body), "queen_raft_log_syncs_total ")
+    number_after(&metrics.text(), "queen_raft_log_syncs_total ")
 }
 
 fn number_after(text: &str, name: &str) -> anyhow::Result<u64> {
@@ -54,62 +54,80 @@ fn number_after(text: &str, name: &str) -> anyhow::Result<u64> {
     number.with_context(|| format!("no number after {name:?}"))
 }
 
-/// The confirmed pushes.
+/// The history of the pushes. Each queue counts as a partition, and the number of a request serves as its time.
 #[derive(Default)]
 pub(super) struct Pushes {
     sent: u64,
-    /// The payloads that each queue must hold.
-    confirmed: Vec<Vec<String>>,
+    history: History,
     checks: u64,
+}
+
+fn payload(number: u64) -> String {
+    format!("push-{number:06}")
+}
+
+fn id(number: u64, queue: u64) -> u64 {
+    number << 16 | queue
 }
 
 impl Pushes {
     /// Pushes one message to each of the first `queues` queues, and returns their payload.
     pub(super) fn push(&mut self, node: SocketAddr, queues: usize) -> anyhow::Result<String> {
-        let payload = self.next_payload();
+        let (number, payload) = (self.sent, self.next_payload());
         self.sent += 1;
         let item = |queue| json!({"queue": format!("q{queue}"), "payload": payload});
         let body = json!({"items": (0..queues).map(item).collect::<Value>()});
-        let answer = Client::new(node, LIMIT).post("/api/v1/push", &body)?;
-        let results = answer.json();
-        let is_queued = |result: &&Value| result.get("status") == Some(&json!("queued"));
-        let queued = results.as_array().into_iter().flatten().filter(is_queued).count();
-        ensure!(queued == queues, "a push got {} {:.300}", answer.status, results.to_string());
-        self.confirmed.resize(self.confirmed.len().max(queues), Vec::new());
-        self.confirmed.iter_mut().take(queues).for_each(|queue| queue.push(payload.clone()));
+        let answer = Client::new(node, LIMIT).post("/api/v1/push", &body);
+        let (results, mut queued) = (answer.as_ref().map(Answer::json).unwrap_or_default(), 0);
+        for (at, partition) in (0..queues).zip(0..) {
+            let stored = results.get(at).and_then(|result| Stored::parse(result, number));
+            queued += usize::from(stored.as_ref().is_some_and(|stored| !stored.is_duplicate));
+            self.history.pushes.push(Push {
+                id: id(number, partition),
+                partition,
+                started: number,
+                stored,
+            });
+        }
+        ensure!(queued == queues, "a push got {} {:.300}", answer?.status, results.to_string());
         Ok(payload)
     }
 
     pub(super) fn next_payload(&self) -> String {
-        format!("push-{:06}", self.sent)
+        payload(self.sent)
     }
 
-    /// Requires that a new group receives every confirmed message, and returns their number.
+    /// Requires that a new group receives every confirmed message once and at its offset, and returns their number.
     pub(super) fn check(&mut self, node: SocketAddr) -> anyhow::Result<usize> {
         self.checks += 1;
-        let (mut client, mut lost) = (Client::new(node, LIMIT), 0);
-        for (queue, confirmed) in self.confirmed.iter().enumerate() {
-            let path = format!(
-                "/api/v1/pop/queue/q{queue}?consumerGroup=check{}&subscriptionMode=all&autoAck=true&batch=1000",
-                self.checks
-            );
-            let mut found = BTreeSet::new();
-            while confirmed.iter().any(|payload| !found.contains(payload)) {
-                let answer = client.get(&path)?;
-                let body = answer.json();
-                ensure!(matches!(answer.status, 200 | 204), "a pop got {} {body}", answer.status);
-                let messages = body.get("messages").and_then(Value::as_array);
-                let Some(messages) = messages.filter(|all| !all.is_empty()) else { break };
-                for message in messages {
-                    let payload = message.get("data").and_then(Value::as_str);
-                    found.insert(payload.context("a message has no payload")?.to_owned());
-                }
+        let query = format!(
+            "consumerGroup=check{}&subscriptionMode=all&autoAck=true&batch=1000",
+            self.checks
+        );
+        let (mut client, mut log) = (Client::new(node, LIMIT), Vec::new());
+        for queue in 0..=self.history.pushes.iter().map(|push| push.partition).max().unwrap_or(0) {
+            for message in client.drain(&format!("/api/v1/pop/queue/q{queue}?{query}"))? {
+                let read = || {
+                    let text = message.get("data")?.as_str()?;
+                    let (number, offset) =
+                        (text.get(5..)?.parse().ok()?, message.get("offset")?.as_u64()?);
+                    Some(Delivered {
+                        offset,
+                        id: id(number, queue),
+                        is_whole: text == payload(number),
+                    })
+                };
+                log.push((queue, read().with_context(|| format!("invalid message {message}"))?));
             }
-            lost += confirmed.iter().filter(|payload| !found.contains(*payload)).count();
         }
-        let count = self.confirmed.iter().map(Vec::len).sum();
-        ensure!(count > 0, "no push was confirmed");
-        ensure!(lost == 0, "{lost} of {count} confirmed messages are lost");
-        Ok(count)
+        let Verdict { acknowledged, violations, .. } = history::judge_stored(&self.history, &log);
+        ensure!(acknowledged > 0, "no push was confirmed");
+        ensure!(
+            violations.is_empty(),
+            "{} violations: {:.500}",
+            violations.len(),
+            violations.join("; ")
+        );
+        Ok(acknowledged)
     }
 }

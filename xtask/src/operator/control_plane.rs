@@ -1,27 +1,22 @@
 //! A real etcd, API server and controller manager on loopback.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use queen_testkit::ports::free_address;
+pub(super) use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
 use crate::http::Client;
-use crate::node::free_address;
 use crate::shell::{self, Done, Running};
 
 const PACKAGES: [&str; 3] = ["kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"];
 const PROGRAMS: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"];
 const LIMIT: Duration = Duration::from_mins(1);
-
-/// Starts a process that appends its output to `log`.
-pub(super) fn start_logged(command: &mut Command, log: &Path) -> anyhow::Result<Running> {
-    let log = File::options().create(true).append(true).open(log)?;
-    Running::start(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))
-}
 
 pub(super) struct ControlPlane {
     programs: PathBuf,
@@ -80,7 +75,8 @@ impl ControlPlane {
         let program = words.next().context("empty command")?;
         let mut command = Command::new(self.programs.join(program));
         command.args(words).current_dir(&self.base).env_clear().env("HOME", &self.base);
-        self.processes.push(start_logged(&mut command, &self.base.join(format!("{program}.log")))?);
+        self.processes
+            .push(Running::logged(&mut command, &self.base.join(format!("{program}.log")))?);
         Ok(())
     }
 
@@ -119,19 +115,6 @@ impl ControlPlane {
         ensure!(done.status.success(), "kubectl {line}: {}", done.text);
         Ok(done.text)
     }
-}
-
-/// Polls until `is_done`, for at most two minutes.
-pub(super) fn until(
-    what: &str,
-    mut is_done: impl FnMut() -> anyhow::Result<bool>,
-) -> anyhow::Result<()> {
-    let deadline = Instant::now() + 2 * LIMIT;
-    while !is_done()? {
-        ensure!(Instant::now() < deadline, "timed out waiting for {what}");
-        shell::pause(Duration::from_millis(50));
-    }
-    Ok(())
 }
 
 /// A client of the API through the proxy.

@@ -13,9 +13,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::control_plane::{Api, items, text};
-use crate::http::Client;
 use crate::node::{Node, NodeOptions};
-use crate::{shell, tls};
+use crate::shell;
 
 pub(super) const PODS: &str = "/api/v1/namespaces/queen/pods";
 pub(super) const CLAIMS: &str = "/api/v1/namespaces/queen/persistentvolumeclaims";
@@ -177,13 +176,8 @@ impl Kubelet {
             (container.node, container.healthy_at) = (Node::launch(&container.options)?, None);
         }
         let address = container.options.address;
-        let health = match &container.options.ca {
-            Some(ca) => {
-                tls::call(ca, ("GET", &format!("https://{address}/health"), ""), READY_FOR).ok()
-            }
-            None => Client::new(address, READY_FOR).get("/health").ok(),
-        };
-        if health.is_some_and(|it| it.status == 200) {
+        let health = container.options.ask("GET", "/health", &Value::Null, READY_FOR);
+        if health.is_ok_and(|it| it.status == 200) {
             container.healthy_at = Some(Instant::now());
         }
         let is_ready = container.healthy_at.is_some_and(|time| time.elapsed() < READY_FOR);

@@ -6,6 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use queen_testkit::ports::free_address;
+use queen_testkit::tls::{self, KeyPair};
 use serde_json::json;
 
 use super::control_plane::{items, text, until};
@@ -13,9 +15,7 @@ use super::kubelet::{PODS, address};
 use super::rig::Rig;
 use super::stages::{SET, ready};
 use crate::http::Client;
-use crate::node::free_address;
 use crate::shell;
-use crate::tls::{self, KeyPair};
 
 const LIMIT: Duration = Duration::from_mins(1);
 const SERVICE: &str = "/api/v1/namespaces/queen/services/queen";

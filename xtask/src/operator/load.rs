@@ -3,10 +3,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
+use queen_testkit::sequence::Sequences;
 use serde_json::{Value, json};
 
-use super::control_plane::{items, text};
+use super::control_plane::text;
 use super::kubelet::address;
 use crate::http::Client;
 use crate::shell;
@@ -42,16 +43,11 @@ pub(super) fn push(port: u16, confirmed: &AtomicU64, stop: &AtomicBool) -> anyho
 pub(super) fn verify(node: u64, port: u16, confirmed: u64) -> anyhow::Result<()> {
     let mut client = Client::new(address(node, port)?, Duration::from_mins(1));
     let query = format!("batch=1000&autoAck=true&subscriptionMode=all&consumerGroup=check-{node}");
-    let mut next = 0;
-    while next < confirmed {
-        let body = client.get(&format!("/api/v1/pop/queue/load?{query}"))?.json();
-        let messages = items(&body, "/messages");
-        ensure!(!messages.is_empty(), "node {node} has {next} of {confirmed} messages: {body}");
-        for message in messages {
-            let number = message.get("data").and_then(Value::as_u64);
-            ensure!(number == Some(next), "node {node} has {message} in place of message {next}");
-            next += 1;
-        }
+    let mut received = Sequences::new(1);
+    for message in client.drain(&format!("/api/v1/pop/queue/load?{query}"))? {
+        received.receive(0, message.get("data").and_then(Value::as_u64).context("no number")?);
     }
+    let faults = received.verdict(&[confirmed]);
+    ensure!(faults.is_clean(), "node {node}, {confirmed} messages: {faults:?}");
     Ok(())
 }

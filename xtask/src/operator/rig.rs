@@ -8,11 +8,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, ensure};
+use queen_testkit::ports::{Ports, free_address};
 use serde_json::Value;
 
-use super::control_plane::{Api, ControlPlane, start_logged, text, until};
+use super::control_plane::{Api, ControlPlane, text, until};
 use super::kubelet::NETWORK;
-use crate::node::free_address;
 use crate::shell::Running;
 
 const CLUSTER: &str = "/apis/queenmq.com/v1alpha1/namespaces/queen/queenclusters/queen";
@@ -30,6 +30,7 @@ pub(super) struct Rig<'a> {
     pub(super) shared: &'a Shared,
     /// The HTTP port of the pods.
     pub(super) port: u16,
+    pub(super) raft_port: u16,
     pub(super) groups: u16,
     pub(super) metrics: SocketAddr,
     /// How often the operator has been killed.
@@ -51,14 +52,15 @@ impl<'a> Rig<'a> {
         shared: &'a Shared,
         program: &Path,
         base: &Path,
-        (port, groups): (u16, u16),
+        (ports, groups): (&Ports, u16),
     ) -> anyhow::Result<Self> {
         let token = plane.kubectl("-n queen-system create token queen-operator")?;
         let mut rig = Self {
             plane,
             api: Api::new(plane.proxy),
             shared,
-            port,
+            port: ports.http().port(),
+            raft_port: ports.raft().port(),
             groups,
             metrics: free_address()?,
             kills: 0,
@@ -84,7 +86,7 @@ impl<'a> Rig<'a> {
     pub(super) fn instance(&self, identity: &str, metrics: SocketAddr) -> anyhow::Result<Running> {
         let mut command = self.command();
         command.args(["run", "--identity", identity, "--listen", &metrics.to_string()]);
-        start_logged(command.arg(format!("--pod-host={NETWORK}{{node}}")), &self.log)
+        Running::logged(command.arg(format!("--pod-host={NETWORK}{{node}}")), &self.log)
     }
 
     fn restart(&mut self) -> anyhow::Result<()> {

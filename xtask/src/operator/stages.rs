@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use queen_testkit::ports::free_address;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::control_plane::{items, text, until};
@@ -13,7 +14,6 @@ use super::kubelet::{BAD_TAG, CLAIMS, PODS, RAFT_TOKEN, address};
 use super::rig::{Rig, patch_line};
 use super::{listeners, load};
 use crate::http::Client;
-use crate::node::free_address;
 use crate::shell;
 
 const LIMIT: Duration = Duration::from_mins(1);
@@ -76,7 +76,7 @@ fn create(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     rig.api.send("POST", "/apis/storage.k8s.io/v1/storageclasses", &class)?;
     let spec = json!({
         "version": "1", "secretName": "queen", "replicas": 1, "minReadySeconds": 1,
-        "port": rig.port, "raftPort": free_address()?.port(),
+        "port": rig.port, "raftPort": rig.raft_port,
         "storage": {"size": "1Gi", "storageClassName": "test"},
         "env": [{"name": "QUEEN_RAFT_GROUPS", "value": rig.groups.to_string()}],
     });
@@ -249,7 +249,7 @@ fn recreate(rig: &mut Rig<'_>) -> anyhow::Result<()> {
 
 fn has_series(metrics: SocketAddr, series: &str) -> bool {
     let response = Client::new(metrics, LIMIT).get("/metrics");
-    response.is_ok_and(|it| String::from_utf8_lossy(&it.body).lines().any(|line| line == series))
+    response.is_ok_and(|it| it.text().lines().any(|line| line == series))
 }
 
 fn interfaces(rig: &mut Rig<'_>) -> anyhow::Result<()> {
@@ -267,7 +267,7 @@ fn interfaces(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     let _second = rig.instance("second", metrics)?;
     until("a second instance that waits", || Ok(has_series(metrics, "queen_operator_leader 0")))?;
     let first = rig.process()?;
-    kill_process(Pid::from_child(first.child()), Signal::TERM)?;
+    first.signal(Signal::TERM)?;
     ensure!(first.wait(LIMIT)?.success(), "the operator failed on SIGTERM");
     until("the second instance to take over", || Ok(has_series(metrics, series)))
 }

@@ -10,31 +10,31 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use crate::http::Answer;
-use crate::shell;
+use crate::process;
 
 const OPENSSL_LIMIT: Duration = Duration::from_mins(1);
 
 /// A certificate and its key.
-pub(crate) struct KeyPair {
-    pub(crate) certificate: PathBuf,
-    pub(crate) key: PathBuf,
+pub struct KeyPair {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
 }
 
 impl KeyPair {
     /// A new CA, in the files `NAME.crt` and `NAME.key` in `dir`.
-    pub(crate) fn authority(dir: &Path, name: &str) -> anyhow::Result<Self> {
+    pub fn authority(dir: &Path, name: &str) -> anyhow::Result<Self> {
         Self::generate(dir, name, |openssl| {
             openssl.args(["-addext", "keyUsage=critical,keyCertSign"]);
         })
     }
 
     /// Issues a server and client certificate for `ip`.
-    pub(crate) fn issue(&self, dir: &Path, name: &str, ip: IpAddr) -> anyhow::Result<Self> {
+    pub fn issue(&self, dir: &Path, name: &str, ip: IpAddr) -> anyhow::Result<Self> {
         self.issue_for(dir, name, &[ip])
     }
 
     /// Like [`KeyPair::issue`], for several addresses.
-    pub(crate) fn issue_for(&self, dir: &Path, name: &str, ips: &[IpAddr]) -> anyhow::Result<Self> {
+    pub fn issue_for(&self, dir: &Path, name: &str, ips: &[IpAddr]) -> anyhow::Result<Self> {
         let names: Vec<String> = ips.iter().map(|ip| format!("IP:{ip}")).collect();
         Self::generate(dir, name, |openssl| {
             openssl.arg("-CA").arg(&self.certificate).arg("-CAkey").arg(&self.key);
@@ -50,13 +50,13 @@ impl KeyPair {
         openssl.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]);
         openssl.args(["-noenc", "-days", "1", "-subj", &format!("/CN={name}")]);
         extend(openssl.arg("-out").arg(&certificate).arg("-keyout").arg(&key));
-        shell::must(&mut openssl, OPENSSL_LIMIT)?;
+        process::must(&mut openssl, OPENSSL_LIMIT)?;
         Ok(Self { certificate, key })
     }
 }
 
 /// Sends one request to a node whose certificate is signed by `ca`.
-pub(crate) fn call(
+pub fn call(
     ca: &Path,
     (method, url, body): (&str, &str, &str),
     limit: Duration,
@@ -66,9 +66,9 @@ pub(crate) fn call(
     if !body.is_empty() {
         curl.args(["-H", "content-type: application/json", "--data-raw", body]);
     }
-    let done = shell::capture(curl.arg("--cacert").arg(ca), limit)?;
+    let done = process::capture(curl.arg("--cacert").arg(ca), limit)?;
     ensure!(done.status.success(), "{method} {url}: {}", done.text);
     let (body, status) =
         done.text.trim_end().rsplit_once('\n').context("curl printed no status")?;
-    Ok(Answer { status: status.parse()?, body: body.into() })
+    Ok(Answer { status: status.parse()?, body: body.into(), ..Answer::default() })
 }

@@ -1,4 +1,4 @@
-//! Judges what the load saw: a pure function over histories.
+//! Checks a history of pushes, deliveries and acks against the log that is read at the end. Times are in microseconds.
 //!
 //! | rule | says |
 //! | --- | --- |
@@ -13,71 +13,81 @@
 //! | O9 | while one holds a partition for sure, nobody else gets it |
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
 
-use super::load::LEASE;
+use serde_json::Value;
 
 /// One send of an id, with all its repeats.
 #[derive(Clone, Debug)]
-pub(super) struct Push {
-    pub(super) id: u64,
-    pub(super) partition: u64,
+pub struct Push {
+    pub id: u64,
+    pub partition: u64,
     /// When it was first sent.
-    pub(super) started: u64,
+    pub started: u64,
     /// None when its answer is unknown.
-    pub(super) stored: Option<Stored>,
+    pub stored: Option<Stored>,
 }
 
 /// What a push was answered.
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
-    pub(super) offset: u64,
-    pub(super) is_duplicate: bool,
-    pub(super) ended: u64,
+pub struct Stored {
+    pub offset: u64,
+    pub is_duplicate: bool,
+    pub ended: u64,
+}
+
+impl Stored {
+    /// Reads one result of a push that was answered at `ended`. `None` if the message was not stored.
+    pub fn parse(result: &Value, ended: u64) -> Option<Self> {
+        let (status, offset) = (result.get("status")?, result.get("offset")?.as_u64()?);
+        let is_duplicate = status == "duplicate";
+        (is_duplicate || status == "queued").then_some(Self { offset, is_duplicate, ended })
+    }
 }
 
 /// One partition of one pop.
 #[derive(Clone, Debug)]
-pub(super) struct Claim {
-    pub(super) partition: u64,
-    pub(super) started: u64,
-    pub(super) ended: u64,
-    pub(super) messages: Vec<Delivered>,
+pub struct Claim {
+    pub partition: u64,
+    pub started: u64,
+    pub ended: u64,
+    pub messages: Vec<Delivered>,
     /// When something was sent that may have released the lease.
-    pub(super) released: Option<u64>,
+    pub released: Option<u64>,
 }
 
 /// One message of an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Delivered {
-    pub(super) offset: u64,
-    pub(super) id: u64,
+pub struct Delivered {
+    pub offset: u64,
+    pub id: u64,
     /// Payload and transactionId are what the id's push sent.
-    pub(super) is_whole: bool,
+    pub is_whole: bool,
 }
 
 /// One acked message.
 #[derive(Clone, Debug)]
-pub(super) struct Settled {
-    pub(super) partition: u64,
-    pub(super) offset: u64,
-    pub(super) started: u64,
+pub struct Settled {
+    pub partition: u64,
+    pub offset: u64,
+    pub started: u64,
     /// When success was answered.
-    pub(super) ended: Option<u64>,
+    pub ended: Option<u64>,
 }
 
 /// What threads saw.
 #[derive(Clone, Debug, Default)]
-pub(super) struct History {
-    pub(super) pushes: Vec<Push>,
-    pub(super) claims: Vec<Claim>,
-    pub(super) settled: Vec<Settled>,
+pub struct History {
+    pub pushes: Vec<Push>,
+    pub claims: Vec<Claim>,
+    pub settled: Vec<Settled>,
     /// Answers that no correct node gives to this load.
-    pub(super) refused: Vec<String>,
+    pub refused: Vec<String>,
 }
 
 impl History {
     /// Adds another thread's.
-    pub(super) fn extend(&mut self, other: Self) {
+    pub fn extend(&mut self, other: Self) {
         self.pushes.extend(other.pushes);
         self.claims.extend(other.claims);
         self.settled.extend(other.settled);
@@ -87,27 +97,34 @@ impl History {
 
 /// The result.
 #[derive(Debug, Default)]
-pub(super) struct Verdict {
-    pub(super) acknowledged: usize,
-    pub(super) given_up: usize,
-    pub(super) duplicates: usize,
-    pub(super) deliveries: usize,
-    pub(super) violations: Vec<String>,
+pub struct Verdict {
+    pub acknowledged: usize,
+    pub given_up: usize,
+    pub duplicates: usize,
+    pub deliveries: usize,
+    pub violations: Vec<String>,
 }
 
 /// An offset of a partition.
 type Place = (u64, u64);
 
-/// Judges histories against the log that was read at the end.
-pub(super) fn judge(history: &History, log: &[(u64, Delivered)]) -> Verdict {
+/// Checks all rules. `lease` is the lease time of every pop.
+pub fn judge(history: &History, log: &[(u64, Delivered)], lease: Duration) -> Verdict {
+    let mut verdict = judge_stored(history, log);
+    let places = log.iter().map(|(partition, it)| ((*partition, it.offset), it.id)).collect();
+    judge_deliveries(history, &places, &mut verdict);
+    judge_acks(history, &mut verdict.violations);
+    judge_leases(history, lease, &mut verdict.violations);
+    verdict
+}
+
+/// Checks O1 to O5, for a history without consumers.
+pub fn judge_stored(history: &History, log: &[(u64, Delivered)]) -> Verdict {
     let mut verdict = Verdict::default();
     verdict.violations.extend(history.refused.iter().map(|text| format!("refused: {text}")));
     let places = judge_log(log, &mut verdict.violations);
     judge_pushes(history, &places, &mut verdict);
     judge_real_time(history, &mut verdict.violations);
-    judge_deliveries(history, &places, &mut verdict);
-    judge_acks(history, &mut verdict.violations);
-    judge_leases(history, &mut verdict.violations);
     verdict
 }
 
@@ -173,24 +190,29 @@ fn judge_pushes(history: &History, places: &BTreeMap<Place, u64>, verdict: &mut 
 
 /// O5: an answered push is before every push that began later.
 fn judge_real_time(history: &History, violations: &mut Vec<String>) {
+    // A duplicate was stored at some time after the first send of its ID.
+    let mut first_sent = HashMap::new();
+    for push in &history.pushes {
+        let first = first_sent.entry(push.id).or_insert(push.started);
+        *first = push.started.min(*first);
+    }
     let mut by_partition: BTreeMap<u64, Vec<(u64, u64, u64)>> = BTreeMap::new();
     for push in &history.pushes {
-        if let Some(stored) = &push.stored
-            && !stored.is_duplicate
-        {
-            by_partition.entry(push.partition).or_default().push((
-                stored.offset,
-                push.started,
-                stored.ended,
-            ));
-        }
+        let Some(stored) = &push.stored else { continue };
+        let first = first_sent.get(&push.id).filter(|_| stored.is_duplicate);
+        let started = *first.unwrap_or(&push.started);
+        by_partition.entry(push.partition).or_default().push((
+            stored.offset,
+            started,
+            stored.ended,
+        ));
     }
     for (partition, mut pushes) in by_partition {
         pushes.sort_unstable();
         // From the end: the earliest answer of what stands behind.
         let (mut earliest, mut at) = (u64::MAX, 0);
         for (offset, started, ended) in pushes.into_iter().rev() {
-            if earliest < started {
+            if earliest < started && offset != at {
                 let text = format!(
                     "O5: p{partition} offset {offset} began after offset {at} was answered"
                 );
@@ -299,8 +321,8 @@ fn judge_acks(history: &History, violations: &mut Vec<String>) {
 }
 
 /// O9: nobody gets a partition that somebody holds for sure.
-fn judge_leases(history: &History, violations: &mut Vec<String>) {
-    let lease = u64::try_from(LEASE.as_micros()).unwrap_or(u64::MAX);
+fn judge_leases(history: &History, lease: Duration, violations: &mut Vec<String>) {
+    let lease = u64::try_from(lease.as_micros()).unwrap_or(u64::MAX);
     let mut by_partition: BTreeMap<u64, Vec<&Claim>> = BTreeMap::new();
     for claim in &history.claims {
         by_partition.entry(claim.partition).or_default().push(claim);
@@ -363,7 +385,7 @@ mod tests {
     fn check(change: impl FnOnce(&mut History, &mut Vec<(u64, Delivered)>), rules: &[&str]) {
         let (mut history, mut log) = good();
         change(&mut history, &mut log);
-        let violations = judge(&history, &log).violations;
+        let violations = judge(&history, &log, Duration::from_secs(3)).violations;
         let found: BTreeSet<&str> = violations.iter().filter_map(|text| text.get(..2)).collect();
         assert_eq!(found, rules.iter().copied().collect(), "{violations:?}");
     }
@@ -372,7 +394,7 @@ mod tests {
     fn a_right_run_has_no_violation() {
         check(|_, _| {}, &[]);
         let (history, log) = good();
-        let verdict = judge(&history, &log);
+        let verdict = judge(&history, &log, Duration::from_secs(3));
         assert_eq!((verdict.acknowledged, verdict.deliveries, verdict.given_up), (2, 2, 0));
     }
 
@@ -396,6 +418,14 @@ mod tests {
             history.pushes.iter_mut().find(|push| push.id == 10).unwrap().started = 40;
         };
         check(|history, _| late(history), &["O5"]);
+        let retried = |history: &mut History| {
+            late(history);
+            history.pushes[0].stored.as_mut().unwrap().is_duplicate = true;
+        };
+        check(|history, _| retried(history), &["O5"]);
+        // An old ID that is sent again keeps its place.
+        let stored = Some(Stored { offset: 0, is_duplicate: true, ended: 60 });
+        check(|history, _| history.pushes.push(Push { stored, ..push(10, 50, 0, 0) }), &[]);
     }
 
     #[test]
@@ -403,6 +433,9 @@ mod tests {
         check(|history, _| history.claims.truncate(1), &["O6"]);
         check(|history, _| history.claims.push(claim(300, 1..2)), &["O7"]);
         check(|history, _| history.settled.clear(), &["O8"]);
+        check(|history, _| history.claims[0].messages[0].is_whole = false, &["O6"]);
+        check(|history, _| history.claims[0].messages.push(message(0)), &["O8"]);
+        check(|history, _| history.refused.push("push: 400".to_owned()), &["re"]);
         // Unanswered: it may have been settled or not.
         check(|history, _| history.settled.iter_mut().for_each(|ack| ack.ended = None), &[]);
     }
