@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use queen_testkit::sequence::Sequences;
 use tokio::task::JoinSet;
 use zstd::bulk::Decompressor;
 
-use crate::check::Check;
 use crate::http::Client;
 use crate::load::micros;
 use crate::wire::{self, Autopilot, FRAMED_MAGIC, Framed, Message, Popped, ack_body, now_us};
@@ -138,7 +138,7 @@ pub(crate) struct Drained {
     pub(crate) ack: Vec<u32>,
     /// From the making of a message to its receipt.
     pub(crate) e2e: Vec<u32>,
-    pub(crate) check: Check,
+    pub(crate) check: Sequences,
 }
 
 #[derive(Default)]
@@ -160,13 +160,24 @@ struct Common {
     started: Instant,
     done: AtomicU64,
     last_us: AtomicU64,
-    check: Mutex<Check>,
+    check: Mutex<Sequences>,
 }
 
 impl Drain {
+    /// Consumers that only pop and acknowledge.
+    pub(crate) fn new(
+        queue: &str,
+        connections: u32,
+        lanes: u32,
+        ask: Ask,
+        limit: Duration,
+    ) -> Self {
+        Self { queue: queue.to_owned(), connections, lanes, ask, work: Work::None, limit }
+    }
+
     /// Consumes until the goal is reached and a further pop finds nothing.
     pub(crate) async fn run(&self, port: u16, goal: Arc<Goal>) -> anyhow::Result<Drained> {
-        self.resume(port, goal, Check::new(self.lanes)).await
+        self.resume(port, goal, Sequences::new(self.lanes)).await
     }
 
     /// The same after other consumers, who received what `check` knows.
@@ -174,7 +185,7 @@ impl Drain {
         &self,
         port: u16,
         goal: Arc<Goal>,
-        check: Check,
+        check: Sequences,
     ) -> anyhow::Result<Drained> {
         let (queue, parameters) = (&self.queue, self.ask.parameters());
         let common = Arc::new(Common {
@@ -322,7 +333,7 @@ impl Consumer {
 }
 
 impl Own {
-    fn receive(&mut self, messages: &[Message<'_>], check: &mut Check) {
+    fn receive(&mut self, messages: &[Message<'_>], check: &mut Sequences) {
         let now = now_us();
         for message in messages {
             let data = message.data;

@@ -14,7 +14,6 @@
     reason = "figures for people: counts far below 2^52"
 )]
 
-mod check;
 mod drain;
 mod files;
 mod flood;
@@ -29,7 +28,6 @@ mod plot;
 mod profile;
 mod proxy;
 mod redis;
-mod rng;
 mod scenarios;
 mod site;
 mod soak;
@@ -38,74 +36,91 @@ mod table;
 mod usage;
 mod wire;
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-use anyhow::Context;
+use clap::Parser;
 use serde_json::{Map, Value};
 
 use crate::measure::Line;
 use crate::options::Options;
 
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench", args_conflicts_with_subcommands = true)]
+struct Cli {
+    #[command(subcommand)]
+    task: Option<Task>,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(clap::Subcommand)]
+enum Task {
+    /// Print a table of the lines in FILE: median, minimum, maximum and bottleneck
+    Table {
+        file: PathBuf,
+    },
+    /// Plot the curves in FILE, which has the lines of an earlier run
+    Plots {
+        file: PathBuf,
+        dir: PathBuf,
+    },
+    #[command(bin_name = "cargo xtask soak")]
+    Soak(soak::Plan),
+    #[command(bin_name = "cargo xtask profile")]
+    Profile(profile::Args),
+    Standby(standby::Options),
+    #[command(hide = true)]
+    Floor {
+        port: u16,
+        file: PathBuf,
+    },
+}
+
 fn main() -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut args = std::env::args().skip(1).peekable();
-    if args.peek().is_some_and(|word| word == "floor") {
-        let (port, path) = (args.nth(1), args.next());
-        let port = port.context("a port")?.parse()?;
-        runtime.block_on(floor::serve(port, Path::new(&path.context("a path")?)))?;
-        return Ok(ExitCode::SUCCESS);
+    let is_right = runtime.block_on(run(Cli::parse()))?;
+    Ok(if is_right { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns false if a check of a workload failed.
+async fn run(Cli { task, options }: Cli) -> anyhow::Result<bool> {
+    match task {
+        None => return run_scenarios(&options.resolve()?).await,
+        Some(Task::Soak(plan)) => return Ok(report("soak", &[], soak::run(&plan).await?)),
+        Some(Task::Standby(options)) => {
+            return Ok(report("standby", &[], standby::run(&options).await?));
+        }
+        Some(Task::Profile(args)) => profile::run(args).await?,
+        Some(Task::Table { file }) => print!("{}", table::of_file(&file)?),
+        Some(Task::Plots { file, dir }) => plot::draw_again(&file, &dir)?,
+        Some(Task::Floor { port, file }) => floor::serve(port, &file).await?,
     }
-    if args.peek().is_some_and(|word| word == "soak") {
-        let Some(line) = runtime.block_on(soak::run(args.skip(1)))? else {
-            return Ok(ExitCode::SUCCESS);
-        };
-        let is_right = !line.is_wrong;
-        println!("{}", with_head("soak", &[], line).text());
-        return Ok(if is_right { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-    }
-    if args.peek().is_some_and(|word| word == "standby") {
-        let line = runtime.block_on(standby::run(args.skip(1)))?;
-        let code = if line.is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS };
-        println!("{}", with_head("standby", &[], line).text());
-        return Ok(code);
-    }
-    if args.peek().is_some_and(|word| word == "profile") {
-        runtime.block_on(profile::run(args.skip(1)))?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if args.peek().is_some_and(|word| word == "plots") {
-        let (file, dir) = (args.nth(1), args.next());
-        let (file, dir) = (file.context("a file of lines")?, dir.context("a directory")?);
-        plot::draw_again(Path::new(&file), Path::new(&dir))?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if args.peek().is_some_and(|word| word == "table") {
-        print!("{}", table::of_file(Path::new(&args.nth(1).context("a file of lines")?))?);
-        return Ok(ExitCode::SUCCESS);
-    }
-    let Some(options) = Options::parse(args)? else { return Ok(ExitCode::SUCCESS) };
+    Ok(true)
+}
+
+async fn run_scenarios(options: &Options) -> anyhow::Result<bool> {
     let mut is_right = true;
     // All of them, and then again: what the machine does meanwhile is not in one scenario alone.
     for run in 1..=options.runs {
         for scenario in &options.scenarios {
-            let lines = runtime.block_on(scenarios::run(scenario, &options))?;
+            let lines = scenarios::run(scenario, options).await?;
             if let Some(dir) = &options.plots {
                 plot::draw(scenario, &lines, dir)?;
             }
             for (at, mut line) in lines.into_iter().enumerate() {
-                is_right &= !line.is_wrong;
                 line.add("run", run);
                 line.add("line", at);
-                println!("{}", with_head(scenario, &options.settings, line).text());
+                is_right &= report(scenario, &options.settings, line);
             }
         }
     }
-    Ok(if is_right { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(is_right)
 }
 
-/// What ran where, before a line's figures.
-fn with_head(scenario: &str, settings: &[(String, String)], figures: Line) -> Line {
+/// Prints a line's figures after what ran where. Returns whether its checks passed.
+fn report(scenario: &str, settings: &[(String, String)], figures: Line) -> bool {
+    let is_right = !figures.is_wrong;
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let settings = settings.iter().map(|(name, value)| (name.clone(), value.clone().into()));
     let mut line = Line::default();
@@ -115,7 +130,8 @@ fn with_head(scenario: &str, settings: &[(String, String)], figures: Line) -> Li
     line.add("cpus", std::thread::available_parallelism().map_or(0, std::num::NonZero::get));
     line.add("settings", Value::Object(settings.collect::<Map<_, _>>()));
     line.adopt("", figures);
-    line
+    println!("{}", line.text());
+    is_right
 }
 
 /// The checkout's commit, marked when files differ from it.

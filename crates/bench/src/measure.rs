@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
+use queen_testkit::sequence::Faults;
 use serde_json::{Map, Value, json};
 
-use crate::check::Verdict;
 use crate::node::{Metrics, Node};
 use crate::usage::{self, SyncCounter, Usage};
 
@@ -81,7 +81,7 @@ impl Line {
     }
 
     /// Adds what the content check found.
-    pub(crate) fn verdict(&mut self, verdict: Verdict) {
+    pub(crate) fn verdict(&mut self, verdict: Faults) {
         self.add("missing", verdict.missing);
         self.add("duplicates", verdict.duplicates);
         self.add("out_of_order", verdict.out_of_order);

@@ -1,51 +1,30 @@
 //! A server process on a fresh directory: the broker, or the floor in its place.
 
-use std::fs::{self, OpenOptions};
-use std::net::{Ipv4Addr, TcpListener};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::{Context, bail, ensure};
+use queen_testkit::http::metric;
+use queen_testkit::node::{self, Health, NodeOptions};
+pub(crate) use queen_testkit::scratch::Scratch;
+use queen_testkit::wait::LIMIT;
+use rustix::process::Signal;
 
 use crate::http::{Client, Credentials};
 
-const START_LIMIT: Duration = Duration::from_mins(2);
+/// Mounts a tmpfs of the size `$0` and runs `$1`. A mount namespace needs no privileges and leaves no mount behind.
+const ON_VOLUME: &str = r#"mkdir -p "$QUEEN_RAFT_DIR" && mount -t tmpfs -o "size=$0" tmpfs "$QUEEN_RAFT_DIR" && exec "$1""#;
 
-/// A directory of our own, removed when dropped.
-pub(crate) struct Scratch {
-    path: PathBuf,
-    is_kept: bool,
-}
-
-impl Scratch {
-    pub(crate) fn new(base: &Path) -> anyhow::Result<Self> {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let path = base.join(format!("queen-bench-{process}-{number}"));
-        fs::create_dir_all(&path).with_context(|| path.display().to_string())?;
-        Ok(Self { path, is_kept: std::env::var_os("QUEEN_BENCH_KEEP").is_some() })
+/// A directory in `base`, which is kept if `QUEEN_BENCH_KEEP` is set.
+pub(crate) fn scratch(base: &Path) -> anyhow::Result<Scratch> {
+    let mut scratch = Scratch::below(base, "bench")?;
+    if std::env::var_os("QUEEN_BENCH_KEEP").is_some() {
+        scratch.keep();
     }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Leaves it for a person to look at.
-    pub(crate) fn keep(&mut self) {
-        self.is_kept = true;
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if !self.is_kept {
-            drop(fs::remove_dir_all(&self.path));
-        }
-    }
+    Ok(scratch)
 }
 
 /// What to start.
@@ -60,13 +39,23 @@ pub(crate) enum Program<'a> {
     Redis { binary: &'a Path },
 }
 
+impl Program<'_> {
+    pub(crate) fn binary(&self) -> &Path {
+        match self {
+            Self::Broker { binary, .. }
+            | Self::OnVolume { binary, .. }
+            | Self::Redis { binary } => binary,
+            Self::Floor => Path::new("floor"),
+        }
+    }
+}
+
 /// A running server, killed when dropped.
 pub(crate) struct Node {
-    child: Child,
+    process: node::Node,
     pub(crate) port: u16,
     /// Whether it has the broker's metrics page.
     pub(crate) is_broker: bool,
-    scratch: PathBuf,
     credentials: Option<Arc<Credentials>>,
 }
 
@@ -84,12 +73,15 @@ impl Node {
     ) -> anyhow::Result<Self> {
         let mut node = Self::launch(program, scratch)?;
         node.credentials = credentials;
-        let until = Instant::now() + START_LIMIT;
-        while !node.serves().await {
+        let until = Instant::now() + LIMIT;
+        // Start times are measured, so this polls at a fixed, short interval.
+        while !node.health().await.is_ok_and(|health| health.is_serving) {
             node.check_running()?;
-            if Instant::now() > until {
-                bail!("the server does not serve\n{}", node.log_tail());
-            }
+            ensure!(
+                Instant::now() < until,
+                "the server does not serve\n{}",
+                node.process.options().log_tail()
+            );
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         Ok(node)
@@ -97,34 +89,31 @@ impl Node {
 
     /// Starts a server without waiting.
     pub(crate) fn launch(program: &Program<'_>, scratch: &Path) -> anyhow::Result<Self> {
-        Self::launch_at(program, scratch, free_port()?, &[])
+        Self::launch_as(program, NodeOptions::below(scratch, program.binary())?)
     }
 
-    /// The same on a port that others were told, with the settings of a cluster member.
-    pub(crate) fn launch_at(
+    /// The same with the address and settings of a cluster member.
+    pub(crate) fn launch_as(
         program: &Program<'_>,
-        scratch: &Path,
-        port: u16,
-        member: &[(&str, String)],
+        mut options: NodeOptions,
     ) -> anyhow::Result<Self> {
-        let log = OpenOptions::new().create(true).append(true).open(scratch.join("log"))?;
+        let (port, scratch) = (options.address.port(), options.log.with_file_name(""));
+        if let Program::OnVolume { mib, .. } = program {
+            let wrapper = [
+                "unshare",
+                "--map-root-user",
+                "--mount",
+                "sh",
+                "-c",
+                ON_VOLUME,
+                &format!("{mib}m"),
+            ];
+            options.wrapper = wrapper.map(Into::into).into();
+        }
         let mut command = match program {
-            Program::Broker { binary, settings } | Program::OnVolume { binary, settings, .. } => {
-                let mut command = match program {
-                    Program::OnVolume { mib, .. } => on_volume(binary, *mib),
-                    _ => Command::new(binary),
-                };
-                command
-                    .env_clear()
-                    .env("PATH", std::env::var_os("PATH").unwrap_or_default())
-                    .env("PORT", port.to_string())
-                    .env("QUEEN_BIND_ADDR", "127.0.0.1")
-                    // This machine may be fuller than one that runs a broker.
-                    .env("QUEEN_RAFT_DISK_HIGH_PCT", "100")
-                    .env("QUEEN_RAFT_DIR", scratch.join("data"))
-                    .envs(settings.iter().map(|(name, value)| (name, value)))
-                    .envs(member.iter().cloned());
-                command
+            Program::Broker { settings, .. } | Program::OnVolume { settings, .. } => {
+                options.settings.extend_from_slice(settings);
+                options.command()
             }
             Program::Floor => {
                 let mut command = Command::new(std::env::current_exe()?);
@@ -142,10 +131,9 @@ impl Node {
                 command
             }
         };
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let child = command.spawn().with_context(|| command.get_program().display().to_string())?;
+        let process = node::Node::launch_command(&options, &mut command)?;
         let is_broker = !matches!(program, Program::Floor | Program::Redis { .. });
-        Ok(Self { child, port, is_broker, scratch: scratch.to_owned(), credentials: None })
+        Ok(Self { process, port, is_broker, credentials: None })
     }
 
     /// Opens a connection to it.
@@ -153,70 +141,57 @@ impl Node {
         Client::connect_with(self.port, self.credentials.clone()).await
     }
 
-    async fn serves(&self) -> bool {
-        let Ok(mut client) = self.connect().await else { return false };
-        client.get("/health").await.is_ok_and(|answer| answer.status == 200)
+    pub(crate) async fn health(&self) -> anyhow::Result<Health> {
+        let mut client = self.connect().await?;
+        let answer = client.get("/health").await?;
+        Ok(Health::parse(answer.status, &serde_json::from_slice(answer.body).unwrap_or_default()))
+    }
+
+    pub(crate) fn url(&self) -> String {
+        self.process.options().url()
     }
 
     /// Fails when it has ended by itself.
     pub(crate) fn check_running(&mut self) -> anyhow::Result<()> {
-        if let Some(status) = self.child.try_wait()? {
-            bail!("the server ended with {status}\n{}", self.log_tail());
-        }
-        Ok(())
+        self.process.check_running()
     }
 
-    /// The process id.
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
-    /// Its scratch directory.
     pub(crate) fn scratch(&self) -> &Path {
-        &self.scratch
+        self.process.options().log.parent().unwrap()
     }
 
     /// Ends it as a crash would.
     pub(crate) fn kill(&mut self) {
-        // It may have ended by itself.
-        drop(self.child.kill());
-        drop(self.child.wait());
+        self.process.crash();
     }
 
-    /// Asks it to stop; it must end well.
-    pub(crate) fn stop(mut self) -> anyhow::Result<()> {
-        self.signal(Signal::TERM)?;
-        let status = self.child.wait()?;
-        if self.is_broker && !status.success() {
-            bail!("the server stopped with {status}\n{}", self.log_tail());
-        }
-        Ok(())
+    /// Stops the server. A broker must exit with code 0.
+    pub(crate) fn stop(self) -> anyhow::Result<()> {
+        if self.is_broker { self.process.stop() } else { Ok(()) }
     }
 
-    /// Sends a signal to the process.
     pub(crate) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+        self.process.signal(signal)
     }
 
     /// How full the volume of the data directory is, seen from the mount namespace of the process.
     pub(crate) fn volume_used_pct(&self) -> anyhow::Result<f64> {
-        let data = fs::canonicalize(self.scratch.join("data"))?;
+        let options = self.process.options();
+        let data = fs::canonicalize(&options.directory)?;
         let volume = rustix::fs::statvfs(format!("/proc/{}/root{}", self.pid(), data.display()));
         let volume =
-            volume.with_context(|| format!("cannot inspect the volume\n{}", self.log_tail()))?;
+            volume.with_context(|| format!("cannot inspect the volume\n{}", options.log_tail()))?;
         Ok(100.0 * (1.0 - volume.f_bavail as f64 / volume.f_blocks as f64))
-    }
-
-    fn log_tail(&self) -> String {
-        let text = fs::read_to_string(self.scratch.join("log")).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().rev().take(8).collect();
-        lines.into_iter().rev().collect::<Vec<_>>().join("\n")
     }
 
     /// Counters of the metrics page, by name; labelled series are left out.
     pub(crate) async fn metrics(&self) -> anyhow::Result<Metrics> {
         if !self.is_broker {
-            return Ok(Metrics(Vec::new()));
+            return Ok(Metrics(String::new()));
         }
         let mut client = self.connect().await?;
         let answer = client.get("/metrics/prometheus").await?;
@@ -238,39 +213,17 @@ impl Node {
     }
 }
 
-/// Runs `binary` in a mount namespace of its own, which needs no privileges and leaves no mount behind.
-fn on_volume(binary: &Path, mib: u32) -> Command {
-    const SCRIPT: &str = r#"mkdir -p "$QUEEN_RAFT_DIR" && mount -t tmpfs -o "size=$1" tmpfs "$QUEEN_RAFT_DIR" && exec "$0""#;
-    let mut command = Command::new("unshare");
-    command.args(["--map-root-user", "--mount", "sh", "-c", SCRIPT]);
-    command.arg(binary).arg(format!("{mib}m"));
-    command
-}
-
-/// A port of loopback that nobody listened on a moment ago.
-pub(crate) fn free_port() -> anyhow::Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
 /// A reading of the metrics page.
-pub(crate) struct Metrics(Vec<(String, f64)>);
+pub(crate) struct Metrics(String);
 
 impl Metrics {
     /// Reads the page.
     pub(crate) fn parse(text: &str) -> Self {
-        let lines = text.lines().filter_map(|line| line.split_once(' '));
-        let values = lines.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?)));
-        Self(values.collect())
+        Self(text.to_owned())
     }
 
     /// A series without labels; 0 when it is not there.
     pub(crate) fn value(&self, name: &str) -> f64 {
-        self.0.iter().find(|(known, _)| known == name).map_or(0.0, |(_, value)| *value)
+        metric(&self.0, name).unwrap_or_default()
     }
 }

@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
+use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
 
 use crate::proxy::Link;
 use crate::scenarios::compare::RATES;
@@ -70,177 +71,119 @@ const CLUSTERED: &[&str] = &[
 /// The comparison with other servers. It needs Redis, so it runs only when it is named.
 pub(crate) const PEERS: &str = "peers";
 
-const HELP: &str = "\
-cargo xtask bench [SCENARIO ...] [OPTION ...]
-cargo xtask bench peers             this build against the released one, the floor and Redis, interleaved
-cargo xtask bench plots FILE DIR    plots of the curves in FILE, which has the lines of an earlier run
-cargo xtask bench table FILE        a table of the lines in FILE: median, least and most, and what was the limit
+const SCENARIO_NOTES: &str = "\
+Scenarios:
+  ack-and-pop, txn-and-pop  push-pop-ack and txn-3q with requests that also pop the next batch
+  push-100-tls              push-100 with TLS and a token against plain HTTP, in alternating pairs
+  kafka                     Kafka produce and fetch against HTTP push and fetch, and the cost of an idle consumer
+  groups-idle               memory of an idle Raft group
+  groups-neighbor           a quiet tenant beside a busy one
+  push-p99                  p99 latency at 80% of the peak throughput, relative to that at 30%
+  ladder, memory, starts    curves, with a line for each point
+  failover, network         with --nodes 3: lost leaders, slow links and full volumes
+  peers                     this build against the released one, the floor and Redis, interleaved";
 
-scenarios: push-1 push-100 push-pop-ack paced lanes lanes-wide queues-100 queues-10k dedup restart
-           push-binary pop-framed txn-3q txn-full fanout-5g parked-10k overload autopilot
-           checkpoint-1m restart-1m reads-1m cold-read reclaim-load memory-limit
-           kv-put kv-incr-hot locks timers-1m ephemeral backoff-100k
-           ack-and-pop txn-and-pop: push-pop-ack and txn-3q with requests that also pop the next batch
-           push-100-tls: push-100 with TLS and a token against plain HTTP, in alternating pairs
-           kafka: Kafka produce and fetch against HTTP push and fetch, and the cost of an idle consumer
-           groups-idle groups-neighbor: memory of an idle Raft group; a quiet tenant beside a busy one
-           push-p99: p99 latency at 80% of the peak throughput, relative to that at 30%
-           ladder memory starts: curves, a line for each point
-  --nodes 3       push-1 push-100 push-pop-ack txn-3q kv-put failover: on one node, then through the leader and through a
-                  follower of three; and network: slow links, lost leaders and full volumes, each with its requirement
-  --rtt-ms MS     round-trip time between the three nodes, added by a proxy in front of each
-  --bandwidth-mbit N
-                  bandwidth of each node's link in Mbit/s, in each direction (unlimited)
-  --connect-ms MS time that a new connection between nodes takes (one round trip)
-  --rows A,B      rows of the network scenario (all): latency kill kill-proxied silent rtt-45 rtt-200 connect-120
-                  large-push volumes work-2 work-20
-  --baseline PATH compare the throughput with that of another broker binary: push-1 push-100 push-pop-ack txn-3q kv-put
-                  queues-10k
-  --redis PATH    the Redis server for peers (redis-server)
-  --pairs N       runs of each side in a comparison (7)
-  --full          the large sizes too: lanes at 1,000,000, dedup of 1,000,000, backlogs five times as large,
-                  an overload of 60 s in place of 6 s, 1,000,000 keys and timers in place of 100,000
-  --partitions N  partitions of checkpoint-1m, restart-1m and reads-1m, in place of 1,000,000
-  --runs N        all of it so many times, for a table (1)
-  --seconds S     time of one timed load (4)
-  --plots DIR     where plots of the curves are written
-  --bin PATH      the broker (next to this program)
-  --dir DIR       where data directories are made (the system's temporary directory)
-  --set NAME=VALUE
-                  a setting of the broker, or a variable of its environment
-";
-
-/// The options.
-#[derive(Clone)]
+/// Benchmark a broker over HTTP; prints one JSON line for each scenario
+#[derive(Clone, clap::Parser)]
+#[command(after_help = SCENARIO_NOTES)]
 pub(crate) struct Options {
+    /// Scenarios to run [default: all but peers]
+    #[arg(value_name = "SCENARIO", value_parser = scenario_names())]
     pub(crate) scenarios: Vec<String>,
+    /// Add the large sizes: 1,000,000 lanes, IDs, keys and timers, five times the backlogs, and an overload of 60 s
+    #[arg(long = "full")]
     pub(crate) is_full: bool,
-    /// Whether three nodes are measured beside one.
+    /// With 3, also measure through the leader and a follower of three nodes
+    #[arg(long = "nodes", value_name = "N", default_value = "1", action = clap::ArgAction::Set)]
+    #[arg(value_parser = PossibleValuesParser::new(["1", "3"]).map(|nodes| nodes == "3"))]
     pub(crate) has_three: bool,
-    /// The link between the three; `None` is plain loopback.
-    pub(crate) link: Option<Link>,
-    /// The selected rows of the `network` scenario.
+    /// Round-trip time between the three nodes, added by a proxy in front of each
+    #[arg(long, value_name = "MS", value_parser = number(0.0..=10_000.0))]
+    pub(crate) rtt_ms: Option<f64>,
+    /// Bandwidth of each node's link in Mbit/s, in each direction [default: unlimited]
+    #[arg(long, value_name = "N", value_parser = number(0.1..=1e6))]
+    pub(crate) bandwidth_mbit: Option<f64>,
+    /// Time that a new connection between nodes takes [default: one round trip]
+    #[arg(long, value_name = "MS", value_parser = number(0.0..=10_000.0))]
+    pub(crate) connect_ms: Option<f64>,
+    /// Rows of the network scenario [default: all]
+    #[arg(long, value_name = "ROW", value_delimiter = ',', value_parser = PossibleValuesParser::new(ROWS.iter().copied()))]
     pub(crate) rows: Vec<String>,
-    /// The broker binary to compare with.
+    /// Compare the throughput with that of this broker binary
+    #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
-    /// The Redis server to compare with.
+    /// The Redis server for peers
+    #[arg(long, value_name = "PATH", default_value = "redis-server")]
     pub(crate) redis: PathBuf,
-    /// Runs of each binary in a comparison.
+    /// Runs of each side in a comparison
+    #[arg(long, value_name = "N", default_value_t = 7, value_parser = RangedU64ValueParser::<usize>::from(1..=1000))]
     pub(crate) pairs: usize,
-    /// How often all of it runs.
+    /// Repeat everything this often, for a table
+    #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) runs: u32,
+    /// Duration of one timed load
+    #[arg(long = "seconds", value_name = "S", default_value = "4", value_parser = seconds(0.0))]
     pub(crate) time: Duration,
-    /// In place of a scenario's own number.
+    /// Partitions of checkpoint-1m, restart-1m and reads-1m [default: 1000000]
+    #[arg(long, value_name = "N")]
     pub(crate) partitions: Option<u32>,
-    pub(crate) binary: PathBuf,
-    pub(crate) dir: PathBuf,
-    /// Where plots are written.
+    /// Write plots of the curves to this directory
+    #[arg(long, value_name = "DIR")]
     pub(crate) plots: Option<PathBuf>,
+    /// The broker [default: next to this program]
+    #[arg(long = "bin", value_name = "PATH", default_value_os_t = beside("queen"), hide_default_value = true)]
+    pub(crate) binary: PathBuf,
+    /// Where data directories are created
+    #[arg(long, default_value_os_t = std::env::temp_dir())]
+    pub(crate) dir: PathBuf,
+    /// A setting or environment variable of the broker; it overrides the workload's own
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = setting)]
     pub(crate) settings: Vec<(String, String)>,
+    /// Has no effect: the broker preallocates by default
+    #[arg(long = "prealloc", hide = true)]
+    pub(crate) _prealloc: bool,
 }
 
 impl Options {
-    /// Reads the arguments; `None` when help was asked for and given.
-    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> anyhow::Result<Option<Self>> {
-        let here = std::env::current_exe()?;
-        let mut options = Self {
-            scenarios: Vec::new(),
-            is_full: false,
-            has_three: false,
-            link: None,
-            rows: Vec::new(),
-            baseline: None,
-            redis: "redis-server".into(),
-            pairs: 7,
-            runs: 1,
-            time: Duration::from_secs(4),
-            partitions: None,
-            binary: here.with_file_name("queen"),
-            dir: std::env::temp_dir(),
-            plots: None,
-            settings: Vec::new(),
-        };
-        while let Some(arg) = args.next() {
-            let mut value = || args.next().with_context(|| format!("{arg} needs a value"));
-            match arg.as_str() {
-                "--full" => options.is_full = true,
-                // The broker's defaults apply without it.
-                "--prealloc" => {}
-                "--nodes" => match value()?.as_str() {
-                    "1" => options.has_three = false,
-                    "3" => options.has_three = true,
-                    other => bail!("--nodes is 1 or 3, not {other}"),
-                },
-                "--seconds" => options.time = Duration::from_secs_f64(value()?.parse()?),
-                "--rtt-ms" => options.link_mut().round_trip = delay(&arg, &value()?)?,
-                "--connect-ms" => options.link_mut().connect = Some(delay(&arg, &value()?)?),
-                "--bandwidth-mbit" => {
-                    options.link_mut().mbit_s = Some(number(&arg, &value()?, 0.1..=1e6)?);
-                }
-                "--rows" => options.rows.extend(value()?.split(',').map(str::to_owned)),
-                "--baseline" => options.baseline = Some(value()?.into()),
-                "--redis" => options.redis = value()?.into(),
-                "--pairs" => options.pairs = number(&arg, &value()?, 1.0..=1000.0)? as usize,
-                "--runs" => options.runs = value()?.parse()?,
-                "--partitions" => options.partitions = Some(value()?.parse()?),
-                "--bin" => options.binary = value()?.into(),
-                "--dir" => options.dir = value()?.into(),
-                "--plots" => options.plots = Some(value()?.into()),
-                "--set" => {
-                    let text = value()?;
-                    let (name, value) = text.split_once('=').context("--set NAME=VALUE")?;
-                    options.settings.push((name.to_owned(), value.to_owned()));
-                }
-                "--help" | "-h" => {
-                    print!("{HELP}");
-                    return Ok(None);
-                }
-                name if SCENARIOS.contains(&name) || CLUSTERED.contains(&name) || name == PEERS => {
-                    options.scenarios.push(arg);
-                }
-                other => bail!("no scenario or option {other:?}\n{HELP}"),
-            }
-        }
+    /// The link between the three nodes; `None` is plain loopback.
+    pub(crate) fn link(&self) -> Option<Link> {
+        let time = |millis: f64| Duration::from_secs_f64(millis / 1e3);
+        let round_trip = self.rtt_ms.map(time).unwrap_or_default();
+        let link =
+            Link { round_trip, mbit_s: self.bandwidth_mbit, connect: self.connect_ms.map(time) };
+        self.rtt_ms.or(self.bandwidth_mbit).or(self.connect_ms).map(|_| link)
+    }
+
+    /// Checks the options against each other, and fills in the scenarios and rows.
+    pub(crate) fn resolve(mut self) -> anyhow::Result<Self> {
         ensure!(
-            options.has_three || options.link.is_none(),
+            self.has_three || self.link().is_none(),
             "--rtt-ms, --bandwidth-mbit and --connect-ms need --nodes 3"
         );
-        if options.scenarios.iter().any(|name| name == PEERS) {
-            ensure!(
-                options.scenarios.len() == 1 && !options.has_three,
-                "peers runs alone, on one node"
-            );
-            return Ok(Some(options));
+        if self.scenarios.iter().any(|name| name == PEERS) {
+            ensure!(self.scenarios.len() == 1 && !self.has_three, "peers runs alone, on one node");
+            return Ok(self);
         }
-        options.select_rows()?;
-        options.select_compared()?;
-        if options.scenarios.is_empty() {
-            let all = if options.has_three { CLUSTERED } else { SCENARIOS };
-            options.scenarios = all.iter().map(ToString::to_string).collect();
+        self.select_rows();
+        self.select_compared()?;
+        if self.scenarios.is_empty() {
+            let all = if self.has_three { CLUSTERED } else { SCENARIOS };
+            self.scenarios = all.iter().map(ToString::to_string).collect();
         }
-        let allowed = if options.has_three { CLUSTERED } else { SCENARIOS };
-        if let Some(other) = options.scenarios.iter().find(|name| !allowed.contains(&name.as_str()))
-        {
-            bail!("{other} does not run with {} nodes", if options.has_three { 3 } else { 1 });
+        let allowed = if self.has_three { CLUSTERED } else { SCENARIOS };
+        if let Some(other) = self.scenarios.iter().find(|name| !allowed.contains(&name.as_str())) {
+            bail!("{other} does not run with {} nodes", if self.has_three { 3 } else { 1 });
         }
-        Ok(Some(options))
+        Ok(self)
     }
 
-    fn link_mut(&mut self) -> &mut Link {
-        self.link.get_or_insert_default()
-    }
-
-    /// Checks `--rows`, which implies the `network` scenario.
-    fn select_rows(&mut self) -> anyhow::Result<()> {
-        if let Some(row) = self.rows.iter().find(|row| !ROWS.contains(&row.as_str())) {
-            bail!("unknown row {row:?}: use {}", ROWS.join(", "));
-        }
+    /// `--rows` implies the `network` scenario.
+    fn select_rows(&mut self) {
         if self.rows.is_empty() {
             self.rows = ROWS.iter().map(ToString::to_string).collect();
         } else if !self.scenarios.iter().any(|name| name == "network") {
             self.scenarios.push("network".to_owned());
         }
-        Ok(())
     }
 
     /// Restricts a run with `--baseline` to the scenarios that measure a throughput.
@@ -259,14 +202,29 @@ impl Options {
     }
 }
 
-fn delay(option: &str, millis: &str) -> anyhow::Result<Duration> {
-    Ok(Duration::from_secs_f64(number(option, millis, 0.0..=10_000.0)? / 1e3))
+fn scenario_names() -> PossibleValuesParser {
+    let only_clustered = CLUSTERED.iter().filter(|name| !SCENARIOS.contains(name));
+    PossibleValuesParser::new(SCENARIOS.iter().chain(only_clustered).chain(&[PEERS]).copied())
 }
 
-fn number(option: &str, text: &str, range: RangeInclusive<f64>) -> anyhow::Result<f64> {
-    let (min, max) = (range.start(), range.end());
-    let number = text.parse().ok().filter(|number| range.contains(number));
-    number.with_context(|| format!("invalid {option} {text:?}: use a number from {min} to {max}"))
+/// The path of a program in this program's directory.
+pub(crate) fn beside(name: &str) -> PathBuf {
+    std::env::current_exe().unwrap_or_default().with_file_name(name)
+}
+
+pub(crate) fn setting(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(name, value)| (name.into(), value.into())).ok_or("use NAME=VALUE")
+}
+
+pub(crate) fn number(range: RangeInclusive<f64>) -> impl TypedValueParser<Value = f64> {
+    move |text: &str| {
+        let number = text.parse().ok().filter(|number| range.contains(number));
+        number.ok_or_else(|| format!("use a number from {} to {}", range.start(), range.end()))
+    }
+}
+
+pub(crate) fn seconds(least: f64) -> impl TypedValueParser<Value = Duration> {
+    number(least..=1e8).map(Duration::from_secs_f64)
 }
 
 #[cfg(test)]
@@ -274,14 +232,14 @@ mod tests {
     use super::*;
 
     fn parse(args: &str) -> anyhow::Result<Options> {
-        Options::parse(args.split(' ').map(str::to_owned)).map(Option::unwrap)
+        <Options as clap::Parser>::try_parse_from(format!("bench {args}").split(' '))?.resolve()
     }
 
     #[test]
     fn link_and_row_options_are_read() {
         let options = parse("--nodes 3 --rtt-ms 20 --bandwidth-mbit 100 --rows kill").unwrap();
         let link = Link { mbit_s: Some(100.0), ..Link::with_round_trip_ms(20) };
-        assert_eq!(options.link, Some(link));
+        assert_eq!(options.link(), Some(link));
         assert_eq!([options.scenarios, options.rows], [["network"], ["kill"]]);
     }
 
@@ -289,9 +247,9 @@ mod tests {
     fn invalid_options_are_named() {
         for (args, expected) in [
             ("--rtt-ms 20", "need --nodes 3"),
-            ("--nodes 3 --rtt-ms NaN", "invalid --rtt-ms"),
-            ("--nodes 3 --bandwidth-mbit 0", "invalid --bandwidth-mbit"),
-            ("--nodes 3 --rows kil", "unknown row"),
+            ("--nodes 3 --rtt-ms NaN", "'NaN' for '--rtt-ms"),
+            ("--nodes 3 --bandwidth-mbit 0", "'0' for '--bandwidth-mbit"),
+            ("--nodes 3 --rows kil", "'kil' for '--rows"),
             ("--baseline old restart", "cannot compare restart"),
         ] {
             let error = parse(args).err().unwrap().to_string();

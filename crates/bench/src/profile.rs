@@ -9,32 +9,38 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
 use crate::node::{Node, Program};
-use crate::options::Options;
+use crate::options::{Options, beside, setting};
 use crate::scenarios::{Bed, drain_limit, transactions};
 use crate::usage::SyncCounter;
 
-pub(crate) const HELP: &str = "\
-cargo xtask profile [SCENARIO] [OPTION ...]
-
-What a message costs the broker: instructions, allocations, copies, system calls, syncs and bytes, and the functions that the
-most instructions are in. It needs valgrind (a package of that name), and perf for system calls and syncs.
-
-scenarios: push-1        one connection, a message a request
-           push-100      the same with 100 messages of one partition a request
-           push-pop-ack  push-1, then popped and acknowledged by 10 (this one without a word)
-           txn-3q        pushed by 100, then moved by 10 to two queues with transactions that write a key
-  --messages N    in the smaller of the two runs that are compared (500; 10,000 of push-100)
-  --functions N   shown (25)
-  --bin PATH      the broker (next to this program)
-  --set NAME=VALUE
-                  a setting of the broker
-";
+/// Count the instructions, allocations, copies, system calls, syncs and bytes per message
+///
+/// It needs valgrind, and perf for system calls and syncs.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// push-1 and push-100 push over one connection. push-pop-ack adds pops and acks of 10. txn-3q moves 10 messages to two
+    /// queues in each transaction
+    #[arg(default_value = "push-pop-ack", value_parser = ["push-1", "push-100", "push-pop-ack", "txn-3q"])]
+    scenario: String,
+    /// Messages in the smaller of the two compared runs [default: 500, or 10000 for push-100]
+    #[arg(long, value_name = "N")]
+    messages: Option<u64>,
+    /// Functions shown
+    #[arg(long, value_name = "N", default_value_t = 25)]
+    functions: usize,
+    /// The broker [default: next to this program]
+    #[arg(long = "bin", value_name = "PATH", default_value_os_t = beside("queen"), hide_default_value = true)]
+    binary: PathBuf,
+    /// A setting or environment variable of the broker; it overrides the workload's own
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = setting)]
+    settings: Vec<(String, String)>,
+}
 
 /// The fixed work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,39 +69,19 @@ type Counted = BTreeMap<String, [u64; 2]>;
 ///
 /// # Errors
 /// The broker or valgrind does not run.
-pub(crate) async fn run(args: impl Iterator<Item = String>) -> anyhow::Result<()> {
-    let (mut task, mut shown, mut words) =
-        (Task { kind: Kind::Drain, messages: 0 }, 25, Vec::new());
-    let mut name = "push-pop-ack".to_owned();
-    let mut args = args.peekable();
-    while let Some(arg) = args.next() {
-        match arg.as_str() {
-            "push-1" | "push-100" | "push-pop-ack" | "txn-3q" => {
-                task.kind = match arg.as_str() {
-                    "push-1" => Kind::Push(1),
-                    "push-100" => Kind::Push(100),
-                    "txn-3q" => Kind::Move,
-                    _ => Kind::Drain,
-                };
-                name = arg;
-            }
-            "--messages" => task.messages = args.next().context("how many?")?.parse()?,
-            "--functions" => shown = args.next().context("how many?")?.parse()?,
-            "--help" | "-h" => {
-                print!("{HELP}");
-                return Ok(());
-            }
-            "--bin" | "--set" => words.extend([arg, args.next().context("a value is missing")?]),
-            other => bail!("no scenario or option {other:?}\n{HELP}"),
-        }
-    }
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
+    let Args { scenario: name, messages, functions: shown, binary, settings } = args;
+    let (kind, usual) = match &*name {
+        "push-1" => (Kind::Push(1), 500),
+        "push-100" => (Kind::Push(100), 10_000),
+        "txn-3q" => (Kind::Move, 500),
+        _ => (Kind::Drain, 500),
+    };
+    let messages = messages.filter(|count| *count > 0).unwrap_or(usual).next_multiple_of(100);
+    let task = Task { kind, messages };
     let found = Command::new("valgrind").arg("--version").stdout(Stdio::null()).status();
     ensure!(found.is_ok_and(|status| status.success()), "valgrind does not run: install it");
-    if task.messages == 0 {
-        task.messages = if task.kind == Kind::Push(100) { 10_000 } else { 500 };
-    }
-    task.messages = task.messages.next_multiple_of(100);
-    let Some(options) = Options::parse(words.into_iter())? else { return Ok(()) };
+    let options = Options { binary, settings, ..clap::Parser::parse_from(["bench"]) };
     let bed = Bed::new(&options);
     let line = plain(&bed, task).await?;
     let few = counted(&bed, task).await?;
@@ -137,14 +123,7 @@ async fn work(bed: &Bed<'_>, node: &Node, task: Task) -> anyhow::Result<u64> {
     if task.kind != Kind::Drain {
         return Ok(pushed.requests);
     }
-    let drain = Drain {
-        queue: "fixed".to_owned(),
-        connections: 1,
-        lanes: 1,
-        ask: Ask::fixed(POPPED, 1),
-        work: Work::None,
-        limit: drain_limit(task.messages),
-    };
+    let drain = Drain::new("fixed", 1, 1, Ask::fixed(POPPED, 1), drain_limit(task.messages));
     let drained = drain.run(node.port, Goal::of(task.messages)).await?;
     let verdict = drained.check.verdict(&pushed.confirmed);
     ensure!(verdict.is_clean(), "messages are missing, doubled or out of order");

@@ -59,7 +59,7 @@ pub(crate) async fn run(scenario: &str, options: &Options) -> anyhow::Result<Vec
     }
     let mut bed = Bed::new(options);
     let with_link = |mut line: Line| {
-        if let Some(link) = options.link {
+        if let Some(link) = options.link() {
             link.report(&mut line);
         }
         line
@@ -161,11 +161,11 @@ pub(crate) struct Bed<'a> {
 
 impl<'a> Bed<'a> {
     pub(crate) fn new(options: &'a Options) -> Self {
-        Self { options, pad: Arc::new(Pad::new()), through: None, link: options.link }
+        Self { options, pad: Arc::new(Pad::new()), through: None, link: options.link() }
     }
 
     pub(crate) fn scratch(&self) -> anyhow::Result<Scratch> {
-        Scratch::new(&self.options.dir)
+        crate::node::scratch(&self.options.dir)
     }
 
     pub(crate) fn broker(&self) -> Program<'_> {

@@ -1,22 +1,20 @@
 //! Where a load goes: a server alone, or one of three brokers that are one.
 
-use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Deref;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use serde_json::Value;
+use queen_testkit::cluster::{Cluster, MEMBERS};
+use queen_testkit::node::Health;
 
-use crate::http::Client;
 use crate::measure::Line;
 use crate::node::{Metrics, Node, Program};
 use crate::proxy::{Link, Proxy};
 use crate::usage;
 use crate::wire::PAYLOAD_BYTES;
 
-const MEMBERS: usize = 3;
 const LIMIT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
@@ -38,15 +36,6 @@ pub(crate) struct Site {
     leader: usize,
 }
 
-/// What a member says of itself.
-struct Health {
-    is_serving: bool,
-    is_leader: bool,
-    term: u64,
-    applied: u64,
-    commit: u64,
-}
-
 impl Site {
     /// A server alone.
     pub(crate) async fn alone(program: &Program<'_>, scratch: &Path) -> anyhow::Result<Self> {
@@ -61,44 +50,35 @@ impl Site {
         through: Through,
         link: Option<Link>,
     ) -> anyhow::Result<Self> {
-        // The nodes' ports stay bound until the proxies have theirs, so that no port is chosen twice.
-        let mut reserved = Vec::new();
-        let mut reserve = || {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-            let port = listener.local_addr()?.port();
-            reserved.push(listener);
-            anyhow::Ok(port)
-        };
-        let (mut ports, mut peers, mut proxies) = (Vec::new(), Vec::new(), Vec::new());
-        for id in 1..=MEMBERS {
-            let (mut http, mut raft) = (reserve()?, reserve()?);
-            ports.push((http, raft));
-            if let Some(mut proxy) = link.map(Proxy::new) {
-                (http, raft) = (proxy.listen(http)?, proxy.listen(raft)?);
-                proxies.push(proxy);
-            }
-            peers.push(format!("{id}=127.0.0.1:{raft}/127.0.0.1:{http}"));
+        let mut cluster = Cluster::new(scratch, program.binary())?;
+        let mut proxies: Vec<_> = cluster.all().filter_map(|_| link.map(Proxy::new)).collect();
+        if link.is_some() {
+            cluster.advertise(|at, address| {
+                Ok((address.ip(), proxies[at].listen(address.port())?).into())
+            })?;
         }
-        drop(reserved);
-        let mut nodes = Vec::new();
-        for (id, (http, raft)) in (1..).zip(&ports) {
-            let member = [
-                ("QUEEN_RAFT_REPLICATOR", "openraft".to_owned()),
-                ("QUEEN_RAFT_NODE_ID", id.to_string()),
-                ("QUEEN_RAFT_PEERS", peers.join(",")),
-                ("QUEEN_RAFT_LISTEN", format!("127.0.0.1:{raft}")),
-            ];
-            let home = scratch.join(format!("node{id}"));
-            std::fs::create_dir_all(&home)?;
-            nodes.push(Node::launch_at(program, &home, *http, &member)?);
+        let mut site = Self { proxies, ..Self::start(program, &mut cluster).await? };
+        if through == Through::Follower {
+            site.front = (site.leader + 1) % MEMBERS;
         }
-        let raft_ports = ports.into_iter().map(|(_, raft)| raft).collect();
-        let mut site = Self { nodes, raft_ports, proxies, front: 0, leader: 0 };
+        Ok(site)
+    }
+
+    /// Starts the members of a cluster, and waits until they have elected. The load talks to the leader.
+    pub(crate) async fn start(
+        program: &Program<'_>,
+        cluster: &mut Cluster,
+    ) -> anyhow::Result<Self> {
+        let raft_ports = cluster.raft_addresses().iter().map(std::net::SocketAddr::port).collect();
+        let mut site =
+            Self { nodes: Vec::new(), raft_ports, proxies: Vec::new(), front: 0, leader: 0 };
+        for options in cluster.members() {
+            // The published figures are those of a cluster without a token.
+            options.settings.retain(|(name, _)| name != "QUEEN_RAFT_TOKEN");
+            site.nodes.push(Node::launch_as(program, options.clone())?);
+        }
         site.leader = site.equal().await?;
-        site.front = match through {
-            Through::Leader => site.leader,
-            Through::Follower => (site.leader + 1) % MEMBERS,
-        };
+        site.front = site.leader;
         Ok(site)
     }
 
@@ -109,14 +89,9 @@ impl Site {
             let mut healths = Vec::new();
             for node in &mut self.nodes {
                 node.check_running()?;
-                healths.extend(health(node).await.ok());
+                healths.extend(node.health().await.ok());
             }
-            let is_equal = healths.len() == MEMBERS
-                && healths.iter().all(|health| {
-                    health.is_serving
-                        && health.applied == health.commit
-                        && health.applied == healths[0].applied
-                });
+            let is_equal = healths.len() == self.nodes.len() && Health::are_equal(&healths);
             if is_equal && let Some(leader) = healths.iter().position(|health| health.is_leader) {
                 return Ok(leader);
             }
@@ -143,7 +118,7 @@ impl Site {
     pub(crate) async fn term(&self) -> anyhow::Result<u64> {
         let mut term = 0;
         for node in &self.nodes {
-            term = term.max(health(node).await?.term);
+            term = term.max(node.health().await?.term);
         }
         Ok(term)
     }
@@ -153,8 +128,7 @@ impl Site {
         let until = Instant::now() + LIMIT;
         while Instant::now() < until {
             for node in &self.nodes {
-                let health = health(node).await?;
-                if health.is_leader && health.is_serving {
+                if node.health().await?.leads() {
                     return Ok(());
                 }
             }
@@ -264,22 +238,6 @@ struct Seen {
     cpu_s: f64,
     /// Bytes that others sent to its raft port.
     received: u64,
-}
-
-async fn health(node: &Node) -> anyhow::Result<Health> {
-    let mut client = Client::connect(node.port).await?;
-    let answer = client.get("/health").await?;
-    let (text, is_serving) = (serde_json::from_slice::<Value>(answer.body)?, answer.status == 200);
-    let raft = text.get("raft").context("no raft in the health")?;
-    let number = |name: &str| raft.get(name).and_then(Value::as_u64).unwrap_or_default();
-    let is_leader = raft.get("role").and_then(Value::as_str) == Some("leader");
-    Ok(Health {
-        is_serving,
-        is_leader,
-        term: number("term"),
-        applied: number("applied"),
-        commit: number("commit"),
-    })
 }
 
 /// Bytes that were sent over connections that are open now to a port of this machine, as the kernel counts them: with the

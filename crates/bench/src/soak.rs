@@ -29,14 +29,14 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
 use crate::load::{End, Load, Shape};
 use crate::measure::Line;
-use crate::node::{Node, Program, Scratch};
+use crate::node::{self, Node, Program};
 use crate::soak::ledger::SharedLedger;
 use crate::soak::load::{Consumer, Producers, Queue, Sample};
-use crate::soak::plan::Plan;
+pub(crate) use crate::soak::plan::Plan;
 use crate::soak::remake::Remade;
 use crate::soak::watch::{Counters, Watch, Watched};
 use crate::usage;
@@ -52,12 +52,11 @@ const KEPT: (u64, u32) = (5, 100);
 /// Partitions that nobody touches: what a checkpoint passes by and a scrub reads.
 const STILL: u32 = 20_000;
 
-/// Runs a soak; the line and whether all is right. `None` when only help was asked for.
+/// Runs a soak.
 ///
 /// # Errors
 /// The node does not start, ends, or refuses a request.
-pub(crate) async fn run(args: impl Iterator<Item = String>) -> anyhow::Result<Option<Line>> {
-    let Some(plan) = Plan::parse(args)? else { return Ok(None) };
+pub(crate) async fn run(plan: &Plan) -> anyhow::Result<Line> {
     let settings = plan.settings();
     println!(
         "soak: {} s, seed {}, {} pushes a second, a period of {} s",
@@ -66,13 +65,13 @@ pub(crate) async fn run(args: impl Iterator<Item = String>) -> anyhow::Result<Op
         plan.rate,
         plan.period().as_secs()
     );
-    let mut scratch = Scratch::new(&plan.dir)?;
-    let soaked = soak(&plan, &settings, scratch.path()).await;
+    let mut scratch = node::scratch(&plan.dir)?;
+    let soaked = soak(plan, &settings, scratch.path()).await;
     if soaked.as_ref().map_or(true, |line| line.is_wrong) {
         scratch.keep();
         println!("the data and the node's log are kept in {}", scratch.path().display());
     }
-    soaked.map(Some)
+    soaked
 }
 
 async fn soak(plan: &Plan, settings: &[(String, String)], scratch: &Path) -> anyhow::Result<Line> {
@@ -290,14 +289,13 @@ impl<'a> Soak<'a> {
         confirmed: Vec<u64>,
         line: &mut Line,
     ) -> anyhow::Result<()> {
-        let drain = Drain {
-            queue: queue.to_owned(),
-            connections: 2,
-            lanes: confirmed.len() as u32,
-            ask: Ask { group: Some("again".to_owned()), ..Ask::fixed(1000, 64) },
-            work: Work::None,
-            limit: AGAIN_LIMIT,
-        };
+        let drain = Drain::new(
+            queue,
+            2,
+            confirmed.len() as u32,
+            Ask { group: Some("again".to_owned()), ..Ask::fixed(1000, 64) },
+            AGAIN_LIMIT,
+        );
         let again = drain.run(self.node.port, Goal::of(confirmed.iter().sum())).await?;
         let mut own = Line::default();
         own.verdict(again.check.verdict(&confirmed));

@@ -5,23 +5,23 @@
 //! 3. Under the same load `queen standby switchover` runs. The pause is the longest time between two confirmed pushes of the
 //!    published client, which knows both clusters.
 
-mod pair;
 mod probe;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
+use queen_testkit::cluster::Cluster;
 use serde_json::{Value, json};
 
 use crate::load::{End, Load, Shape};
 use crate::measure::Line;
-use crate::node::{Node, Scratch};
-use crate::proxy::Link;
+use crate::node::{self, Node, Program};
+use crate::proxy::{Link, Proxy};
+use crate::site::Site;
 use crate::wire::{Form, Lane, Pad};
-use pair::Pair;
 use probe::PublishedClient;
 
 const LAG_P99_MS_MAX: f64 = 1000.0;
@@ -29,36 +29,43 @@ const PAUSE_MS_MAX: f64 = 2000.0;
 /// The load runs this long before the switchover, and the client this long after it.
 const SETTLE: Duration = Duration::from_secs(2);
 
-struct Options {
+/// Measure a standby's lag and a switchover's write pause; run it through `cargo xtask standby`
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The broker
+    #[arg(long, value_name = "PATH")]
     binary: PathBuf,
-    /// The interpreter and the script that runs the published client.
-    client: Vec<String>,
-    nodes: usize,
+    /// Nodes of each cluster
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
+    nodes: u8,
+    /// Duration of the lag measurement
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
+    /// Round-trip time of the link
+    #[arg(long, value_name = "MS", default_value_t = 50)]
     rtt_ms: u64,
+    /// The interpreter and the script that runs the published client
+    #[arg(last = true, required = true)]
+    client: Vec<String>,
 }
 
-impl Options {
-    /// `cargo xtask standby` supplies `--binary`, and the client's command after `--`.
-    fn parse(mut args: impl Iterator<Item = String>) -> anyhow::Result<Self> {
-        let mut options =
-            Self { binary: PathBuf::new(), client: Vec::new(), nodes: 3, seconds: 20, rtt_ms: 50 };
-        while let Some(flag) = args.next().filter(|flag| flag != "--") {
-            let value = args.next().with_context(|| format!("{flag} needs a value"))?;
-            let invalid = || format!("invalid value {value:?} for {flag}");
-            match &*flag {
-                "--binary" => options.binary = PathBuf::from(&value),
-                "--nodes" => options.nodes = value.parse().with_context(invalid)?,
-                "--seconds" => options.seconds = value.parse().with_context(invalid)?,
-                "--rtt-ms" => options.rtt_ms = value.parse().with_context(invalid)?,
-                _ => bail!("unknown option {flag}: see `cargo xtask standby --help`"),
-            }
-        }
-        options.client = args.collect();
-        ensure!((1..=5).contains(&options.nodes), "--nodes must be 1 to 5");
-        ensure!((1..=3600).contains(&options.seconds), "--seconds must be 1 to 3600");
-        Ok(options)
-    }
+/// Starts a source and a standby that reach each other through `proxy`. The nodes of one cluster connect directly.
+async fn start(options: &Options, scratch: &Path, proxy: &mut Proxy) -> anyhow::Result<[Site; 2]> {
+    let mut site = |name| {
+        let cluster = Cluster::of_size(&scratch.join(name), &options.binary, options.nodes.into())?;
+        let delayed = cluster
+            .raft_addresses()
+            .iter()
+            .map(|raft| Ok((raft.ip(), proxy.listen(raft.port())?).into()));
+        anyhow::Ok((delayed.collect::<anyhow::Result<Vec<_>>>()?, cluster))
+    };
+    let ((to_source, mut source), (to_standby, mut standby)) = (site("source")?, site("standby")?);
+    source.link_to(&to_standby, false);
+    standby.link_to(&to_source, true);
+    // As in `tests/python/standby.py`.
+    let settings = [("QUEEN_LINK_CLIENT_RETRY_MS".to_owned(), "1000".to_owned())];
+    let program = Program::Broker { binary: &options.binary, settings: &settings };
+    Ok([Site::start(&program, &mut source).await?, Site::start(&program, &mut standby).await?])
 }
 
 fn push_100(queue: &str, end: End) -> Load {
@@ -77,13 +84,13 @@ fn push_100(queue: &str, end: End) -> Load {
 }
 
 /// The line is wrong if a goal is missed.
-pub(crate) async fn run(args: impl Iterator<Item = String>) -> anyhow::Result<Line> {
-    let options = Options::parse(args)?;
+pub(crate) async fn run(options: &Options) -> anyhow::Result<Line> {
     let time = Duration::from_secs(options.seconds);
-    let scratch = Scratch::new(&std::env::temp_dir())?;
+    let scratch = node::scratch(&std::env::temp_dir())?;
     let link = Link::with_round_trip_ms(options.rtt_ms);
-    let pair = Pair::start(&options.binary, scratch.path(), options.nodes, link).await?;
-    let (source, standby) = (pair.source.leader().await?, pair.standby.leader().await?);
+    let mut proxy = Proxy::new(link);
+    let sites = start(options, scratch.path(), &mut proxy).await?;
+    let (source, standby) = (&*sites[0], &*sites[1]);
     let mut line = Line::default();
     line.add("nodes", options.nodes);
     link.report(&mut line);
@@ -101,12 +108,11 @@ pub(crate) async fn run(args: impl Iterator<Item = String>) -> anyhow::Result<Li
     line.add("probes", lags.len());
     line.latency("lag", lags);
 
-    let urls = [&pair.source, &pair.standby].map(pair::Cluster::urls).concat();
+    let urls: Vec<_> = sites.iter().flat_map(Site::nodes).map(Node::url).collect();
     let mut client = PublishedClient::start(&options.client, &urls)?;
     // The producers end when the source refuses them.
     let load = Load { may_fail: true, ..push_100("switch", End::Paced(rate, 10 * SETTLE)) };
-    let (switched, printed) =
-        tokio::try_join!(load.run(source), switch(&options, source, standby))?;
+    let (switched, printed) = tokio::try_join!(load.run(source), switch(options, source, standby))?;
     tokio::time::sleep(SETTLE).await;
     let report = client.finish()?;
     line.add("switchover", printed);
@@ -133,7 +139,7 @@ async fn switch(options: &Options, source: &Node, standby: &Node) -> anyhow::Res
     tokio::time::sleep(SETTLE).await;
     let mut command = Command::new(&options.binary);
     command.env_clear().stdin(Stdio::null()).args(["standby", "switchover", "--yes"]);
-    command.args(["--url", &pair::url(source), "--to", &pair::url(standby)]);
+    command.args(["--url", &source.url(), "--to", &standby.url()]);
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::load::{Load, Shape, fill};
 use crate::measure::{Line, Window};
 use crate::node::{Node, Program};
@@ -53,14 +53,13 @@ async fn pushed(bed: &Bed<'_>, program: &Program<'_>, load: &Load) -> anyhow::Re
     report(&mut line, pushed);
     window.close(&node, messages, requests, &mut line).await?;
     if node.is_broker {
-        let drain = Drain {
-            queue: load.queue.clone(),
-            connections: CONNECTIONS,
-            lanes: load.lanes,
-            ask: Ask { is_framed: true, ..Ask::fixed(1000, 10) },
-            work: Work::None,
-            limit: drain_limit(messages),
-        };
+        let drain = Drain::new(
+            &load.queue,
+            CONNECTIONS,
+            load.lanes,
+            Ask { is_framed: true, ..Ask::fixed(1000, 10) },
+            drain_limit(messages),
+        );
         let drained = drain.run(node.port, Goal::of(messages)).await?;
         line.verdict(drained.check.verdict(&confirmed));
     }
@@ -83,14 +82,13 @@ pub(super) async fn pop(bed: &Bed<'_>, messages: u64) -> anyhow::Result<Line> {
     line.add("batch", BATCH);
     let mut json = None;
     for (name, is_framed) in [("json", false), ("framed", true)] {
-        let drain = Drain {
-            queue: "pop".to_owned(),
-            connections: CONNECTIONS,
-            lanes: LANES as u32,
-            ask: Ask { group: Some(name.to_owned()), is_framed, ..Ask::fixed(BATCH, 10) },
-            work: Work::None,
-            limit: drain_limit(messages) + Duration::from_secs(30),
-        };
+        let drain = Drain::new(
+            "pop",
+            CONNECTIONS,
+            LANES as u32,
+            Ask { group: Some(name.to_owned()), is_framed, ..Ask::fixed(BATCH, 10) },
+            drain_limit(messages) + Duration::from_secs(30),
+        );
         let window = Window::open(&node).await?;
         let drained = drain.run(node.port, Goal::of(messages)).await?;
         let (pops, framed) = (drained.pops, drained.framed);

@@ -4,12 +4,12 @@ use std::time::Instant;
 
 use anyhow::ensure;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::files;
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
 use crate::node::Node;
-use crate::scenarios::restart::{first_push, kill};
+use crate::scenarios::restart::first_push;
 use crate::scenarios::{Bed, drain_limit};
 use crate::usage;
 
@@ -31,7 +31,6 @@ pub(super) async fn restart(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     let load = bed.load("restart", CONNECTIONS, Shape::Spread(WIDE));
     let load = Load { lanes: count, end: End::PerLane(1), ..load };
     let pushed = load.run(&node).await?;
-    kill(node.pid())?;
     node.kill();
     let data = scratch.path().join("data");
     let mut line = Line::default();
@@ -44,14 +43,13 @@ pub(super) async fn restart(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     line.number("over_floor", line.value("first_push_s") / floor);
     let memory = usage::memory(node.pid());
     line.number("anon_mib", memory.anon_bytes as f64 / MIB);
-    let drain = Drain {
-        queue: load.queue.clone(),
-        connections: CONNECTIONS,
-        lanes: count,
-        ask: Ask::fixed(WIDE, CLAIMS),
-        work: Work::None,
-        limit: drain_limit(count.into()),
-    };
+    let drain = Drain::new(
+        &load.queue,
+        CONNECTIONS,
+        count,
+        Ask::fixed(WIDE, CLAIMS),
+        drain_limit(count.into()),
+    );
     let drained = drain.run(node.port, Goal::of(pushed.confirmed.iter().sum())).await?;
     line.verdict(drained.check.verdict(&pushed.confirmed));
     node.stop()?;
@@ -82,14 +80,8 @@ pub(super) async fn read(bed: &Bed<'_>, count: u64) -> anyhow::Result<Line> {
     files::evict(&data)?;
     let before = usage::usage(node.pid()).read_bytes;
     let window = Window::open(&node).await?;
-    let drain = Drain {
-        queue: load.queue.clone(),
-        connections: CONNECTIONS,
-        lanes: LANES,
-        ask: Ask::fixed(WIDE, 10),
-        work: Work::None,
-        limit: drain_limit(count),
-    };
+    let drain =
+        Drain::new(&load.queue, CONNECTIONS, LANES, Ask::fixed(WIDE, 10), drain_limit(count));
     let started = Instant::now();
     let drained = drain.run(node.port, Goal::of(counts.iter().sum())).await?;
     ensure!(drained.messages > 0, "nothing was drained in {:?}", started.elapsed());

@@ -51,7 +51,7 @@ pub(super) async fn compare(
                 &old,
                 &new,
             );
-            if let Some(link) = through.and(options.link) {
+            if let Some(link) = through.and(options.link()) {
                 link.report(&mut line);
             }
             eprintln!("{}", requirement_row(&line));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use rustix::process::Signal;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
 use crate::load::{End, Load, Shape, micros};
 use crate::measure::Line;
@@ -91,14 +91,7 @@ pub(super) async fn round(bed: &Bed<'_>, fault: Fault, line: &mut Line) -> anyho
     ended.await??;
     let (pushed, (write_us, leader_us)) = (pushed?, times?);
     ensure!(pushed.messages > 0, "nothing was pushed before the leader went");
-    let drain = Drain {
-        queue: load.queue.clone(),
-        connections: CONNECTIONS,
-        lanes: load.lanes,
-        ask: Ask::fixed(100, 10),
-        work: Work::None,
-        limit: LIMIT,
-    };
+    let drain = Drain::new(&load.queue, CONNECTIONS, load.lanes, Ask::fixed(100, 10), LIMIT);
     let drained = drain.run(site.port, Goal::of(pushed.confirmed.iter().sum())).await?;
     line.verdict(drained.check.verdict(&pushed.confirmed));
     ensure!(!line.is_wrong, "what was confirmed is missing, doubled or out of order");

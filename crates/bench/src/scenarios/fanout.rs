@@ -2,7 +2,7 @@
 
 use tokio::task::JoinSet;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::load::{Load, Shape};
 use crate::measure::{Line, Window};
 use crate::node::Node;
@@ -24,13 +24,14 @@ pub(super) async fn five_groups(bed: &Bed<'_>) -> anyhow::Result<Line> {
     node.configure(&load.queue).await?;
     let window = Window::open(&node).await?;
     let goal = Goal::open();
-    let drains = (0..GROUPS).map(|number| Drain {
-        queue: load.queue.clone(),
-        connections: CONSUMERS,
-        lanes: LANES,
-        ask: Ask { group: Some(format!("g{number}")), ..Ask::fixed(BATCH, 10) },
-        work: Work::None,
-        limit: bed.options.time + drain_limit(1_000_000),
+    let drains = (0..GROUPS).map(|number| {
+        Drain::new(
+            &load.queue,
+            CONSUMERS,
+            LANES,
+            Ask { group: Some(format!("g{number}")), ..Ask::fixed(BATCH, 10) },
+            bed.options.time + drain_limit(1_000_000),
+        )
     });
     let pushing = async {
         let pushed = load.run(&node).await;

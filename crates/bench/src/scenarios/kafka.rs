@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::measure::Line;
-use crate::node::{Node, Program, free_port};
+use crate::node::{Node, Program};
 use crate::scenarios::{Bed, REST, compare};
 use crate::wire::{self, Form, Item, Lane, PAYLOAD_BYTES, Pad, Pusher};
 use crate::{http, kafka, usage};
@@ -51,7 +51,7 @@ pub(super) async fn against_http(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
 }
 
 async fn start(bed: &Bed<'_>, scratch: &std::path::Path) -> anyhow::Result<(Node, u16)> {
-    let port = free_port()?;
+    let port = queen_testkit::ports::free_address()?.port();
     let address = format!("127.0.0.1:{port}");
     let own = [
         ("QUEEN_KAFKA_EMBEDDED", "true"),

@@ -1,6 +1,6 @@
 //! Very many partitions: made, used again, drained, then idle.
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
 use crate::node::Node;
@@ -38,14 +38,13 @@ pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     }
     tokio::time::sleep(REST).await;
     let pushed = usage::memory(node.pid()).anon_bytes as f64;
-    let drain = Drain {
-        queue: load.queue.clone(),
-        connections: CONNECTIONS,
-        lanes: count,
-        ask: Ask::fixed(WIDE, CLAIMS),
-        work: Work::None,
-        limit: drain_limit(count.into()),
-    };
+    let drain = Drain::new(
+        &load.queue,
+        CONNECTIONS,
+        count,
+        Ask::fixed(WIDE, CLAIMS),
+        drain_limit(count.into()),
+    );
     let goal = Goal::of(confirmed.iter().sum());
     let window = Window::open(&node).await?;
     let drained = drain.run(node.port, goal).await?;

@@ -41,7 +41,7 @@ pub(super) async fn network(bed: &Bed<'_>) -> Vec<Line> {
     let limit = ROW_LIMIT + 6 * bed.options.time;
     let mut lines = Vec::new();
     for row in &bed.options.rows {
-        let link = link_of(row, bed.options.link);
+        let link = link_of(row, bed.options.link());
         let bed = Bed { through: Some(Through::Leader), link: Some(link), ..bed.clone() };
         let result = tokio::time::timeout(limit, Box::pin(run(&bed, row, link))).await;
         let result = result.unwrap_or_else(|_| Err(anyhow!("timed out after {limit:?}")));

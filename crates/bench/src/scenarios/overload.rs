@@ -3,7 +3,8 @@
 use std::future::Future;
 use std::time::Duration;
 
-use crate::check::Check;
+use queen_testkit::sequence::Sequences;
+
 use crate::drain::{Ask, Drain, Drained, Goal, Work};
 use crate::flood::Flood;
 use crate::load::{End, Load, Shape};
@@ -230,15 +231,14 @@ async fn verify(
     line: &mut Line,
 ) -> anyhow::Result<()> {
     let left = confirmed.iter().sum::<u64>().saturating_sub(beside.messages);
-    let drain = Drain {
-        queue: queue.to_owned(),
-        connections: PEAK_CONNECTIONS,
-        lanes: confirmed.len() as u32,
-        ask: Ask { is_framed: true, ..Ask::fixed(1000, 64) },
-        work: Work::None,
-        limit: drain_limit(left),
-    };
-    let check: Check = beside.check;
+    let drain = Drain::new(
+        queue,
+        PEAK_CONNECTIONS,
+        confirmed.len() as u32,
+        Ask { is_framed: true, ..Ask::fixed(1000, 64) },
+        drain_limit(left),
+    );
+    let check: Sequences = beside.check;
     let drained = drain.resume(node.port, Goal::of(left), check).await?;
     line.verdict(drained.check.verdict(confirmed));
     Ok(())

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
 use crate::load::{fill, micros};
 use crate::measure::Line;
@@ -60,14 +60,7 @@ pub(super) async fn parked(bed: &Bed<'_>) -> anyhow::Result<Line> {
 async fn make_partitions(bed: &Bed<'_>, node: &Node) -> anyhow::Result<()> {
     node.configure(QUEUE).await?;
     fill(node, QUEUE, &bed.pad, &[1; LANES]).await?;
-    let drain = Drain {
-        queue: QUEUE.to_owned(),
-        connections: 1,
-        lanes: LANES as u32,
-        ask: Ask::fixed(100, 64),
-        work: Work::None,
-        limit: drain_limit(0),
-    };
+    let drain = Drain::new(QUEUE, 1, LANES as u32, Ask::fixed(100, 64), drain_limit(0));
     let drained = drain.run(node.port, Goal::of(LANES as u64)).await?;
     ensure!(drained.messages == LANES as u64, "{} messages came back", drained.messages);
     Ok(())

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
 use crate::load::{End, Load, Shape, micros};
 use crate::measure::{Line, Window};
@@ -190,14 +190,8 @@ async fn fill(bed: &Bed<'_>, node: &Node, count: u32, line: &mut Line) -> anyhow
     node.configure("wide").await?;
     let load = bed.load("wide", CONNECTIONS, Shape::Spread(WIDE));
     let pushed = Load { lanes: count, end: End::PerLane(1), ..load }.run(node).await?;
-    let drain = Drain {
-        queue: "wide".to_owned(),
-        connections: CONNECTIONS,
-        lanes: count,
-        ask: Ask::fixed(WIDE, CLAIMS),
-        work: Work::None,
-        limit: drain_limit(count.into()),
-    };
+    let drain =
+        Drain::new("wide", CONNECTIONS, count, Ask::fixed(WIDE, CLAIMS), drain_limit(count.into()));
     let drained = drain.run(node.port, Goal::of(pushed.confirmed.iter().sum())).await?;
     line.verdict(drained.check.verdict(&pushed.confirmed));
     Ok(())

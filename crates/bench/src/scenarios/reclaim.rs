@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::files;
 use crate::http::Client;
 use crate::load::{End, Load, Shape};
@@ -69,14 +69,8 @@ async fn run(bed: &Bed<'_>, removes: bool) -> anyhow::Result<Line> {
         let name = format!("queen_raft_reclaimed_total{{kind=\"{kind}\"}}");
         line.number(&format!("reclaimed_{kind}"), metrics.value(&name));
     }
-    let drain = Drain {
-        queue: "kept".to_owned(),
-        connections: 1,
-        lanes: KEPT_LANES,
-        ask: Ask::fixed(BATCH, 10),
-        work: Work::None,
-        limit: drain_limit(stayed.messages),
-    };
+    let drain =
+        Drain::new("kept", 1, KEPT_LANES, Ask::fixed(BATCH, 10), drain_limit(stayed.messages));
     // What was copied by rewrites must be there still, once and in order.
     let drained = drain.run(node.port, Goal::of(stayed.confirmed.iter().sum())).await?;
     line.verdict(drained.check.verdict(&stayed.confirmed));

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use rustix::process::Signal;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
 use crate::load::{Load, Shape};
 use crate::measure::Line;
@@ -22,11 +23,10 @@ pub(super) async fn restart(bed: &Bed<'_>) -> anyhow::Result<Line> {
     node.configure("restart").await?;
     let load = bed.load("restart", CONNECTIONS, Shape::OneLane(100));
     let load = Load { end: crate::load::End::After(LIMIT), may_fail: true, ..load };
-    let pid = node.pid();
     let pushing = load.run(&node);
     let killing = async {
         tokio::time::sleep(bed.options.time).await;
-        kill(pid)
+        node.signal(Signal::KILL)
     };
     let (pushed, killed) = tokio::join!(pushing, killing);
     let pushed = pushed?;
@@ -36,29 +36,13 @@ pub(super) async fn restart(bed: &Bed<'_>) -> anyhow::Result<Line> {
     line.add("messages", pushed.messages);
     line.number("push_msg_s", (pushed.messages as f64 / bed.options.time.as_secs_f64()).round());
     let node = first_push(bed, &scratch, pushed.messages, &mut line).await?;
-    let drain = Drain {
-        queue: load.queue.clone(),
-        connections: CONNECTIONS,
-        lanes: load.lanes,
-        ask: Ask::fixed(100, 10),
-        work: Work::None,
-        limit: LIMIT,
-    };
+    let drain = Drain::new(&load.queue, CONNECTIONS, load.lanes, Ask::fixed(100, 10), LIMIT);
     let goal = Goal::of(pushed.confirmed.iter().sum());
     let drained = drain.run(node.port, goal).await?;
     line.number("drain_msg_s", (drained.messages as f64 / drained.seconds).round());
     line.verdict(drained.check.verdict(&pushed.confirmed));
     node.stop()?;
     Ok(line)
-}
-
-pub(super) fn kill(pid: u32) -> anyhow::Result<()> {
-    let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);
-    ensure!(pid.is_some(), "no process id");
-    if let Some(pid) = pid {
-        rustix::process::kill_process(pid, rustix::process::Signal::KILL)?;
-    }
-    Ok(())
 }
 
 /// Starts the server again and pushes until one push is confirmed.

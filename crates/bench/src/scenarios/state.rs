@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
 use crate::load::micros;
 use crate::measure::{Line, Window};
@@ -231,14 +231,7 @@ async fn timers_over(bed: &Bed<'_>, count: u64, spread: Duration) -> anyhow::Res
     let fired_s = due.elapsed().as_secs_f64();
     line.number("all_pushed_after_s", fired_s);
     line.number("pushed_s", (count as f64 / fired_s).round());
-    let drain = Drain {
-        queue: "due".to_owned(),
-        connections: 8,
-        lanes: LANES,
-        ask: Ask::fixed(1000, 10),
-        work: Work::None,
-        limit: drain_limit(count),
-    };
+    let drain = Drain::new("due", 8, LANES, Ask::fixed(1000, 10), drain_limit(count));
     let drained = drain.run(node.port, Goal::of(count)).await?;
     // They were not due in the order of their numbers, so that their order says nothing.
     let verdict = drained.check.verdict(&vec![per_lane; LANES as usize]);

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Context, bail};
 use tokio::task::JoinSet;
 
-use crate::drain::{Ask, Drain, Goal, Work};
+use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
 use crate::load::{End, Load, Shape, fill, micros};
 use crate::measure::{Line, Window};
@@ -116,14 +116,7 @@ async fn transactions(bed: &Bed<'_>, messages: u64, plan: Plan) -> anyhow::Resul
     line.number("syncs_per_txn", requests_per_txn * line.value("syncs_per_request"));
     line.number("core_cpu_us_per_txn", f64::from(plan.batch) * line.value("core_cpu_us_per_msg"));
     for queue in plan.outputs {
-        let drain = Drain {
-            queue: (*queue).to_owned(),
-            connections: 8,
-            lanes: LANES as u32,
-            ask: Ask::fixed(1000, 10),
-            work: Work::None,
-            limit: drain_limit(messages),
-        };
+        let drain = Drain::new(queue, 8, LANES as u32, Ask::fixed(1000, 10), drain_limit(messages));
         let drained = drain.run(node.port, Goal::of(messages)).await?;
         let mut output = Line::default();
         output.verdict(drained.check.verdict(&counts));

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::check::Verdict;
+use queen_testkit::sequence::{Faults, Sequences};
 
-/// Follows the lanes of one queue, whose messages are numbered from 0 without a gap.
+/// Adds retention to the check of one queue's numbered messages.
 ///
 /// A message that never came is *expired* when the queue's retention may have removed it by the time at which that was
 /// noticed, and *missing* otherwise.
@@ -14,7 +14,9 @@ pub(super) struct Ledger {
     retention_us: Option<u64>,
     received: u64,
     expired: u64,
-    verdict: Verdict,
+    sequences: Sequences,
+    /// Received messages that nobody made.
+    unknown: u64,
 }
 
 #[derive(Clone, Default)]
@@ -24,8 +26,6 @@ struct Lane {
     confirmed: usize,
     /// The number after the last that was received or is known to be gone.
     next: usize,
-    /// Numbers below `next` that did not come.
-    gone: Vec<u64>,
 }
 
 /// A ledger that producers and consumers write.
@@ -45,8 +45,8 @@ impl SharedLedger {
 impl Ledger {
     fn new(lanes: u32, retention: Option<Duration>) -> Self {
         let retention_us = retention.map(|time| time.as_micros() as u64);
-        let lanes = vec![Lane::default(); lanes as usize];
-        Self { lanes, retention_us, received: 0, expired: 0, verdict: Verdict::default() }
+        let (sequences, lanes) = (Sequences::new(lanes), vec![Lane::default(); lanes as usize]);
+        Self { lanes, retention_us, received: 0, expired: 0, sequences, unknown: 0 }
     }
 
     /// A message is about to be sent; its number.
@@ -64,20 +64,14 @@ impl Ledger {
     /// A message was received.
     pub(super) fn receive(&mut self, lane: u32, seq: u64, now_us: u64) {
         self.received += 1;
-        let Some(known) = self.lanes.get_mut(lane as usize) else {
-            self.verdict.out_of_order += 1;
+        if self.lanes.get(lane as usize).is_none_or(|known| seq as usize >= known.made_us.len()) {
+            self.unknown += 1;
             return;
-        };
-        let number = seq as usize;
-        if number >= known.made_us.len() || known.gone.contains(&seq) {
-            // Nobody made it, or one behind it came before.
-            self.verdict.out_of_order += 1;
-        } else if number < known.next {
-            self.verdict.duplicates += 1;
-        } else {
-            self.skip(lane, number, now_us);
-            self.lanes[lane as usize].next = number + 1;
         }
+        self.skip(lane, seq as usize, now_us);
+        self.sequences.receive(lane, seq);
+        let next = &mut self.lanes[lane as usize].next;
+        *next = (seq as usize + 1).max(*next);
     }
 
     /// Nothing more will come: what is confirmed and did not come is expired or missing.
@@ -109,19 +103,17 @@ impl Ledger {
         self.expired
     }
 
-    pub(super) fn verdict(&self) -> Verdict {
-        self.verdict
+    pub(super) fn verdict(&self) -> Faults {
+        let faults = self.sequences.verdict(&self.confirmed());
+        Faults { out_of_order: faults.out_of_order + self.unknown, ..faults }
     }
 
     /// What a lane holds below `end` and did not deliver is gone.
     fn skip(&mut self, lane: u32, end: usize, now_us: u64) {
-        let known = &self.lanes[lane as usize];
-        for number in known.next..end {
-            let is_expired = self.is_expired(self.lanes[lane as usize].made_us[number], now_us);
-            self.expired += u64::from(is_expired);
-            self.verdict.missing += u64::from(!is_expired);
-            if !is_expired {
-                self.lanes[lane as usize].gone.push(number as u64);
+        for number in self.lanes[lane as usize].next..end {
+            if self.is_expired(self.lanes[lane as usize].made_us[number], now_us) {
+                self.expired += 1;
+                self.sequences.receive(lane, number as u64);
             }
         }
         let next = &mut self.lanes[lane as usize].next;
@@ -151,7 +143,7 @@ mod tests {
         }
         ledger.close(35);
         assert!(ledger.is_settled(35));
-        let Verdict { missing, duplicates, out_of_order } = ledger.verdict();
+        let Faults { missing, duplicates, out_of_order } = ledger.verdict();
         let found = (ledger.expired(), [missing, duplicates, out_of_order]);
         assert_eq!(found, expected, "{received:?} of a retention of {retention_us:?}");
     }
@@ -162,7 +154,7 @@ mod tests {
         check(None, &[0, 1, 3], (0, [1, 0, 0]));
         check(None, &[0, 1, 2], (0, [1, 0, 0]));
         check(None, &[0, 1, 1, 2, 3], (0, [0, 1, 0]));
-        check(None, &[0, 2, 1, 3], (0, [1, 0, 1]));
+        check(None, &[0, 2, 1, 3], (0, [0, 0, 1]));
         check(None, &[0, 1, 2, 3, 4], (0, [0, 0, 1]));
         check(Some(20), &[2, 3], (2, [0, 0, 0]));
         check(Some(20), &[3], (2, [1, 0, 0]));

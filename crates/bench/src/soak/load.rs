@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use queen_testkit::rng::Rng;
 
 use crate::http::Client;
 use crate::load::micros;
-use crate::rng::Rng;
 use crate::soak::ledger::SharedLedger;
 use crate::wire::{self, Form, Item, Lane, Pad, Popped, Pusher, ack_body, now_us};
 
@@ -56,7 +56,7 @@ impl Producers {
     /// Runs one of the connections to its end.
     pub(super) async fn run(self, number: u32) -> anyhow::Result<Vec<Sample>> {
         let mut client = Client::connect(self.port).await?;
-        let mut rng = Rng::new(self.seed, u64::from(number));
+        let mut rng = Rng::stream(self.seed, u64::from(number));
         let prefix = format!("{:x}-{number}", now_us());
         let pusher = |queue: &Queue| {
             let place = (queue.name, Lane::Partition);

@@ -3,83 +3,43 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use queen_testkit::rng::Rng;
 
-use crate::rng::Rng;
+use crate::options::{beside, number, seconds, setting};
 
-const HELP: &str = "\
-cargo xtask soak [OPTION ...]
-
-One node under a steady mixed load: pushes at a fixed rate, consumers, retention, a queue that is deleted and made again;
-small files, checkpoints, rewrites and both scrubs again and again. Prints a line every tenth of the time and one JSON
-line at the end, and exits with 1 when something grew, pushes waited for background work, a message was lost, or the
-doctor finds something. docs/testing.md says how each is judged.
-
-  --seconds N    length (1800); 300 or more mean something, less shows that the soak itself works
-  --seed N       what is pushed where (random, printed)
-  --rate N       pushes a second (200), of four messages each on average
-  --series FILE  each second's figures, one JSON line each
-  --bin PATH     the broker (next to this program)
-  --dir DIR      where the data directory is made (the system's temporary directory)
-  --set NAME=VALUE
-                 a setting of the broker, in place of the soak's own
-";
-
-/// Shorter ones have no five parts with something in each.
-const SECONDS_MIN: u64 = 20;
 const MIB: u64 = 1 << 20;
 
-/// The plan.
-pub(super) struct Plan {
+/// Run one node under a steady mixed load, and check that it stays as it was
+///
+/// The load has pushes at a fixed rate, consumers, retention and a queue that is deleted and created again. Checkpoints,
+/// rewrites and both scrubs run repeatedly. The run fails if resource usage grew, pushes waited for background work, a message
+/// was lost, or the doctor finds a problem. docs/testing.md gives the rules.
+#[derive(clap::Parser)]
+pub(crate) struct Plan {
+    /// Duration, at least 20; a run below 300 only shows that the soak itself works
+    #[arg(long = "seconds", value_name = "N", default_value = "1800", value_parser = seconds(20.0))]
     pub(super) time: Duration,
+    /// Seed of the load [default: random]
+    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
     pub(super) seed: u64,
-    /// Requests a second.
+    /// Pushes per second, of four messages on average
+    #[arg(long, default_value_t = 200.0, value_parser = number(1.0..=10_000.0))]
     pub(super) rate: f64,
+    /// Write each second's figures to this file as JSON lines
+    #[arg(long, value_name = "FILE")]
     pub(super) series: Option<PathBuf>,
+    /// The broker [default: next to this program]
+    #[arg(long = "bin", value_name = "PATH", default_value_os_t = beside("queen"), hide_default_value = true)]
     pub(super) binary: PathBuf,
+    /// Where data directories are created
+    #[arg(long, default_value_os_t = std::env::temp_dir())]
     pub(super) dir: PathBuf,
+    /// A setting or environment variable of the broker; it overrides the workload's own
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
 }
 
 impl Plan {
-    /// Reads the arguments; `None` when help was asked for and given.
-    pub(super) fn parse(mut args: impl Iterator<Item = String>) -> anyhow::Result<Option<Self>> {
-        let mut plan = Self {
-            time: Duration::from_mins(30),
-            seed: Rng::fresh_seed(),
-            rate: 200.0,
-            series: None,
-            binary: std::env::current_exe()?.with_file_name("queen"),
-            dir: std::env::temp_dir(),
-            settings: Vec::new(),
-        };
-        while let Some(arg) = args.next() {
-            let mut value = || args.next().with_context(|| format!("{arg} needs a value"));
-            match arg.as_str() {
-                "--seconds" => plan.time = Duration::from_secs(value()?.parse()?),
-                "--seed" => plan.seed = value()?.parse()?,
-                "--rate" => plan.rate = value()?.parse()?,
-                "--series" => plan.series = Some(value()?.into()),
-                "--bin" => plan.binary = value()?.into(),
-                "--dir" => plan.dir = value()?.into(),
-                "--set" => {
-                    let text = value()?;
-                    let (name, value) = text.split_once('=').context("--set NAME=VALUE")?;
-                    plan.settings.push((name.to_owned(), value.to_owned()));
-                }
-                "--help" | "-h" => {
-                    print!("{HELP}");
-                    return Ok(None);
-                }
-                other => bail!("no option {other:?}\n{HELP}"),
-            }
-        }
-        let least = Duration::from_secs(SECONDS_MIN);
-        ensure!(plan.time >= least, "--seconds {SECONDS_MIN} is the least: each fifth is judged");
-        ensure!((1.0..=10_000.0).contains(&plan.rate), "--rate is 1 to 10000 requests a second");
-        Ok(Some(plan))
-    }
-
     /// The beat of everything: a checkpoint in each, a message's life. Twelve are in a fifth of the time; from ten minutes
     /// on it is 10 s. Whole seconds, as a queue's retention has.
     pub(super) fn period(&self) -> Duration {
@@ -118,8 +78,8 @@ impl Plan {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> anyhow::Result<Plan> {
-        Plan::parse(text.split_whitespace().map(str::to_owned)).map(Option::unwrap)
+    fn parse(text: &str) -> Result<Plan, clap::Error> {
+        clap::Parser::try_parse_from(format!("soak {text}").split(' '))
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
+use queen_testkit::sequence::{Faults, Sequences};
 
-use crate::check::{Check, Verdict};
 use crate::http::Client;
 use crate::soak::load::{settle, take};
 use crate::soak::{configure, delete};
@@ -26,7 +26,7 @@ const EMPTY_MAX: u32 = 20;
 pub(super) struct Remade {
     pub(super) lives: u64,
     pub(super) messages: u64,
-    pub(super) verdict: Verdict,
+    pub(super) verdict: Faults,
 }
 
 /// Lets the queue live again and again, each time for `life`, until it is over. Deleted with half of it read and held.
@@ -80,9 +80,9 @@ async fn fill(client: &mut Client, life: Duration, pad: &Pad, number: u64) -> an
 }
 
 /// Reads everything; acknowledges every second answer and holds the others.
-async fn read(client: &mut Client) -> anyhow::Result<Check> {
+async fn read(client: &mut Client) -> anyhow::Result<Sequences> {
     let path = format!("/api/v1/pop/queue/{QUEUE}?wait=true&timeout=200&batch=1000&partitions=4");
-    let mut check = Check::new(LANES);
+    let mut check = Sequences::new(LANES);
     let (mut body, mut received, mut empty) = (Vec::new(), 0, 0);
     for turn in 0_u64.. {
         if received >= u64::from(LANES) * TURNS * BATCH || empty >= EMPTY_MAX {

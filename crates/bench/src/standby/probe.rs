@@ -2,10 +2,11 @@
 
 use std::cell::RefCell;
 use std::io::{BufRead, BufReader};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use queen_testkit::process::Running;
 use serde_json::{Value, json};
 
 use crate::http::Client;
@@ -82,7 +83,7 @@ pub(super) async fn lags(
 
 /// `tests/python/standby.py`. It pushes and consumes until its input ends, and then prints its report.
 pub(super) struct PublishedClient {
-    child: Child,
+    process: Running,
     output: BufReader<ChildStdout>,
 }
 
@@ -93,15 +94,15 @@ impl PublishedClient {
             command.split_first().context("run this through `cargo xtask standby`")?;
         let mut command = Command::new(program);
         command.args(args).args(urls).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().with_context(|| format!("cannot run {program}"))?;
-        let output = BufReader::new(child.stdout.take().unwrap());
-        let mut client = Self { child, output };
+        let mut process = Running::start(&mut command)?;
+        let output = BufReader::new(process.child().stdout.take().unwrap());
+        let mut client = Self { process, output };
         client.line()?;
         Ok(client)
     }
 
     pub(super) fn finish(&mut self) -> anyhow::Result<Value> {
-        drop(self.child.stdin.take());
+        drop(self.process.child().stdin.take());
         Ok(serde_json::from_str(&self.line()?)?)
     }
 
@@ -109,13 +110,5 @@ impl PublishedClient {
         let mut line = String::new();
         ensure!(self.output.read_line(&mut line)? > 0, "the published client failed");
         Ok(line)
-    }
-}
-
-impl Drop for PublishedClient {
-    fn drop(&mut self) {
-        // It has usually ended already.
-        drop(self.child.kill());
-        drop(self.child.wait());
     }
 }

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use queen_testkit::rng::Rng;
 
 use super::{push_one, succeeds};
 use crate::http::Client;
 use crate::measure::Line;
 use crate::node::Program;
 use crate::proxy::Link;
-use crate::rng::Rng;
 use crate::scenarios::Bed;
 use crate::site::Site;
 
@@ -28,7 +28,7 @@ const RECLAIM_LIMIT: Duration = Duration::from_secs(25);
 
 /// Pushes 48 MB in one request and counts the bytes that the followers are sent.
 pub(super) async fn large_push(bed: &Bed<'_>, link: Link) -> anyhow::Result<Line> {
-    let body = random_push(&mut Rng::new(1, 0), LARGE_BYTES);
+    let body = random_push(&mut Rng::stream(1, 0), LARGE_BYTES);
     // Even random JSON text compresses by a sixth. Without compression all 48 MB cross the link.
     let settings = bed.settings(&[("QUEEN_RAFT_QLOG_ZSTD_LEVEL", "0")]);
     let program = Program::Broker { binary: &bed.options.binary, settings: &settings };
@@ -108,7 +108,7 @@ pub(super) async fn volumes(bed: &Bed<'_>) -> anyhow::Result<Line> {
 
 /// Pushes 1 MiB at a time until the response is 507; returns the number of confirmed pushes.
 async fn fill(client: &mut Client) -> anyhow::Result<u32> {
-    let mut rng = Rng::new(1, 0);
+    let mut rng = Rng::stream(1, 0);
     for confirmed in 0..2 * VOLUME_MIB {
         let answer = client.post("/api/v1/push", &random_push(&mut rng, 1 << 20)).await?;
         match answer.status {

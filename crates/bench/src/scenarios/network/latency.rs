@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use queen_testkit::rng::Rng;
 use tokio::task::JoinSet;
 
 use super::push_one;
@@ -10,7 +11,6 @@ use crate::http::Client;
 use crate::load::micros;
 use crate::measure::Line;
 use crate::proxy::Link;
-use crate::rng::Rng;
 use crate::scenarios::{Bed, WARM_UP};
 
 /// The time that an occasional push may take beyond the round trip.
@@ -60,7 +60,7 @@ async fn measure(
     for number in 0..clients {
         let (mut client, pause_ms) = (Client::connect(port).await?, pause_ms.clone());
         tasks.spawn(async move {
-            let (mut rng, mut latencies) = (Rng::new(1, number), Vec::new());
+            let (mut rng, mut latencies) = (Rng::stream(1, number), Vec::new());
             while latencies.is_empty() || Instant::now() < until {
                 if !pause_ms.is_empty() {
                     let pause = pause_ms.start + rng.below(pause_ms.end - pause_ms.start);
