@@ -1,54 +1,43 @@
 //! `cargo xtask age`: three months of steady traffic in minutes.
-//!
-//! ```text
-//! age [--days N] [--seed S]    exit 1 when disk, memory or content are not as they should be
-//! ```
 #![expect(clippy::print_stdout, reason = "this program talks to the person who called it")]
 
 use std::process::ExitCode;
 
+use clap::Parser;
 use queen_sim::age::{AgeOptions, AgeReport, run, scratch};
 
-const DAYS: u32 = 90;
-
+/// Simulate months of steady traffic, and check disk usage, memory and content
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask age")]
 struct Options {
+    /// Simulated days
+    #[arg(long, default_value_t = 90)]
     days: u32,
+    /// Seed of the workload
+    #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
-    let mut options = Options { days: DAYS, seed: 1 };
-    while let Some(word) = words.next() {
-        let value = words.next().ok_or_else(|| format!("{word} needs a value"))?;
-        let no_number = || format!("{value} is no number");
-        match word.as_str() {
-            "--days" => options.days = value.parse().map_err(|_| no_number())?,
-            "--seed" => options.seed = value.parse().map_err(|_| no_number())?,
-            _ => return Err(format!("not understood: {word}")),
-        }
+fn age(options: &Options) -> Result<bool, String> {
+    println!("seed               {}", options.seed);
+    let mut is_good = true;
+    for (name, shards) in [("a log per queue", None), ("two shared logs", Some(2))] {
+        let dir = scratch().map_err(|error| error.to_string())?;
+        let dir_path = dir.path().to_owned();
+        let one = AgeOptions { dir: dir_path, days: options.days, seed: options.seed, shards };
+        let report = run(&one, &mut |day| {
+            if day % 10 == 0 {
+                println!("{name}: day {day}");
+            }
+        })?;
+        print(name, options.days, &report);
+        is_good &= report.violations.is_empty();
     }
-    Ok(options)
+    Ok(is_good)
 }
 
 fn main() -> ExitCode {
-    let done = parse(std::env::args().skip(1)).and_then(|options| {
-        println!("seed               {}", options.seed);
-        let mut is_good = true;
-        for (name, shards) in [("a log per queue", None), ("two shared logs", Some(2))] {
-            let dir = scratch().map_err(|error| error.to_string())?;
-            let dir_path = dir.path().to_owned();
-            let one = AgeOptions { dir: dir_path, days: options.days, seed: options.seed, shards };
-            let report = run(&one, &mut |day| {
-                if day % 10 == 0 {
-                    println!("{name}: day {day}");
-                }
-            })?;
-            print(name, options.days, &report);
-            is_good &= report.violations.is_empty();
-        }
-        Ok(is_good)
-    });
-    match done {
+    match age(&Options::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => {

@@ -1,11 +1,4 @@
 //! `cargo xtask crash`: every power cut of the scripted workload, every call failing once, and the figures.
-//!
-//! ```text
-//! crash [--gate | --long] [--seed S] [--variant V]     explore; exit 1 with a violation
-//! crash --drop-sync all | N | NAME                      leave one sync site out: it must be caught
-//! crash --variant V --seed S --call N --choice C        one image again, with everything
-//! crash --variant V --seed S --call N --fault F         one failing call again
-//! ```
 #![expect(clippy::print_stdout, reason = "this program talks to the person who called it")]
 
 use std::collections::BTreeMap;
@@ -14,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use clap::Parser;
 use queen_sim::crash::{Depth, Exploration, Figures, parse_choice};
 use queen_sim::faults::{self, FAULTS, FaultRun};
 use queen_sim::sites;
@@ -35,40 +29,38 @@ const THREADS: usize = 2;
 /// Violations of one job after which it ends.
 const VIOLATIONS_MAX: usize = 20;
 
-#[derive(Default)]
+/// Simulate a power failure and an I/O error at every disk call of a workload, and check recovery
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask crash")]
 struct Options {
+    /// Check 1,000,000 crash images instead of 100,000
+    #[arg(long)]
     long: bool,
-    seed: Option<u64>,
+    /// Check 100,000 crash images; this is the default
+    #[arg(long = "gate")]
+    _gate: bool,
+    /// Seed of the workload
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Leave out a sync site, which must be detected: all, its number or its name
+    #[arg(long, value_name = "SITE")]
     drop_sync: Option<String>,
+    /// Test only this storage layout
+    #[arg(long, value_name = "NAME")]
     variant: Option<String>,
+    /// Repeat one case at this disk call; needs --variant, and --choice or --fault
+    #[arg(long, value_name = "N")]
     call: Option<u64>,
+    /// The crash image to repeat, as a violation prints it
+    #[arg(long, requires = "call")]
     choice: Option<String>,
+    /// The I/O error to repeat, as a violation prints it
+    #[arg(long, requires = "call")]
     fault: Option<String>,
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
-    let mut options = Options::default();
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or(format!("{word} needs a value"));
-        let number = |text: String| text.parse::<u64>().map_err(|_| format!("{text} is no number"));
-        match word.as_str() {
-            "--gate" => {}
-            "--long" => options.long = true,
-            "--seed" => options.seed = Some(number(value()?)?),
-            "--drop-sync" => options.drop_sync = Some(value()?),
-            "--variant" => options.variant = Some(value()?),
-            "--call" => options.call = Some(number(value()?)?),
-            "--choice" => options.choice = Some(value()?),
-            "--fault" => options.fault = Some(value()?),
-            _ => return Err(format!("not understood: {word}")),
-        }
-    }
-    Ok(options)
-}
-
 fn main() -> ExitCode {
-    let done = parse(std::env::args().skip(1)).and_then(|options| run(&options));
-    match done {
+    match run(&Options::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => {
@@ -79,7 +71,7 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<bool, String> {
-    let seed = options.seed.unwrap_or(1);
+    let seed = options.seed;
     if let Some(which) = &options.drop_sync {
         return drop_sync(which, seed);
     }

@@ -1,9 +1,5 @@
 //! `cargo xtask damage`: everything that can be wrong with a small directory, and what became of each.
 //!
-//! ```text
-//! damage [--seed S] [--every N] [--only WORD] [--one TEXT]    exit 1 with a wrong verdict
-//! ```
-//!
 //! A panic, or an image that takes longer than the limit, ends the run with the damage that was at work.
 #![expect(clippy::print_stdout, reason = "this program talks to the person who called it")]
 
@@ -13,6 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use clap::Parser;
 use queen_doctor::StoreKind;
 use queen_sim::damage::Directory;
 use queen_sim::damage::judge::{COLUMNS, Judge, Judged, Verdict};
@@ -34,38 +31,26 @@ const PRINTED_MAX: usize = 20;
 /// Resident memory that the whole run may reach, KiB.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
 
+/// Corrupt each bit, sector, length and file of a small data directory, and check the result
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask damage")]
 struct Options {
+    /// Seed of the workload
+    #[arg(long, default_value_t = 1)]
     seed: u64,
-    every: usize,
+    /// Try only every Nth corruption
+    #[arg(long, value_name = "N", default_value = "1")]
+    every: std::num::NonZeroUsize,
+    /// Try only the corruptions whose description contains WORD
+    #[arg(long, value_name = "WORD")]
     only: Option<String>,
+    /// Try only the corruption with exactly this description
+    #[arg(long, value_name = "TEXT")]
     one: Option<String>,
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
-    let mut options = Options { seed: 1, every: 1, only: None, one: None };
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or(format!("{word} needs a value"));
-        let no_number = |text: String| format!("{text} is no number");
-        match word.as_str() {
-            "--seed" => {
-                let text = value()?;
-                options.seed = text.parse().map_err(|_| no_number(text))?;
-            }
-            "--every" => {
-                let text = value()?;
-                options.every = text.parse().ok().filter(|n| *n > 0).ok_or(no_number(text))?;
-            }
-            "--only" => options.only = Some(value()?),
-            "--one" => options.one = Some(value()?),
-            _ => return Err(format!("not understood: {word}")),
-        }
-    }
-    Ok(options)
-}
-
 fn main() -> ExitCode {
-    let done = parse(std::env::args().skip(1)).and_then(|options| run(&options));
-    match done {
+    match run(&Options::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => {
@@ -166,7 +151,7 @@ fn explore(
         options.only.as_ref().is_none_or(|only| text().contains(only))
             && options.one.as_ref().is_none_or(|one| text() == *one)
     });
-    let list: Vec<Damage> = list.into_iter().step_by(options.every).collect();
+    let list: Vec<Damage> = list.into_iter().step_by(options.every.get()).collect();
     let next = AtomicUsize::new(0);
     let works: Vec<Work> = (0..THREADS).map(|_| Work::default()).collect();
     let total = Mutex::new(Counts::default());

@@ -1,13 +1,4 @@
 //! `cargo xtask simulate`: whole clusters under faults, one seed after the other, and the figures.
-//!
-//! ```text
-//! simulate [--seeds N] [--seconds S] [--seed X] [--nodes N]    seeds X to X+N-1; exit 1 with a violation
-//! simulate --seed X --trace FILE                               one seed again, with every line of what happened
-//! simulate --only WORD                                         faults of the classes whose names hold the word
-//! simulate --drop-sync SITE                                    syncs of a site do nothing: violations must show it
-//! simulate --linked yes                                        two linked clusters, with switchovers and a promotion
-//! simulate --gate yes                                          as the first; every class of faults must have come
-//! ```
 #![expect(clippy::print_stdout, reason = "this program talks to the person who called it")]
 
 use std::collections::BTreeMap;
@@ -16,6 +7,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use clap::builder::BoolishValueParser;
+use clap::{ArgAction, Parser};
 use queen_sim::cluster::{Faults, Plan, Report, happenings, linked_happenings, run, run_linked};
 
 /// A run is thousands of small allocations.
@@ -25,54 +18,47 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Threads, each with runs of its own.
 const THREADS: usize = 2;
 
+/// Run deterministic cluster simulations with all fault classes, one per seed
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask simulate")]
 struct Options {
+    /// Number of seeds
+    #[arg(long, value_name = "N", default_value_t = 40)]
     seeds: u64,
+    /// Simulated time of each seed
+    #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// The first seed
+    #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Nodes of the cluster
+    #[arg(long, default_value_t = 3)]
     nodes: u64,
+    /// Run only the first seed, and write every event to this file
+    #[arg(long, value_name = "FILE")]
     trace: Option<String>,
+    /// Also fail if a fault class never occurred
+    #[arg(long = "gate", value_name = "yes", num_args = 0..=1, default_missing_value = "yes")]
+    #[arg(action = ArgAction::Set, default_value = "no", value_parser = BoolishValueParser::new())]
     is_gate: bool,
+    /// Run two linked clusters, with switchovers and a promotion
+    #[arg(long = "linked", value_name = "yes", num_args = 0..=1, default_missing_value = "yes")]
+    #[arg(action = ArgAction::Set, default_value = "no", value_parser = BoolishValueParser::new())]
     is_linked: bool,
+    /// Inject only the fault classes whose name contains WORD
+    #[arg(long, value_name = "WORD")]
     only: Option<String>,
+    /// Leave out the syncs of a site, which must cause violations
+    #[arg(long = "drop-sync", value_name = "SITE")]
     dropped: Vec<String>,
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
-    let mut options = Options {
-        seeds: 40,
-        seconds: 60,
-        seed: 1,
-        nodes: 3,
-        trace: None,
-        is_gate: false,
-        is_linked: false,
-        only: None,
-        dropped: Vec::new(),
-    };
-    while let Some(word) = words.next() {
-        let value = words.next().ok_or(format!("{word} needs a value"))?;
-        let number = || value.parse::<u64>().map_err(|_| format!("{value} is no number"));
-        match word.as_str() {
-            "--seeds" => options.seeds = number()?,
-            "--seconds" => options.seconds = number()?,
-            "--seed" => options.seed = number()?,
-            "--nodes" => options.nodes = number()?,
-            "--trace" => options.trace = Some(value),
-            "--only" => options.only = Some(value),
-            "--drop-sync" => options.dropped.push(value),
-            "--gate" => options.is_gate = true,
-            "--linked" => options.is_linked = true,
-            _ => return Err(format!("not understood: {word}")),
-        }
-    }
+fn main() -> ExitCode {
+    let mut options = Options::parse();
     if options.trace.is_some() {
         options.seeds = 1;
     }
-    Ok(options)
-}
-
-fn main() -> ExitCode {
-    match parse(std::env::args().skip(1)).and_then(|options| simulate(&options)) {
+    match simulate(&options) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => {
