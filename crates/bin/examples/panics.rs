@@ -4,20 +4,21 @@
 //! with the real broker, server and panic hook, and with parts that panic while the file `armed` exists.
 #![expect(clippy::print_stdout, reason = "the result is for a terminal")]
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
-use queen_broker::{BrokerOptions, Node, NodeOptions, NodeParts};
+use anyhow::{Context, ensure};
+use queen_broker::{BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts};
 use queen_http::{App, AppOptions, Gate, HttpMetrics, HttpStats, ServeOptions, SubscribeDefault};
 use queen_io::{Clock, DirEntry, Disk, DiskFile, OpenMode, RealDisk, SystemClock};
 use queen_store::{LmdbOptions, LmdbStore};
 use queen_telemetry::metrics::NodeMetrics;
+use queen_testkit::http::{Answer, Client};
+use queen_testkit::node as kit;
+use queen_testkit::scratch::Scratch;
 use rustix::process::Signal;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,30 +26,30 @@ const METRICS: &str = "/metrics/prometheus";
 const PUSH: &str = r#"{"items":[{"queue":"q","payload":1}]}"#;
 const EPHEMERAL_PUSH: &str = r#"{"queue":"q","messages":[{"payload":1}]}"#;
 const HTTP_THREAD: &str = "queen-http";
+/// The variable that makes this program a node with that fault.
+const FAULT: &str = "QUEEN_PANICS_FAULT";
 const ARMED: &str = "armed";
 
 fn main() -> anyhow::Result<()> {
-    if let Some(fault) = std::env::args().nth(1) {
+    if let Ok(fault) = std::env::var(FAULT) {
         return serve(&fault);
     }
-    let mut node = Process::start("handler")?;
+    let node = Process::start("handler")?;
     node.arm()?;
-    ensure!(node.request("GET", METRICS, "")?.starts_with("HTTP/1.1 500"), "expected a 500");
-    ensure!(node.request("POST", "/api/v1/push", PUSH)?.starts_with("HTTP/1.1 201"), "push failed");
+    ensure!(node.request("GET", METRICS, "")?.status == 500, "expected a 500");
+    ensure!(node.request("POST", "/api/v1/push", PUSH)?.status == 201, "push failed");
     std::fs::remove_file(node.dir.path().join(ARMED))?;
-    let metrics = node.request("GET", METRICS, "")?;
+    let metrics = node.request("GET", METRICS, "")?.text();
     ensure!(metrics.contains("queen_http_panics_total 1\n"), "the panic was not counted");
-    node.child.kill()?;
-    let log = node.log()?;
-    ensure!(log.contains("request handler panicked") && log.contains("injected"), "{log}");
+    node.expect_log("request handler panicked")?;
     println!("ok: a panic in a handler fails one request");
 
     let node = Process::start("shared state")?;
     node.request("POST", "/api/v1/push", PUSH)?;
     node.arm()?;
     let read = node.request("GET", "/api/v1/resources/queues/q", "")?;
-    ensure!(read.starts_with("HTTP/1.1 500"), "expected a 500: {read}");
-    ensure!(node.request("GET", "/", "")?.starts_with("HTTP/1.1 200"), "the node stopped");
+    ensure!(read.status == 500, "expected a 500: {}", read.text());
+    ensure!(node.request("GET", "/", "")?.status == 200, "the node stopped");
     println!("ok: a panic in a read of the state fails one request");
 
     for (fault, path, body) in [
@@ -57,16 +58,14 @@ fn main() -> anyhow::Result<()> {
     ] {
         let mut node = Process::start(fault)?;
         node.arm()?;
-        let response = match node.request("POST", path, body) {
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => String::new(),
-            response => {
-                response.with_context(|| format!("the node hangs after a panic in {fault}"))?
-            }
-        };
-        ensure!(response.is_empty(), "the node survived a panic in {fault}: {response}");
-        let (log, status) = (node.log()?, node.child.wait()?);
-        ensure!(status.signal() == Some(Signal::ABORT.as_raw()), "{status}\n{log}");
-        ensure!(log.contains("core panic: aborting") && log.contains("injected"), "{log}");
+        let error = node.request("POST", path, body).err();
+        let kind = error.with_context(|| format!("the node survived a panic in {fault}"))?.kind();
+        let is_closed =
+            matches!(kind, io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof);
+        ensure!(is_closed, "the node hangs after a panic in {fault}: {kind}");
+        let status = node.child.wait_end()?;
+        ensure!(status.signal() == Some(Signal::ABORT.as_raw()), "{status}\n{}", node.child.log());
+        node.expect_log("core panic: aborting")?;
         println!("ok: a panic in {fault} aborts the node");
     }
     Ok(())
@@ -74,48 +73,32 @@ fn main() -> anyhow::Result<()> {
 
 /// This program, running as a node.
 struct Process {
-    child: Child,
-    address: String,
-    dir: tempfile::TempDir,
+    child: kit::Node,
+    dir: Scratch,
 }
 
 impl Process {
     fn start(fault: &str) -> anyhow::Result<Self> {
-        let dir = tempfile::tempdir()?;
-        let mut command = Command::new(std::env::current_exe()?);
-        command.arg(fault).current_dir(&dir).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut node = Self { child: command.spawn()?, address: String::new(), dir };
-        let stdout = node.child.stdout.take().context("no output")?;
-        if BufReader::new(stdout).read_line(&mut node.address)? == 0 {
-            bail!("the node did not start: {}", node.log()?);
-        }
-        Ok(node)
+        let dir = Scratch::new("panics")?;
+        let options =
+            kit::NodeOptions::below(dir.path(), &std::env::current_exe()?)?.set(FAULT, fault);
+        let mut child =
+            kit::Node::launch_command(&options, options.command().current_dir(dir.path()))?;
+        child.wait_open()?;
+        Ok(Self { child, dir })
     }
 
     fn arm(&self) -> io::Result<()> {
         std::fs::write(self.dir.path().join(ARMED), "")
     }
 
-    fn request(&self, method: &str, path: &str, body: &str) -> io::Result<String> {
-        let mut stream = TcpStream::connect(self.address.trim())?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        let head = format!("Host: queen\r\nConnection: close\r\nContent-Length: {}", body.len());
-        stream.write_all(format!("{method} {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes())?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        Ok(response)
+    fn request(&self, method: &str, path: &str, body: &str) -> io::Result<Answer> {
+        Client::new(self.child.options().address, TIMEOUT).call(method, path, body.as_bytes())
     }
 
-    /// Returns once the process has ended.
-    fn log(&mut self) -> anyhow::Result<String> {
-        Ok(io::read_to_string(self.child.stderr.take().context("no log")?)?)
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It has usually ended already.
-        drop(self.child.kill().and_then(|()| self.child.wait()));
+    fn expect_log(mut self, text: &str) -> anyhow::Result<()> {
+        let is_logged = |log: String| log.contains(text) && log.contains("injected");
+        self.child.wait(text, |node| is_logged(node.log()).then_some(()))
     }
 }
 
@@ -134,14 +117,20 @@ fn serve(fault: &str) -> anyhow::Result<()> {
         store: Box::new(LmdbStore::open(&dir.join("store"), LmdbOptions::for_disk(&dir)?)?),
         ids: None,
     };
-    let node = Node::open(&node_options(&dir), parts, &metrics::NoopRecorder)?;
+    let node = Node::start(
+        &node_options(&dir),
+        &ExtendedOptions::default(),
+        parts,
+        &metrics::NoopRecorder,
+    )?;
     let gate = Arc::new(Gate::new());
     gate.open(node.api());
     let app = Arc::new(App::new(gate, app_options(fault == "handler")));
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(1).thread_name(HTTP_THREAD).enable_all().build()?.block_on(async {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        println!("{}", listener.local_addr()?);
+        let listener =
+            tokio::net::TcpListener::bind(format!("127.0.0.1:{}", std::env::var("PORT")?)).await?;
+        println!("serving address={}", listener.local_addr()?);
         let never = Box::pin(std::future::pending());
         queen_front::serve(listener, app, ServeOptions::default(), never).await;
         Ok(())

@@ -6,7 +6,7 @@ use crate::cluster::trio::wait;
 use crate::program::{Program, field};
 
 fn ask(node: &Program, path: &str) -> Value {
-    serde_json::from_str(&node.ask("GET", &format!("/api/v1/analytics/{path}"), "")).unwrap()
+    node.get(&format!("/api/v1/analytics/{path}"))
 }
 
 fn sum(rows: &Value, name: &str) -> u64 {
@@ -15,9 +15,8 @@ fn sum(rows: &Value, name: &str) -> u64 {
 
 #[test]
 fn what_was_done_with_a_queue_is_remembered_and_put_together() {
-    let dir = tempfile::tempdir().unwrap();
     let settings = [("METRICS_FLUSH_MS", "1000"), ("RETENTION_INTERVAL", "200")];
-    let node = Program::start(dir.path(), &settings).unwrap();
+    let node = Program::fresh(&settings);
     let made = r#"{"queue":"orders","namespace":"shop","task":"bill","options":{"retryLimit":1}}"#;
     node.ask("POST", "/api/v1/configure", made);
     let item =
@@ -96,8 +95,7 @@ fn what_was_done_with_a_queue_is_remembered_and_put_together() {
     assert_eq!(ask(&node, "retention?namespace=bank")["totals"]["totalMsgs"], 0);
     let rows = removed()["rows"].clone();
     assert_eq!((&rows[0]["key"], &rows[0]["totals"]["totalMsgs"]), (&json!("orders"), &json!(4)));
-    let (status, log) = node.stop();
-    assert!(status.success(), "{log:?}");
+    node.stop();
 }
 
 /// Though no row was due yet.
@@ -107,8 +105,7 @@ fn what_was_done_just_before_a_stop_is_remembered() {
     for pushed in 1..=2 {
         let node = Program::start(dir.path(), &[("METRICS_FLUSH_MS", "3600000")]).unwrap();
         node.ask("POST", "/api/v1/push", r#"{"items":[{"queue":"q","payload":1}]}"#);
-        let (status, log) = node.stop();
-        assert!(status.success(), "{log:?}");
+        node.stop();
         let node = Program::start(dir.path(), &[]).unwrap();
         assert_eq!(sum(&ask(&node, "queue-ops?queue=q")["series"], "pushMessages"), pushed);
         let of_node = &ask(&node, "system-metrics")["replicas"][0]["timeSeries"];

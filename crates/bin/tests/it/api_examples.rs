@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::cluster::trio::{own_ip, wait_healthy};
+use crate::cluster::trio::{Trio, wait_healthy};
 use crate::program::Program;
 
 /// Paths in a response whose values depend on timing, the host or the build. Only their types are compared.
@@ -96,30 +96,19 @@ fn is_generated_id(text: &str) -> bool {
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) || text.starts_with("e:")
 }
 
-/// Starts a single node, or a one-member cluster for the cluster routes.
-fn start(tag: &str, dir: &std::path::Path) -> Program {
-    let ip = own_ip();
-    let (raft, peers) = (format!("{ip}:17101"), format!("1={ip}:17101/{ip}:17001"));
-    let cluster = [
-        ("QUEEN_BIND_ADDR", &*ip),
-        ("PORT", "17001"),
-        ("QUEEN_RAFT_REPLICATOR", "openraft"),
-        ("QUEEN_RAFT_NODE_ID", "1"),
-        ("QUEEN_RAFT_PEERS", &*peers),
-        ("QUEEN_RAFT_LISTEN", &*raft),
-        ("QUEEN_RAFT_TOKEN", "secret"),
-    ];
-    let node = Program::start(dir, if tag == "cluster" { &cluster } else { &[] }).unwrap();
-    wait_healthy(node.address());
-    node
-}
-
 #[test]
 fn the_examples_match_a_real_node() {
     for (tag, examples) in queen_http::api_transcripts() {
-        let dir = tempfile::tempdir().unwrap();
-        let node = start(tag, dir.path());
-        let (mut client, mut ids) = (Client::new(node.address()), Ids::default());
+        // The cluster routes need a cluster, here of one member.
+        let (mut cluster, single) =
+            (Trio::of_size(1, &[]), (tag != "cluster").then(|| Program::fresh(&[])));
+        if single.is_none() {
+            cluster.restart(0);
+        }
+        let address =
+            single.as_ref().map_or_else(|| cluster.http(0), |node| node.address().to_owned());
+        wait_healthy(&address);
+        let (mut client, mut ids) = (Client::new(&address), Ids::default());
         for example in examples {
             let (target, body) = (ids.substitute(example.target), ids.substitute(example.body));
             let (status, actual) = client.send(example.method, &target, &body);

@@ -15,9 +15,8 @@ fn token(secret: &str, claims: &Value) -> String {
 
 #[test]
 fn a_message_carries_its_producer_and_the_log_carries_no_token() {
-    let dir = tempfile::tempdir().unwrap();
     let variables = [("RUST_LOG", "trace"), ("JWT_ENABLED", "on"), ("JWT_SECRET", SECRET)];
-    let node = Program::start(dir.path(), &variables).unwrap();
+    let node = Program::fresh(&variables);
     let good = token(SECRET, &json!({"sub": "alice", "role": "read-write"}));
     let forged = token("a guess", &json!({"sub": "mallory", "role": "admin"}));
     let send = |method, path, token: &str, body| {
@@ -39,9 +38,7 @@ fn a_message_carries_its_producer_and_the_log_carries_no_token() {
     // What members say to each other gives no right to anybody.
     let of_member = "x-queen-forwarded: 1\r\nx-queen-raft-token: t\r\nx-queen-request-id: 1\r\n";
     assert_eq!(node.call_as(of_member, "POST", "/api/v1/push", PUSH).0, 401);
-    let (status, log) = node.stop();
-    let log = log.join("\n");
-    assert!(status.success(), "{log}");
+    let log = node.stop();
     assert!(log.contains("JWT_SECRET=<set:37 chars>"), "{log}");
     assert_eq!(log.matches("a token without exp").count(), 1, "{log}");
     let signature = good.rsplit('.').next().unwrap();

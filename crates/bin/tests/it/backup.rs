@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::program::{Program, call_at};
-use crate::{queen, text};
+use crate::client::{Client, call_at};
+use crate::cluster::trio::eventually;
+use crate::program::Program;
+use crate::{queen, succeeds, text};
 
 /// Small files and a point every few milliseconds: everything happens during a backup.
 const BUSY: [(&str, &str); 4] = [
@@ -43,16 +45,8 @@ fn all_ids(node: &Program, queue: &str) -> BTreeSet<String> {
     let path = format!(
         "/api/v1/pop/queue/{queue}?batch=500&partitions=64&consumerGroup=check&subscriptionMode=all&commitOnDelivery=true"
     );
-    let mut ids = BTreeSet::new();
-    loop {
-        let (status, answer) = node.call("GET", &path, "");
-        if status == 204 {
-            return ids;
-        }
-        assert_eq!(status, 200, "{answer}");
-        let found = answer.split("\"transactionId\":\"").skip(1);
-        ids.extend(found.map(|rest| rest.split('"').next().unwrap().to_owned()));
-    }
+    let messages = Client::new(node.address()).drain(&path);
+    messages.iter().map(|message| message["transactionId"].as_str().unwrap().to_owned()).collect()
 }
 
 /// A node with pushes to queues of both kinds: `kept` and `aging`, whose messages go after a second.
@@ -101,27 +95,16 @@ impl Load {
     }
 }
 
-fn wait_until_reclaimed(dir: &Path) {
-    while !dir.join("qlog/RECLAIMED").exists() {
-        std::thread::yield_now();
-    }
-}
-
-fn clean(dir: &Path) {
-    let output = queen(&["doctor", to(dir)], &[]);
-    assert_eq!(output.status.code(), Some(0), "{output:?}");
-}
-
 #[test]
 fn a_node_under_load_is_backed_up_and_restored_with_everything_answered_before() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("data");
     let node = Program::start(&dir, &BUSY).unwrap();
     let load = Load::new(&node);
-    let url = format!("http://{}", node.address());
+    let url = node.url();
     let backups: Mutex<Vec<(PathBuf, BTreeSet<String>)>> = Mutex::default();
     load.during(|| {
-        wait_until_reclaimed(&dir);
+        eventually(|| dir.join("qlog/RECLAIMED").exists());
         for name in ["one.tar", "two", "three.tar"] {
             let path = root.path().join(name);
             let before = load.so_far();
@@ -137,19 +120,19 @@ fn a_node_under_load_is_backed_up_and_restored_with_everything_answered_before()
         let output = queen(&["restore", "--from", to(&path), "--to", to(&copy)], &[]);
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         assert!(text(&output.stdout).contains("a node would start"), "{output:?}");
-        clean(&copy);
+        succeeds(&["doctor", to(&copy)]);
         let restored = Program::start(&copy, &BUSY).unwrap();
         let found = all_ids(&restored, "kept");
         let lost: Vec<_> = before.difference(&found).collect();
         assert!(lost.is_empty(), "{lost:?} of {}", path.display());
         push(restored.address(), "kept", 0, "goes on", "x");
-        assert!(restored.stop().0.success());
+        restored.stop();
     }
     // Nothing is left of them, and the node is none the worse.
     assert_eq!(all_ids(&node, "kept"), load.so_far());
-    assert!(node.stop().0.success());
+    node.stop();
     assert!(!dir.join("backup.staging").exists());
-    clean(&dir);
+    succeeds(&["doctor", to(&dir)]);
 }
 
 fn small_node(dir: &Path) -> Program {
@@ -164,7 +147,7 @@ fn small_node(dir: &Path) -> Program {
 fn a_backup_goes_through_a_pipe_and_names_that_are_taken_stay_as_they_are() {
     let root = tempfile::tempdir().unwrap();
     let node = small_node(&root.path().join("data"));
-    let url = format!("http://{}", node.address());
+    let url = node.url();
     let backup = |to: &str| queen(&["backup", "--url", &url, "--to", to], &[]);
     let piped = backup("-");
     assert!(piped.status.success(), "{}", text(&piped.stderr));
@@ -193,7 +176,7 @@ fn a_backup_goes_through_a_pipe_and_names_that_are_taken_stay_as_they_are() {
 fn a_backup_that_another_command_is_writing_is_left_alone() {
     let root = tempfile::tempdir().unwrap();
     let node = small_node(&root.path().join("data"));
-    let url = format!("http://{}", node.address());
+    let url = node.url();
     let backup = |name: &str| {
         let target = root.path().join(name);
         queen(&["backup", "--url", &url, "--to", to(&target)], &[])
@@ -222,7 +205,7 @@ fn a_backup_that_another_command_is_writing_is_left_alone() {
 fn a_cut_or_changed_backup_is_refused_and_an_interrupted_restore_goes_on() {
     let root = tempfile::tempdir().unwrap();
     let node = small_node(&root.path().join("data"));
-    let url = format!("http://{}", node.address());
+    let url = node.url();
     let file = root.path().join("b.tar");
     let output = queen(&["backup", "--url", &url, "--to", to(&file)], &[]);
     assert!(output.status.success(), "{output:?}");
@@ -250,7 +233,7 @@ fn a_cut_or_changed_backup_is_refused_and_an_interrupted_restore_goes_on() {
     let output = restore();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert!(!root.path().join("copy.restoring").exists());
-    clean(&copy);
+    succeeds(&["doctor", to(&copy)]);
 }
 
 /// Copies a directory as `cp -r` does: file by file, each as it is when its turn comes.
@@ -264,9 +247,9 @@ fn copy_slowly(from: &Path, to: &Path, order: &mut dyn FnMut(&mut Vec<PathBuf>))
         let target = to.join(path.file_name().unwrap());
         if path.is_dir() {
             copy_slowly(&path, &target, order);
-        } else if let Ok(bytes) = std::fs::read(&path) {
+        } else if let Err(error) = crate::dirs::copy_file(&path, &target) {
             // What goes away before its turn is passed over, as an operator passes over the line that says so.
-            std::fs::write(target, bytes).unwrap();
+            assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
         }
     }
 }
@@ -280,7 +263,7 @@ fn a_plain_copy_of_a_running_directory_is_complete_or_refused() {
     let load = Load::new(&node);
     let copies: Mutex<Vec<(PathBuf, BTreeSet<String>)>> = Mutex::default();
     load.during(|| {
-        wait_until_reclaimed(&dir);
+        eventually(|| dir.join("qlog/RECLAIMED").exists());
         for number in 0..12 {
             let (copy, before) = (root.path().join(format!("copy-{number}")), load.so_far());
             // The store first, or last.

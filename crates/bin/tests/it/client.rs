@@ -1,14 +1,14 @@
-//! A client that keeps its connection, as the published ones do.
+//! The kit's HTTP client, for tests: every failure is a panic.
 
-use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
+use queen_testkit::http;
+use queen_testkit::wait::LIMIT;
 use serde_json::Value;
 
-/// One connection.
+/// One connection that stays open, as those of the published clients do.
 pub(crate) struct Client {
-    reader: BufReader<TcpStream>,
-    writer: TcpStream,
+    connection: http::Client,
     /// The `Queen-Warning` headers of the last response.
     pub(crate) warnings: Vec<String>,
 }
@@ -19,22 +19,22 @@ impl Client {
     }
 
     pub(crate) fn over(stream: TcpStream) -> Self {
-        stream.set_nodelay(true).unwrap();
         Self {
-            reader: BufReader::new(stream.try_clone().unwrap()),
-            writer: stream,
+            connection: http::Client::over(stream, LIMIT).unwrap().with_headers(""),
             warnings: Vec::new(),
         }
     }
 
     pub(crate) fn get(&mut self, path: &str) -> Value {
-        let (status, answer) = self.send("GET", path, "");
-        assert!((200..300).contains(&status), "{status} {path} {answer}");
-        answer
+        self.ok("GET", path, "")
     }
 
     pub(crate) fn post(&mut self, path: &str, body: &Value) -> Value {
-        let (status, answer) = self.send("POST", path, &body.to_string());
+        self.ok("POST", path, &body.to_string())
+    }
+
+    fn ok(&mut self, method: &str, path: &str, body: &str) -> Value {
+        let (status, answer) = self.send(method, path, body);
         assert!((200..300).contains(&status), "{status} {path} {answer}");
         answer
     }
@@ -45,31 +45,34 @@ impl Client {
     }
 
     pub(crate) fn send_bytes(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
-        let length = body.len();
-        let head =
-            format!("{method} {path} HTTP/1.1\r\nHost: q\r\nContent-Length: {length}\r\n\r\n");
-        self.writer.write_all(&[head.as_bytes(), body].concat()).unwrap();
-        let mut line = String::new();
-        self.reader.read_line(&mut line).unwrap();
-        let status = line.split(' ').nth(1).unwrap().parse().unwrap();
-        let mut length = 0;
-        self.warnings.clear();
-        loop {
-            line.clear();
-            self.reader.read_line(&mut line).unwrap();
-            match line.trim_end().to_ascii_lowercase().split_once(':') {
-                None => break,
-                Some(("content-length", value)) => length = value.trim().parse().unwrap(),
-                Some((name @ "queen-warning", _)) => {
-                    self.warnings.push(line[name.len() + 1..].trim().to_owned());
-                }
-                Some(_) => {}
-            }
-        }
-        let mut body = vec![0; length];
-        self.reader.read_exact(&mut body).unwrap();
-        let answer =
-            if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).unwrap() };
-        (status, answer)
+        let answer = self.connection.call(method, path, body).unwrap();
+        self.warnings = answer.header("queen-warning").map(str::to_owned).collect();
+        (answer.status, if answer.body.is_empty() { Value::Null } else { parse(&answer.text()) })
     }
+
+    /// Repeats a pop that acknowledges its messages until it is empty.
+    pub(crate) fn drain(&mut self, path: &str) -> Vec<Value> {
+        self.connection.drain(path).unwrap()
+    }
+}
+
+/// Sends one request on a new connection, and returns the status and the body. `headers` are whole lines.
+pub(crate) fn call_at(
+    address: &str,
+    headers: &str,
+    (method, path, body): (&str, &str, &str),
+) -> (u16, String) {
+    let client = http::Client::new(address.parse().unwrap(), LIMIT);
+    let answer = client.with_headers(&format!("Connection: close\r\n{headers}")).call(
+        method,
+        path,
+        body.as_bytes(),
+    );
+    let answer = answer.unwrap_or_else(|error| panic!("{method} {path} at {address}: {error}"));
+    (answer.status, String::from_utf8(answer.body).unwrap())
+}
+
+#[track_caller]
+pub(crate) fn parse(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }

@@ -31,6 +31,7 @@ use serde_json::Value;
 use trio::Trio;
 
 use crate::logs::assert_logged;
+use crate::program::Program;
 
 /// Pushes a message through a node until it is taken; its payload is the number.
 fn push(trio: &Trio, node: usize, number: u64) {
@@ -38,7 +39,7 @@ fn push(trio: &Trio, node: usize, number: u64) {
 }
 
 /// A push of one message whose payload is the number.
-fn item(number: u64) -> String {
+pub(crate) fn item(number: u64) -> String {
     format!(r#"{{"items":[{{"queue":"q","transactionId":"t{number}","payload":{number}}}]}}"#)
 }
 
@@ -47,8 +48,10 @@ fn drain(trio: &Trio, nodes: &[usize]) -> Vec<u64> {
     let mut found = Vec::new();
     for turn in 0.. {
         let node = nodes[turn % nodes.len()];
-        let path = "/api/v1/pop/queue/q?batch=7&autoAck=true";
-        let answer = trio.ask_until_taken(node, "GET", path, "");
+        // Small batches at first, so that every node takes part.
+        let batch = if turn < 20 { 7 } else { 1000 };
+        let path = format!("/api/v1/pop/queue/q?batch={batch}&autoAck=true");
+        let answer = trio.ask_until_taken(node, "GET", &path, "");
         if answer.is_empty() {
             return found;
         }
@@ -63,8 +66,7 @@ fn drain(trio: &Trio, nodes: &[usize]) -> Vec<u64> {
 fn a_message_goes_in_and_out_through_any_node() {
     let trio = Trio::start(&[]);
     trio.ask_until_taken(0, "POST", "/api/v1/push", r#"{"items":[{"queue":"q","payload":1}]}"#);
-    let popped = trio.ask_until_taken(1, "GET", "/api/v1/pop/queue/q?batch=1", "");
-    let popped: Value = serde_json::from_str(&popped).unwrap();
+    let popped = trio.json(1, "GET", "/api/v1/pop/queue/q?batch=1", "");
     let (message, lease) = (&popped["messages"][0], &popped["leaseId"]);
     assert_eq!(message["data"], 1);
     let ack = format!(
@@ -76,9 +78,7 @@ fn a_message_goes_in_and_out_through_any_node() {
     assert!(drain(&trio, &[0, 1, 2]).is_empty());
 
     let follower = (trio.leader() + 1) % 3;
-    let send = |method, path, body: &str| -> Value {
-        serde_json::from_str(&trio.ask_until_taken(follower, method, path, body)).unwrap()
-    };
+    let send = |method, path, body: &str| -> Value { trio.json(follower, method, path, body) };
     let ack_of = |popped: &Value, number: u64| {
         let message = &popped["messages"][0];
         assert_eq!(message["data"], number, "{popped}");
@@ -203,14 +203,14 @@ fn damage(dir: &Path) {
     file.write_all_at(b"!", 30_000).unwrap();
 }
 
-/// Text that does not get smaller.
-fn noise(seed: u64, len: usize) -> String {
-    let mut seed = seed;
-    let words = std::iter::repeat_with(|| {
-        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        format!("{seed:016x}")
-    });
-    words.take(len / 16).collect()
+/// Pushes a message with a text of this length that cannot be compressed much.
+fn push_noise(trio: &Trio, node: usize, number: u64, len: usize) {
+    let mut rng = queen_testkit::rng::Rng::new(number);
+    let text: String =
+        std::iter::repeat_with(|| format!("{:016x}", rng.next())).take(len / 16).collect();
+    let item =
+        serde_json::json!({"queue": "q", "transactionId": format!("t{number}"), "payload": text});
+    trio.ask_until_taken(node, "POST", "/api/v1/push", &format!(r#"{{"items":[{item}]}}"#));
 }
 
 #[test]
@@ -218,10 +218,7 @@ fn a_copy_of_a_damaged_directory_is_not_sent_while_another_voter_has_a_sound_one
     let mut trio = Trio::start(&EAGER);
     let leader = trio.leader();
     for number in 0..40 {
-        let text = noise(number + 1, 4000);
-        let item = format!(r#"{{"queue":"q","transactionId":"t{number}","payload":"{text}"}}"#);
-        let body = format!(r#"{{"items":[{item}]}}"#);
-        trio.ask_until_taken(leader, "POST", "/api/v1/push", &body);
+        push_noise(&trio, leader, number, 4000);
     }
     trio.wait_until_equal();
     damage(&trio.dir(leader));
@@ -230,19 +227,16 @@ fn a_copy_of_a_damaged_directory_is_not_sent_while_another_voter_has_a_sound_one
     // Whoever leads: its log begins too late for a node that comes back empty.
     let is_purged = || [leader, sound].iter().all(|node| trio.purged(*node) > 10);
     trio::wait(is_purged, || "nothing is purged".to_owned());
-    trio.kill(lost);
-    std::fs::remove_dir_all(trio.dir(lost)).unwrap();
+    trio.wipe(lost);
     members::changed(&trio, sound, "DELETE", &format!("/members/{}", lost + 1), &Value::Null);
     trio.restart_with(lost, &[("QUEEN_RAFT_JOIN", "true")]);
     members::changed(&trio, sound, "POST", "/learners", &members::at(&trio, lost));
-    let (code, log) = trio.wait_for_end(lost);
-    assert_eq!(code, Some(75), "{log}");
+    trio.wait_for_snapshot(lost);
     trio.restart(lost);
     members::add_voter(&trio, sound, lost);
     let entry =
         r#"{"entries":[{"queue":"q","partition":"Default","offset":0,"maxBytes":4000000}]}"#;
-    let read = trio.ask_until_taken(lost, "POST", "/api/v1/fetch", entry);
-    let read: Value = serde_json::from_str(&read).unwrap();
+    let read = trio.json(lost, "POST", "/api/v1/fetch", entry);
     assert_eq!(read["entries"][0]["records"].as_array().unwrap().len(), 40);
     trio.stop();
 }
@@ -258,10 +252,7 @@ fn a_leader_that_cannot_read_what_another_node_needs_gives_the_lead_away() {
     trio.kill(away);
     // More than memory keeps, over many files, and nothing that gets smaller.
     for number in 1..100 {
-        let text = noise(number, 40_000);
-        let item = format!(r#"{{"queue":"q","transactionId":"t{number}","payload":"{text}"}}"#);
-        let body = format!(r#"{{"items":[{item}]}}"#);
-        trio.ask_until_taken(leader, "POST", "/api/v1/push", &body);
+        push_noise(&trio, leader, number, 40_000);
     }
     damage(&trio.dir(leader));
     let last = trio.applied(leader);
@@ -275,8 +266,7 @@ fn a_leader_that_cannot_read_what_another_node_needs_gives_the_lead_away() {
         let entry =
             format!(r#"{{"queue":"q","partition":"Default","offset":{read},"maxBytes":1000000}}"#);
         let body = format!(r#"{{"entries":[{entry}]}}"#);
-        let answer = trio.ask_until_taken(away, "POST", "/api/v1/fetch", &body);
-        let answer: Value = serde_json::from_str(&answer).unwrap();
+        let answer = trio.json(away, "POST", "/api/v1/fetch", &body);
         assert_eq!(answer["entries"][0]["error"], Value::Null);
         read += answer["entries"][0]["records"].as_array().unwrap().len();
     }
@@ -288,9 +278,7 @@ fn a_leader_that_cannot_read_a_message_lets_another_one_deliver_it() {
     let trio = Trio::start(&[]);
     let leader = trio.leader();
     for number in 0..40 {
-        let text = noise(number + 1, 4000);
-        let item = format!(r#"{{"queue":"q","transactionId":"t{number}","payload":"{text}"}}"#);
-        trio.ask_until_taken(leader, "POST", "/api/v1/push", &format!(r#"{{"items":[{item}]}}"#));
+        push_noise(&trio, leader, number, 4000);
     }
     trio.wait_until_equal();
     damage(&trio.dir(leader));
@@ -343,8 +331,7 @@ fn a_node_that_was_away_too_long_is_sent_a_snapshot_and_holds_everything() {
         || "the leader keeps what the member lacks".to_owned(),
     );
     trio.restart(away);
-    let (code, log) = trio.wait_for_end(away);
-    assert_eq!(code, Some(75), "{log}");
+    let log = trio.wait_for_snapshot(away);
     assert!(log.contains("snapshot staged: restarting to load it"), "{log}");
     assert_logged(&log, "ERROR", &["the process exits to load a received snapshot"]);
     assert!(!log.contains("FATAL"), "{log}");
@@ -406,7 +393,7 @@ fn what_retention_removed_gives_its_space_back_on_every_node() {
 
 #[test]
 fn without_a_majority_nothing_is_taken_and_the_next_write_is_when_it_is_back() {
-    let mut trio = Trio::start(&[]);
+    let mut trio = Trio::start(&[("DEFAULT_TIMEOUT", "3000")]);
     push(&trio, 0, 0);
     let left = trio.leader();
     trio.kill((left + 1) % 3);
@@ -496,25 +483,26 @@ fn strangers_at_the_raft_port_get_nothing_and_disturb_nobody() {
 fn a_directory_stays_with_the_replicator_that_made_it() {
     let trio = Trio::start(&[]);
     push(&trio, 0, 0);
-    let dirs = trio.stop();
-    let refused = trio::start_alone(&dirs[0], &[]).unwrap_err();
+    let trio = trio.stop();
+    let dir = trio.dir(0);
+    let refused = Program::start(&dir, &[]).unwrap_err();
     assert!(refused.contains("written by the openraft replicator"), "{refused}");
     let other = [("QUEEN_RAFT_REPLICATOR", "openraft"), ("QUEEN_RAFT_NODE_ID", "7")];
-    let refused = trio::start_alone(&dirs[0], &other).unwrap_err();
+    let refused = Program::start(&dir, &other).unwrap_err();
     assert!(refused.contains("belongs to node 1, but this is node 7"), "{refused}");
 
-    let to = dirs[0].with_file_name("anew");
-    let (from, to) = (dirs[0].to_str().unwrap(), to.to_str().unwrap());
+    let to = dir.with_file_name("anew");
+    let (from, to) = (dir.to_str().unwrap(), to.to_str().unwrap());
     let relayout = crate::queen(&["relayout", "--from", from, "--to", to, "--shards", "2"], &[]);
     let said = crate::text(&relayout.stderr);
     assert!(!relayout.status.success() && said.contains("belongs to a cluster member"), "{said}");
 
     let local = tempfile::tempdir().unwrap();
-    let node = trio::start_alone(local.path(), &[("QUEEN_RAFT_DURABLE_EVERY_MS", "1")]).unwrap();
+    let node = Program::start(local.path(), &[("QUEEN_RAFT_DURABLE_EVERY_MS", "1")]).unwrap();
     node.ask("POST", "/api/v1/push", r#"{"items":[{"queue":"q","payload":1}]}"#);
     node.stop();
     let member = [("QUEEN_RAFT_REPLICATOR", "openraft")];
-    let refused = trio::start_alone(local.path(), &member).unwrap_err();
+    let refused = Program::start(local.path(), &member).unwrap_err();
     assert!(refused.contains("a single-node directory or a restored backup"), "{refused}");
 }
 
@@ -524,7 +512,8 @@ fn the_doctor_and_the_dumps_know_a_members_directory() {
     let trio = Trio::start(&[]);
     push(&trio, 0, 0);
     trio.wait_until_equal();
-    for dir in trio.stop() {
+    let trio = trio.stop();
+    for dir in (0..3).map(|node| trio.dir(node)) {
         let doctor = crate::queen(&["doctor", dir.to_str().unwrap()], &[]);
         let said = crate::text(&doctor.stdout) + &crate::text(&doctor.stderr);
         assert!(doctor.status.success(), "{said}");
@@ -543,16 +532,15 @@ fn a_start_carries_out_all_that_was_committed_behind_the_last_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let member =
         [("QUEEN_RAFT_REPLICATOR", "openraft"), ("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000")];
-    let node = trio::start_alone(dir.path(), &member).unwrap();
+    let node = Program::start(dir.path(), &member).unwrap();
     trio::wait_healthy(node.address());
     for number in 0..1100 {
         node.ask("POST", "/api/v1/push", &item(number));
     }
     node.kill();
-    let node = trio::start_alone(dir.path(), &member).unwrap();
+    let node = Program::start(dir.path(), &member).unwrap();
     trio::wait_healthy(node.address());
-    let popped = node.ask("GET", "/api/v1/pop/queue/q?batch=2000", "");
-    let popped: Value = serde_json::from_str(&popped).unwrap();
+    let popped = node.get("/api/v1/pop/queue/q?batch=2000");
     assert_eq!(popped["messages"].as_array().unwrap().len(), 1100);
 }
 
@@ -561,17 +549,15 @@ fn one_voter_without_a_network_is_a_cluster_too() {
     let dir = tempfile::tempdir().unwrap();
     let member = [("QUEEN_RAFT_REPLICATOR", "openraft")];
     for round in 0..3u64 {
-        let node = trio::start_alone(dir.path(), &member).unwrap();
+        let node = Program::start(dir.path(), &member).unwrap();
         trio::wait_healthy(node.address());
         let body = format!(r#"{{"items":[{{"queue":"q","payload":{round}}}]}}"#);
         node.ask("POST", "/api/v1/push", &body);
-        let (status, log) = node.stop();
-        assert!(status.success(), "{log:?}");
+        node.stop();
     }
-    let node = trio::start_alone(dir.path(), &member).unwrap();
+    let node = Program::start(dir.path(), &member).unwrap();
     trio::wait_healthy(node.address());
-    let popped = node.ask("GET", "/api/v1/pop/queue/q?batch=10", "");
-    let popped: Value = serde_json::from_str(&popped).unwrap();
+    let popped = node.get("/api/v1/pop/queue/q?batch=10");
     let data: Vec<u64> = popped["messages"]
         .as_array()
         .unwrap()

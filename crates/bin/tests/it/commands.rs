@@ -11,10 +11,11 @@ mod trouble;
 mod work;
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use queen_testkit::process;
 use serde_json::Value;
 
 use crate::program::Program;
@@ -62,7 +63,7 @@ impl Done {
 
 /// A command on its way.
 struct Running {
-    child: Child,
+    child: process::Running,
     input: Option<ChildStdin>,
     out: Receiver<String>,
     said: Receiver<String>,
@@ -70,18 +71,11 @@ struct Running {
 
 impl Running {
     fn start(url: &str, arguments: &[&str]) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_queen"))
-            .args(arguments)
-            .env_clear()
-            .env("QUEEN_URL", url)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let input = child.stdin.take();
-        let out = lines(child.stdout.take().unwrap());
-        let said = lines(child.stderr.take().unwrap());
+        let mut child =
+            process::Running::start(&mut piped(&[("QUEEN_URL", url)], arguments)).unwrap();
+        let input = child.child().stdin.take();
+        let out = lines(child.child().stdout.take().unwrap());
+        let said = lines(child.child().stderr.take().unwrap());
         Self { child, input, out, said }
     }
 
@@ -105,15 +99,7 @@ impl Running {
     fn end(mut self) -> (ExitStatus, Vec<String>) {
         drop(self.input.take());
         let out = self.out.iter().collect();
-        (self.child.wait().unwrap(), out)
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // It has ended already when the test went well.
-        let _ended = self.child.kill();
-        let _ended = self.child.wait();
+        (self.child.wait(LIMIT).unwrap(), out)
     }
 }
 
@@ -127,21 +113,20 @@ fn lines(input: impl Read + Send + 'static) -> Receiver<String> {
     lines
 }
 
+/// A `queen` command with pipes for all three streams.
+fn piped(variables: &[(&str, &str)], arguments: &[&str]) -> Command {
+    let mut command = crate::command(arguments, variables);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
 /// Runs a command to its end.
 pub(crate) fn run(url: &str, arguments: &[&str], input: &[u8]) -> Done {
     run_with(&[("QUEEN_URL", url)], arguments, input)
 }
 
 fn run_with(variables: &[(&str, &str)], arguments: &[&str], input: &[u8]) -> Done {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_queen"))
-        .args(arguments)
-        .env_clear()
-        .envs(variables.iter().copied())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = piped(variables, arguments).spawn().unwrap();
     let (mut stdin, input) = (child.stdin.take().unwrap(), input.to_vec());
     let writer = std::thread::spawn(move || {
         // It may end before it has read everything.
@@ -156,17 +141,15 @@ fn run_with(variables: &[(&str, &str)], arguments: &[&str], input: &[u8]) -> Don
 /// A fresh node.
 struct Fresh {
     node: Program,
-    _dir: tempfile::TempDir,
 }
 
 impl Fresh {
     fn new(variables: &[(&str, &str)]) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        Self { node: Program::start(dir.path(), variables).unwrap(), _dir: dir }
+        Self { node: Program::fresh(variables) }
     }
 
     fn url(&self) -> String {
-        format!("http://{}", self.node.address())
+        self.node.url()
     }
 
     fn run(&self, arguments: &[&str]) -> Done {
@@ -204,7 +187,7 @@ impl Fresh {
         );
         self.node.ask("POST", "/api/v1/push", &item);
         let path = format!("/api/v1/pop/queue/{queue}?consumerGroup=g&subscriptionMode=all");
-        let popped: Value = serde_json::from_str(&self.node.ask("GET", &path, "")).unwrap();
+        let popped = self.node.get(&path);
         let message = &popped["messages"][0];
         let ack = serde_json::json!({"transactionId": id, "partitionId": message["partitionId"],
             "leaseId": message["leaseId"], "consumerGroup": "g", "status": "failed",

@@ -16,10 +16,7 @@ mod settle;
 mod stream_claims;
 mod transactions;
 
-use std::path::Path;
-
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::client::Client;
 use crate::program::Program;
@@ -28,7 +25,6 @@ use crate::program::Program;
 struct Rig {
     client: Client,
     node: Program,
-    dir: TempDir,
 }
 
 impl Rig {
@@ -37,20 +33,18 @@ impl Rig {
     }
 
     fn with(variables: &[(&str, &str)]) -> Self {
-        Self::over(tempfile::tempdir().unwrap(), variables)
+        Self::over(Program::fresh(variables))
     }
 
-    fn over(dir: TempDir, variables: &[(&str, &str)]) -> Self {
-        let node = Program::start(Path::new(dir.path()), variables).unwrap();
-        Self { client: Client::new(node.address()), node, dir }
+    fn over(node: Program) -> Self {
+        Self { client: Client::new(node.address()), node }
     }
 
     /// The same directory under another process.
     fn restarted(self, variables: &[(&str, &str)]) -> Self {
-        let Self { dir, node, .. } = self;
-        let (status, log) = node.stop();
-        assert!(status.success(), "{log:?}");
-        Self::over(dir, variables)
+        // A node waits for an idle connection before it stops.
+        drop(self.client);
+        Self::over(self.node.restarted(variables))
     }
 
     /// Another connection, for another thread.

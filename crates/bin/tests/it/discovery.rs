@@ -57,7 +57,7 @@ fn the_issuer_is_enough_and_the_algorithm_narrows_it() {
             node.call_as(&header, "GET", "/api/v1/resources/queues", "").0
         });
         assert_eq!(statuses, expected, "{algorithm}");
-        assert!(node.kill().iter().any(|line| line.contains("JWT_AUDIENCE is not set")));
+        assert!(node.kill().contains("JWT_AUDIENCE is not set"));
     }
 }
 

@@ -1,29 +1,12 @@
 //! A real node on a real disk, with LMDB and over HTTP: no byte of a payload at rest, and only its own key serves.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use crate::cluster::trio::eventually;
+use crate::dirs::holders;
 use crate::program::{Program, field};
 
 const MARKER: &str = "attack-at-dawn";
-
-/// Every file below a directory.
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
-    }
-    found
-}
-
-/// The files that hold a text.
-pub(crate) fn holders(dir: &Path, text: &str) -> Vec<PathBuf> {
-    let has = |path: &PathBuf| {
-        let bytes = std::fs::read(path).unwrap();
-        bytes.windows(text.len()).any(|window| window == text.as_bytes())
-    };
-    files(dir).into_iter().filter(has).collect()
-}
 
 fn push(node: &Program, id: &str, payload: &str) {
     let item = format!(
@@ -66,9 +49,7 @@ fn an_encrypted_queue_keeps_its_payloads_from_the_disk() {
     for outcome in ["sealed\"} 2", "opened\"} 2", "failed\"} 0"] {
         assert!(counts.contains(outcome), "{outcome}: {counts}");
     }
-    let (status, log) = node.stop();
-    assert!(status.success());
-    let log = log.join("\n");
+    let log = node.stop();
     assert!(log.contains("QUEEN_ENCRYPTION_KEY=<set:64 chars>"), "{log}");
     assert!(!log.contains(&key[..16]) && !log.contains(MARKER), "{log}");
     assert_eq!(holders(dir, MARKER), Vec::<PathBuf>::new());
@@ -89,7 +70,7 @@ fn an_encrypted_queue_keeps_its_payloads_from_the_disk() {
     let detail = node.ask("GET", &path, "");
     assert!(detail.contains(&large) && detail.contains(r#""isEncrypted":true"#));
     assert!(node.ask("GET", "/api/v1/pop/queue/q?batch=10", "").contains(&large));
-    assert!(node.stop().0.success());
+    node.stop();
 
     // Somebody removed the mark: the messages do not open, and that is said.
     std::fs::remove_file(dir.join("ENCRYPTION")).unwrap();
@@ -99,13 +80,12 @@ fn an_encrypted_queue_keeps_its_payloads_from_the_disk() {
     assert_eq!(status, 500, "{answer}");
     assert!(answer.contains("queue q, partition p: the message at offset 0"), "{answer}");
     assert!(!answer.contains("authTag"), "{answer}");
-    while node.call("GET", "/health", "").0 != 503 {
-        std::thread::yield_now();
-    }
+    eventually(|| node.call("GET", "/health", "").0 == 503);
     let counts = encryption_counts(&node).join("\n");
     assert!(!counts.contains("failed\"} 0"), "{counts}");
-    let (_, log) = node.stop();
-    let errors: Vec<_> = log.iter().filter(|line| line.contains("ERROR")).collect();
+    node.signal(rustix::process::Signal::TERM);
+    let (_, log) = node.end();
+    let errors: Vec<_> = log.lines().filter(|line| line.contains("ERROR")).collect();
     assert_eq!(errors.len(), 1, "{errors:?}");
     assert!(errors[0].contains("partition p: the message at offset 0"), "{errors:?}");
 }
@@ -113,18 +93,18 @@ fn an_encrypted_queue_keeps_its_payloads_from_the_disk() {
 #[test]
 fn a_node_without_a_key_says_that_it_stores_plain_text() {
     let dir = tempfile::tempdir().unwrap();
-    let warnings = |log: &[String]| log.iter().filter(|line| line.contains("plain text")).count();
+    let warnings = |log: &str| log.lines().filter(|line| line.contains("plain text")).count();
     let node = Program::start(dir.path(), &[]).unwrap();
     for queue in ["q", "r"] {
         let options = format!(r#"{{"queue":"{queue}","options":{{"encryptionEnabled":true}}}}"#);
         node.ask("POST", "/api/v1/configure", &options);
     }
     push(&node, "1", &format!("\"{MARKER}\""));
-    let (_, log) = node.stop();
+    let log = node.stop();
     assert_eq!(warnings(&log), 1, "{log:?}");
     assert!(!holders(dir.path(), MARKER).is_empty());
     let node = Program::start(dir.path(), &[]).unwrap();
     assert!(node.ask("GET", "/api/v1/pop/queue/q", "").contains(MARKER));
-    let (_, log) = node.stop();
+    let log = node.stop();
     assert_eq!(warnings(&log), 1, "{log:?}");
 }

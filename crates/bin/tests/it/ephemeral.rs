@@ -5,23 +5,18 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::program::{Program, call_at};
+use crate::client::call_at;
+use crate::cluster::trio::eventually;
+use crate::program::Program;
 
 const WAIT: &str = "/api/v1/ephemeral/pop?queue=q&wait=true&timeout=60000";
 
-fn start() -> (tempfile::TempDir, Program) {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
-    (dir, node)
-}
-
 fn post(node: &Program, verb: &str, body: &Value) -> Value {
-    let answer = node.ask("POST", &format!("/api/v1/ephemeral/{verb}"), &body.to_string());
-    serde_json::from_str(&answer).unwrap()
+    node.post(&format!("/api/v1/ephemeral/{verb}"), body)
 }
 
 fn get(node: &Program, rest: &str) -> Value {
-    serde_json::from_str(&node.ask("GET", &format!("/api/v1/ephemeral/{rest}"), "")).unwrap()
+    node.get(&format!("/api/v1/ephemeral/{rest}"))
 }
 
 fn push(node: &Program, payloads: &[u64]) {
@@ -46,7 +41,7 @@ fn ack(node: &Program, group: &str, id: &Value, status: &str) -> Value {
 
 #[test]
 fn every_group_gets_every_message() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     push(&node, &[1, 2, 3]);
     // Both take before one is done: what every group is done with is gone.
     let of_group = ["a", "b"].map(|group| {
@@ -69,7 +64,7 @@ fn every_group_gets_every_message() {
 
 #[test]
 fn what_fails_comes_again_until_it_is_dropped() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     let options = json!({"retryLimit":3,"leaseSeconds":1});
     let declared = post(&node, "configure", &json!({"queue":"q","options":options}));
     assert_eq!(
@@ -91,7 +86,7 @@ fn what_fails_comes_again_until_it_is_dropped() {
 
 #[test]
 fn a_full_queue_refuses_or_drops_its_oldest() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     post(&node, "configure", &json!({"queue":"q","options":{"maxLength":2}}));
     push(&node, &[1, 2]);
     let body = r#"{"queue":"q","messages":[{"payload":3}]}"#;
@@ -107,7 +102,7 @@ fn a_full_queue_refuses_or_drops_its_oldest() {
 
 #[test]
 fn a_push_ends_the_wait_of_a_pop_of_each_group() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     let waits = |group: &str| {
         let (address, path) = (node.address().to_owned(), format!("{WAIT}&group={group}"));
         thread::spawn(move || call_at(&address, "", ("GET", &path, "")))
@@ -115,7 +110,7 @@ fn a_push_ends_the_wait_of_a_pop_of_each_group() {
     let started = Instant::now();
     let waiting = ["a", "b"].map(waits);
     // Both have come when both groups are there.
-    while get(&node, "queues")["queues"][0]["groups"] != 2 {}
+    eventually(|| get(&node, "queues")["queues"][0]["groups"] == 2);
     push(&node, &[1]);
     for pop in waiting {
         let (status, answer) = pop.join().unwrap();
@@ -128,7 +123,8 @@ fn a_push_ends_the_wait_of_a_pop_of_each_group() {
 
 #[test]
 fn a_stop_leaves_declared_queues_and_nothing_in_them() {
-    let (dir, node) = start();
+    let dir = tempfile::tempdir().unwrap();
+    let node = Program::start(dir.path(), &[]).unwrap();
     post(&node, "configure", &json!({"queue":"q","options":{"ttlSeconds":600,"maxLength":7}}));
     post(&node, "push", &json!({"queue":"implicit","messages":[{"payload":"to-be-forgotten"}]}));
     push(&node, &[1, 2]);
@@ -154,8 +150,6 @@ fn a_stop_leaves_declared_queues_and_nothing_in_them() {
     let node = Program::start(dir.path(), &[]).unwrap();
     assert_eq!(get(&node, "queues")["count"], 0);
     node.stop();
-    for (path, bytes) in crate::dirs::files(dir.path()) {
-        let has_it = bytes.windows(15).any(|part| part == b"to-be-forgotten");
-        assert!(!has_it, "{} has what is in memory only", path.display());
-    }
+    let holders = crate::dirs::holders(dir.path(), "to-be-forgotten");
+    assert!(holders.is_empty(), "{holders:?} have what is in memory only");
 }

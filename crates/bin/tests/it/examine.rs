@@ -33,9 +33,8 @@ fn directory() -> tempfile::TempDir {
         );
         node.ask("POST", "/api/v1/push", &item);
     }
-    settle(&node, dir.path());
-    let (status, log) = node.stop();
-    assert!(status.success(), "{log:?}");
+    settle(dir.path());
+    node.stop();
     dir
 }
 
@@ -301,8 +300,7 @@ fn trap_t9_a_bad_page_of_the_store_is_a_line_and_exit_code_1() {
             match Program::start(dir.path(), &variables) {
                 // A page of an older commit, or a part of one that holds nothing.
                 Ok(node) => {
-                    let (status, log) = node.stop();
-                    assert!(status.success(), "page {page} byte {at}: {log:?}");
+                    node.stop();
                 }
                 Err(log) => {
                     refused += 1;

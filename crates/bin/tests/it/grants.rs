@@ -8,8 +8,9 @@ mod tokens;
 use jsonwebtoken::{EncodingKey, Header, encode};
 use serde_json::{Value, json};
 
+use crate::client::call_at;
 use crate::cluster::trio::{Trio, wait};
-use crate::program::{Program, call_at};
+use crate::program::Program;
 
 const SECRET: &str = "a secret of the tests, 32 bytes long or more";
 const AUTH: [(&str, &str); 2] = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
@@ -77,17 +78,15 @@ fn ack_of(message: &Value) -> Value {
         "consumerGroup": "g", "status": "completed"})
 }
 
-fn start(settings: &[(&str, &str)]) -> (tempfile::TempDir, Program) {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[&AUTH[..], settings].concat()).unwrap();
-    (dir, node)
+fn start(settings: &[(&str, &str)]) -> Program {
+    Program::fresh(&[&AUTH[..], settings].concat())
 }
 
 const DEVICE: &str = "produce,consume,read queue=q partition={sub}; write kv=n key={sub}/*";
 
 #[test]
 fn a_forbidden_pop_does_not_undo_the_write_before_it() {
-    let (_dir, node) = start(&[]);
+    let node = start(&[]);
     let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));
     admin.ok(&push(&[("q", "d1"), ("q", "d1"), ("q", "d1"), ("q", "other"), ("secret", "d1")]));
     let query = "consumerGroup=g&subscriptionMode=all&batch=1&partition=d1";
@@ -114,7 +113,7 @@ fn a_forbidden_pop_does_not_undo_the_write_before_it() {
 
 #[test]
 fn a_device_reaches_only_its_own_partition() {
-    let (_dir, node) = start(&[]);
+    let node = start(&[]);
     let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));
     admin.ok(&push(&[("q", "other")]));
     device.refused(&push(&[("q", "d1"), ("q", "d10")]));
@@ -177,7 +176,7 @@ fn a_device_reaches_only_its_own_partition() {
 
 #[test]
 fn a_group_sees_no_errors_or_traces_of_another_group() {
-    let (_dir, node) = start(&[]);
+    let node = start(&[]);
     let admin = Caller::admin(node.address());
     let billing = Caller::granted(node.address(), "consume,read queue=q group=billing");
     admin.ok(&push(&[("q", "p")]));
@@ -227,7 +226,7 @@ fn a_namespace_pop_takes_only_from_granted_queues_through_a_follower() {
 fn roles_and_grants_combine_as_documented() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"billing": ["produce queue=invoices"]}"#).unwrap();
-    let (_dir, node) = start(&[("JWT_ROLE_GRANTS_FILE", file.path().to_str().unwrap())]);
+    let node = start(&[("JWT_ROLE_GRANTS_FILE", file.path().to_str().unwrap())]);
     let granted = "produce queue=invoices";
     for (claims, expected) in [
         (json!({"queen_grants": granted}), [201, 403]),
@@ -254,7 +253,7 @@ fn roles_and_grants_combine_as_documented() {
 #[test]
 fn the_tenant_comes_from_the_token() {
     let proxy = [("QUEEN_TENANCY_HEADER", "true"), ("QUEEN_KV_TRUSTED_PROXY", "true")];
-    let (_dir, node) = start(&[&proxy[..], &[("JWT_TENANT_CLAIM", "org.id")]].concat());
+    let node = start(&[&proxy[..], &[("JWT_TENANT_CLAIM", "org.id")]].concat());
     let of =
         |org: Value| Caller::new(node.address(), &json!({"role": "admin", "org": {"id": org}}));
     let (mut acme, other) = (of(json!("acme")), of(json!(7)));
@@ -279,7 +278,7 @@ fn the_tenant_comes_from_the_token() {
 
 #[test]
 fn administrative_requests_are_audited_with_their_subject() {
-    let (_dir, node) = start(&[]);
+    let node = start(&[]);
     let admin = Caller::new(node.address(), &json!({"sub": "ann\nINFO forged", "role": "admin"}));
     admin.ok(&push(&[("q", "p")]));
     admin.ok(&format!("POST /api/v1/configure {}{{\"queue\":\"q\"}}", " ".repeat(2000)));
@@ -288,8 +287,8 @@ fn administrative_requests_are_audited_with_their_subject() {
         .refused("POST /api/v1/backup");
     admin.ok("DELETE /api/v1/resources/queues/q");
     admin.ok("GET /api/v1/resources/queues");
-    let (_, log) = node.stop();
-    let lines: Vec<_> = log.iter().filter(|line| line.contains(" audit ")).collect();
+    let log = node.stop();
+    let lines: Vec<_> = log.lines().filter(|line| line.contains(" audit ")).collect();
     let expected = [
         [r#"subject="ann\nINFO forged""#, r#"body="{\"queue\":\"q\"}""#, "status=200"],
         [r#"subject="d1""#, r#"method="DELETE""#, "status=403"],

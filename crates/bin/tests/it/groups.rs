@@ -3,12 +3,12 @@
 mod cluster;
 
 use std::path::Path;
-use std::process::Output;
 
 use serde_json::{Value, json};
 
-use crate::program::{Program, call_at};
-use crate::{queen, text};
+use crate::client::call_at;
+use crate::program::Program;
+use crate::{queen, succeeds};
 
 const DEFAULT: &str = "00000000-0000-0000-0000-000000000001";
 
@@ -69,12 +69,6 @@ fn start_filled(dir: &Path) -> Program {
     node
 }
 
-fn succeeds(arguments: &[&str]) -> String {
-    let Output { status, stdout, stderr } = queen(arguments, &[]);
-    assert!(status.success(), "{arguments:?}: {}{}", text(&stdout), text(&stderr));
-    text(&stdout)
-}
-
 #[test]
 fn each_tenant_is_served_by_its_group() {
     let dir = tempfile::tempdir().unwrap();
@@ -118,7 +112,7 @@ fn a_setting_that_would_hide_data_is_refused_with_its_fix() {
     let trace =
         json!({"transactionId": "one", "partitionId": "1", "traceNames": ["t"], "data": {}});
     node.ask("POST", "/api/v1/traces", &trace.to_string());
-    assert!(node.stop().0.success());
+    node.stop();
 
     let pin = format!("{DEFAULT}=0");
     let log = Program::start(dir, &[("QUEEN_RAFT_GROUPS", "4")]).unwrap_err();
@@ -128,7 +122,7 @@ fn a_setting_that_would_hide_data_is_refused_with_its_fix() {
     let pinned = [("QUEEN_RAFT_GROUPS", "4"), ("QUEEN_TENANT_GROUPS", &*pin)];
     let node = Program::start(dir, &pinned).unwrap();
     assert_holds_its_message(node.address(), DEFAULT, "a");
-    assert!(node.stop().0.success());
+    node.stop();
 
     let log = Program::start(dir, &[]).unwrap_err();
     assert!(log.contains("cannot be lowered: set QUEEN_RAFT_GROUPS=4"), "{log}");
@@ -146,7 +140,7 @@ fn backup_restore_relayout_and_promotion_cover_all_groups() {
     let path = |name: &str| home.path().join(name).to_str().unwrap().to_owned();
     let (archive, restored, copy) = (path("all.tar"), path("restored"), path("copy"));
     let node = start_filled(&home.path().join("first"));
-    let url = format!("http://{}", node.address());
+    let url = node.url();
     assert!(succeeds(&["backup", "--url", &url, "--to", &archive]).contains("3 Raft groups"));
     drop(node);
     succeeds(&["restore", "--from", &archive, "--to", &restored]);
@@ -158,16 +152,9 @@ fn backup_restore_relayout_and_promotion_cover_all_groups() {
         assert_eq!(report["groups"][group]["figures"]["messages"], 1, "{report}");
         assert_eq!(report["groups"][group]["findings"], json!([]), "{report}");
     }
-    succeeds(&[
-        "promote-dir",
-        &copy,
-        "--node",
-        "1",
-        "--raft",
-        "127.0.0.1:7400",
-        "--http",
-        "127.0.0.1:6632",
-    ]);
+    let ports = queen_testkit::ports::Ports::reserve().unwrap();
+    let (raft, http) = (ports.raft().to_string(), ports.http().to_string());
+    succeeds(&["promote-dir", &copy, "--node", "1", "--raft", &raft, "--http", &http]);
     let member = [("QUEEN_RAFT_REPLICATOR", "openraft"), ("QUEEN_RAFT_NODE_ID", "1")];
     let node = Program::start(Path::new(&copy), &[&THREE[..], &member].concat()).unwrap();
     for tenant in TENANTS {
@@ -176,9 +163,9 @@ fn backup_restore_relayout_and_promotion_cover_all_groups() {
     let membership = get(node.address(), "/api/v1/system/raft/membership");
     assert_eq!(
         membership["groups"][2]["body"]["membership"]["members"][0]["raft"],
-        "127.0.0.1:7402"
+        format!("127.0.0.1:{}", ports.raft().port() + 2)
     );
-    assert!(node.stop().0.success());
+    node.stop();
 
     std::fs::write(home.path().join("copy/groups/g2/store/data.mdb"), "damaged").unwrap();
     assert_eq!(queen(&["doctor", &copy], &[]).status.code(), Some(1));

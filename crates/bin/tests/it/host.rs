@@ -6,23 +6,28 @@ use std::net::TcpStream;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{ChildStderr, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
+use queen_testkit::http::metric;
+use queen_testkit::node::opened_at;
+use queen_testkit::process::Running;
+use queen_testkit::wait::LIMIT;
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use serde_json::json;
 
-use crate::client::Client;
+use crate::client::{Client, call_at};
+use crate::cluster::trio::wait;
 use crate::logs::assert_logged;
-use crate::program::{Program, call_at};
-use crate::queen;
+use crate::program::{Program, options};
+use crate::{queen, succeeds};
 
 const PUSH: &str = r#"{"items":[{"queue":"q","payload":1}]}"#;
 const LONG_POLL: &str = "/api/v1/pop/queue/idle?wait=true&timeout=60000";
 
 /// A node whose log the test reads, or does not.
 struct Node {
-    child: Child,
+    child: Running,
     address: String,
 }
 
@@ -37,20 +42,13 @@ impl Node {
         level: &str,
         more: &[(&str, &str)],
     ) -> (Self, BufReader<ChildStderr>) {
-        let mut child = Command::new("/bin/sh")
-            .args(["-c", r#"ulimit -n 1024 && exec "$0""#, env!("CARGO_BIN_EXE_queen")])
-            .env_clear()
-            .envs([("PORT", "0"), ("QUEEN_BIND_ADDR", "127.0.0.1"), ("LOG_LEVEL", level)])
-            .env("QUEEN_RAFT_DISK_HIGH_PCT", "100")
-            .env("QUEEN_RAFT_DIR", dir)
-            .envs(more.iter().copied())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut log = BufReader::new(child.stderr.take().unwrap());
-        let address = log.by_ref().lines().find_map(|line| {
-            Some(line.ok()?.split_once("serving address=")?.1.split(' ').next()?.to_owned())
-        });
+        let mut options = options(dir, &[("LOG_LEVEL", level)]).with(more);
+        options.directory = dir.into();
+        options.wrapper =
+            ["/bin/sh", "-c", r#"ulimit -n 1024 && exec "$0""#].map(Into::into).into();
+        let mut child = Running::start(options.command().stderr(Stdio::piped())).unwrap();
+        let mut log = BufReader::new(child.child().stderr.take().unwrap());
+        let address = log.by_ref().lines().find_map(|line| opened_at(&line.ok()?));
         (Self { child, address: address.unwrap() }, log)
     }
 
@@ -65,29 +63,17 @@ impl Node {
 
     /// Stops the node and returns the rest of its log.
     fn stop(mut self, log: impl Read) -> String {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        self.child.signal(Signal::TERM).unwrap();
         let log = std::io::read_to_string(log).unwrap();
-        assert!(self.child.wait().unwrap().success());
+        assert!(self.child.wait(LIMIT).unwrap().success());
         log
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        drop(self.child.kill().and_then(|()| self.child.wait()));
-    }
-}
-
 fn wait_for_metric(address: &str, series: &str, least: f64) {
-    let start = Instant::now();
-    loop {
-        let (_, text) = call_at(address, "", ("GET", "/metrics/prometheus", ""));
-        let value = text.lines().find_map(|line| line.strip_prefix(series)).unwrap();
-        if value.trim().parse::<f64>().unwrap() >= least {
-            return;
-        }
-        assert!(start.elapsed() < Duration::from_secs(20), "{series} is{value}");
-    }
+    let value =
+        || metric(&call_at(address, "", ("GET", "/metrics/prometheus", "")).1, series).unwrap();
+    wait(|| value() >= least, || format!("{series} is {}", value()));
 }
 
 fn long_poll(address: &str) -> TcpStream {
@@ -107,15 +93,11 @@ fn a_node_whose_log_failed_exits_with_74_only_if_asked_to() {
         assert_eq!(Client::new(&node.address).send("POST", "/api/v1/push", PUSH).0, 503);
         if !is_asked {
             assert_eq!(Client::new(&node.address).send("GET", "/health", "").0, 503);
-            kill_process(Pid::from_child(&node.child), Signal::TERM).unwrap();
+            node.child.signal(Signal::TERM).unwrap();
         }
-        let start = Instant::now();
-        while node.child.try_wait().unwrap().is_none() {
-            assert!(start.elapsed() < Duration::from_mins(1), "the node is still running");
-            std::thread::park_timeout(Duration::from_millis(10));
-        }
+        let status = node.child.wait(LIMIT).unwrap();
         let log = std::io::read_to_string(log).unwrap();
-        assert_eq!(node.child.wait().unwrap().code(), Some(if is_asked { 74 } else { 1 }), "{log}");
+        assert_eq!(status.code(), Some(if is_asked { 74 } else { 1 }), "{log}");
         assert_eq!(log.contains("the process exits after a storage failure"), is_asked, "{log}");
     }
 }
@@ -166,9 +148,8 @@ fn probes_and_pushes_get_past_900_long_polls() {
 
 #[test]
 fn parked_pops_and_idle_connections_can_be_limited() {
-    let dir = tempfile::tempdir().unwrap();
     let limits = [("QUEEN_MAX_PARKED_POPS", "1"), ("QUEEN_HTTP_HEADER_READ_TIMEOUT_MS", "1000")];
-    let node = Program::start(dir.path(), &limits).unwrap();
+    let node = Program::fresh(&limits);
     let _parked = long_poll(node.address());
     wait_for_metric(node.address(), "queen_parked_long_polls", 1.0);
     let second = long_poll(node.address());
@@ -204,8 +185,7 @@ fn consumers_and_deletes_continue_under_memory_pressure() {
 
 #[test]
 fn a_write_to_another_partition_ends_an_empty_fetch() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     node.ask("POST", "/api/v1/push", PUSH);
     let body = json!({"entries":[{"queue":"q","partition":"quiet","offset":0}],"maxWaitMs":30_000});
     let (mut client, start) = (Client::new(node.address()), Instant::now());
@@ -215,12 +195,6 @@ fn a_write_to_another_partition_ends_an_empty_fetch() {
         node.ask("POST", "/api/v1/push", PUSH);
     }
     assert_eq!(fetch.join().unwrap()["entries"][0]["records"], json!([]));
-}
-
-fn run_tool(arguments: &[&str]) -> String {
-    let output = queen(arguments, &[]);
-    assert!(output.status.success(), "{arguments:?}: {output:?}");
-    crate::text(&output.stdout)
 }
 
 #[test]
@@ -234,17 +208,17 @@ fn offline_tools_accept_the_foreign_files_that_a_node_accepts() {
     std::os::unix::net::UnixListener::bind(dir.join("socket")).unwrap();
     let node = Program::start(&dir, &[]).unwrap();
     node.ask("POST", "/api/v1/push", PUSH);
-    assert!(node.stop().0.success());
+    node.stop();
     let (from, to) = (dir.to_str().unwrap(), new.to_str().unwrap());
-    run_tool(&["doctor", from]);
-    run_tool(&["store", "dump", from]);
-    let report = run_tool(&["relayout", "--from", from, "--to", to, "--shards", "2"]);
+    succeeds(&["doctor", from]);
+    succeeds(&["store", "dump", from]);
+    let report = succeeds(&["relayout", "--from", from, "--to", to, "--shards", "2"]);
     assert!(report.contains("dangling") && report.contains("not copied"), "{report}");
 
     let promote = ["promote-dir", from, "--node=1", "--raft=127.0.0.1:1", "--http=127.0.0.1:2"];
     assert!(crate::text(&queen(&promote, &[]).stderr).contains("move it away"));
     std::fs::remove_file(dir.join("raft")).unwrap();
-    run_tool(&promote);
+    succeeds(&promote);
 }
 
 #[test]
@@ -254,15 +228,15 @@ fn a_restore_fills_a_new_volume_and_resumes_after_an_interruption() {
         ["source", "volume", "b.tar"].map(|name| root.path().join(name));
     let node = Program::start(&source, &[]).unwrap();
     node.ask("POST", "/api/v1/push", PUSH);
-    let (url, archive) = (format!("http://{}", node.address()), archive.to_str().unwrap());
-    run_tool(&["backup", "--url", &url, "--to", archive]);
+    let (url, archive) = (node.url(), archive.to_str().unwrap());
+    succeeds(&["backup", "--url", &url, "--to", archive]);
     std::fs::create_dir_all(volume.join("lost+found")).unwrap();
     let restore = ["restore", "--from", archive, "--to", volume.to_str().unwrap()];
-    run_tool(&restore);
+    succeeds(&restore);
 
     std::fs::create_dir(volume.join("restore.moving")).unwrap();
     std::fs::rename(volume.join("qlog"), volume.join("restore.moving/qlog")).unwrap();
     assert!(Program::start(&volume, &[]).unwrap_err().contains("unfinished `queen restore`"));
-    run_tool(&restore);
+    succeeds(&restore);
     assert_eq!(Program::start(&volume, &[]).unwrap().call("GET", "/api/v1/pop/queue/q", "").0, 200);
 }

@@ -1,15 +1,13 @@
 //! Locks and semaphores of a running node, and what their tokens fence.
 
-use std::time::{Duration, Instant};
-
 use serde_json::{Value, json};
 
+use crate::cluster::trio::eventually;
 use crate::program::Program;
 
 /// The answers to operations on locks.
 fn locks(node: &Program, ops: &Value) -> Vec<Value> {
-    let answer = node.ask("POST", "/api/v1/locks", &ops.to_string());
-    let answer: Value = serde_json::from_str(&answer).unwrap();
+    let answer = node.post("/api/v1/locks", ops);
     answer["results"].as_array().unwrap().clone()
 }
 
@@ -17,15 +15,9 @@ fn lock(node: &Program, op: &Value) -> Value {
     locks(node, &json!([op])).remove(0)
 }
 
-fn start() -> (tempfile::TempDir, Program) {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
-    (dir, node)
-}
-
 #[test]
 fn a_lock_has_one_holder_and_tokens_that_rise() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     let acquire = |owner: Value| {
         lock(&node, &json!({"op":"acquire","name":"job","ttlSeconds":60,"owner":owner}))
     };
@@ -80,7 +72,7 @@ fn a_lock_has_one_holder_and_tokens_that_rise() {
 
 #[test]
 fn a_semaphore_fills_its_slots_and_no_more() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     let acquire = |owner: u64| {
         let owner = format!("o{owner}");
         let op = json!({"op":"acquire","name":"s","ttlSeconds":60,"limit":3,"owner":owner});
@@ -112,32 +104,28 @@ fn a_semaphore_fills_its_slots_and_no_more() {
 
 #[test]
 fn who_has_lost_its_lock_changes_nothing_any_more() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     let acquire = |owner: &str| {
         lock(&node, &json!({"op":"acquire","name":"job","ttlSeconds":1,"owner":owner}))
     };
     let first = acquire("first");
-    let until = Instant::now() + Duration::from_secs(30);
-    let second = loop {
-        let second = acquire("second");
-        if second["acquired"] == true {
-            break second;
-        }
-        assert!(Instant::now() < until, "{second}");
-    };
+    let mut second = Value::Null;
+    eventually(|| {
+        second = acquire("second");
+        second["acquired"] == true
+    });
     assert!(second["token"].as_u64().unwrap() > first["token"].as_u64().unwrap());
     let push = |guard: &Value, payload: &str| -> Value {
         let body = json!({"operations":[{"type":"push","items":[{"queue":"q","payload":payload}]}],
             "requiredLeases":[],"kv":[guard]});
-        serde_json::from_str(&node.ask("POST", "/api/v1/transaction", &body.to_string())).unwrap()
+        node.post("/api/v1/transaction", &body)
     };
     let lost = push(&first["guard"], "late");
     assert_eq!((&lost["success"], &lost["reason"]), (&json!(false), &json!("kv_precondition")));
     assert_eq!((&lost["failedIndex"], &lost["kvReason"]), (&json!(1), &json!("version")));
     assert_eq!(lost["value"]["owner"], "second");
     assert_eq!(push(&second["guard"], "in time")["success"], true);
-    let popped = node.ask("GET", "/api/v1/pop/queue/q?batch=9&autoAck=true", "");
-    let popped: Value = serde_json::from_str(&popped).unwrap();
+    let popped = node.get("/api/v1/pop/queue/q?batch=9&autoAck=true");
     assert_eq!(
         (&popped["messages"][0]["data"], &popped["messages"][1]),
         (&json!("in time"), &Value::Null)

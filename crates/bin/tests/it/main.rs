@@ -38,10 +38,23 @@ mod undelivered;
 
 use std::process::{Command, Output};
 
-fn queen(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_queen"));
+/// A `queen` command with only these variables.
+fn command(arguments: &[&str], variables: &[(&str, &str)]) -> Command {
+    let mut command = Command::new(program::QUEEN);
     command.args(arguments).env_clear().envs(variables.iter().copied());
-    command.output().unwrap_or_else(|error| panic!("queen does not run: {error}"))
+    command
+}
+
+fn queen(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
+    command(arguments, variables).output().unwrap()
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+#[track_caller]
+fn succeeds(arguments: &[&str]) -> String {
+    let output = queen(arguments, &[]);
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    text(&output.stdout)
 }
 
 fn text(bytes: &[u8]) -> String {

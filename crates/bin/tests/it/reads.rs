@@ -4,16 +4,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::client::Client;
 use crate::program::Program;
-
-fn start() -> (TempDir, Program) {
-    let directory = tempfile::tempdir().unwrap();
-    let node = Program::start(&directory.path().join("data"), &[]).unwrap();
-    (directory, node)
-}
 
 /// One push per item, many at once.
 fn push_each(address: &str, queue: &str, items: &[(String, String, Value)]) {
@@ -42,7 +35,7 @@ fn text(value: &Value) -> &str {
 #[test]
 fn fetch_reads_every_record_of_1200_partitions_by_offset() {
     const PARTITIONS: usize = 1200;
-    let (_directory, node) = start();
+    let node = Program::fresh(&[]);
     let address = node.address();
     let names: Vec<String> = (0..PARTITIONS).map(|n| format!("entity-{n}")).collect();
     for turn in 0..3 {
@@ -106,7 +99,7 @@ fn pass(client: &mut Client, since: Option<&str>) -> (Vec<Value>, String) {
 #[test]
 fn changed_lists_the_written_partitions_of_1100() {
     const PARTITIONS: usize = 1100;
-    let (_directory, node) = start();
+    let node = Program::fresh(&[]);
     let address = node.address();
     let names: Vec<String> = (0..PARTITIONS).map(|n| format!("c-{n}")).collect();
     let item = |name: &String| (name.clone(), format!("{name}-0"), json!({"p":name}));
@@ -139,7 +132,7 @@ fn changed_lists_the_written_partitions_of_1100() {
 
 #[test]
 fn a_waiting_fetch_is_answered_by_the_push_and_a_caller_may_leave() {
-    let (_directory, node) = start();
+    let node = Program::fresh(&[]);
     let address = node.address();
     let mut client = Client::new(address);
     push(&mut client, "q", "p", "1", &json!(1));
@@ -158,7 +151,7 @@ fn a_waiting_fetch_is_answered_by_the_push_and_a_caller_may_leave() {
 
 #[test]
 fn every_read_answers_about_what_was_pushed_and_popped() {
-    let (_directory, node) = start();
+    let node = Program::fresh(&[]);
     let address = node.address();
     let mut client = Client::new(address);
     client.post("/api/v1/configure", &json!({"queue":"work.mail","namespace":"work","options":{}}));

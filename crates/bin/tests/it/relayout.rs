@@ -1,7 +1,7 @@
 //! `queen relayout` on real directories: users find everything as it was, and nothing of the old directory changes.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::{Value, json};
 
@@ -35,19 +35,11 @@ fn all(client: &mut Client, queue: &str, group: &str) -> Vec<(String, String, Va
     let path = format!(
         "/api/v1/pop/queue/{queue}?batch=500&partitions=64&consumerGroup={group}&subscriptionMode=all&commitOnDelivery=true"
     );
-    let mut found = Vec::new();
-    loop {
-        let (status, answer) = client.send("GET", &path, "");
-        if status == 204 {
-            found.sort_by(|a: &(String, String, Value), b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
-            return found;
-        }
-        assert_eq!(status, 200, "{answer}");
-        for message in answer["messages"].as_array().unwrap() {
-            let of = |name: &str| message[name].as_str().unwrap().to_owned();
-            found.push((of("partitionId"), of("transactionId"), message["data"].clone()));
-        }
-    }
+    let read = |message: &Value| {
+        let of = |name: &str| message[name].as_str().unwrap().to_owned();
+        (of("partitionId"), of("transactionId"), message["data"].clone())
+    };
+    client.drain(&path).iter().map(read).collect()
 }
 
 fn pop(client: &mut Client, queue: &str) -> Vec<Value> {
@@ -101,7 +93,7 @@ fn users_find_everything_under_any_layout() {
     let mut held = pop(&mut client, "orders");
     assert_eq!(held.len(), 3);
     drop(client);
-    assert!(node.stop().0.success());
+    node.stop();
     let mut next = 90;
     for (shards, of_layout) in
         [("4", "4 shared logs"), ("1", "1 shared log"), ("0", "a log per queue")]
@@ -135,12 +127,8 @@ fn users_find_everything_under_any_layout() {
         assert_eq!(doctor.status.code(), Some(0), "{doctor:?}");
         assert!(!text(&doctor.stdout).contains("FINDING"), "{doctor:?}");
         let node = Program::start(&dir, &[KEY, SEGMENT]).unwrap();
-        let complaints: Vec<_> = node
-            .log
-            .iter()
-            .filter(|line| line.contains("WARN") || line.contains("ERROR"))
-            .collect();
-        assert!(complaints.is_empty(), "{complaints:#?}");
+        let log = node.logged();
+        assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
         let mut client = Client::new(node.address());
         ack(&mut client, &held);
         for queue in QUEUES {
@@ -162,13 +150,12 @@ fn users_find_everything_under_any_layout() {
         assert_eq!(held.len(), 3);
         next += 30;
         drop(client);
-        assert!(node.stop().0.success());
+        node.stop();
     }
     // What asks for another layout is told how to get it.
     let node = Program::start(&dir, &[KEY, SEGMENT, ("QUEEN_QLOG_SHARDS", "9")]).unwrap();
-    let told = |line: &String| line.contains("WARN") && line.contains("queen relayout --shards 9");
-    assert!(node.log.iter().any(told), "{:#?}", node.log);
-    assert!(node.stop().0.success());
+    crate::logs::assert_logged(&node.logged(), "WARN", &["queen relayout --shards 9"]);
+    node.stop();
 }
 
 /// A stopped node's directory with a few megabytes.
@@ -181,8 +168,8 @@ fn directory(dir: &Path) {
         }
     }
     drop(client);
-    settle(&node, dir);
-    assert!(node.stop().0.success());
+    settle(dir);
+    node.stop();
 }
 
 #[test]
@@ -198,13 +185,9 @@ fn a_killed_run_leaves_nothing_that_the_next_one_does_not_finish() {
     {
         let new = root.path().join(format!("new-{number}"));
         let partial = root.path().join(format!("new-{number}.partial"));
-        let mut child = Command::new(env!("CARGO_BIN_EXE_queen"))
-            .args(["relayout", "--from", to(&dir), "--to", to(&new), "--shards", "1"])
-            .env_clear()
-            .envs([KEY, SEGMENT])
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
+        let arguments = ["relayout", "--from", to(&dir), "--to", to(&new), "--shards", "1"];
+        let mut child =
+            crate::command(&arguments, &[KEY, SEGMENT]).stdout(Stdio::null()).spawn().unwrap();
         while !partial.join(name).exists() && child.try_wait().unwrap().is_none() {
             std::thread::yield_now();
         }
@@ -272,5 +255,6 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     let output = relayout(&dir, &new, &["--shards", "2"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).contains("is in use by another process"), "{output:?}");
-    assert!(!new.exists() && node.stop().0.success());
+    assert!(!new.exists());
+    node.stop();
 }

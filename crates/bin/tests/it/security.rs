@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -26,20 +26,6 @@ fn push(client: &mut Client, items: &[Value]) -> Value {
 
 fn escaped(name: &str) -> String {
     name.bytes().fold(String::new(), |path, byte| path + &format!("%{byte:02X}"))
-}
-
-/// Every file below a directory, links followed nowhere.
-fn files(dir: &Path) -> BTreeSet<PathBuf> {
-    let mut found = BTreeSet::new();
-    for entry in std::fs::read_dir(dir).unwrap() {
-        let entry = entry.unwrap();
-        if entry.file_type().unwrap().is_dir() {
-            found.extend(files(&entry.path()));
-        } else {
-            found.insert(entry.path());
-        }
-    }
-    found
 }
 
 #[test]
@@ -94,7 +80,7 @@ fn names_are_stored_and_returned_and_are_never_part_of_a_path() {
     node.stop();
     let above: Vec<_> = std::fs::read_dir(outside.path()).unwrap().collect();
     assert_eq!(above.len(), 1, "nothing stands beside the directory");
-    for file in files(&dir) {
+    for file in crate::dirs::paths(&dir) {
         let name = file.strip_prefix(&dir).unwrap().to_string_lossy().into_owned();
         assert!(
             !name.contains("passwd") && !name.contains("evil") && !name.contains("DROP"),
@@ -115,8 +101,8 @@ fn one_event_stays_one_line_of_the_log() {
         client.send("GET", &format!("/api/v1/messages/1/{}", escaped(evil)), "");
         client.send("POST", "/api/v1/ack", &json!({"transactionId": evil}).to_string());
         client.send("POST", "/api/v1/configure", &json!({"queue": evil, "mode": evil}).to_string());
-        let (_, log) = node.stop();
-        for line in &log {
+        let log = node.stop();
+        for line in log.lines() {
             assert!(!line.contains('\u{1b}'), "{line:?}");
             assert!(!line.starts_with("2026-01-01 FATAL"), "{line:?}");
             if format == "true" {
@@ -138,8 +124,8 @@ fn take(client: &mut Client, queue: &str, group: &str) -> (String, String, Strin
 
 #[test]
 fn only_the_holder_of_a_lease_can_settle_or_extend_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_node, mut client) = start(dir.path(), &[]);
+    let node = Program::fresh(&[]);
+    let mut client = Client::new(node.address());
     push(&mut client, &[item("q", "p", "1", &json!(1)), item("q", "p", "2", &json!(2))]);
     let (partition, id, lease) = take(&mut client, "q", "g");
     let (_, _, others) = take(&mut client, "q", "h");
@@ -188,8 +174,8 @@ fn only_the_holder_of_a_lease_can_settle_or_extend_it() {
 
 #[test]
 fn parameters_beyond_their_range_are_clamped() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_node, mut client) = start(dir.path(), &[]);
+    let node = Program::fresh(&[]);
+    let mut client = Client::new(node.address());
     push(&mut client, &[item("q", "p", "1", &json!(1))]);
     let path = "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&wait=true";
     for query in [
@@ -208,8 +194,8 @@ fn parameters_beyond_their_range_are_clamped() {
 
 #[test]
 fn a_prefix_of_keys_is_text_and_pages_have_a_limit_of_their_own() {
-    let dir = tempfile::tempdir().unwrap();
-    let (_node, mut client) = start(dir.path(), &[]);
+    let node = Program::fresh(&[]);
+    let mut client = Client::new(node.address());
     let put = |n: usize| json!({"op": "put", "ns": "n", "key": format!("k%{n:04}"), "value": n, "forever": true});
     for first in (0..1200).step_by(200) {
         let ops: Vec<Value> = (first..first + 200).map(put).collect();
@@ -226,8 +212,8 @@ fn a_prefix_of_keys_is_text_and_pages_have_a_limit_of_their_own() {
 
 #[test]
 fn a_client_that_left_holds_nothing_and_the_others_are_served() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, mut client) = start(dir.path(), &[]);
+    let node = Program::fresh(&[]);
+    let mut client = Client::new(node.address());
     let wait = "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&wait=true&timeout=60000";
     let head = format!("GET {wait} HTTP/1.1\r\nHost: q\r\n\r\n");
     let parked: Vec<TcpStream> = (0..200)
@@ -270,8 +256,8 @@ fn a_client_that_left_holds_nothing_and_the_others_are_served() {
 
 #[test]
 fn a_body_that_does_not_come_keeps_no_other_write_out() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, mut client) = start(dir.path(), &[("QUEEN_RAFT_ADMIT_MAX_MB", "1")]);
+    let node = Program::fresh(&[("QUEEN_RAFT_ADMIT_MAX_MB", "1")]);
+    let mut client = Client::new(node.address());
     let mut open = Vec::new();
     for path in ["/api/v1/push", "/api/v1/transaction"] {
         // More than all of the room together, and one alone.

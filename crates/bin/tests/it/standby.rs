@@ -45,8 +45,8 @@ fn configured(nodes: usize, settings: &[(&str, &str)]) -> (Site, Site) {
 /// The same, once the standby follows.
 fn linked(nodes: usize, settings: &[(&str, &str)]) -> (Site, Site) {
     let (mut source, mut standby) = configured(nodes, settings);
-    source.start();
-    standby.start();
+    source.start_healthy();
+    standby.start_healthy();
     standby.wait_state("following");
     (source, standby)
 }

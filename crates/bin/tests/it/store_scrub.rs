@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 
+use crate::cluster::trio::eventually;
 use crate::program::Program;
 
 const PUSH: &str =
@@ -26,16 +27,14 @@ fn a_row_that_is_damaged_while_the_node_runs_ends_it() {
             .collect()
     };
     // The checkpoint comes within a second.
-    while places().is_empty() {
-        std::thread::yield_now();
-    }
+    eventually(|| !places().is_empty());
     let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
     for place in places() {
         file.write_all_at(b"F", place as u64).unwrap();
     }
     let (status, log) = program.end();
     assert_eq!(status.code(), Some(1), "{log:#?}");
-    let fatal: Vec<&String> = log.iter().filter(|line| line.contains("FATAL: ")).collect();
+    let fatal: Vec<_> = log.lines().filter(|line| line.contains("FATAL: ")).collect();
     let [fatal] = fatal.as_slice() else { panic!("{log:#?}") };
     let says = "data.mdb is damaged: it has a row that fails its checksum, keyspace partitions, key 0000000000000001";
     assert!(fatal.contains(says), "{fatal}");

@@ -4,13 +4,9 @@ use serde_json::{Value, json};
 
 use crate::program::Program;
 
-fn post(node: &Program, path: &str, body: &Value) -> Value {
-    serde_json::from_str(&node.ask("POST", path, &body.to_string())).unwrap()
-}
-
 fn register(node: &Program, hash: &str, reset: bool) -> Value {
     let body = json!({"name":"totals","source_queue":"in","sink_queue":"out","config_hash":hash,"reset":reset});
-    post(node, "/streams/v1/queries", &body)
+    node.post("/streams/v1/queries", &body)
 }
 
 fn push(node: &Program, count: u64) {
@@ -23,21 +19,20 @@ fn push(node: &Program, count: u64) {
 /// A batch that is waited for.
 fn pop(node: &Program, queue: &str, rest: &str) -> Vec<Value> {
     let path = format!("/api/v1/pop/queue/{queue}?wait=true&timeout=30000&{rest}");
-    let answer: Value = serde_json::from_str(&node.ask("GET", &path, "")).unwrap();
+    let answer = node.get(&path);
     answer["messages"].as_array().unwrap().clone()
 }
 
 fn kept(node: &Program, query: &Value, partition: &Value) -> Vec<(String, Value)> {
     let body = json!({"query_id":query,"partition_id":partition});
-    let answer = post(node, "/streams/v1/state/get", &body);
+    let answer = node.post("/streams/v1/state/get", &body);
     let rows = answer["rows"].as_array().unwrap();
     rows.iter().map(|row| (row["key"].as_str().unwrap().to_owned(), row["value"].clone())).collect()
 }
 
 #[test]
 fn a_cycle_happens_whole_or_not_at_all() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     let first = register(&node, "h1", false);
     assert_eq!((&first["fresh"], &first["success"]), (&json!(true), &json!(true)), "{first}");
     let query = &first["query_id"];
@@ -55,33 +50,32 @@ fn a_cycle_happens_whole_or_not_at_all() {
     };
 
     // Somebody else's lease: nothing of it is done.
-    let refused = post(&node, "/streams/v1/cycle", &cycle(query, 4, false));
+    let refused = node.post("/streams/v1/cycle", &cycle(query, 4, false));
     assert_eq!((&refused["success"], &refused["reason"]), (&json!(false), &json!("rejected_ack")));
     assert_eq!(kept(&node, query, partition), []);
 
     // The first four are done; the rest comes back, in order, when the lease ends.
-    let done = post(&node, "/streams/v1/cycle", &cycle(lease, 4, false));
+    let done = node.post("/streams/v1/cycle", &cycle(lease, 4, false));
     let settled = json!({"success":true,"count":4,"lease_released":false,"dlq":false});
     assert_eq!((&done["ack_result"], &done["queueName"]), (&settled, &json!("in")), "{done}");
     assert_eq!(kept(&node, query, partition), [("sum".to_owned(), json!(4))]);
     assert_eq!(pop(&node, "out", "autoAck=true")[0]["data"], 4);
     let extend = format!("/api/v1/lease/{}/extend", lease.as_str().unwrap());
-    assert_eq!(post(&node, &extend, &json!({"seconds":1}))["success"], true);
-    node.kill();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    assert_eq!(node.post(&extend, &json!({"seconds":1}))["success"], true);
+    let node = node.crashed_and_restarted(&[]);
     let rest = pop(&node, "in", "consumerGroup=g&batch=10");
     let data: Vec<u64> = rest.iter().map(|message| message["data"].as_u64().unwrap()).collect();
     assert_eq!(data, (4..10).collect::<Vec<u64>>());
     assert_eq!(kept(&node, query, partition), [("sum".to_owned(), json!(4))]);
-    let done = post(&node, "/streams/v1/cycle", &cycle(&rest[0]["leaseId"], 10, true));
+    let done = node.post("/streams/v1/cycle", &cycle(&rest[0]["leaseId"], 10, true));
     let settled = json!({"success":true,"count":6,"lease_released":true,"dlq":false});
     assert_eq!(done["ack_result"], settled, "{done}");
 
     // A flush takes what is kept away, and so happens once however often it is sent.
     let flush = json!({"query_id":query,"partition_id":partition,"ack":null,
         "state_ops":[{"type":"delete","key":"sum"}],"push_items":[{"queue":"out","payload":"flushed"}]});
-    assert_eq!(post(&node, "/streams/v1/cycle", &flush)["success"], true);
-    let again = post(&node, "/streams/v1/cycle", &flush);
+    assert_eq!(node.post("/streams/v1/cycle", &flush)["success"], true);
+    let again = node.post("/streams/v1/cycle", &flush);
     assert_eq!((&again["success"], &again["reason"]), (&json!(false), &json!("duplicate")));
     let out = pop(&node, "out", "autoAck=true&batch=10");
     assert_eq!(
@@ -93,15 +87,14 @@ fn a_cycle_happens_whole_or_not_at_all() {
 
 #[test]
 fn a_reset_forgets_what_was_kept_and_a_removed_queue_takes_it_along() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     let query = register(&node, "h1", false)["query_id"].clone();
     push(&node, 1);
     let partition = pop(&node, "in", "autoAck=true")[0]["partitionId"].clone();
     let ops: Vec<Value> =
         (0..5000).map(|n| json!({"type":"upsert","key":format!("k{n:04}"),"value":n})).collect();
     let fill = json!({"query_id":query,"partition_id":partition,"state_ops":ops});
-    assert_eq!(post(&node, "/streams/v1/cycle", &fill)["state_ops_applied"], 5000);
+    assert_eq!(node.post("/streams/v1/cycle", &fill)["state_ops_applied"], 5000);
     assert_eq!(kept(&node, &query, &partition).len(), 5000);
     let other = json!({"name":"totals","source_queue":"in","config_hash":"h2"}).to_string();
     assert_eq!(node.call("POST", "/streams/v1/queries", &other).0, 409);
@@ -109,9 +102,8 @@ fn a_reset_forgets_what_was_kept_and_a_removed_queue_takes_it_along() {
     assert_eq!((&reset["query_id"], &reset["reset"]), (&query, &json!(true)));
     assert_eq!(kept(&node, &query, &partition), []);
     // The same keys again, while the old ones are still being removed.
-    assert_eq!(post(&node, "/streams/v1/cycle", &fill)["success"], true);
-    node.kill();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    assert_eq!(node.post("/streams/v1/cycle", &fill)["success"], true);
+    let node = node.crashed_and_restarted(&[]);
     assert_eq!(kept(&node, &query, &partition).len(), 5000);
     node.ask("DELETE", "/api/v1/resources/queues/in", "");
     let body = json!({"query_id":query,"partition_id":partition}).to_string();

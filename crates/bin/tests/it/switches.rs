@@ -11,12 +11,7 @@ const KEY: &str = "/api/v1/kv/n/k";
 const PUT: &str = r#"{"value":1,"forever":true}"#;
 
 fn switch(node: &Program, to: &Value) -> Value {
-    serde_json::from_str(&node.ask("POST", SWITCHES, &to.to_string())).unwrap()
-}
-
-fn ask(node: &Program, method: &str, path: &str, body: &Value) -> Value {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    serde_json::from_str(&node.ask(method, path, &body)).unwrap()
+    node.post(SWITCHES, to)
 }
 
 fn timer(key: &str, delay_ms: i64) -> Value {
@@ -42,11 +37,10 @@ fn transaction(parts: &Value) -> (&'static str, &'static str, Value) {
 
 #[test]
 fn keys_and_locks_that_are_off_are_refused_and_can_be_removed() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     node.ask("PUT", KEY, PUT);
     let acquire = json!([{"op":"acquire","name":"job","ttlSeconds":600,"owner":"me"}]);
-    let lock = ask(&node, "POST", "/api/v1/locks", &acquire)["results"][0].clone();
+    let lock = node.post("/api/v1/locks", &acquire)["results"][0].clone();
     assert_eq!(switch(&node, &json!({"kv":false}))["kvEnabled"], false);
 
     let get = json!([{"op":"get","ns":"n","key":"k"}]);
@@ -65,17 +59,16 @@ fn keys_and_locks_that_are_off_are_refused_and_can_be_removed() {
     check_refused(&node, &riders, (403, "kv_disabled"));
 
     // It is still off after a crash.
-    node.kill();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = node.crashed_and_restarted(&[]);
     check_refused(&node, &calls, (503, "kv_disabled"));
     let release = json!([{"op":"release","name":"job","token":lock["token"]}]);
-    let released = ask(&node, "POST", "/api/v1/locks", &release);
+    let released = node.post("/api/v1/locks", &release);
     assert_eq!(released["results"][0]["released"], true);
-    assert_eq!(ask(&node, "DELETE", KEY, &Value::Null)["applied"], true);
+    assert_eq!(node.json("DELETE", KEY, "")["applied"], true);
 
     assert_eq!(switch(&node, &json!({"kv":true}))["kvEnabled"], true);
-    assert_eq!(ask(&node, "GET", KEY, &Value::Null)["found"], false);
-    assert_eq!(ask(&node, "POST", "/api/v1/locks", &acquire)["results"][0]["acquired"], true);
+    assert_eq!(node.get(KEY)["found"], false);
+    assert_eq!(node.post("/api/v1/locks", &acquire)["results"][0]["acquired"], true);
     // Of the refused transactions nothing was pushed.
     assert_eq!(node.ask("GET", "/api/v1/pop/queue/bundle?autoAck=true", ""), "");
     node.stop();
@@ -83,15 +76,9 @@ fn keys_and_locks_that_are_off_are_refused_and_can_be_removed() {
 
 #[test]
 fn timers_that_are_off_are_not_set_and_can_be_taken_back() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     let far = 3_600_000;
-    ask(
-        &node,
-        "POST",
-        "/api/v1/timers",
-        &json!([timer("a", far), timer("b", far), timer("c", far)]),
-    );
+    node.post("/api/v1/timers", &json!([timer("a", far), timer("b", far), timer("c", far)]));
     assert_eq!(
         switch(&node, &json!({"timersSchedule":false})),
         json!({"kvEnabled":true,"timersScheduleEnabled":false,"timersFireEnabled":true,
@@ -105,37 +92,35 @@ fn timers_that_are_off_are_not_set_and_can_be_taken_back() {
     check_refused(&node, &calls, (503, "timers_disabled"));
     let rider = transaction(&json!({"timers":[cancel("a"), timer("d", far)]}));
     check_refused(&node, &[rider], (403, "timers_disabled"));
-    assert_eq!(ask(&node, "GET", "/api/v1/timers/q/a", &Value::Null)["found"], true);
+    assert_eq!(node.get("/api/v1/timers/q/a")["found"], true);
 
-    let gone = ask(&node, "DELETE", "/api/v1/timers/q/a", &Value::Null);
+    let gone = node.json("DELETE", "/api/v1/timers/q/a", "");
     assert_eq!(gone["status"], "cancelled");
-    let gone = ask(&node, "POST", "/api/v1/timers", &json!([cancel("b")]));
+    let gone = node.post("/api/v1/timers", &json!([cancel("b")]));
     assert_eq!(gone["results"][0]["status"], "cancelled");
     let (method, path, body) = transaction(&json!({"timers":[cancel("c")]}));
-    assert_eq!(ask(&node, method, path, &body)["success"], true);
-    assert_eq!(ask(&node, "GET", "/api/v1/timers/q", &Value::Null)["rows"], json!([]));
+    assert_eq!(node.json(method, path, &body.to_string())["success"], true);
+    assert_eq!(node.get("/api/v1/timers/q")["rows"], json!([]));
     switch(&node, &json!({"timersSchedule":true}));
-    ask(&node, "POST", "/api/v1/timers", &json!([timer("d", far)]));
+    node.post("/api/v1/timers", &json!([timer("d", far)]));
     node.stop();
 }
 
 #[test]
 fn timers_that_do_not_fire_pile_up_and_come_when_they_do_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     assert_eq!(switch(&node, &json!({"timersFire":false}))["timersFireEnabled"], false);
     let keys: Vec<String> = (0..20).map(|number| format!("t{number}")).collect();
     // Each call is a plan of its own, which would push all that are due.
     for key in &keys {
-        ask(&node, "POST", "/api/v1/timers", &json!([timer(key, -1)]));
+        node.post("/api/v1/timers", &json!([timer(key, -1)]));
     }
     let waiting = |node: &Program| {
         assert_eq!(node.ask("GET", "/api/v1/pop/queue/q?autoAck=true", ""), "");
-        ask(node, "GET", "/api/v1/timers/q?mode=count&prefix=t", &Value::Null)["count"].clone()
+        node.get("/api/v1/timers/q?mode=count&prefix=t")["count"].clone()
     };
     assert_eq!(waiting(&node), 20);
-    node.kill();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = node.crashed_and_restarted(&[]);
     assert_eq!(waiting(&node), 20);
     assert_eq!(waiting(&node), 20);
 
@@ -143,7 +128,7 @@ fn timers_that_do_not_fire_pile_up_and_come_when_they_do_again() {
     let mut found: Vec<String> = Vec::new();
     while found.len() < keys.len() {
         let path = "/api/v1/pop/queue/q?batch=20&autoAck=true&wait=true&timeout=30000";
-        let popped = ask(&node, "GET", path, &Value::Null);
+        let popped = node.get(path);
         let messages = popped["messages"].as_array().unwrap();
         found.extend(messages.iter().map(|it| it["data"].as_str().unwrap().to_owned()));
     }
@@ -157,13 +142,11 @@ fn timers_that_do_not_fire_pile_up_and_come_when_they_do_again() {
 
 #[test]
 fn queues_in_memory_that_are_off_take_and_give_nothing_and_can_be_emptied() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     let push = json!({"queue":"e","messages":[{"payload":1}]});
-    assert_eq!(ask(&node, "POST", "/api/v1/ephemeral/push", &push)["pushed"], 1);
+    assert_eq!(node.post("/api/v1/ephemeral/push", &push)["pushed"], 1);
     let turn = |to: bool| {
-        ask(&node, "POST", "/api/v1/system/ephemeral", &json!({"enabled":to}))["ephemeralEnabled"]
-            .clone()
+        node.post("/api/v1/system/ephemeral", &json!({"enabled":to}))["ephemeralEnabled"].clone()
     };
     assert_eq!(turn(false), false);
     let calls = [
@@ -176,8 +159,8 @@ fn queues_in_memory_that_are_off_take_and_give_nothing_and_can_be_emptied() {
         let (status, answer) = node.call(method, path, &body);
         assert!(status == 503 && answer.contains("\"ephemeral_disabled\""), "{status} {answer}");
     }
-    assert_eq!(ask(&node, "POST", "/api/v1/ephemeral/reset", &json!({"queue":"e"}))["dropped"], 1);
+    assert_eq!(node.post("/api/v1/ephemeral/reset", &json!({"queue":"e"}))["dropped"], 1);
     assert_eq!(turn(true), true);
-    assert_eq!(ask(&node, "POST", "/api/v1/ephemeral/push", &push)["pushed"], 1);
+    assert_eq!(node.post("/api/v1/ephemeral/push", &push)["pushed"], 1);
     node.stop();
 }

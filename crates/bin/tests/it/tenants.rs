@@ -1,9 +1,8 @@
 //! What one tenant has is to another tenant as if it were not there.
 
-use std::path::Path;
-
 use serde_json::{Value, json};
 
+use crate::client::parse;
 use crate::program::Program;
 
 const OTHER: &str = "X-Queen-Tenant: 7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21\r\n";
@@ -91,10 +90,6 @@ impl Things {
     }
 }
 
-fn json_of(text: &str) -> Value {
-    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
-}
-
 /// Makes a queue of the default tenant with a lease and a dead letter.
 fn things(node: &Program) -> Things {
     let push = r#"{"items":[{"queue":"secret-queue","payload":"secret","transactionId":"dead"},
@@ -102,16 +97,16 @@ fn things(node: &Program) -> Things {
     node.ask("POST", "/api/v1/push", push);
     let pop = || {
         let path = "/api/v1/pop/queue/secret-queue?batch=1&consumerGroup=g&subscriptionMode=all";
-        json_of(&node.ask("GET", path, ""))["messages"][0].clone()
+        node.get(path)["messages"][0].clone()
     };
     let dead = pop();
     let refuse = json!({"transactionId": "dead", "partitionId": dead["partitionId"],
         "leaseId": dead["leaseId"], "consumerGroup": "g", "status": "dlq"});
-    let acked = json_of(&node.ask("POST", "/api/v1/ack", &refuse.to_string()));
+    let acked = node.post("/api/v1/ack", &refuse);
     assert_eq!(acked[0]["dlq"], true, "{acked}");
     let alive = pop();
     assert_eq!(alive["transactionId"], "alive");
-    let letters = json_of(&node.ask("GET", "/api/v1/dlq?queue=secret-queue", ""));
+    let letters = node.get("/api/v1/dlq?queue=secret-queue");
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     Things {
         queue: "secret-queue".to_owned(),
@@ -122,15 +117,13 @@ fn things(node: &Program) -> Things {
     }
 }
 
-fn start(dir: &Path) -> Program {
-    let variables = [("QUEEN_TENANCY_HEADER", "1"), ("QUEEN_KV_TRUSTED_PROXY", "true")];
-    Program::start(dir, &variables).unwrap()
+fn start() -> Program {
+    Program::fresh(&[("QUEEN_TENANCY_HEADER", "1"), ("QUEEN_KV_TRUSTED_PROXY", "true")])
 }
 
 #[test]
 fn another_tenants_things_are_as_good_as_missing() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = start(dir.path());
+    let node = start();
     let things = things(&node);
     let (found, missing) = (things.asked_for(&node), Things::missing().asked_for(&node));
     for (found, missing) in found.iter().zip(&missing) {
@@ -144,30 +137,29 @@ fn another_tenants_things_are_as_good_as_missing() {
     }
     // Nothing of it had an effect: the lease holds, the letter and the queue are there.
     let extend = format!("/api/v1/lease/{}/extend", dead.lease);
-    let extended = json_of(&node.ask("POST", &extend, ""));
+    let extended = node.json("POST", &extend, "");
     assert_eq!(extended["renewed"], 1, "{extended}");
-    let letters = json_of(&node.ask("GET", "/api/v1/dlq?queue=secret-queue", ""));
+    let letters = node.get("/api/v1/dlq?queue=secret-queue");
     assert_eq!(letters["total"], 1, "{letters}");
     let ack = json!({"transactionId": "alive", "partitionId": dead.partition,
         "leaseId": dead.lease, "consumerGroup": "g"});
-    let acked = json_of(&node.ask("POST", "/api/v1/ack", &ack.to_string()));
+    let acked = node.post("/api/v1/ack", &ack);
     assert_eq!(acked[0]["success"], true, "{acked}");
 }
 
 #[test]
 fn two_tenants_have_one_name_apart() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = start(dir.path());
+    let node = start();
     for (headers, payload) in [("", 1), (OTHER, 2)] {
         let item = json!({"queue": "q", "payload": payload, "transactionId": "t"});
         let push = json!({"items": [item]}).to_string();
         let (_, pushed) = node.call_as(headers, "POST", "/api/v1/push", &push);
-        assert_eq!(json_of(&pushed)[0]["status"], "queued", "{pushed}");
+        assert_eq!(parse(&pushed)[0]["status"], "queued", "{pushed}");
     }
     let pop = "/api/v1/pop/queue/q?autoAck=true&subscriptionMode=all";
     for (headers, payload) in [(OTHER, 2), ("", 1)] {
         let (_, popped) = node.call_as(headers, "GET", pop, "");
-        assert_eq!(json_of(&popped)["messages"][0]["data"], payload, "{popped}");
+        assert_eq!(parse(&popped)["messages"][0]["data"], payload, "{popped}");
         assert_eq!(node.call_as(headers, "GET", pop, "").0, 204);
     }
 }

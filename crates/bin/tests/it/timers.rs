@@ -14,8 +14,7 @@ const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abc
 const MARKER: &str = "to-be-seen-by-its-consumer-only";
 
 fn timers(node: &Program, ops: &Value) -> Vec<Value> {
-    let answer = node.ask("POST", "/api/v1/timers", &ops.to_string());
-    let answer: Value = serde_json::from_str(&answer).unwrap();
+    let answer = node.post("/api/v1/timers", ops);
     answer["results"].as_array().unwrap().clone()
 }
 
@@ -24,14 +23,10 @@ fn set(key: &str, delay_ms: i64, payload: &Value) -> Value {
         "payload":STANDARD.encode(payload.to_string())})
 }
 
-fn get(node: &Program, path: &str) -> Value {
-    serde_json::from_str(&node.ask("GET", path, "")).unwrap()
-}
-
 /// The next message, which is waited for.
 fn pop(node: &Program) -> Value {
     let path = "/api/v1/pop/queue/q?batch=1&autoAck=true&wait=true&timeout=30000";
-    get(node, path)["messages"][0].clone()
+    node.get(path)["messages"][0].clone()
 }
 
 fn is_empty(node: &Program) -> bool {
@@ -40,8 +35,7 @@ fn is_empty(node: &Program) -> bool {
 
 #[test]
 fn a_timer_is_a_message_that_comes_once_and_with_what_was_promised() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     let far = 3_600_000;
     let set_all = json!([
         set("late", far, &json!(1)),
@@ -59,13 +53,13 @@ fn a_timer_is_a_message_that_comes_once_and_with_what_was_promised() {
         (&json!({"n":2}), &json!("txn-soon"))
     );
     assert_eq!(message["id"], results[1]["messageId"]);
-    assert_eq!(get(&node, "/api/v1/timers/q/soon")["found"], false);
+    assert_eq!(node.get("/api/v1/timers/q/soon")["found"], false);
 
     // Set anew it is another message, which comes in the first one's place.
     let moved = timers(&node, &json!([set("moved", -5, &json!(4))])).remove(0);
     assert_eq!(moved["status"], "rescheduled");
     assert_eq!(pop(&node)["data"], 4);
-    let shown = get(&node, "/api/v1/timers/q/late");
+    let shown = node.get("/api/v1/timers/q/late");
     assert_eq!(
         (&shown["payload"], &shown["partition"]),
         (&json!(STANDARD.encode("1")), &json!("Default"))
@@ -73,17 +67,14 @@ fn a_timer_is_a_message_that_comes_once_and_with_what_was_promised() {
     assert_eq!(shown["messageId"], results[0]["messageId"]);
 
     // It outlives a crash, and so does its absence.
-    node.kill();
-    let node = Program::start(dir.path(), &[]).unwrap();
-    assert_eq!(get(&node, "/api/v1/timers/q/late"), shown);
-    let gone = node.ask("DELETE", "/api/v1/timers/q/late?txn=sent", "");
-    let gone: Value = serde_json::from_str(&gone).unwrap();
+    let node = node.crashed_and_restarted(&[]);
+    assert_eq!(node.get("/api/v1/timers/q/late"), shown);
+    let gone = node.json("DELETE", "/api/v1/timers/q/late?txn=sent", "");
     assert_eq!(
         gone,
         json!({"ok":true,"status":"cancelled","queue":"q","timerKey":"late","txn":"txn-late"})
     );
-    let again = node.ask("DELETE", "/api/v1/timers/q/late?txn=sent", "");
-    let again: Value = serde_json::from_str(&again).unwrap();
+    let again = node.json("DELETE", "/api/v1/timers/q/late?txn=sent", "");
     assert_eq!(
         again,
         json!({"ok":false,"status":"absent","queue":"q","timerKey":"late","txn":"sent"})
@@ -94,8 +85,7 @@ fn a_timer_is_a_message_that_comes_once_and_with_what_was_promised() {
 
 #[test]
 fn what_is_overdue_comes_after_the_start_and_what_is_stored_does_not_come_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     node.ask(
         "POST",
         "/api/v1/push",
@@ -103,14 +93,13 @@ fn what_is_overdue_comes_after_the_start_and_what_is_stored_does_not_come_again(
     );
     let many: Vec<Value> = (0..200).map(|n| set(&n.to_string(), 1_500, &json!(n))).collect();
     timers(&node, &json!(many));
-    let page = get(&node, "/api/v1/timers/q?limit=150");
+    let page = node.get("/api/v1/timers/q?limit=150");
     assert_eq!((page["rows"].as_array().unwrap().len(), &page["truncated"]), (150, &json!(true)));
     let after = page["nextAfter"].as_str().unwrap();
-    let rest = get(&node, &format!("/api/v1/timers/q?after={after}"));
+    let rest = node.get(&format!("/api/v1/timers/q?after={after}"));
     assert_eq!((rest["rows"].as_array().unwrap().len(), &rest["nextAfter"]), (50, &Value::Null));
-    assert_eq!(get(&node, "/api/v1/timers/q?mode=count&prefix=1")["count"], 111);
-    node.kill();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    assert_eq!(node.get("/api/v1/timers/q?mode=count&prefix=1")["count"], 111);
+    let node = node.crashed_and_restarted(&[]);
     let mut found: Vec<u64> = (0..200).map(|_| pop(&node)["data"].as_u64().unwrap()).collect();
     found.sort_unstable();
     // The seventh was there before, as another payload.
@@ -118,23 +107,22 @@ fn what_is_overdue_comes_after_the_start_and_what_is_stored_does_not_come_again(
     expected.sort_unstable();
     assert_eq!(found, expected);
     assert!(is_empty(&node));
-    assert_eq!(get(&node, "/api/v1/timers/q")["rows"], json!([]));
+    assert_eq!(node.get("/api/v1/timers/q")["rows"], json!([]));
     node.stop();
 }
 
 #[test]
 fn a_timer_shares_the_fate_of_its_transaction() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
+    let node = Program::fresh(&[]);
     timers(&node, &json!([set("old", 3_600_000, &json!(1))]));
     let transact = |required: u64| -> Value {
         let body = json!({"operations":[],"requiredLeases":[],
             "kv":[{"op":"put","ns":"n","key":"k","value":1,"forever":true,"expect":required,"required":true}],
             "timers":[set("new", 0, &json!("rode")), {"op":"cancel","queue":"q","timerKey":"old"}]});
-        serde_json::from_str(&node.ask("POST", "/api/v1/transaction", &body.to_string())).unwrap()
+        node.post("/api/v1/transaction", &body)
     };
     assert_eq!(transact(99)["success"], false);
-    assert_eq!(get(&node, "/api/v1/timers/q/old")["found"], true);
+    assert_eq!(node.get("/api/v1/timers/q/old")["found"], true);
     let done = transact(0);
     assert_eq!(
         (&done["results"][1]["status"], &done["results"][1]["index"]),
@@ -156,33 +144,17 @@ fn a_sealed_queue_has_sealed_timers() {
     node.ask("POST", "/api/v1/configure", r#"{"queue":"q","options":{"encryptionEnabled":true}}"#);
     timers(&node, &json!([set("a", 3_600_000, &json!(MARKER)), set("b", 1, &json!(MARKER))]));
     assert_eq!(pop(&node)["data"], MARKER);
-    let shown = get(&node, "/api/v1/timers/q/a");
+    let shown = node.get("/api/v1/timers/q/a");
     assert_eq!(shown["payload"], STANDARD.encode(json!(MARKER).to_string()));
     assert_eq!(shown["encrypted"], true);
     node.stop();
-    let mut looked = 0;
-    let mut dirs = vec![dir.path().to_owned()];
-    while let Some(dir) = dirs.pop() {
-        for file in std::fs::read_dir(dir).unwrap() {
-            let path = file.unwrap().path();
-            if path.is_dir() {
-                dirs.push(path);
-                continue;
-            }
-            let bytes = std::fs::read(&path).unwrap();
-            let is_in = bytes.windows(MARKER.len()).any(|part| part == MARKER.as_bytes());
-            assert!(!is_in, "{}", path.display());
-            looked += 1;
-        }
-    }
-    assert!(looked > 3);
+    assert_eq!(crate::dirs::holders(dir.path(), MARKER), Vec::<std::path::PathBuf>::new());
 }
 
 /// Whatever falls due at one moment is pushed in entries that fit.
 #[test]
 fn what_is_due_is_pushed_in_pieces_and_what_never_fits_is_not_set() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[("QUEEN_RAFT_ENTRY_MAX_BYTES", "65536")]).unwrap();
+    let node = Program::fresh(&[("QUEEN_RAFT_ENTRY_MAX_BYTES", "65536")]);
     let text = "x".repeat(20_000);
     let due = Instant::now() + Duration::from_millis(1_500);
     let some = |numbers: Range<u64>| -> Vec<Value> {
@@ -208,14 +180,13 @@ fn what_is_due_is_pushed_in_pieces_and_what_never_fits_is_not_set() {
 /// Its queue may have come to be encrypted since it was set.
 #[test]
 fn a_timer_is_sealed_as_its_queue_is_when_it_is_due() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[("QUEEN_ENCRYPTION_KEY", KEY)]).unwrap();
+    let node = Program::fresh(&[("QUEEN_ENCRYPTION_KEY", KEY)]);
     timers(&node, &json!([set("a", 1_500, &json!(MARKER))]));
     node.ask("POST", "/api/v1/configure", r#"{"queue":"q","options":{"encryptionEnabled":true}}"#);
     let message = pop(&node);
     assert_eq!(message["data"], MARKER);
     let partition = message["partitionId"].as_str().unwrap();
-    let shown = get(&node, &format!("/api/v1/messages/{partition}/txn-a"));
+    let shown = node.get(&format!("/api/v1/messages/{partition}/txn-a"));
     assert_eq!(shown["isEncrypted"], true);
     node.stop();
 }

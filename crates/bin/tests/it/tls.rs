@@ -90,7 +90,7 @@ impl Secured {
 
     fn metric(&self, series: &str) -> f64 {
         let page = self.get("/metrics/prometheus");
-        let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-        value.unwrap_or_else(|| panic!("{series} is not in {page}")).parse().unwrap()
+        queen_testkit::http::metric(&page, series)
+            .unwrap_or_else(|| panic!("{series} is not in {page}"))
     }
 }

@@ -1,17 +1,13 @@
 //! Traces at a running node: found by message and by name, over a restart, and sealed where a key is given.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::encrypted::holders;
+use crate::dirs::holders;
 use crate::program::Program;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 /// What no file may hold.
 const MARKER: &str = "to-be-seen-by-its-operator-only";
-
-fn get(node: &Program, path: &str) -> Value {
-    serde_json::from_str(&node.ask("GET", path, "")).unwrap()
-}
 
 #[test]
 fn a_trace_is_found_by_its_message_and_by_its_names() {
@@ -22,7 +18,7 @@ fn a_trace_is_found_by_its_message_and_by_its_names() {
         "/api/v1/push",
         r#"{"items":[{"queue":"q","payload":1,"transactionId":"t"}]}"#,
     );
-    let message = get(&node, "/api/v1/pop/queue/q?autoAck=true")["messages"][0].clone();
+    let message = node.get("/api/v1/pop/queue/q?autoAck=true")["messages"][0].clone();
     let partition = message["partitionId"].as_str().unwrap();
     let trace = |n: u64, names: &[&str], transaction: &str| {
         let body = json!({"partitionId":partition,"transactionId":transaction,"traceNames":names,
@@ -35,7 +31,7 @@ fn a_trace_is_found_by_its_message_and_by_its_names() {
     node.kill();
     let node = Program::start(dir.path(), &[("QUEEN_ENCRYPTION_KEY", KEY)]).unwrap();
     let numbers = |path: &str| {
-        let page = get(&node, path);
+        let page = node.get(path);
         let traces = page["traces"].as_array().unwrap();
         let found: Vec<u64> = traces.iter().map(|it| it["data"]["n"].as_u64().unwrap()).collect();
         (found, page["total"].as_u64().unwrap())
@@ -45,7 +41,7 @@ fn a_trace_is_found_by_its_message_and_by_its_names() {
     assert_eq!(numbers("/api/v1/traces/by-name/all"), (vec![3, 2, 1], 3));
     assert_eq!(numbers("/api/v1/traces/by-name/all?limit=1&offset=1"), (vec![2], 3));
     assert_eq!(numbers("/api/v1/traces/by-name/nobody"), (vec![], 0));
-    let names = get(&node, "/api/v1/traces/names");
+    let names = node.get("/api/v1/traces/names");
     let rows = names["trace_names"].as_array().unwrap();
     let rows: Vec<_> = rows
         .iter()
@@ -54,7 +50,7 @@ fn a_trace_is_found_by_its_message_and_by_its_names() {
     let (all, billing) = (json!("all"), json!("billing"));
     assert_eq!(rows, [(&all, &json!(3), &json!(2)), (&billing, &json!(1), &json!(1))]);
     // They are nobody's queue.
-    let queues = get(&node, "/api/v1/resources/queues");
+    let queues = node.get("/api/v1/resources/queues");
     assert_eq!(queues["queues"].as_array().unwrap().len(), 1, "{queues}");
     node.stop();
     assert_eq!(holders(dir.path(), MARKER), Vec::<std::path::PathBuf>::new());

@@ -15,12 +15,6 @@ use crate::program::{Program, close};
 const WAIT: &str = "wait=true&timeout=20000";
 pub(crate) const POP: &str = "/api/v1/pop/queue/q?leaseSeconds=600";
 
-fn start() -> (tempfile::TempDir, Program) {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(dir.path(), &[]).unwrap();
-    (dir, node)
-}
-
 fn send(address: &str, method: &str, path: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
@@ -93,7 +87,7 @@ fn closed_polls_keep_nothing(address: &str, signal: impl Fn(Signal)) {
 
 #[test]
 fn polls_that_closed_during_a_pause_keep_no_lease() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     closed_polls_keep_nothing(node.address(), |signal| node.signal(signal));
 }
 
@@ -151,7 +145,7 @@ fn every_route_gives_back(address: &str) {
 
 #[test]
 fn a_response_that_is_cut_off_gives_its_lease_back() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     every_route_gives_back(node.address());
 }
 
@@ -190,7 +184,7 @@ fn an_http2_stream_that_is_reset_gives_its_lease_back() {
     const DATA: u8 = 0;
     const END_STREAM: u8 = 1;
     const CANCEL: [u8; 13] = [0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8];
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     let mut client = Client::new(node.address());
     // A small response is copied into the connection's buffer, and a larger one is not.
     for size in [1, 30_000] {
@@ -210,7 +204,7 @@ fn an_http2_stream_that_is_reset_gives_its_lease_back() {
 
 #[test]
 fn a_stream_claim_whose_client_left_holds_nothing() {
-    let (_dir, node) = start();
+    let node = Program::fresh(&[]);
     let mut client = Client::new(node.address());
     let query = json!({"name": "s", "source_queue": "q", "config_hash": "h"});
     let query = client.post("/streams/v1/queries", &query)["query_id"].take();

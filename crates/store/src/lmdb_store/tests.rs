@@ -561,6 +561,7 @@ fn in_child(test: &str) -> bool {
     print!("{}", String::from_utf8_lossy(&output.stdout));
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{}: {text}", output.status);
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed;"), "no test {test}");
     false
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use crate::cluster::trio::eventually;
 use crate::dirs::{files, settle};
 use crate::program::Program;
 use crate::{queen, text};
@@ -64,9 +65,8 @@ fn stopped_with(layout: &[(&'static str, &'static str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let node = Program::start(dir.path(), &settings(layout)).unwrap();
     fill(&node, &["one", "two"], 0, MESSAGES);
-    settle(&node, dir.path());
-    let (status, log) = node.stop();
-    assert!(status.success(), "{log:?}");
+    settle(dir.path());
+    node.stop();
     dir
 }
 
@@ -188,10 +188,12 @@ fn acceptance_4_a_damaged_record_of_a_sealed_file() {
     assert_eq!(status, 503, "{health}, after a read was answered {answer}");
     let series = node.ask("GET", "/metrics/prometheus", "");
     assert!(!series.contains("queen_raft_checksum_failures_total 0\n"), "{series}");
-    let (_, log) = node.stop();
-    let name = sealed.to_str().unwrap();
-    let said = |line: &&String| line.contains("damaged record at byte") && line.contains(name);
-    assert!(log.iter().any(|line| said(&line) && line.contains("ERROR")), "{log:#?}");
+    node.signal(rustix::process::Signal::TERM);
+    crate::logs::assert_logged(
+        &node.end().1,
+        "ERROR",
+        &["damaged record at byte", sealed.to_str().unwrap()],
+    );
 }
 
 /// A log file as `QUEEN_DAMAGE_ACCEPTED` names it.
@@ -217,13 +219,10 @@ fn the_start_and_the_doctor_verify_the_newest_sealed_files_within_the_budget() {
         started
     };
     let health_once_verified = |mut node: Program| {
-        const DONE: &str = "remaining sealed files verified";
-        if !node.log.iter().any(|line| line.contains(DONE)) {
-            node.wait_for_line(DONE);
-        }
+        node.wait_for_line("remaining sealed files verified");
         let (status, health) = node.call("GET", "/health", "");
         assert!(health.contains("damaged record at byte"), "{health}");
-        assert!(node.stop().0.success());
+        node.stop();
         status
     };
     // This budget covers the newest sealed file of both queues.
@@ -244,7 +243,7 @@ fn the_start_and_the_doctor_verify_the_newest_sealed_files_within_the_budget() {
 
 /// Backs up; the exit code and what was said on standard error.
 fn back_up(node: &Program, to: &Path) -> (Option<i32>, String) {
-    let url = format!("http://{}", node.address());
+    let url = node.url();
     let output = queen(&["backup", "--url", &url, "--to", to.to_str().unwrap()], &[]);
     assert!(to.exists(), "{output:?}");
     (output.status.code(), text(&output.stderr))
@@ -360,11 +359,7 @@ fn acceptance_4_copies_of_one_entry_that_disagree() {
     let base = stopped();
     let lives = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     for (life, more) in lives.iter().zip([1, 3]) {
-        for (path, bytes) in files(base.path()) {
-            let target = life.path().join(path.strip_prefix(base.path()).unwrap());
-            std::fs::create_dir_all(target.parent().unwrap()).unwrap();
-            std::fs::write(target, bytes).unwrap();
-        }
+        crate::dirs::copy(base.path(), life.path());
         let node = Program::start(life.path(), &settings(&[NO_POINT])).unwrap();
         let item = |queue: &str, number: u64| {
             json!({"queue": queue, "partition": "p", "transactionId": format!("new-{more}-{number}"),
@@ -416,10 +411,8 @@ fn acceptance_4_a_missing_store_beside_logs_that_gave_files_back() {
     fill(&node, &["one", "two"], 0, MESSAGES);
     let first = log_files(dir.path(), &queue_logs(dir.path())[0]).remove(0);
     node.ask("DELETE", "/api/v1/resources/queues/one", "");
-    while first.exists() {
-        node.ask("GET", "/health", "");
-    }
-    assert!(node.stop().0.success());
+    eventually(|| !first.exists());
+    node.stop();
     std::fs::remove_dir_all(dir.path().join("store")).unwrap();
     refuses(dir.path(), &["annot re-apply logs"]);
 }
@@ -464,7 +457,7 @@ fn acceptance_4_what_is_tolerated() {
     }
     assert_eq!(node.call("GET", "/health", "").0, 200);
     assert_eq!(node.call("GET", "/api/v1/raft/history", "").0, 200);
-    assert!(node.stop().0.success());
+    node.stop();
 }
 
 /// A node that is stopped as soon as it has met damage has sealed the file, so it can start again.
@@ -476,8 +469,7 @@ fn a_stop_right_after_damage_of_an_active_file_leaves_damage_that_can_be_accepte
     let active = log_files(dir.path(), &queue_logs(dir.path())[0]).remove(0);
     flip(&active, 20_000);
     assert_eq!(drain(&node, "one").1, 500);
-    let (status, log) = node.stop();
-    assert!(status.success(), "{log:?}");
+    node.stop();
     let accepted = ("QUEEN_DAMAGE_ACCEPTED", short_name(&active));
     let node = Program::start(dir.path(), &settings(&[accepted])).unwrap();
     assert_eq!(drain(&node, "two").0.len(), 8);
@@ -501,17 +493,15 @@ fn damage_of_an_active_file_costs_its_record() {
     // It goes on, over the end of the file too.
     fill(&node, &["one", "two"], 8, MESSAGES);
     assert_eq!(drain(&node, "two").0.len() as u64, 8 + MESSAGES);
-    settle(&node, dir.path());
-    let (status, log) = node.stop();
-    assert!(status.success(), "{log:?}");
+    settle(dir.path());
+    node.stop();
     let node = Program::start(dir.path(), &settings(&[NO_VERIFY])).unwrap();
     assert_eq!(drain(&node, "one").1, 500);
 
     // A read by offset tells of it where it is, and gives what stands before it and beside it.
     let ask = |offset: usize| {
         let entries = json!([{"queue": "one", "partition": "p", "offset": offset}, {"queue": "two", "partition": "p"}]);
-        let answer = node.ask("POST", "/api/v1/fetch", &json!({ "entries": entries }).to_string());
-        let answer: Value = serde_json::from_str(&answer).unwrap();
+        let answer = node.json("POST", "/api/v1/fetch", &json!({ "entries": entries }).to_string());
         let count = |at: usize| answer["entries"][at]["records"].as_array().unwrap().len();
         (count(0), answer["entries"][0]["error"].clone(), count(1) as u64)
     };
@@ -520,8 +510,7 @@ fn damage_of_an_active_file_costs_its_record() {
     assert_eq!(ask(one.len() + 1).1, Value::Null);
 
     // A page of messages shows the others, and says what is missing.
-    let page = node.ask("GET", "/api/v1/messages?limit=1000", "");
-    let page: Value = serde_json::from_str(&page).unwrap();
+    let page = node.get("/api/v1/messages?limit=1000");
     let shown = page["messages"].as_array().unwrap().len() as u64;
     let lost = &page["damaged"][0];
     assert_eq!((shown, &lost["leftOut"]), (2 * (8 + MESSAGES) - 1, &json!(1)), "{lost}");
@@ -532,7 +521,5 @@ fn damage_of_an_active_file_costs_its_record() {
 
     assert_eq!(health(&node).0, 503);
     node.ask("DELETE", "/api/v1/resources/queues/one", "");
-    while health(&node).0 != 200 || active.exists() {
-        std::thread::yield_now();
-    }
+    eventually(|| health(&node).0 == 200 && !active.exists());
 }

@@ -13,8 +13,8 @@ use metrics::NoopRecorder;
 use queen_api::Api;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::{
-    BrokerOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness, ScrubPace, SpaceLimits,
-    StoreScrubPace,
+    BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness, ScrubPace,
+    SpaceLimits, StoreScrubPace,
 };
 use queen_front::serve;
 use queen_http::{
@@ -28,8 +28,9 @@ use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
 use super::volume::Volume;
+use crate::client::call_at;
+use crate::cluster::trio::eventually;
 use crate::logs::{assert_logged, capture, captured};
-use crate::program::call_at;
 
 pub(super) const MIB: u64 = 1 << 20;
 /// How often the node looks at the volume.
@@ -55,7 +56,7 @@ impl Served {
         disk.create_dir(dir).unwrap();
         let store = Box::new(DiskStore::open(disk.clone(), &dir.join("store")).unwrap());
         let parts = NodeParts { disk, clock: Arc::new(SystemClock::new()), store, ids: None };
-        let node = Node::open(options, parts, &NoopRecorder).unwrap();
+        let node = Node::start(options, &ExtendedOptions::default(), parts, &NoopRecorder).unwrap();
         let runtime = Runtime::new().unwrap();
         let member = options.cluster.as_ref().map(|cluster| &*cluster.peers[&cluster.node].http);
         let listener =
@@ -228,9 +229,7 @@ fn app_options() -> AppOptions {
 fn looked(volume: &Volume) {
     // One look may be under way.
     let until = volume.looks() + 2;
-    while volume.looks() < until {
-        std::thread::yield_now();
-    }
+    eventually(|| volume.looks() >= until);
 }
 
 #[test]

@@ -6,36 +6,38 @@ use std::time::Duration;
 use queen_broker::{NodeOptions, SpaceLimits};
 use queen_io::{Disk, OpenMode};
 use queen_raft::{ClusterOptions, Member};
+use queen_testkit::ports::Ports;
+use queen_testkit::wait::{LIMIT, poll};
 
 use super::full::{MIB, Served, node_options};
 use super::volume::Volume;
-use crate::cluster::trio::{own_ip, wait};
+use crate::cluster::trio::wait;
 
 /// Below the default byte limit of the raft log, so that only the lack of space can release the log.
 const VOLUME_BYTES: u64 = 16 * MIB;
 
 pub(super) struct Members {
-    port: usize,
     pub(super) volumes: [Volume; 3],
     pub(super) nodes: BTreeMap<usize, Served>,
+    ports: [Ports; 3],
 }
 
 impl Members {
-    pub(super) fn new(port: usize) -> Self {
+    pub(super) fn new() -> Self {
         let volumes = [(); 3].map(|()| Volume::new(VOLUME_BYTES));
-        let mut members = Self { port, volumes, nodes: BTreeMap::new() };
+        let ports = [(); 3].map(|()| Ports::reserve().unwrap());
+        let mut members = Self { volumes, nodes: BTreeMap::new(), ports };
         (0..3).for_each(|node| members.start(node));
         members
     }
 
     fn start(&mut self, node: usize) {
-        let address = |node: usize| format!("{}:{}", own_ip(), self.port + node);
-        let peer = |node| (node as u64 + 1, Member::at(address(node), address(node + 3)));
+        let member = |ports: &Ports| Member::at(ports.raft().to_string(), ports.http().to_string());
         let cluster = ClusterOptions {
             dir: "/data".into(),
             node: node as u64 + 1,
-            peers: (0..3).map(peer).collect(),
-            listen: Some(address(node).parse().unwrap()),
+            peers: (1..).zip(self.ports.iter().map(member)).collect(),
+            listen: Some(self.ports[node].raft()),
             token: "token".to_owned(),
             join: false,
             force_recover: false,
@@ -67,15 +69,7 @@ impl Members {
             let (status, health) = node.ask("GET", "/health", "");
             status == 200 && health["raft"]["role"] == "leader"
         };
-        let mut leader = None;
-        wait(
-            || {
-                leader = self.nodes.iter().find(|(_, node)| leads(node)).map(|(id, _)| *id);
-                leader.is_some()
-            },
-            || "there is no leader".to_owned(),
-        );
-        leader.unwrap()
+        *poll(LIMIT, || self.nodes.iter().find(|(_, node)| leads(node))).unwrap().0
     }
 
     /// Pushes through a node until it responds with this status.
@@ -132,8 +126,8 @@ impl Members {
 
 #[test]
 fn an_idle_cluster_frees_its_full_disks_also_after_a_restart() {
-    for (restarts, port) in [(false, 17_201), (true, 17_221)] {
-        let mut members = Members::new(port);
+    for restarts in [false, true] {
+        let mut members = Members::new();
         members.push_until(members.leader(), 507);
         let first = (members.leader() + 1) % 3;
         if restarts {
@@ -154,7 +148,7 @@ fn an_idle_cluster_frees_its_full_disks_also_after_a_restart() {
 
 #[test]
 fn each_node_ends_the_hold_for_an_absent_member_when_its_own_disk_fills() {
-    let mut members = Members::new(17_211);
+    let mut members = Members::new();
     let leader = members.leader();
     let (follower, absent) = ((leader + 1) % 3, (leader + 2) % 3);
     members.push_until(follower, 201);

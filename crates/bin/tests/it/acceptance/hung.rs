@@ -27,8 +27,8 @@ fn wait_until_healthy(node: &Served) {
 }
 
 /// Three healthy members that have stored a push, and their leader.
-fn cluster(port: usize) -> (Members, usize) {
-    let members = Members::new(port);
+fn cluster() -> (Members, usize) {
+    let members = Members::new();
     let leader = members.leader();
     members.nodes.values().for_each(wait_until_healthy);
     assert_eq!(members.nodes[&leader].push("first", "x").0, 201);
@@ -46,8 +46,8 @@ fn expect_status(members: &Members, hung: usize) {
     }
 }
 
-fn a_hung_leader_hands_over(port: usize, hang: Hang) {
-    let (members, leader) = cluster(port);
+fn a_hung_leader_hands_over(hang: Hang) {
+    let (members, leader) = cluster();
     let (old, other) = (&members.nodes[&leader], &members.nodes[&((leader + 1) % 3)]);
     let hung = members.volumes[leader].hang(hang);
     std::thread::scope(|scope| {
@@ -68,17 +68,17 @@ fn a_hung_leader_hands_over(port: usize, hang: Hang) {
 
 #[test]
 fn a_leader_whose_syncs_block_hands_over() {
-    a_hung_leader_hands_over(17_500, Hang::Syncs);
+    a_hung_leader_hands_over(Hang::Syncs);
 }
 
 #[test]
 fn a_leader_whose_file_system_is_frozen_hands_over() {
-    a_hung_leader_hands_over(17_510, Hang::Writes);
+    a_hung_leader_hands_over(Hang::Writes);
 }
 
 #[test]
 fn a_follower_whose_syncs_block_is_reported_and_delays_no_write() {
-    let (members, leader) = cluster(17_520);
+    let (members, leader) = cluster();
     let follower = (leader + 1) % 3;
     let hung = members.volumes[follower].hang(Hang::Syncs);
     assert_eq!(members.nodes[&leader].push("second", "x").0, 201);

@@ -1,5 +1,6 @@
 //! A member that goes on without the others, and a node alone that becomes one.
 
+use queen_testkit::ports::free_address;
 use serde_json::{Value, json};
 
 use super::members::{add_voter, at, changed, wait_for_voters};
@@ -7,7 +8,7 @@ use super::trio::Trio;
 use super::{drain, item, push};
 use crate::dirs::copy;
 use crate::program::Program;
-use crate::{queen, text};
+use crate::{queen, succeeds, text};
 
 const FORCE: (&str, &str) = ("QUEEN_RAFT_FORCE_RECOVER", "1");
 const JOIN: (&str, &str) = ("QUEEN_RAFT_JOIN", "true");
@@ -18,8 +19,7 @@ fn grow(trio: &mut Trio, is_snapshot: bool) {
         trio.restart_with(node, &[JOIN]);
         if is_snapshot {
             changed(trio, 0, "POST", "/learners", &at(trio, node));
-            let (code, log) = trio.wait_for_end(node);
-            assert_eq!(code, Some(75), "{log}");
+            trio.wait_for_snapshot(node);
             trio.restart(node);
         }
         add_voter(trio, 0, node);
@@ -40,19 +40,17 @@ fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
         push(&trio, (number % 3) as usize, number);
     }
     trio.wait_until_equal();
-    for node in 0..3 {
-        trio.kill(node);
-    }
+    trio.kill_all();
     for node in [1, 2] {
-        std::fs::remove_dir_all(trio.dir(node)).unwrap();
+        trio.wipe(node);
     }
     for (value, words) in [("2", "this is node 1"), ("one", "is not a valid node ID")] {
-        let log = trio.try_start(0, &[(FORCE.0, value)]).unwrap_err();
+        let log = trio.refused_start(0, &[(FORCE.0, value)]);
         assert!(log.contains("FATAL: ") && log.contains(words), "{log}");
     }
-    let log = trio.try_start(1, &[(FORCE.0, "2")]).unwrap_err();
+    let log = trio.refused_start(1, &[(FORCE.0, "2")]);
     assert!(log.contains("FATAL: ") && log.contains("its log is empty"), "{log}");
-    std::fs::remove_dir_all(trio.dir(1)).unwrap();
+    trio.wipe(1);
 
     trio.restart_with(0, &[FORCE]);
     trio.expect_log(0, "ERROR", &["UNSAFE RECOVERY"]);
@@ -76,11 +74,11 @@ fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
     trio.kill(0);
     // The others go on without it.
     trio.leader();
-    let log = trio.try_start(0, &[FORCE]).unwrap_err();
+    let log = trio.refused_start(0, &[FORCE]);
     assert!(log.contains("the cluster is still available"), "{log}");
     trio.kill(1);
     trio.kill(2);
-    let log = trio.try_start(0, &[FORCE]).unwrap_err();
+    let log = trio.refused_start(0, &[FORCE]);
     assert!(
         log.contains("this node already recovered") && log.contains("force_recovered.json"),
         "{log}"
@@ -105,10 +103,10 @@ fn a_cluster_is_restored_from_a_copy_of_any_of_its_nodes() {
         trio.kill(node);
     }
     for node in 0..3 {
-        std::fs::remove_dir_all(trio.dir(node)).unwrap();
+        trio.wipe(node);
     }
     copy(kept.path(), &trio.dir(0));
-    let log = trio.try_start(0, &[]).unwrap_err();
+    let log = trio.refused_start(0, &[]);
     assert!(log.contains("directory belongs to node 2, but this is node 1"), "{log}");
     trio.restart_with(0, &[FORCE]);
     trio.wait_for_health(0, 200);
@@ -125,8 +123,7 @@ fn the_directory_of_a_node_alone_becomes_a_clusters() {
     let mut trio = Trio::new(&[]);
     let dir = trio.dir(0);
     // It will listen on all addresses, as nobody tells it more than its port.
-    let free = std::net::TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
-    let raft = format!("{}:{free}", trio.raft(0).rsplit_once(':').unwrap().0);
+    let raft = free_address().unwrap().to_string();
     let http = trio.http(0);
     let promote = || {
         let path = dir.to_str().unwrap();
@@ -169,7 +166,7 @@ fn the_directory_of_a_node_alone_becomes_a_clusters() {
     trio.stop();
 }
 
-/// Both ways that `docs/cluster.md` names, on what `queen backup` and `queen restore` make.
+/// Both ways that `docs/cluster-recovery.md` names, on what `queen backup` and `queen restore` make.
 #[test]
 fn a_cluster_is_restored_from_its_backup() {
     let mut trio = Trio::start(&[]);
@@ -179,29 +176,25 @@ fn a_cluster_is_restored_from_its_backup() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("backup.tar");
     let file = file.to_str().unwrap();
-    let url = format!("http://{}", trio.http(1));
-    let output = queen(&["backup", "--url", &url, "--to", file], &[]);
-    assert!(output.status.success(), "{}", text(&output.stderr));
+    let url = trio.url(1);
+    succeeds(&["backup", "--url", &url, "--to", file]);
     for node in 0..3 {
-        trio.kill(node);
-        std::fs::remove_dir_all(trio.dir(node)).unwrap();
+        trio.wipe(node);
     }
     let dir = trio.dir(0);
     let path = dir.to_str().unwrap();
     let restore = || {
-        let output = queen(&["restore", "--from", file, "--to", path], &[]);
-        assert!(output.status.success(), "{}", text(&output.stderr));
+        succeeds(&["restore", "--from", file, "--to", path]);
     };
 
     restore();
-    let log = trio.try_start(0, &[]).unwrap_err();
+    let log = trio.refused_start(0, &[]);
     assert!(log.contains("queen promote-dir") && log.contains(FORCE.0), "{log}");
     let (raft, http) = (trio.raft(0), trio.http(0));
     std::fs::remove_dir_all(&dir).unwrap();
     restore();
     let words = ["promote-dir", path, "--node", "1", "--raft", &raft, "--http", &http];
-    let output = queen(&words, &[]);
-    assert!(output.status.success(), "{}", text(&output.stderr));
+    succeeds(&words);
     trio.restart(0);
     trio.wait_for_health(0, 200);
     push(&trio, 0, 30);
@@ -216,10 +209,8 @@ fn a_cluster_is_restored_from_its_backup() {
     trio.kill(0);
     trio.restart(0);
     grow(&mut trio, true);
-    for node in 0..3 {
-        trio.kill(node);
-    }
-    let log = trio.try_start(0, &[FORCE]).unwrap_err();
+    trio.kill_all();
+    let log = trio.refused_start(0, &[FORCE]);
     assert!(log.contains("this node already recovered"), "{log}");
     trio.restart_stopped();
     trio.wait_until_equal();
@@ -253,8 +244,7 @@ fn a_history_that_was_given_up_is_not_gone_on_with() {
         let (status, answer) = trio.call(0, "POST", path, &ids);
         assert!(status == 409 && answer.contains("learner_behind"), "{status}: {answer}");
         // As the line says.
-        trio.kill(node);
-        std::fs::remove_dir_all(trio.dir(node)).unwrap();
+        trio.wipe(node);
         trio.restart_with(node, &[JOIN]);
         add_voter(&trio, 0, node);
     }

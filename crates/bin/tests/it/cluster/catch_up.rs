@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::trio::{Trio, wait};
 use super::{EAGER, push};
+use crate::succeeds;
 
 /// Pushes of `messages` payloads of `len` bytes, to each of `queues` queues in turn.
 #[derive(Clone, Copy)]
@@ -63,8 +64,7 @@ fn catch_up(trio: &mut Trio, away: usize, held: u64) -> u64 {
     };
     wait(is_purged, || "the log is not purged".to_owned());
     trio.restart(away);
-    let (code, log) = trio.wait_for_end(away);
-    assert_eq!(code, Some(75), "{log}");
+    let log = trio.wait_for_snapshot(away);
     let line = log.lines().find(|line| line.contains("snapshot: received")).unwrap();
     line.split_once("transferred=").unwrap().1.parse().unwrap()
 }
@@ -94,9 +94,8 @@ fn misses_one_percent(load: Load, directory_bytes: u64, segment_bytes: u64) {
     trio.restart(away);
     trio.wait_until_equal();
     load.check(&trio, away, all);
-    let dirs = trio.stop();
-    let doctor = crate::queen(&["doctor", dirs[away].to_str().unwrap()], &[]);
-    assert!(doctor.status.success(), "{}", crate::text(&doctor.stdout));
+    let trio = trio.stop();
+    succeeds(&["doctor", trio.dir(away).to_str().unwrap()]);
 }
 
 /// The directory has 3 MiB, or 2 GiB in the slow tier.

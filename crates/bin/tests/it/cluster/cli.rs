@@ -8,7 +8,7 @@ const JOIN: &[(&str, &str)] = &[("QUEEN_RAFT_JOIN", "true")];
 
 fn cluster(trio: &Trio, through: usize, line: &str) -> Done {
     let arguments: Vec<&str> = ["cluster"].into_iter().chain(line.split(' ')).collect();
-    run(&format!("http://{}", trio.http(through)), &arguments, b"")
+    run(&trio.url(through), &arguments, b"")
 }
 
 fn wait_until_healthy(trio: &Trio, through: usize) {
@@ -17,8 +17,7 @@ fn wait_until_healthy(trio: &Trio, through: usize) {
 }
 
 fn restart_empty(trio: &mut Trio, node: usize) {
-    trio.kill(node);
-    std::fs::remove_dir_all(trio.dir(node)).unwrap();
+    trio.wipe(node);
     trio.restart_with(node, JOIN);
 }
 

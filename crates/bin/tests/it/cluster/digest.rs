@@ -12,7 +12,7 @@ use super::trio::{Trio, wait};
 const DIGEST: &str = "/api/v1/system/raft/digest?timeoutMs=20000";
 
 fn compare(trio: &Trio, node: usize) -> Value {
-    serde_json::from_str(&trio.ask_until_taken(node, "POST", DIGEST, "")).unwrap()
+    trio.json(node, "POST", DIGEST, "")
 }
 
 /// Takes a key out of the checkpoint of a stopped node.

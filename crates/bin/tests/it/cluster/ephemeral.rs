@@ -6,13 +6,13 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 
 use super::trio::{Trio, wait};
-use crate::program::call_at;
+use crate::client::call_at;
 
 const POP: &str = "/api/v1/ephemeral/pop?queue=q&group=g";
 
 fn get(trio: &Trio, node: usize, rest: &str) -> Value {
     let path = format!("/api/v1/ephemeral/{rest}");
-    serde_json::from_str(&trio.ask_until_taken(node, "GET", &path, "")).unwrap()
+    trio.json(node, "GET", &path, "")
 }
 
 #[test]

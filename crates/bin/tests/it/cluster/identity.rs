@@ -51,8 +51,7 @@ fn an_empty_directory_under_an_old_number_serves_nobody_and_never_counts() {
     }
     let leader = trio.leader();
     let lost = (leader + 1) % 3;
-    trio.kill(lost);
-    std::fs::remove_dir_all(trio.dir(lost)).unwrap();
+    trio.wipe(lost);
     trio.restart(lost);
     let advice = format!("DELETE /api/v1/system/raft/membership/members/{}", lost + 1);
     wait_until_refused(&trio, lost, &["it lacks the data that", &advice]);
@@ -72,46 +71,51 @@ fn an_empty_directory_under_an_old_number_serves_nobody_and_never_counts() {
 
 #[test]
 fn an_older_copy_of_a_directory_serves_nobody_and_never_counts() {
-    for is_running in [false, true] {
-        // The copy of a node at work must not fall into a checkpoint.
-        let mut trio = Trio::start(&[("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000"), SOON, PUSH_SOON]);
-        for number in 0..10 {
-            push(&trio, 0, number);
-        }
-        let leader = trio.leader();
-        let lost = (leader + 1) % 3;
-        trio.wait_until_equal();
-        let kept = tempfile::tempdir().unwrap();
-        if is_running {
-            // It counts no start less than the one that goes on.
-            copy(&trio.dir(lost), kept.path());
-        } else {
-            trio.kill(lost);
-            copy(&trio.dir(lost), kept.path());
-            trio.restart(lost);
-            trio.wait_for_health(lost, 200);
-        }
-        for number in 10..20 {
-            push(&trio, 0, number);
-        }
-        trio.wait_until_equal();
-        trio.kill(lost);
-        std::fs::remove_dir_all(trio.dir(lost)).unwrap();
-        copy(kept.path(), &trio.dir(lost));
-        trio.restart(lost);
-        let advice = format!("DELETE /api/v1/system/raft/membership/members/{}", lost + 1);
-        wait_until_refused(&trio, lost, &["older copy", &advice]);
-        push(&trio, leader, 20);
-        counts_for_nobody(&mut trio, lost, 21);
+    an_older_copy_is_refused(false);
+}
 
-        trio.kill(lost);
-        std::fs::remove_dir_all(trio.dir(lost)).unwrap();
-        trio.restart_with(lost, &[("QUEEN_RAFT_JOIN", "true")]);
-        replaced(&trio, lost, leader);
-        push(&trio, lost, 22);
-        assert_eq!(drain(&trio, &[lost]), (0..=22).collect::<Vec<u64>>());
-        trio.stop();
+#[test]
+fn an_older_copy_of_a_running_directory_serves_nobody_and_never_counts() {
+    an_older_copy_is_refused(true);
+}
+
+fn an_older_copy_is_refused(is_running: bool) {
+    // The copy of a node at work must not fall into a checkpoint.
+    let mut trio = Trio::start(&[("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000"), SOON, PUSH_SOON]);
+    for number in 0..10 {
+        push(&trio, 0, number);
     }
+    let leader = trio.leader();
+    let lost = (leader + 1) % 3;
+    trio.wait_until_equal();
+    let kept = tempfile::tempdir().unwrap();
+    if is_running {
+        // It counts no start less than the one that goes on.
+        copy(&trio.dir(lost), kept.path());
+    } else {
+        trio.kill(lost);
+        copy(&trio.dir(lost), kept.path());
+        trio.restart(lost);
+        trio.wait_for_health(lost, 200);
+    }
+    for number in 10..20 {
+        push(&trio, 0, number);
+    }
+    trio.wait_until_equal();
+    trio.wipe(lost);
+    copy(kept.path(), &trio.dir(lost));
+    trio.restart(lost);
+    let advice = format!("DELETE /api/v1/system/raft/membership/members/{}", lost + 1);
+    wait_until_refused(&trio, lost, &["older copy", &advice]);
+    push(&trio, leader, 20);
+    counts_for_nobody(&mut trio, lost, 21);
+
+    trio.wipe(lost);
+    trio.restart_with(lost, &[("QUEEN_RAFT_JOIN", "true")]);
+    replaced(&trio, lost, leader);
+    push(&trio, lost, 22);
+    assert_eq!(drain(&trio, &[lost]), (0..=22).collect::<Vec<u64>>());
+    trio.stop();
 }
 
 #[test]
@@ -141,8 +145,7 @@ fn lost_disks_found_no_cluster_while_somebody_refuses_them() {
     push(&trio, 0, 0);
     trio.wait_until_equal();
     for node in [0, 1] {
-        trio.kill(node);
-        std::fs::remove_dir_all(trio.dir(node)).unwrap();
+        trio.wipe(node);
     }
     // They reach each other, and the third refuses them.
     for node in [0, 1] {

@@ -33,8 +33,7 @@ fn a_learner_that_does_not_answer_gets_no_vote() {
     let (learner, through) = ((leader + 1) % 3, (leader + 2) % 3);
     let path = format!("/members/{}", learner + 1);
     changed(&trio, through, "DELETE", &path, &Value::Null);
-    trio.kill(learner);
-    std::fs::remove_dir_all(trio.dir(learner)).unwrap();
+    trio.wipe(learner);
     trio.restart_with(learner, &[("QUEEN_RAFT_JOIN", "true")]);
     changed(&trio, through, "POST", "/learners", &at(&trio, learner));
     trio.wait_for_health(learner, 200);

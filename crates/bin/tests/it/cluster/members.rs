@@ -1,48 +1,13 @@
 //! Members come and go while the cluster serves; every call goes through a node that does not lead.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 
 use serde_json::{Value, json};
 
-use super::trio::{Trio, until_taken, wait};
+use super::trio::{Trio, Writer, wait};
 use super::{drain, push};
 
 const PATH: &str = "/api/v1/system/raft/membership";
-
-/// Pushes one message after the other through two nodes in turn, until it is told to stop.
-struct Pusher {
-    is_over: Arc<AtomicBool>,
-    thread: JoinHandle<u64>,
-}
-
-impl Pusher {
-    fn start(addresses: [String; 2], first: u64) -> Self {
-        let is_over = Arc::new(AtomicBool::new(false));
-        let told = is_over.clone();
-        let thread = std::thread::spawn(move || {
-            let mut number = first;
-            for address in addresses.iter().cycle() {
-                if told.load(Ordering::Relaxed) {
-                    break;
-                }
-                let body = super::item(number);
-                until_taken(address, "POST", "/api/v1/push", &body);
-                number += 1;
-            }
-            number
-        });
-        Self { is_over, thread }
-    }
-
-    /// The number after the last that was taken.
-    fn stop(self) -> u64 {
-        self.is_over.store(true, Ordering::Relaxed);
-        self.thread.join().unwrap()
-    }
-}
 
 fn membership(trio: &Trio, node: usize) -> Value {
     let (status, answer) = trio.call(node, "GET", PATH, "");
@@ -113,7 +78,7 @@ fn a_node_that_lost_its_disk_is_replaced_and_can_stand_alone() {
     }
     let leader = trio.leader();
     let (lost, through) = ((leader + 1) % 3, (leader + 2) % 3);
-    let pusher = Pusher::start([trio.http(leader), trio.http(through)], 100);
+    let pusher = Writer::through(vec![trio.http(leader), trio.http(through)], 100);
 
     let left = changed(&trio, through, "DELETE", &format!("/members/{}", lost + 1), &Value::Null);
     let others: BTreeSet<usize> = [leader + 1, through + 1].into();
@@ -122,8 +87,7 @@ fn a_node_that_lost_its_disk_is_replaced_and_can_stand_alone() {
     trio.expect_log(leader, "WARN", &["membership change committed", "Remove"]);
     change(&trio, through, "POST", "/promote", &json!({"ids": [9]}));
     trio.expect_log(leader, "WARN", &["membership change refused", "Promote", "code="]);
-    trio.kill(lost);
-    std::fs::remove_dir_all(trio.dir(lost)).unwrap();
+    trio.wipe(lost);
     trio.restart_with(lost, &[("QUEEN_RAFT_JOIN", "true")]);
     trio.expect_log(lost, "INFO", &["this fresh node joins an existing cluster"]);
     let (status, health) = trio.health(lost);
@@ -132,7 +96,7 @@ fn a_node_that_lost_its_disk_is_replaced_and_can_stand_alone() {
 
     let added = add_voter(&trio, through, lost);
     assert_eq!(added["learners"], json!([lost + 1]));
-    let end = pusher.stop();
+    let end = pusher.finish();
     assert!(end > 100);
     wait_for_voters(&trio, through, &[1, 2, 3]);
     push(&trio, lost, end);

@@ -1,38 +1,39 @@
 //! Broken paths from a follower to the leader, and responses that are lost when the leader fails.
 
+use std::net::SocketAddr;
+
+use queen_testkit::ports::free_address;
 use serde_json::{Value, json};
 
 use super::proxy::{Mode, Proxy};
-use super::trio::{Trio, own_ip, wait};
+use super::trio::{Trio, wait};
 use super::{drain, item, push};
+use crate::client::call_at;
 use crate::commands::run;
-use crate::program::call_at;
 
 /// Three nodes that reach each other through proxies.
 struct Proxied {
     trio: Trio,
     raft: Vec<Proxy>,
     http: Vec<Proxy>,
-}
-
-/// A node's HTTP port itself, behind its proxy.
-fn direct(node: usize) -> String {
-    format!("{}:{}", own_ip(), 17_201 + node)
+    /// The HTTP ports themselves, behind their proxies.
+    direct: [SocketAddr; 3],
 }
 
 impl Proxied {
     fn start() -> Self {
         let (mut trio, mut raft, mut http) = (Trio::new(&[]), Vec::new(), Vec::new());
-        for node in 0..3 {
-            let listen = format!("{}:{}", own_ip(), 17_301 + node);
+        let direct = [(); 3].map(|()| free_address().unwrap());
+        for (node, direct) in direct.iter().enumerate() {
+            let listen = free_address().unwrap().to_string();
             raft.push(Proxy::start(trio.raft(node), listen.clone()));
-            http.push(Proxy::start(trio.http(node), direct(node)));
-            let port = (17_201 + node).to_string();
+            http.push(Proxy::start(trio.http(node), direct.to_string()));
+            let port = direct.port().to_string();
             trio.restart_with(node, &[("QUEEN_RAFT_LISTEN", &listen), ("PORT", &port)]);
         }
         push(&trio, trio.leader(), 0);
         trio.wait_until_equal();
-        Self { trio, raft, http }
+        Self { trio, raft, http, direct }
     }
 
     /// Sends a request to `through`, and kills the leader once `is_applied` holds for a response to a read of `path`.
@@ -42,7 +43,7 @@ impl Proxied {
         (path, body): (&str, &str),
         (read, is_applied): (&str, impl Fn(&Value) -> bool),
     ) -> Value {
-        let address = direct(through);
+        let address = self.direct[through].to_string();
         std::thread::scope(|scope| {
             let sent = scope.spawn(|| call_at(&address, "", ("POST", path, body)));
             let found = || self.trio.ask_until_taken(leader, "GET", read, "");
@@ -58,7 +59,7 @@ impl Proxied {
 
 #[test]
 fn a_follower_that_cannot_connect_to_the_leader_says_so_and_refuses_requests() {
-    let Proxied { trio, raft, http } = Proxied::start();
+    let Proxied { trio, raft, http, direct } = Proxied::start();
     let leader = trio.leader();
     let follower = (leader + 1) % 3;
     let term = || trio.health(follower).1["raft"]["term"].clone();
@@ -82,7 +83,7 @@ fn a_follower_that_cannot_connect_to_the_leader_says_so_and_refuses_requests() {
             assert!(status == 503 && response.contains(port), "{path}: {status} {response}");
         }
         for through in [leader, follower] {
-            let status = run(&format!("http://{}", direct(through)), &["cluster", "status"], b"");
+            let status = run(&format!("http://{}", direct[through]), &["cluster", "status"], b"");
             let said = &status.said;
             assert_eq!(status.code, Some(1), "{status:?}");
             let named = format!("node {} is not serving: this node hears the leader", follower + 1);

@@ -34,12 +34,12 @@ fn a_stopping_member_serves_one_more_request_on_an_idle_connection() {
 
 fn cluster_wait(trio: &Trio, through: usize, options: &str) -> Done {
     let arguments: Vec<&str> = ["cluster", "wait"].into_iter().chain(options.split(' ')).collect();
-    run(&format!("http://{}", trio.http(through)), &arguments, b"")
+    run(&trio.url(through), &arguments, b"")
 }
 
 #[test]
 fn wait_returns_once_every_member_has_been_healthy_for_a_while() {
-    let mut trio = Trio::new(&[("QUEEN_RAFT_GROUPS", "2")]).with_raft_ports(2);
+    let mut trio = Trio::new(&[("QUEEN_RAFT_GROUPS", "2")]);
     trio.restart_stopped();
     let done = cluster_wait(&trio, 0, "--healthy-for 0s --timeout 1m");
     assert_eq!(done.out, "all 3 members are healthy: the next node may be stopped\n", "{done:?}");

@@ -10,9 +10,7 @@ fn overwritten_stream_state_is_reclaimed_on_every_node() {
     const OVERWRITES: usize = 10;
     let trio = Trio::start(&[("QUEEN_RAFT_LOG_KEEP_BYTES", "4194304")]);
     let leader = trio.leader();
-    let ask = |method, path, body: &str| -> Value {
-        serde_json::from_str(&trio.ask_until_taken(leader, method, path, body)).unwrap()
-    };
+    let ask = |method, path, body: &str| -> Value { trio.json(leader, method, path, body) };
     let query = r#"{"name":"totals","source_queue":"q","sink_queue":"out","config_hash":"h"}"#;
     let query = ask("POST", "/streams/v1/queries", query);
     push(&trio, leader, 0);

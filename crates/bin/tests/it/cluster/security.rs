@@ -3,16 +3,14 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use queen_tls::testing::{Authority, Issued};
-use serde_json::Value;
 use tempfile::TempDir;
 
-use super::trio::{Trio, own_ip, until_taken, wait};
+use super::trio::{Trio, Writer, wait};
 use super::{EAGER, item, push};
-use crate::program::call_at;
+use crate::client::call_at;
 
 const OLD: &str = "the old token";
 const NEW: &str = "the new token";
@@ -63,61 +61,15 @@ impl Secrets {
 }
 
 fn issue(authority: &Authority) -> Issued {
-    authority.issue(&[&own_ip()]).unwrap()
-}
-
-/// Pushes numbered messages, one after the other.
-struct Writer {
-    written: Arc<AtomicU64>,
-    stop: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
-}
-
-impl Writer {
-    fn start(write: impl Fn(u64) + Send + 'static) -> Self {
-        let (written, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
-        let (count, stopped) = (written.clone(), stop.clone());
-        let thread = std::thread::spawn(move || {
-            while !stopped.load(Ordering::SeqCst) {
-                write(count.load(Ordering::SeqCst));
-                count.fetch_add(1, Ordering::SeqCst);
-            }
-        });
-        Self { written, stop, thread }
-    }
-
-    /// Waits for ten more writes.
-    fn advance(&self) {
-        let goal = self.written.load(Ordering::SeqCst) + 10;
-        let is_done = || self.written.load(Ordering::SeqCst) >= goal || self.thread.is_finished();
-        wait(is_done, || "the writes have stalled".to_owned());
-    }
-
-    /// The number of messages written.
-    fn finish(self) -> u64 {
-        self.stop.store(true, Ordering::SeqCst);
-        self.thread.join().unwrap();
-        self.written.load(Ordering::SeqCst)
-    }
+    authority.issue(&["127.0.0.1"]).unwrap()
 }
 
 fn assert_has_all(trio: &Trio, node: usize, count: u64) {
-    let mut found = Vec::new();
-    loop {
-        let body =
-            trio.ask_until_taken(node, "GET", "/api/v1/pop/queue/q?batch=1000&autoAck=true", "");
-        if body.is_empty() {
-            break;
-        }
-        let body: Value = serde_json::from_str(&body).unwrap();
-        let messages = body["messages"].as_array().unwrap();
-        found.extend(messages.iter().map(|message| message["data"].as_u64().unwrap()));
-    }
-    assert_eq!(found, (0..count).collect::<Vec<_>>());
+    assert_eq!(super::drain(trio, &[node]), (0..count).collect::<Vec<_>>());
 }
 
 /// Makes a change, and waits until every node has logged `line` once more.
-fn roll_out(trio: &mut Trio, line: &str, change: impl FnOnce()) {
+fn roll_out(trio: &Trio, line: &str, change: impl FnOnce()) {
     let before = [0, 1, 2].map(|node| trio.logged(node).matches(line).count());
     change();
     for (node, before) in before.into_iter().enumerate() {
@@ -144,9 +96,10 @@ fn certificates_the_ca_and_the_token_are_rotated_without_a_failed_write() {
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
     trio.wait_until_equal();
     let address = trio.http(follower);
-    let writer = Writer::start(move |number| {
+    let writer = Writer::start(0, move |number| {
         let (status, body) = call_at(&address, "", ("POST", "/api/v1/push", &item(number)));
         assert_eq!(status, 201, "{body}");
+        true
     });
 
     let both = format!("{}{}", old.ca, new.ca);
@@ -157,13 +110,13 @@ fn certificates_the_ca_and_the_token_are_rotated_without_a_failed_write() {
     ];
     for (issued, token, accept) in steps {
         writer.advance();
-        roll_out(&mut trio, "reloaded the TLS certificates", || secrets.set_certificate(&issued));
+        roll_out(&trio, "reloaded the TLS certificates", || secrets.set_certificate(&issued));
         writer.advance();
-        roll_out(&mut trio, TOKENS_RELOADED, || secrets.set_tokens(token, accept));
+        roll_out(&trio, TOKENS_RELOADED, || secrets.set_tokens(token, accept));
     }
     trio.expect_log(leader, "INFO", &["token=unchanged accept=none", TOKENS_RELOADED]);
     // An emptied file does not turn authentication off.
-    roll_out(&mut trio, "cannot reload the Raft tokens", || secrets.set_tokens("", ""));
+    roll_out(&trio, "cannot reload the Raft tokens", || secrets.set_tokens("", ""));
     secrets.set_tokens(NEW, "");
 
     // New connections work with the new secrets only.
@@ -195,15 +148,12 @@ fn a_plaintext_cluster_moves_to_tls_node_by_node() {
     let mut count = 0;
     for mode in ["accept", "prefer", "require"] {
         for node in 0..3 {
-            let (address, first) = (trio.http((node + 1) % 3), count);
-            let writer = Writer::start(move |number| {
-                until_taken(&address, "POST", "/api/v1/push", &item(first + number));
-            });
+            let writer = Writer::through(vec![trio.http((node + 1) % 3)], count);
             trio.terminate(node);
             trio.restart_with(node, &secrets.settings(mode));
             trio.wait_for_health(node, 200);
             writer.advance();
-            count += writer.finish();
+            count = writer.finish();
             trio.wait_until_equal();
             assert!(!trio.logged(node).contains(REFUSED), "{mode}");
         }
@@ -232,8 +182,8 @@ fn both_sides_log_why_tls_fails() {
 
     // Node 2 believes that it has another address, so it starts with a certificate for that one.
     let other_name = Secrets::new(&authority.issue(&["localhost"]).unwrap(), OLD);
-    let listed =
-        [("QUEEN_RAFT_PEERS", "2=localhost:17102/localhost:17002"), ("QUEEN_RAFT_JOIN", "true")];
+    let peers = format!("2={}/{}", trio.raft(1), trio.http(1)).replace("127.0.0.1", "localhost");
+    let listed = [("QUEEN_RAFT_PEERS", &*peers), ("QUEEN_RAFT_JOIN", "true")];
     restart(&mut trio, 1, &[&other_name.settings("require")[..], &listed].concat());
     trio.expect_log(0, "WARN", &["certificate not valid for name", "TLS with node 2"]);
     trio.expect_log(1, "WARN", &["received fatal alert: BadCertificate", REFUSED]);

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::trio::{Trio, wait};
 use super::{drain, item, push};
 use crate::program::Program;
-use crate::{queen, text};
+use crate::{queen, succeeds};
 
 const SKIP: &str = "QUEEN_RAFT_APPLY_SKIP";
 
@@ -62,7 +62,7 @@ fn a_node_alone_leaves_out_what_it_cannot_apply() {
     let dir = tempfile::tempdir().unwrap();
     let node = Program::start(dir.path(), &[]).unwrap();
     node.ask("POST", "/api/v1/push", &item(0));
-    assert!(node.stop().0.success());
+    node.stop();
     let index = poison(dir.path());
     let refused = Program::start(dir.path(), &[]).unwrap_err();
     assert!(
@@ -88,7 +88,7 @@ fn a_node_alone_leaves_out_what_it_cannot_apply() {
     // Left set it does no harm, and neither does its end.
     for settings in [&[(SKIP, &*skip)][..], &[(SKIP, &*skip)], &[]] {
         let node = Program::start(dir.path(), settings).unwrap();
-        let health: Value = serde_json::from_str(&node.ask("GET", "/health", "")).unwrap();
+        let health = node.get("/health");
         let apply = &health["raft"]["apply"];
         assert_eq!(apply["failure"], Value::Null);
         let left_out = &apply["skipped"][0];
@@ -98,14 +98,12 @@ fn a_node_alone_leaves_out_what_it_cannot_apply() {
         node.kill();
     }
     let node = Program::start(dir.path(), &[]).unwrap();
-    let popped = node.ask("GET", "/api/v1/pop/queue/q?batch=9&autoAck=true", "");
-    let popped: Value = serde_json::from_str(&popped).unwrap();
+    let popped = node.get("/api/v1/pop/queue/q?batch=9&autoAck=true");
     let data: Vec<&Value> =
         popped["messages"].as_array().unwrap().iter().map(|message| &message["data"]).collect();
     assert_eq!(data, [0, 1]);
-    assert!(node.stop().0.success());
-    let examined = queen(&["doctor", dir.path().to_str().unwrap()], &[]);
-    assert!(examined.status.success(), "{}", text(&examined.stdout));
+    node.stop();
+    succeeds(&["doctor", dir.path().to_str().unwrap()]);
 }
 
 #[test]
@@ -145,23 +143,19 @@ fn a_cluster_leaves_out_what_every_node_refuses() {
 
     let skip = format!("{}:{}", first["index"], first["digest"].as_str().unwrap());
     trio.expect_log(last, "ERROR", &["APPLY FAILED DETERMINISTIC", &format!("{SKIP}={skip}")]);
-    for node in 0..3 {
-        trio.kill(node);
-    }
+    trio.kill_all();
     for node in 0..3 {
         trio.restart_with(node, &[(SKIP, &skip)]);
     }
     trio.expect_log(last, "ERROR", &["is REPLACED by a skip marker", r#"held="1 queue delete""#]);
     trio.wait_until_equal();
     push(&trio, away, 3);
-    for node in 0..3 {
-        trio.kill(node);
-    }
+    trio.kill_all();
     trio.restart_stopped();
     trio.wait_until_equal();
     assert_eq!(drain(&trio, &[0, 1, 2]), [0, 1, 2, 3]);
-    for dir in trio.stop() {
-        let examined = queen(&["doctor", dir.to_str().unwrap()], &[]);
-        assert!(examined.status.success(), "{}", text(&examined.stdout));
+    let trio = trio.stop();
+    for dir in (0..3).map(|node| trio.dir(node)) {
+        succeeds(&["doctor", dir.to_str().unwrap()]);
     }
 }

@@ -4,13 +4,12 @@ use serde_json::{Value, json};
 
 use super::push;
 use super::trio::{Trio, wait};
-use crate::program::call_at;
+use crate::client::call_at;
 
 /// The value of a series, which must exist.
 fn metric(trio: &Trio, node: usize, series: &str) -> f64 {
-    let text = trio.call(node, "GET", "/metrics/prometheus", "").1.replace("{}", "");
-    let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-    value.unwrap_or_else(|| panic!("no {series} in\n{text}")).parse().unwrap()
+    let text = trio.call(node, "GET", "/metrics/prometheus", "").1;
+    queen_testkit::http::metric(&text, series).unwrap_or_else(|| panic!("no {series} in\n{text}"))
 }
 
 fn wait_positive(trio: &Trio, node: usize, series: &str) {

@@ -9,8 +9,7 @@ const PUT: &str = r#"{"value":1,"forever":true}"#;
 
 /// What a node answers to the write of a key.
 fn put(trio: &Trio, node: usize) -> (u16, Value) {
-    let (status, answer) = trio.call(node, "PUT", "/api/v1/kv/n/k", PUT);
-    (status, serde_json::from_str(&answer).unwrap())
+    trio.call_json(node, "PUT", "/api/v1/kv/n/k", PUT)
 }
 
 #[test]

@@ -7,8 +7,7 @@ use super::trio::{Trio, until_taken, wait};
 
 fn transfer(trio: &Trio, through: usize, id: usize) -> (u16, Value) {
     let body = json!({"id": id}).to_string();
-    let (status, text) = trio.call(through, "POST", "/api/v1/system/raft/transfer-leader", &body);
-    (status, serde_json::from_str(&text).unwrap())
+    trio.call_json(through, "POST", "/api/v1/system/raft/transfer-leader", &body)
 }
 
 fn is_polling(trio: &Trio, through: usize) -> bool {

@@ -1,76 +1,68 @@
-//! Three nodes on an address of this process's own.
+//! The kit's cluster, for tests: every failure is a panic, and no member is restarted unless the test does it.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
+use queen_testkit::cluster::Cluster;
+use queen_testkit::scratch::Scratch;
+use queen_testkit::wait::poll;
+use rustix::process::Signal;
 use serde_json::Value;
-use tempfile::TempDir;
 
-use crate::program::{Program, call_at};
+use crate::client::{call_at, parse};
+use crate::logs::assert_logged;
+use crate::program::{self, QUEEN, ROOMY};
 
-/// A condition that a cluster does not reach in this time, it never does.
 const WAIT_MAX: Duration = Duration::from_mins(1);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Of each node's log, when a test fails.
-const LINES_SHOWN: usize = 60;
 
-pub(crate) struct Trio {
-    home: Option<TempDir>,
-    ip: String,
-    /// Consecutive Raft ports of each node.
-    raft_ports: usize,
-    settings: Vec<(String, String)>,
-    nodes: [Option<Program>; 3],
-}
-
-/// An address of the loopback network that no other process of the tests uses.
-pub(crate) fn own_ip() -> String {
-    // Without nextest, tests are threads of one process. Thread ids are unique on the machine.
-    #[cfg(target_os = "linux")]
-    let id = rustix::thread::gettid().as_raw_nonzero().get();
-    #[cfg(not(target_os = "linux"))]
-    let id = std::process::id();
-    format!("127.{}.{}.{}", 64 + (id >> 16) % 128, (id >> 8) & 255, id & 255)
-}
-
-/// A node that is no member of the three.
-pub(crate) fn start_alone(dir: &Path, settings: &[(&str, &str)]) -> Result<Program, String> {
-    Program::start(dir, settings)
-}
-
-pub(crate) fn wait_healthy(address: &str) {
-    wait(
-        || call_at(address, "", ("GET", "/health", "")).0 == 200,
-        || "the node is not healthy".to_owned(),
-    );
-}
-
+/// Waits until a condition holds. `otherwise` describes a failure.
+#[track_caller]
 pub(crate) fn wait(mut holds: impl FnMut() -> bool, otherwise: impl Fn() -> String) {
-    let until = Instant::now() + WAIT_MAX;
-    while !holds() {
-        assert!(Instant::now() < until, "{}", otherwise());
-        std::thread::park_timeout(LOOK_EVERY);
-    }
+    assert!(poll(WAIT_MAX, || holds().then_some(())).is_some(), "{}", otherwise());
+}
+
+/// The same when the caller's line describes the failure.
+#[track_caller]
+pub(crate) fn eventually(holds: impl FnMut() -> bool) {
+    wait(holds, || "timed out".to_owned());
+}
+
+#[track_caller]
+pub(crate) fn wait_healthy(address: &str) {
+    let health = || call_at(address, "", ("GET", "/health", ""));
+    wait(|| health().0 == 200, || health().1);
+}
+
+/// Repeats an idempotent request while the response is 503, and requires success.
+#[track_caller]
+pub(crate) fn until_taken(address: &str, method: &str, path: &str, body: &str) -> String {
+    let send = || call_at(address, "", (method, path, body));
+    let (status, answer) =
+        poll(WAIT_MAX, || Some(send()).filter(|it| it.0 != 503)).unwrap_or_else(send);
+    assert!((200..300).contains(&status), "{method} {path}: {status} {answer}");
+    answer
+}
+
+/// A cluster, usually of three nodes.
+pub(crate) struct Trio {
+    pub(crate) cluster: Cluster,
+    _home: Scratch,
 }
 
 impl Trio {
     /// Three nodes that were never started.
     pub(crate) fn new(settings: &[(&str, &str)]) -> Self {
-        let settings =
-            settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Self {
-            home: Some(tempfile::tempdir().unwrap()),
-            ip: own_ip(),
-            raft_ports: 1,
-            settings: settings.collect(),
-            nodes: [None, None, None],
-        }
+        Self::of_size(3, settings)
     }
 
-    /// Leaves room for Raft groups.
-    pub(crate) fn with_raft_ports(mut self, count: usize) -> Self {
-        self.raft_ports = count;
-        self
+    pub(crate) fn of_size(size: usize, settings: &[(&str, &str)]) -> Self {
+        let home = Scratch::new("cluster").unwrap();
+        let mut cluster = Cluster::of_size(home.path(), QUEEN.as_ref(), size).unwrap();
+        cluster.set_all(&[&[ROOMY], settings].concat());
+        Self { cluster, _home: home }
     }
 
     /// A new cluster of three, with a leader.
@@ -82,148 +74,147 @@ impl Trio {
     }
 
     pub(crate) fn dir(&self, node: usize) -> PathBuf {
-        self.home.as_ref().unwrap().path().join(format!("node{}", node + 1))
+        self.cluster.options(node).unwrap().directory.clone()
     }
 
     pub(crate) fn http(&self, node: usize) -> String {
-        format!("{}:{}", self.ip, 17_001 + node)
+        self.cluster.addresses()[node].to_string()
+    }
+
+    pub(crate) fn url(&self, node: usize) -> String {
+        format!("http://{}", self.http(node))
     }
 
     pub(crate) fn raft(&self, node: usize) -> String {
-        format!("{}:{}", self.ip, 17_101 + node * self.raft_ports)
+        self.cluster.raft_addresses()[node].to_string()
     }
 
-    fn is_running(&self, node: usize) -> bool {
-        self.nodes[node].is_some()
-    }
-
-    /// One of those that run.
+    /// One of the running nodes.
     pub(crate) fn any_running(&self, choice: usize) -> usize {
-        (0..3).map(|add| (choice + add) % 3).find(|node| self.is_running(*node)).unwrap()
-    }
-
-    pub(crate) fn restart_with(&mut self, node: usize, settings: &[(&str, &str)]) {
-        let started = self.try_start(node, settings);
-        self.nodes[node] = Some(started.unwrap_or_else(|log| panic!("{log}")));
-    }
-
-    /// Starts a node that is stopped; all it logged when it ends instead.
-    pub(crate) fn try_start(
-        &self,
-        node: usize,
-        settings: &[(&str, &str)],
-    ) -> Result<Program, String> {
-        let peers: Vec<String> =
-            (0..3).map(|id| format!("{}={}/{}", id + 1, self.raft(id), self.http(id))).collect();
-        let (peers, id) = (peers.join(","), (node + 1).to_string());
-        let (port, listen) = ((17_001 + node).to_string(), self.raft(node));
-        let mut all = vec![
-            ("QUEEN_RAFT_REPLICATOR", "openraft"),
-            ("QUEEN_RAFT_NODE_ID", &*id),
-            ("QUEEN_RAFT_PEERS", &*peers),
-            ("QUEEN_RAFT_LISTEN", &*listen),
-            ("QUEEN_RAFT_TOKEN", "one of three"),
-            ("QUEEN_BIND_ADDR", &*self.ip),
-            ("PORT", &*port),
-        ];
-        all.extend(self.settings.iter().map(|(name, value)| (&**name, &**value)));
-        all.extend(settings);
-        Program::start(&self.dir(node), &all)
+        (0..3).map(|add| (choice + add) % 3).find(|node| self.cluster.get(*node).is_some()).unwrap()
     }
 
     pub(crate) fn restart(&mut self, node: usize) {
         self.restart_with(node, &[]);
     }
 
+    /// Starts a stopped node with more settings, and waits until it has opened its data.
+    pub(crate) fn restart_with(&mut self, node: usize, settings: &[(&str, &str)]) {
+        assert!(self.cluster.get(node).is_none(), "node {node} is running");
+        self.cluster.launch_with(node, settings).unwrap();
+        self.cluster.node(node).unwrap().wait_open().unwrap();
+    }
+
+    /// The same for all stopped nodes at once.
     pub(crate) fn restart_stopped(&mut self) {
-        for node in 0..3 {
-            if !self.is_running(node) {
-                self.restart(node);
-            }
+        self.cluster.launch_all().unwrap();
+        for node in self.cluster.all() {
+            self.cluster.node(node).unwrap().wait_open().unwrap();
         }
     }
 
-    /// Ends a node at once, as a lost machine does.
+    /// The same, and waits until all are healthy.
+    pub(crate) fn start_healthy(&mut self) {
+        self.restart_stopped();
+        self.cluster.all().for_each(|node| wait_healthy(&self.http(node)));
+    }
+
+    /// Requires that a stopped node refuses to start with these settings, and returns its log.
+    pub(crate) fn refused_start(&self, node: usize, settings: &[(&str, &str)]) -> String {
+        program::open(&self.cluster.options(node).unwrap().clone().with(settings)).unwrap_err()
+    }
+
     pub(crate) fn kill(&mut self, node: usize) {
-        if let Some(program) = self.nodes[node].take() {
-            program.kill();
-        }
+        self.cluster.kill(node);
     }
 
-    pub(crate) fn signal(&self, node: usize, signal: rustix::process::Signal) {
-        self.nodes[node].as_ref().unwrap().signal(signal);
+    pub(crate) fn kill_all(&mut self) {
+        self.cluster.kill_all();
     }
 
-    /// Waits until a node logs a line with this text.
+    /// Kills a node and deletes its data.
+    pub(crate) fn wipe(&mut self, node: usize) {
+        self.kill(node);
+        std::fs::remove_dir_all(self.dir(node)).unwrap();
+    }
+
+    pub(crate) fn signal(&self, node: usize, signal: Signal) {
+        program::send_signal(self.cluster.get(node).unwrap(), signal);
+    }
+
     pub(crate) fn wait_for_line(&mut self, node: usize, text: &str) {
-        let program = self.nodes[node].as_mut().unwrap();
-        if !program.log.iter().any(|line| line.contains(text)) {
-            program.wait_for_line(text);
-        }
+        program::wait_for_line(self.cluster.node(node).unwrap(), text);
     }
 
     /// Everything that a running node has logged so far.
-    pub(crate) fn logged(&mut self, node: usize) -> String {
-        self.nodes[node].as_mut().unwrap().logged()
+    pub(crate) fn logged(&self, node: usize) -> String {
+        self.cluster.get(node).unwrap().log()
     }
 
     /// Waits for a line with the first of `parts`, and asserts its level and the other parts.
     pub(crate) fn expect_log(&mut self, node: usize, level: &str, parts: &[&str]) {
-        let program = self.nodes[node].as_mut().unwrap();
-        wait(
-            || program.logged().contains(parts[0]),
-            || format!("node {node} does not log {parts:?}"),
-        );
-        crate::logs::assert_logged(&program.logged(), level, parts);
+        self.wait_for_line(node, parts[0]);
+        assert_logged(&self.logged(node), level, parts);
     }
 
-    /// Waits until a node ends by itself; its exit code and what it logged.
+    /// Waits until a node ends, and returns its exit code and its log.
     pub(crate) fn wait_for_end(&mut self, node: usize) -> (Option<i32>, String) {
-        let (status, log) = self.nodes[node].take().unwrap().end();
-        (status.code(), log.join("\n"))
+        let mut node = self.cluster.take(node).unwrap();
+        (node.wait_end().unwrap().code(), node.log())
     }
 
-    /// The last entry that a node has purged, as the library counts.
+    /// Requires that a node exits to load a snapshot, and returns its log.
+    pub(crate) fn wait_for_snapshot(&mut self, node: usize) -> String {
+        let (code, log) = self.wait_for_end(node);
+        assert_eq!(code, Some(75), "{log}");
+        log
+    }
+
+    /// Stops a node, requires exit code 0, and returns its log.
+    pub(crate) fn terminate(&mut self, node: usize) -> String {
+        self.signal(node, Signal::TERM);
+        let (code, log) = self.wait_for_end(node);
+        assert_eq!(code, Some(0), "{log}");
+        log
+    }
+
+    /// The same for all running nodes. Their directories stay until the result is dropped.
+    pub(crate) fn stop(mut self) -> Self {
+        self.cluster.all().try_for_each(|node| self.cluster.stop(node)).unwrap();
+        self
+    }
+
     pub(crate) fn purged(&self, node: usize) -> u64 {
-        let text = std::fs::read_to_string(self.dir(node).join("raft/state.json")).unwrap();
-        let state: Value = serde_json::from_str(&text).unwrap();
-        state["purged"]["index"].as_u64().unwrap_or(0)
+        self.cluster.options(node).unwrap().purged().unwrap()
     }
 
     pub(crate) fn applied(&self, node: usize) -> u64 {
-        self.health(node).1["raft"]["applied"].as_u64().unwrap()
+        self.cluster.health(node).unwrap().applied
     }
 
     /// Bytes of all files of a node's logs.
     pub(crate) fn log_bytes(&self, node: usize) -> u64 {
-        fn below(dir: &Path) -> u64 {
-            // A file may go while it is looked at.
-            let Ok(names) = std::fs::read_dir(dir) else { return 0 };
-            names
-                .filter_map(Result::ok)
-                .map(|name| match name.metadata() {
-                    Ok(found) if found.is_dir() => below(&name.path()),
-                    Ok(found) => found.len(),
-                    Err(_) => 0,
-                })
-                .sum()
-        }
-        below(&self.dir(node).join("qlog"))
-    }
-
-    /// Stops a node in order; what it logged.
-    pub(crate) fn terminate(&mut self, node: usize) -> String {
-        let (status, log) = self.nodes[node].take().unwrap().stop();
-        let log = log.join("\n");
-        assert!(status.success(), "{log}");
-        log
+        let len = |path: &Path| path.metadata().map_or(0, |file| file.len());
+        crate::dirs::paths(&self.dir(node).join("qlog")).iter().map(|path| len(path)).sum()
     }
 
     pub(crate) fn call(&self, node: usize, method: &str, path: &str, body: &str) -> (u16, String) {
         call_at(&self.http(node), "", (method, path, body))
     }
 
-    /// Asks until the cluster takes it. Only for what may be done twice.
+    pub(crate) fn call_json(
+        &self,
+        node: usize,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> (u16, Value) {
+        let (status, body) = self.call(node, method, path, body);
+        (status, if body.is_empty() { Value::Null } else { parse(&body) })
+    }
+
+    /// See [`until_taken`].
+    #[track_caller]
     pub(crate) fn ask_until_taken(
         &self,
         node: usize,
@@ -234,114 +225,88 @@ impl Trio {
         until_taken(&self.http(node), method, path, body)
     }
 
+    /// The same for a JSON response.
+    #[track_caller]
+    pub(crate) fn json(&self, node: usize, method: &str, path: &str, body: &str) -> Value {
+        parse(&self.ask_until_taken(node, method, path, body))
+    }
+
     pub(crate) fn health(&self, node: usize) -> (u16, Value) {
-        let (status, body) = self.call(node, "GET", "/health", "");
-        (status, serde_json::from_str(&body).unwrap())
+        self.call_json(node, "GET", "/health", "")
     }
 
+    #[track_caller]
     pub(crate) fn wait_for_health(&self, node: usize, status: u16) {
-        wait(|| self.health(node).0 == status, || format!("health of node {node} is not {status}"));
+        wait(|| self.health(node).0 == status, || format!("node {node}: {:?}", self.health(node)));
     }
 
-    /// Who leads, once exactly one of those that run says so and is healthy.
+    /// Waits until exactly one running node serves as the leader.
     pub(crate) fn leader(&self) -> usize {
-        let mut leader = None;
-        wait(
-            || {
-                let running = (0..3).filter(|node| self.is_running(*node));
-                let leads = |node: &usize| {
-                    let (status, health) = self.health(*node);
-                    status == 200 && health["raft"]["role"] == "leader"
-                };
-                let leaders: Vec<usize> = running.filter(leads).collect();
-                leader = leaders.first().copied().filter(|_| leaders.len() == 1);
-                leader.is_some()
-            },
-            || "there is no leader".to_owned(),
-        );
-        leader.unwrap()
+        let only_leader = || {
+            let mut leaders =
+                self.cluster.running().filter(|node| self.cluster.health(*node).unwrap().leads());
+            leaders.next().filter(|_| leaders.next().is_none())
+        };
+        poll(WAIT_MAX, only_leader).unwrap_or_else(|| panic!("there is no leader"))
     }
 
-    /// Waits until all three have applied the same entries.
+    /// Waits until all nodes have applied the same entries.
+    #[track_caller]
     pub(crate) fn wait_until_equal(&self) {
-        wait(
-            || {
-                let healths: Vec<(u16, Value)> = (0..3).map(|node| self.health(node)).collect();
-                let applied = |health: &(u16, Value)| {
-                    (
-                        health.0,
-                        health.1["raft"]["applied"].clone(),
-                        health.1["raft"]["commit"].clone(),
-                    )
-                };
-                let first = applied(&healths[0]);
-                first.0 == 200 && first.1 == first.2 && healths.iter().all(|h| applied(h) == first)
-            },
-            || {
-                let healths: Vec<_> =
-                    (0..3).map(|node| self.call(node, "GET", "/health", "")).collect();
-                format!("the nodes do not come to the same entry: {healths:?}")
-            },
-        );
-    }
-
-    /// Stops all that run in order; the directories stay as long as what is returned.
-    pub(crate) fn stop(mut self) -> Vec<Kept> {
-        for node in 0..3 {
-            if self.is_running(node) {
-                self.terminate(node);
-            }
-        }
-        let home = std::rc::Rc::new(self.home.take().unwrap());
-        (0..3)
-            .map(|node| Kept {
-                dir: home.path().join(format!("node{}", node + 1)),
-                _home: home.clone(),
-            })
-            .collect()
+        let healths = || self.cluster.all().map(|node| self.health(node)).collect::<Vec<_>>();
+        wait(|| self.cluster.is_equal(), || format!("the nodes differ: {:?}", healths()));
     }
 }
 
-impl Drop for Trio {
-    #[expect(clippy::print_stderr, reason = "whoever reads a failed test needs it")]
+/// A thread that writes numbered messages, one after the other, until it is finished or dropped.
+pub(crate) struct Writer {
+    confirmed: Arc<AtomicU64>,
+    is_stopped: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Writer {
+    /// `write` returns whether the message was confirmed. If not, it gets the same number again.
+    pub(crate) fn start(first: u64, mut write: impl FnMut(u64) -> bool + Send + 'static) -> Self {
+        let (confirmed, is_stopped) =
+            (Arc::new(AtomicU64::new(first)), Arc::<AtomicBool>::default());
+        let (next, is_over) = (confirmed.clone(), is_stopped.clone());
+        let thread = std::thread::spawn(move || {
+            while !is_over.load(SeqCst) {
+                next.fetch_add(write(next.load(SeqCst)).into(), SeqCst);
+            }
+        });
+        Self { confirmed, is_stopped, thread: Some(thread) }
+    }
+
+    /// Pushes [`super::item`] through these nodes in turn.
+    pub(crate) fn through(addresses: Vec<String>, first: u64) -> Self {
+        let mut addresses = addresses.into_iter().cycle();
+        Self::start(first, move |number| {
+            until_taken(&addresses.next().unwrap(), "POST", "/api/v1/push", &super::item(number));
+            true
+        })
+    }
+
+    /// Waits for more than ten further writes, or for a failure that [`Writer::finish`] reports.
+    #[track_caller]
+    pub(crate) fn advance(&self) {
+        let before = self.confirmed.load(SeqCst);
+        eventually(|| {
+            self.confirmed.load(SeqCst) > before + 10 || self.thread.as_ref().unwrap().is_finished()
+        });
+    }
+
+    /// The number after the last confirmed one.
+    pub(crate) fn finish(mut self) -> u64 {
+        self.is_stopped.store(true, SeqCst);
+        self.thread.take().unwrap().join().unwrap();
+        self.confirmed.load(SeqCst)
+    }
+}
+
+impl Drop for Writer {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            return;
-        }
-        for (node, program) in self.nodes.iter_mut().enumerate() {
-            let Some(program) = program.take() else { continue };
-            let log = program.kill();
-            eprintln!("the last lines of node {}:", node + 1);
-            for line in log.iter().skip(log.len().saturating_sub(LINES_SHOWN)) {
-                eprintln!("  {line}");
-            }
-        }
-    }
-}
-
-/// Asks whoever listens there until the cluster takes it. Only for what may be done twice.
-pub(crate) fn until_taken(address: &str, method: &str, path: &str, body: &str) -> String {
-    let until = Instant::now() + WAIT_MAX;
-    loop {
-        let (status, answer) = call_at(address, "", (method, path, body));
-        if (200..300).contains(&status) {
-            return answer;
-        }
-        assert!(status == 503 && Instant::now() < until, "{method} {path}: {status} {answer}");
-        std::thread::park_timeout(LOOK_EVERY);
-    }
-}
-
-/// A directory of a node that ended.
-pub(crate) struct Kept {
-    dir: PathBuf,
-    _home: std::rc::Rc<TempDir>,
-}
-
-impl std::ops::Deref for Kept {
-    type Target = Path;
-
-    fn deref(&self) -> &Path {
-        &self.dir
+        self.is_stopped.store(true, SeqCst);
     }
 }

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::relay::{Fate, Relay};
 use super::{Fresh, Running, run};
+use crate::cluster::trio::eventually;
 
 #[test]
 fn popped_messages_are_printed_and_settled() {
@@ -25,8 +26,7 @@ fn popped_messages_are_printed_and_settled() {
     let nothing = fresh.run(&["pop", "q"]);
     assert_eq!((nothing.code, &*nothing.out), (Some(0), ""));
     assert_eq!(nothing.said, "queen: no messages\n");
-    let queues: Value =
-        serde_json::from_str(&fresh.node.ask("GET", "/api/v1/resources/queues", "")).unwrap();
+    let queues = fresh.node.get("/api/v1/resources/queues");
     let counts = &queues["queues"][0]["messages"];
     assert_eq!((&counts["completed"], &counts["processing"]), (&3.into(), &0.into()));
 }
@@ -71,9 +71,7 @@ fn a_waiting_pop_takes_what_comes() {
     let fresh = Fresh::new(&[]);
     let pop = Running::start(&fresh.url(), &["pop", "q", "--wait", "60"]);
     // The wildcard pop of a missing queue makes it: then the pop is there.
-    while !fresh.node.ask("GET", "/api/v1/resources/queues", "").contains(r#""name":"q""#) {
-        std::thread::yield_now();
-    }
+    eventually(|| fresh.node.ask("GET", "/api/v1/resources/queues", "").contains(r#""name":"q""#));
     fresh.push("q", "p", &["1"]);
     let line = pop.line();
     assert!(line.starts_with("p\t0\t") && line.ends_with("\t1"), "{line}");

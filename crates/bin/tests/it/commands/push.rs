@@ -4,16 +4,12 @@ use serde_json::Value;
 
 use super::relay::{Fate, Relay};
 use super::{Fresh, Running, run};
+use crate::client::Client;
 use crate::program::Program;
 
 fn payloads(fresh: &Fresh, queue: &str) -> Vec<String> {
     let path = format!("/api/v1/pop/queue/{queue}?batch=10000&partitions=64&autoAck=true");
-    let answer = fresh.node.ask("GET", &path, "");
-    if answer.is_empty() {
-        return Vec::new();
-    }
-    let answer: Value = serde_json::from_str(&answer).unwrap();
-    let messages = answer["messages"].as_array().unwrap();
+    let messages = Client::new(fresh.node.address()).drain(&path);
     messages.iter().map(|message| message["data"].to_string()).collect()
 }
 
@@ -117,7 +113,7 @@ fn a_push_goes_on_when_its_node_was_restarted() {
     push.write("1\n2\n");
     assert_eq!(ids(&relay.next().body).len(), 2);
     relay.point_to(None);
-    assert!(node.stop().0.success());
+    node.stop();
     push.write("3\n");
     let remark = push.remark();
     assert!(remark.contains("stopped responding"), "{remark}");
@@ -127,7 +123,7 @@ fn a_push_goes_on_when_its_node_was_restarted() {
     let (status, out) = push.end();
     assert!(status.success());
     assert_eq!(out, ["pushed 4, duplicates 0"]);
-    let popped: Value = serde_json::from_str(&node.ask("GET", "/api/v1/pop/queue/q", "")).unwrap();
+    let popped = node.get("/api/v1/pop/queue/q");
     let data: Vec<_> = popped["messages"].as_array().unwrap().iter().map(|m| &m["data"]).collect();
     assert_eq!(data, [1, 2, 3, 4]);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::TryRecvError;
 
 use serde_json::Value;
@@ -119,13 +119,11 @@ fn a_tail_from_a_time() {
 fn a_tail_ends_when_nobody_reads_it_any_more() {
     let fresh = Fresh::new(&[]);
     fresh.push("q", "p", &["0"]);
-    let mut tail = Command::new(env!("CARGO_BIN_EXE_queen"))
-        .args(["tail", "q", "--from", "start"])
-        .env_clear()
-        .env("QUEEN_URL", fresh.url())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut tail =
+        crate::command(&["tail", "q", "--from", "start"], &[("QUEEN_URL", &fresh.url())])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
     let mut reader = BufReader::new(tail.stdout.take().unwrap());
     reader.read_line(&mut String::new()).unwrap();
     drop(reader);
@@ -165,7 +163,7 @@ fn a_tail_waits_in_the_fetch_and_survives_a_restart() {
         );
     }
     relay.point_to(None);
-    assert!(node.stop().0.success());
+    node.stop();
     let remark = tail.remark();
     assert!(remark.contains("retrying for 120 seconds"), "{remark}");
     let node = Program::start(dir.path(), &[]).unwrap();

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 
 use jsonwebtoken::{EncodingKey, Header, encode};
@@ -131,10 +131,7 @@ fn a_reader_that_goes_away_is_no_failure() {
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let output = Command::new(env!("CARGO_BIN_EXE_queen"))
-            .args(arguments)
-            .env_clear()
-            .env("QUEEN_URL", fresh.url())
+        let output = crate::command(arguments, &[("QUEEN_URL", &fresh.url())])
             .stdin(Stdio::null())
             .stdout(writer)
             .stderr(Stdio::piped())

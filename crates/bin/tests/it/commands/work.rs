@@ -1,6 +1,6 @@
 //! `queen work`.
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::relay::{Fate, Relay};
 use super::{Fresh, Running, run};
@@ -58,7 +58,7 @@ fn the_lease_is_renewed_and_a_signal_lets_the_command_finish() {
     let expiry = || fresh.cli("lag --json").json()[0]["until"].clone();
     let first = expiry();
     wait(|| expiry().as_str() > first.as_str(), || "the lease is not renewed".to_owned());
-    kill_process(Pid::from_child(&work.child), Signal::TERM).unwrap();
+    work.child.signal(Signal::TERM).unwrap();
     assert!(work.remark().contains("stopping"));
     std::fs::write(gate, "").unwrap();
     assert!(work.end().0.success());
@@ -74,7 +74,7 @@ fn a_second_signal_releases_the_message_and_a_timeout_fails_it() {
     let work = Running::start(&fresh.url(), &arguments(&[], script));
     assert_eq!(work.line(), "started");
     for expected in ["stopping", "ending"] {
-        kill_process(Pid::from_child(&work.child), Signal::INT).unwrap();
+        work.child.signal(Signal::INT).unwrap();
         assert!(work.remark().contains(expected));
     }
     assert!(work.end().0.success());
@@ -89,7 +89,7 @@ fn a_command_does_not_outlive_a_killed_worker() {
     let work =
         Running::start(&fresh.url(), &arguments(&[], "echo started; sleep 20; echo survived"));
     assert_eq!(work.line(), "started");
-    kill_process(Pid::from_child(&work.child), Signal::KILL).unwrap();
+    work.child.signal(Signal::KILL).unwrap();
     // The output ends when the last process that holds the pipe has exited.
     assert_eq!(work.end().1, [""; 0]);
 }
@@ -136,7 +136,7 @@ fn a_message_that_arrives_after_a_signal_is_released() {
     let relay = Relay::only(ACK_AND_POP, fresh.node.address(), &[Fate::Held]);
     let work = Running::start(&relay.url(), &arguments(&[], "cat"));
     assert!(next_ack(&relay).starts_with(ACK_AND_POP));
-    kill_process(Pid::from_child(&work.child), Signal::TERM).unwrap();
+    work.child.signal(Signal::TERM).unwrap();
     assert!(work.remark().contains("stopping"));
     relay.resume();
     let (status, lines) = work.end();

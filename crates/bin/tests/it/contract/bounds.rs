@@ -1,13 +1,12 @@
 //! Not of the clients' tests: what an answer and the node's memory hold at most, whatever is asked for.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed};
 use crate::client::Client;
+use crate::cluster::trio::eventually;
 use crate::program::Program;
 
 const MIB: usize = 1 << 20;
@@ -144,17 +143,9 @@ fn a_page_of_large_dead_letters_is_short_and_the_next_goes_on() {
 
 /// Bytes of an answer's body, and the body.
 fn measured(rig: &Rig, method: &str, path: &str, body: &str) -> (usize, Value) {
-    let mut stream = std::net::TcpStream::connect(rig.node.address()).unwrap();
-    let length = body.len();
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: q\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
-    );
-    stream.write_all(format!("{head}{body}").as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    assert!(head.starts_with("HTTP/1.1 2") || head.starts_with("HTTP/1.1 4"), "{head}");
-    (body.len(), serde_json::from_str(body).unwrap_or_default())
+    let (status, body) = rig.node.call(method, path, body);
+    assert!(matches!(status / 100, 2 | 4), "{status} {body}");
+    (body.len(), serde_json::from_str(&body).unwrap_or_default())
 }
 
 /// A name of control characters, which take six bytes each in JSON.
@@ -289,16 +280,16 @@ fn push_until(client: &mut Client, wanted: u16) -> Value {
 #[test]
 fn a_full_disk_refuses_what_grows_and_serves_the_rest() {
     let dir = tempfile::tempdir().unwrap();
-    let node = Program::start(Path::new(dir.path()), &[]).unwrap();
+    let node = Program::start(dir.path(), &[]).unwrap();
     let mut client = Client::new(node.address());
     let items: Vec<Value> =
         (0..3).map(|id| json!({"queue": "q", "partition": "p", "payload": {"id": id}})).collect();
     client.post("/api/v1/push", &json!({ "items": items }));
-    assert!(node.stop().0.success());
+    node.stop();
 
     // Every volume is fuller than this.
     let full = [("QUEEN_RAFT_DISK_HIGH_PCT", "1"), ("QUEEN_RAFT_DISK_CHECK_MS", "10")];
-    let node = Program::start(Path::new(dir.path()), &full).unwrap();
+    let node = Program::start(dir.path(), &full).unwrap();
     let mut client = Client::new(node.address());
     let refusal = push_until(&mut client, 507);
     assert_eq!(refusal["code"], "storage_full", "{refusal}");
@@ -321,14 +312,14 @@ fn a_full_disk_refuses_what_grows_and_serves_the_rest() {
     let series = node.ask("GET", "/metrics/prometheus", "");
     assert!(series.contains("queen_raft_storage_full 1"));
     assert_eq!(client.send("DELETE", "/api/v1/resources/queues/q", "").0, 200);
-    assert!(node.stop().0.success());
+    node.stop();
 }
 
 #[test]
 fn damage_that_nobody_reads_is_found_and_said() {
     let dir = tempfile::tempdir().unwrap();
     let small = [("QUEEN_RAFT_SEGMENT_BYTES", "65536"), ("QUEEN_RAFT_QLOG_ZSTD_LEVEL", "0")];
-    let node = Program::start(Path::new(dir.path()), &small).unwrap();
+    let node = Program::start(dir.path(), &small).unwrap();
     let mut client = Client::new(node.address());
     for id in 0..4 {
         let text = "x".repeat(50_000);
@@ -341,30 +332,23 @@ fn damage_that_nobody_reads_is_found_and_said() {
         .find(|path| std::fs::metadata(path).is_ok_and(|file| file.len() > 60_000))
         .unwrap();
     // Without its side files the next start would read the file, and refuse.
-    while ["qidx", "qhsh"].iter().any(|side| !log.with_extension(side).exists()) {
-        client.get("/health");
-    }
-    assert!(node.stop().0.success());
+    eventually(|| ["qidx", "qhsh"].iter().all(|side| log.with_extension(side).exists()));
+    node.stop();
 
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[30_000] ^= 1;
     std::fs::write(&log, &bytes).unwrap();
 
     let unverified = [&small[..], &[("QUEEN_QLOG_VERIFY_BYTES", "0")]].concat();
-    let node = Program::start(Path::new(dir.path()), &unverified).unwrap();
+    let node = Program::start(dir.path(), &unverified).unwrap();
     let mut client = Client::new(node.address());
-    let health = loop {
-        let (status, health) = client.send("GET", "/health", "");
-        if status == 503 {
-            break health;
-        }
-    };
-    let text = health.to_string();
+    eventually(|| client.send("GET", "/health", "").0 == 503);
+    let text = client.send("GET", "/health", "").1.to_string();
     assert!(
         text.contains("damaged record at byte 32 of ") && text.contains("r00000001.qlog: "),
         "{text}"
     );
     // The rest is served.
     assert_eq!(push_until(&mut client, 201)[0]["status"], "queued");
-    assert!(node.stop().0.success());
+    node.stop();
 }

@@ -1,11 +1,9 @@
 //! Dead letters: filters, bulk replay, limits and memory.
 
-use std::process::Command;
-use std::time::{Duration, Instant};
-
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed, numbers};
+use crate::cluster::trio::wait;
 
 const ALL: &str = "subscriptionMode=all&batch=1000&partitions=8";
 
@@ -66,24 +64,15 @@ fn a_bulk_replay_keeps_the_order_and_reaches_only_the_failed_group() {
         [[5, 0, 5], [0; 3], [5, 2, 3]]
     );
     rig.push("q", "p", 9..10);
-    let mut redrive = Command::new(env!("CARGO_BIN_EXE_queen"));
-    redrive.env_clear().env("QUEEN_URL", format!("http://{}", rig.node.address()));
-    let mut purge = Command::new(env!("CARGO_BIN_EXE_queen"));
-    purge.env_clear().env("QUEEN_URL", format!("http://{}", rig.node.address()));
-    assert!(
-        !purge
-            .args(["dlq", "--limit", "1", "purge", "q", "--yes"])
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
+    let url = rig.node.url();
+    let cli = |line: &str| crate::commands::run(&url, &line.split(' ').collect::<Vec<_>>(), b"");
+    assert_ne!(cli("dlq --limit 1 purge q --yes").code, Some(0));
     assert_eq!(rig.client.send("POST", "/api/v1/dlq/replay?queue=q&max=0", "").0, 400);
     rig.client.send("POST", "/api/v1/dlq/replay?queue=typo", "");
     assert_eq!(rig.client.warnings, [r#"queue "typo" does not exist"#]);
-    redrive.args(["dlq", "redrive", "--queue", "q", "--cg", "g", "--failed-group-only"]);
-    assert!(!redrive.output().unwrap().status.success());
-    assert_eq!(redrive.arg("--yes").output().unwrap().stdout, b"replayed 3, remaining 0\n");
+    let redrive = "dlq redrive --queue q --cg g --failed-group-only";
+    assert_ne!(cli(redrive).code, Some(0));
+    assert_eq!(cli(&format!("{redrive} --yes")).out, "replayed 3, remaining 0\n");
 
     let mut rig = rig.restarted(&[]);
     assert_eq!(rig.client.get("/api/v1/resources/queues/q/depth?group=done")["pending"], 1);
@@ -121,11 +110,10 @@ fn each_limit_deletes_the_oldest() {
     ];
     for (limit, kept) in limits {
         rig = rig.restarted(&[limit]);
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while numbers(&rig.letters("q")) != kept {
-            assert!(Instant::now() < deadline, "{limit:?}");
-            rig.pop("idle", "wait=true&timeout=20");
-        }
+        let is_cut = || {
+            rig.pop("idle", "wait=true&timeout=20").is_empty() && numbers(&rig.letters("q")) == kept
+        };
+        wait(is_cut, || format!("{limit:?}"));
     }
 }
 

@@ -91,8 +91,7 @@ fn input_without_effect_is_named_in_a_warning() {
     let defaults = rig.configure("fresh", &json!({}))["options"].clone();
     rig.configure("fresh", &defaults);
     assert_eq!(rig.client.warnings, [""; 0]);
-    let (_, log) = rig.node.stop();
-    assert!(format!("{log:?}").contains("request warning: ttl has no effect"));
+    assert!(rig.node.stop().contains("request warning: ttl has no effect"));
 }
 
 #[test]

@@ -1,13 +1,9 @@
 //! Messages that go, as a caller of the HTTP API sees it. The program has the real clock: each test waits until something is
 //! gone, and what must stay is looked at after something younger went.
 
-use std::time::{Duration, Instant};
-
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed, numbers};
-
-const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Looks ten times a second, and forgets hashes as soon as a queue's window is over.
 const EAGER: [(&str, &str); 2] =
@@ -29,12 +25,9 @@ fn start(rig: &mut Rig, queue: &str) -> u64 {
     fetch(rig, queue, 0)["logStartOffset"].as_u64().unwrap()
 }
 
-fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
-    let until = Instant::now() + DEADLINE;
-    while !is_so() {
-        assert!(Instant::now() < until, "{what}");
-        std::thread::yield_now();
-    }
+#[track_caller]
+fn wait(what: &str, is_so: impl FnMut() -> bool) {
+    crate::cluster::trio::wait(is_so, || what.to_owned());
 }
 
 fn wait_start(rig: &mut Rig, queue: &str, expected: u64) {

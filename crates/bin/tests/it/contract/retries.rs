@@ -45,17 +45,11 @@ fn a_stuck_partition_is_named() {
     }
     let row = json!({"queue": "q", "partition": "p", "consumerGroup": "g", "offset": 0, "expiredLeases": 3});
     assert_eq!(rig.client.get("/api/v1/resources/stuck-partitions")["partitions"], json!([row]));
-    let metrics = ureq::get(format!("http://{}/metrics/prometheus", rig.node.address()))
-        .config()
-        .proxy(None)
-        .build()
-        .call();
-    let metrics = metrics.unwrap().body_mut().read_to_string().unwrap();
+    let metrics = rig.node.ask("GET", "/metrics/prometheus", "");
     assert!(
         metrics.contains(
             r#"queen_stuck_partition_expired_leases{queue="q",partition="p",group="g"} 3"#
         )
     );
-    let (_, log) = rig.node.stop();
-    assert!(format!("{log:?}").contains("partition is stuck"));
+    assert!(rig.node.stop().contains("partition is stuck"));
 }

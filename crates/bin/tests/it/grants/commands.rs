@@ -5,9 +5,9 @@ use crate::{queen, text};
 
 #[test]
 fn each_command_works_with_the_documented_grant() {
-    let (_dir, node) = start(&[]);
+    let node = start(&[]);
     Caller::admin(node.address()).ok(&push(&[("q", "d1"), ("q", "d1"), ("q", "d2")]));
-    let url = format!("http://{}", node.address());
+    let url = node.url();
     let (group, device) = ("consume queue=q group=g", "consume queue=q partition={sub}");
     let (producer, manager) = ("produce queue=q partition={sub}", "manage queue=q");
     for (grant, command) in [

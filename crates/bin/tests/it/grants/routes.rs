@@ -101,7 +101,7 @@ fn grants<'a>(actions: impl Iterator<Item = &'a str>, pattern: &str) -> String {
 
 #[test]
 fn every_route_follows_its_rule() {
-    let (_dir, node) = start(&[("JWT_SKIP_PATHS", "")]);
+    let node = start(&[("JWT_SKIP_PATHS", "")]);
     let admin = Caller::admin(node.address());
     let (mine, foreign) = (Seeded::new(&admin, "mine"), Seeded::new(&admin, "foreign"));
     let with = |grants: String| Caller::granted(node.address(), &grants);

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::cluster::trio::own_ip;
 use crate::text;
 
 #[test]
 fn the_documented_setup_works_as_pasted() {
     let page = include_str!("../../../../../docs/security.md");
     let blocks = page.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap());
-    let commands = blocks.collect::<String>().replace("127.0.0.1", &own_ip());
+    let ports = queen_testkit::ports::Ports::reserve().unwrap();
+    let commands = blocks.collect::<String>().replace("127.0.0.1", &ports.host(1).to_string());
     let script = format!(
         "trap 'kill -9 $(cat pids) || :' EXIT\n{commands}wait; trap - EXIT; cat node?.log >&2"
     );

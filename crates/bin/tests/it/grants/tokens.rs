@@ -24,7 +24,7 @@ fn a_created_token_follows_the_settings_of_the_node() {
         ("JWT_TENANT_CLAIM", "org"),
         ("JWT_REQUIRE_EXP", "true"),
     ];
-    let ((_dir, node), settings) = (start(&own), [&AUTH[..], &own].concat());
+    let (node, settings) = (start(&own), [&AUTH[..], &own].concat());
     let caller =
         |arguments| Caller::with_token(node.address(), &create(arguments, &settings).unwrap());
     caller(&["--role", "admin"]).ok("GET /api/v1/system/kv-timers");

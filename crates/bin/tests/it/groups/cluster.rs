@@ -5,19 +5,15 @@ use std::net::TcpListener;
 use queen_groups::layout::group_dir;
 use serde_json::{Value, json};
 
-use super::{TENANTS, THREE, assert_holds_its_message, call, get, push, succeeds};
+use super::{TENANTS, THREE, assert_holds_its_message, call, get, push};
 use crate::cluster::trio::{Trio, wait, wait_healthy};
+use crate::succeeds;
 
 const MEMBERSHIP: &str = "/api/v1/system/raft/membership";
 
-fn is_slow_tier() -> bool {
-    std::env::var_os("QUEEN_TEST_SLOW").is_some()
-}
-
 fn start(settings: &[(&str, &str)]) -> Trio {
-    let mut trio = Trio::new(&[&THREE[..], settings].concat()).with_raft_ports(10);
-    trio.restart_stopped();
-    (0..3).for_each(|node| wait_healthy(&trio.http(node)));
+    let mut trio = Trio::new(&[&THREE[..], settings].concat());
+    trio.start_healthy();
     trio
 }
 
@@ -64,7 +60,7 @@ fn requests_reach_the_leader_of_each_group() {
     assert_eq!(get(&trio.http(1), "/health")["raft"]["role"], "follower+leader");
     let digest = change(&trio, 1, "", ("POST", "/api/v1/system/raft/digest", ""));
     assert_eq!((&digest["ok"], &digest["groups"][2]["body"]["ok"]), (&json!(true), &json!(true)));
-    let url = format!("http://{}", trio.http(0));
+    let url = trio.url(0);
     let status = succeeds(&["cluster", "--url", &url, "status"]);
     assert!(status.contains("GROUP") && status.matches(" leader ").count() == 3, "{status}");
 
@@ -81,9 +77,9 @@ fn requests_reach_the_leader_of_each_group() {
 
 #[test]
 fn a_taken_port_and_another_group_count_are_refused() {
-    let mut trio = Trio::new(&THREE).with_raft_ports(10);
+    let mut trio = Trio::new(&THREE);
     let taken = TcpListener::bind(queen_groups::raft_address(&trio.raft(0), 2).unwrap()).unwrap();
-    let log = trio.try_start(0, &[]).unwrap_err();
+    let log = trio.refused_start(0, &[]);
     assert!(
         log.contains("FATAL: Raft group 2")
             && log.contains(&taken.local_addr().unwrap().to_string()),
@@ -97,9 +93,6 @@ fn a_taken_port_and_another_group_count_are_refused() {
 
 #[test]
 fn a_new_pin_takes_effect_when_all_nodes_have_it() {
-    if !is_slow_tier() {
-        return;
-    }
     let mut trio = start(&[]);
     let (moved, busy) = (TENANTS[1], TENANTS[2]);
     push_until_taken(&trio.http(0), TENANTS[0]);
@@ -118,7 +111,7 @@ fn a_new_pin_takes_effect_when_all_nodes_have_it() {
     push_until_taken(&trio.http(1), busy);
     assert_holds_its_message(&trio.http(1), busy, "a");
     trio.terminate(1);
-    let log = trio.try_start(1, &[("QUEEN_TENANT_GROUPS", &too_many)]).unwrap_err();
+    let log = trio.refused_start(1, &[("QUEEN_TENANT_GROUPS", &too_many)]);
     assert!(log.contains(&format!("same tenants: {busy}=2")), "{log}");
     trio.restart_with(1, &[("QUEEN_TENANT_GROUPS", &pins)]);
     wait_healthy(&trio.http(1));
@@ -134,9 +127,6 @@ fn a_new_pin_takes_effect_when_all_nodes_have_it() {
 
 #[test]
 fn leaders_spread_and_a_replaced_node_loads_every_group() {
-    if !is_slow_tier() {
-        return;
-    }
     let mut trio = start(&[("QUEEN_RAFT_LOG_KEEP", "1"), ("QUEEN_RAFT_DURABLE_EVERY_MS", "20")]);
     for tenant in TENANTS {
         push_until_taken(&trio.http(0), tenant);
@@ -146,8 +136,7 @@ fn leaders_spread_and_a_replaced_node_loads_every_group() {
         || of_groups(&trio, 0, "leader").to_string(),
     );
 
-    trio.kill(2);
-    std::fs::remove_dir_all(trio.dir(2)).unwrap();
+    trio.wipe(2);
     change(&trio, 0, "", ("DELETE", &format!("{MEMBERSHIP}/members/3"), ""));
     let join = [("QUEEN_RAFT_JOIN", "true")];
     trio.restart_with(2, &join);
@@ -164,7 +153,7 @@ fn leaders_spread_and_a_replaced_node_loads_every_group() {
     wait(is_promoted, || get(&leader, MEMBERSHIP).to_string());
 
     // Node 3 alone has everything.
-    (0..3).for_each(|node| trio.kill(node));
+    trio.kill_all();
     trio.restart_with(2, &[("QUEEN_RAFT_FORCE_RECOVER", "3")]);
     for tenant in TENANTS {
         assert_holds_its_message(&trio.http(2), tenant, "a");
@@ -186,10 +175,7 @@ fn the_kv_switch_does_not_hide_the_placement() {
 
 #[test]
 fn a_group_without_a_majority_does_not_stop_the_others() {
-    if !is_slow_tier() {
-        return;
-    }
-    let mut trio = start(&[]);
+    let mut trio = start(&[("DEFAULT_TIMEOUT", "5000")]);
     let (address, transfer) = (trio.http(0), "/api/v1/system/raft/transfer-leader");
     change(&trio, 0, "", ("POST", transfer, r#"{"id":1}"#));
     // Without node 2, group 1 then has one of two voters, and the others have two of three.
@@ -232,7 +218,7 @@ fn a_forced_recovery_that_ends_between_groups_is_completed_by_the_next_start() {
     }
     // As the leader of every group, node 1 has all entries.
     change(&trio, 0, "", ("POST", "/api/v1/system/raft/transfer-leader", r#"{"id":1}"#));
-    (0..3).for_each(|node| trio.kill(node));
+    trio.kill_all();
     let dirs = [0, 1, 2].map(|group| group_dir(&trio.dir(0), group).join("raft"));
     let recovered = || dirs.each_ref().map(|dir| dir.join("force_recovered.json").exists());
     let (force, state) = ([("QUEEN_RAFT_FORCE_RECOVER", "1")], dirs[1].join("state.json"));
@@ -240,7 +226,7 @@ fn a_forced_recovery_that_ends_between_groups_is_completed_by_the_next_start() {
     // An unreadable file ends the process after group 0.
     let intact = std::fs::read(&state).unwrap();
     std::fs::write(&state, "damaged").unwrap();
-    let log = trio.try_start(0, &force).unwrap_err();
+    let log = trio.refused_start(0, &force);
     assert!(log.contains("FATAL: Raft group 1"), "{log}");
     assert_eq!(recovered(), [true, false, false]);
     std::fs::write(&state, intact).unwrap();

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::site::Site;
 use super::{DEMOTE, LINK, PURGING, linked};
+use crate::cluster::trio::eventually;
 
 fn wait_broken(source: &Site) -> Value {
     let link = source.wait_link(|link| link["readers"][0]["missingEntries"].as_u64() > Some(0));
@@ -35,30 +36,30 @@ fn both_clusters_report_what_is_missing_until_the_standby_is_removed() {
     standby.wait_messages(2);
     let position = standby.wait_state("following")["position"]["index"].as_u64().unwrap();
     source.wait_link(|link| link["readers"].is_array());
-    standby.kill();
+    standby.kill_all();
     source.push_until_purged(2, position + 20);
     assert_eq!(source.queen("standby status").code, Some(1));
     wait_broken(&source);
     assert!(source.metrics().contains("queen_link_reader_broken{reader=\"dr\"} 1\n"));
-    source.kill();
-    source.start();
+    source.kill_all();
+    source.start_healthy();
     wait_broken(&source);
     assert_eq!(source.ok("GET", "/health", "")["raft"]["link"]["readers"][0]["broken"], true);
 
-    standby.start();
+    standby.start_healthy();
     wait_halted(&standby);
     wait_broken(&source);
-    assert_eq!(source.call(0, "POST", DEMOTE, "").1["code"], "no_standby");
-    crate::cluster::trio::wait(|| standby.dir(0).join("raft/link_gap.json").exists(), String::new);
-    source.kill();
-    standby.kill();
-    standby.start();
+    assert_eq!(source.call_json(0, "POST", DEMOTE, "").1["code"], "no_standby");
+    eventually(|| standby.dir(0).join("raft/link_gap.json").exists());
+    source.kill_all();
+    standby.kill_all();
+    standby.start_healthy();
     wait_halted(&standby);
 
-    standby.kill();
-    source.start();
+    standby.kill_all();
+    source.start_healthy();
     assert!(source.queen("standby forget other --yes").failed().contains("no standby is named"));
-    assert_eq!(source.call(0, "POST", &format!("{LINK}/forget"), "").0, 400);
+    assert_eq!(source.call_json(0, "POST", &format!("{LINK}/forget"), "").0, 400);
     assert_eq!(source.queen("standby forget dr --yes").code, Some(0));
     assert_eq!(source.queen("standby status").code, Some(0));
     source.push(1_000_000..1_000_001);
@@ -70,14 +71,14 @@ fn a_standby_is_removed_from_every_node() {
         (Site::new(0, 3, &[]), Site::new(1, 1, &[("QUEEN_LINK_NAME", "dr")]));
     standby.read_from(&source);
     standby.set("QUEEN_LINK_STANDBY", "true");
-    source.start();
-    standby.start();
+    source.start_healthy();
+    standby.start_healthy();
     source.push(0..1);
-    let lists = |node| source.call(node, "GET", LINK, "").1["readers"].is_array();
-    crate::cluster::trio::wait(|| source.all().all(lists), String::new);
-    standby.kill();
+    let lists = |node| source.call_json(node, "GET", LINK, "").1["readers"].is_array();
+    eventually(|| source.all().all(lists));
+    standby.kill_all();
     source.ok("POST", &format!("{LINK}/forget?name=dr"), "");
-    crate::cluster::trio::wait(|| !source.all().any(lists), String::new);
+    eventually(|| !source.all().any(lists));
     source.push(1..2);
     source.wait_messages(2);
 }

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::site::{Site, item};
 use super::{DEMOTE, LINK, PROMOTE, configured, linked, voters};
-use crate::cluster::trio::{own_ip, wait};
-use crate::program::call_at;
+use crate::client::call_at;
+use crate::cluster::trio::eventually;
 
 const KEY: &str = "/api/v1/kv/space/key";
 const VALUE: &str = r#"{"value":7,"forever":true}"#;
@@ -62,12 +62,12 @@ fn every_node_serves_reads_and_refuses_writes() {
     standby.wait_messages(2);
     let mut accepted = Vec::new();
     for node in standby.all() {
-        assert_eq!(standby.call(node, "GET", KEY, "").1["value"], 7);
-        let (status, health) = standby.call(node, "GET", "/health", "");
+        assert_eq!(standby.call_json(node, "GET", KEY, "").1["value"], 7);
+        let (status, health) = standby.call_json(node, "GET", "/health", "");
         assert_eq!((status, &health["raft"]["link"]["role"]), (200, &json!("standby")), "{health}");
         for line in WRITES.replace("<id>", partition.as_str().unwrap()).lines() {
             let words: Vec<_> = line.splitn(3, ' ').chain([""]).collect();
-            let (status, body) = standby.call(node, words[0], words[1], words[2]);
+            let (status, body) = standby.call_json(node, words[0], words[1], words[2]);
             if status != 503 || body["code"] != "standby" {
                 accepted.push(format!("node {node}, {line}: {status} {body}"));
             }
@@ -77,8 +77,8 @@ fn every_node_serves_reads_and_refuses_writes() {
     assert!(
         standby.queen("kv put space key 1 --forever").failed().contains("is a standby cluster")
     );
-    assert_eq!(standby.call(0, "POST", DEMOTE, "").1["code"], "already_standby");
-    let (status, refused) = source.call(0, "POST", PROMOTE, "");
+    assert_eq!(standby.call_json(0, "POST", DEMOTE, "").1["code"], "already_standby");
+    let (status, refused) = source.call_json(0, "POST", PROMOTE, "");
     assert_eq!((status, &refused["code"]), (409, &json!("not_standby")));
 
     let name = standby.wait_state("following")["name"].clone();
@@ -101,7 +101,7 @@ fn state_carries_over_a_failover() {
     let version = source.ok("PUT", KEY, VALUE)["version"].as_u64().unwrap();
     source.push(3..4);
     standby.wait_messages(4);
-    source.kill();
+    source.kill_all();
 
     for (path, body) in [
         (PROMOTE, r#"{"token":""}"#),
@@ -109,7 +109,7 @@ fn state_carries_over_a_failover() {
         (PROMOTE, r#"{"tokne":"x"}"#),
         (&format!("{PROMOTE}?token=x"), ""),
     ] {
-        assert_eq!(standby.call(0, "POST", path, body).0, 400, "{path} {body}");
+        assert_eq!(standby.call_json(0, "POST", path, body).0, 400, "{path} {body}");
     }
     let unconfirmed = standby.queen("standby promote");
     assert!(unconfirmed.failed().contains("will be lost") && unconfirmed.said.contains("--yes"));
@@ -129,7 +129,7 @@ fn state_carries_over_a_failover() {
     });
     let repeated = standby.ok("POST", "/api/v1/push", &item(1));
     assert_eq!((&repeated[0]["status"], &repeated[0]["offset"]), (&json!("duplicate"), &json!(1)));
-    assert_eq!(standby.call(0, "GET", POP, "").0, 204, "the source's lease still holds");
+    assert_eq!(standby.call_json(0, "GET", POP, "").0, 204, "the source's lease still holds");
     ack(&standby, &leased);
     assert_eq!(standby.ok("GET", POP, "")["messages"][0]["data"], 2);
     assert_eq!(standby.ok("GET", KEY, "")["version"], version);
@@ -150,7 +150,7 @@ fn a_timer_that_is_due_during_the_switch_fires_once() {
     // On a slow machine it has fired on the source, which is as good.
     let due = std::time::Instant::now() + std::time::Duration::from_millis(600);
     let before = source.messages(0);
-    wait(|| std::time::Instant::now() > due, String::new);
+    eventually(|| std::time::Instant::now() > due);
     assert_eq!(source.messages(0), before, "a demoted cluster fires no timer");
     standby.ok("POST", PROMOTE, &json!({"token": token}).to_string());
     standby.wait_messages(1);
@@ -166,7 +166,7 @@ fn the_link_uses_the_tls_of_the_raft_port() {
     let (mut source, mut standby) = configured(1, &[]);
     let mut authorities = String::new();
     for (site, name) in [(&mut source, "source"), (&mut standby, "standby")] {
-        let issued = Authority::new(name).unwrap().issue(&[&own_ip()]).unwrap();
+        let issued = Authority::new(name).unwrap().issue(&["127.0.0.1"]).unwrap();
         let paths = issued.write(home.path(), name).unwrap();
         site.set("QUEEN_RAFT_TLS_CERT_FILE", paths.certificate.to_str().unwrap());
         site.set("QUEEN_RAFT_TLS_KEY_FILE", paths.key.to_str().unwrap());
@@ -176,12 +176,12 @@ fn the_link_uses_the_tls_of_the_raft_port() {
     let both = home.path().join("both.crt");
     std::fs::write(&both, authorities).unwrap();
     source.set("QUEEN_RAFT_TLS_CA_FILE", both.to_str().unwrap());
-    source.start();
+    source.start_healthy();
     source.push(0..2);
-    standby.start();
+    standby.start_healthy();
     assert_eq!(standby.wait_error("certificate"), "waiting");
-    standby.kill();
+    standby.kill_all();
     standby.set("QUEEN_RAFT_TLS_CA_FILE", both.to_str().unwrap());
-    standby.start();
+    standby.start_healthy();
     standby.wait_messages(2);
 }

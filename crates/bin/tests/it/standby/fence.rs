@@ -5,24 +5,24 @@ use serde_json::{Value, json};
 use super::groups::{TENANT, TWO_GROUPS};
 use super::site::{Site, item};
 use super::{DEMOTE, LINK, PROMOTE, configured, linked};
-use crate::program::call_at;
+use crate::client::call_at;
 
 /// Kills the source after a write that its standby misses, and promotes the standby.
 fn fail_over(source: &mut Site, standby: &mut Site) {
     source.push(0..2);
     standby.wait_messages(2);
     source.wait_link(|link| link.to_string().contains("readers"));
-    standby.kill();
+    standby.kill_all();
     source.push(100..101);
-    source.kill();
-    standby.start();
+    source.kill_all();
+    standby.start_healthy();
     standby.ok("POST", PROMOTE, "");
 }
 
 #[track_caller]
 fn assert_refuses(site: &Site) {
     for node in site.all() {
-        let (status, body) = site.call(node, "POST", "/api/v1/push", &item(200));
+        let (status, body) = site.call_json(node, "POST", "/api/v1/push", &item(200));
         assert_eq!((status, &body["code"]), (503, &json!("standby")), "{body}");
     }
 }
@@ -41,7 +41,7 @@ fn is_fenced(link: &Value) -> bool {
 fn a_source_that_returns_confirms_nothing_and_both_sides_alert() {
     let (mut source, mut standby) = linked(1, &[]);
     fail_over(&mut source, &mut standby);
-    source.start();
+    source.start_healthy();
     assert_refuses(&source);
     let fenced = source.wait_link(is_fenced)["fenced"].clone();
     assert!(
@@ -51,7 +51,7 @@ fn a_source_that_returns_confirms_nothing_and_both_sides_alert() {
     assert!(source.queen("standby status").failed().contains("this cluster is fenced"));
     assert!(source.metrics().contains("queen_link_fenced 1\n"));
     source.queen("standby demote --yes").warned("is fenced");
-    assert_eq!(source.call(0, "POST", PROMOTE, "").1["code"], "fenced");
+    assert_eq!(source.call_json(0, "POST", PROMOTE, "").1["code"], "fenced");
     assert_eq!(source.messages(0), [0, 1, 100], "its last writes can still be read");
 
     standby.wait_link(|link| link["otherCluster"] == "fenced");
@@ -73,7 +73,7 @@ fn either_direction_of_the_link_is_enough() {
         let (mut source, mut standby) = linked(1, &[]);
         fail_over(&mut source, &mut standby);
         source.set(missing, "");
-        source.start();
+        source.start_healthy();
         assert_refuses(&source);
         source.wait_link(is_fenced);
     }
@@ -94,23 +94,24 @@ fn a_running_source_is_fenced_in_every_group() {
 #[test]
 fn a_source_that_reaches_nobody_serves_until_it_is_fenced_by_hand() {
     let (mut source, _) = configured(3, &[]);
-    source.start();
+    source.start_healthy();
     source.push(0..1);
-    source.kill();
-    source.start();
+    source.kill_all();
+    source.start_healthy();
     source.push(1..2);
-    assert_eq!(source.call(0, "POST", DEMOTE, "").1["code"], "no_standby");
+    assert_eq!(source.call_json(0, "POST", DEMOTE, "").1["code"], "no_standby");
     let done = source.queen("standby fence --yes");
     assert!(done.code == Some(0) && done.out.contains("accepts no writes"), "{done:?}");
     assert_refuses(&source);
 
-    let leader = source.all().find(|node| source.call(*node, "GET", LINK, "").1["leader"] == true);
+    let leader =
+        source.all().find(|node| source.call_json(*node, "GET", LINK, "").1["leader"] == true);
     let leader = leader.unwrap();
-    source.kill_node(leader);
-    source.start_node(leader);
+    source.kill(leader);
+    source.restart(leader);
     assert_eq!(source.wait_link(is_fenced)["fenced"]["cause"], "operator");
-    source.kill();
-    source.start();
+    source.kill_all();
+    source.start_healthy();
     source.wait_link(is_fenced);
     assert_refuses(&source);
     source.ok("POST", &format!("{LINK}/unfence"), "");

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::site::item;
 use super::switchover::switch;
 use super::{LINK, PROMOTE, configured, linked};
-use crate::program::call_at;
+use crate::client::call_at;
 
 pub(super) const TENANT: &str = "x-queen-tenant: 7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21\r\n";
 
@@ -32,7 +32,7 @@ fn a_switchover_covers_every_group() {
         shown.lines().any(|line| line.split_whitespace().eq(["cluster", "role", "standby"])),
         "{shown}"
     );
-    let (status, refused) = source.call(0, "POST", PROMOTE, "");
+    let (status, refused) = source.call_json(0, "POST", PROMOTE, "");
     assert_eq!((status, &refused["groups"][1]["code"]), (409, &json!("not_standby")), "{refused}");
 
     switch(&source, &standby);
@@ -46,8 +46,8 @@ fn a_switchover_covers_every_group() {
 fn a_standby_with_fewer_groups_copies_nothing() {
     let (mut source, mut standby) = configured(1, &[]);
     source.set("QUEEN_RAFT_GROUPS", "2");
-    source.start();
-    standby.start();
+    source.start_healthy();
+    standby.start_healthy();
     assert_eq!(standby.wait_error("QUEEN_RAFT_GROUPS"), "waiting");
     assert_eq!(standby.wait_state("waiting")["follower"]["entries"], 0);
 }
@@ -56,12 +56,12 @@ fn a_standby_with_fewer_groups_copies_nothing() {
 fn a_standby_with_more_groups_names_the_count() {
     let (mut source, mut standby) = configured(1, &[]);
     // With adjacent ports, the standby's group 1 dials its own group 0, which has another link token.
-    let below = standby.raft(0).replace(":19100", ":19099");
+    let below = format!("127.0.0.1:{}", standby.cluster.raft_addresses()[0].port() - 1);
     source.set("QUEEN_RAFT_LISTEN", &below);
     standby.set("QUEEN_LINK_SOURCE", &below);
     standby.set("QUEEN_RAFT_GROUPS", "2");
-    source.start();
-    standby.start();
+    source.start_healthy();
+    standby.start_healthy();
     for group in 0..2 {
         let error = |link: &Value| link["groups"][group]["follower"]["error"].to_string();
         let error =
@@ -78,12 +78,12 @@ fn a_standby_with_more_groups_names_the_count() {
 fn a_standby_with_other_pins_refuses_writes_as_a_standby() {
     let (mut source, mut standby) = configured(1, &TWO_GROUPS);
     standby.set("QUEEN_TENANT_GROUPS", "7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21=1");
-    source.start();
-    standby.start();
+    source.start_healthy();
+    standby.start_healthy();
     standby.wait_link(|link| {
         link["groups"][1]["follower"]["error"].to_string().contains("QUEEN_TENANT_GROUPS")
     });
-    let (status, refused) = standby.call(0, "POST", "/api/v1/push", &item(0));
+    let (status, refused) = standby.call_json(0, "POST", "/api/v1/push", &item(0));
     assert_eq!((status, &refused["code"]), (503, &json!("standby")), "{refused}");
 }
 
@@ -96,9 +96,9 @@ fn added_groups_take_the_role_of_the_cluster() {
         // A backup writes a checkpoint, as a clean stop does.
         let backup = site.dir(0).with_extension("tar");
         assert_eq!(site.queen(&format!("backup --to {}", backup.display())).code, Some(0));
-        site.kill();
+        site.kill_all();
         site.set("QUEEN_RAFT_GROUPS", "2");
-        site.start();
+        site.start_healthy();
     }
     standby.push(0..3);
     source.wait_messages(3);

@@ -7,24 +7,24 @@ use crate::cluster::trio::wait_healthy;
 #[test]
 fn a_seeded_standby_follows_and_takes_members() {
     let mut source = Site::new(0, 1, &PURGING);
-    source.start();
+    source.start_healthy();
     let count = source.push_until_purged(0, 10);
 
     let mut empty = Site::new(1, 1, &[("QUEEN_LINK_STANDBY", "true")]);
     empty.read_from(&source);
-    empty.start();
+    empty.start_healthy();
     assert_eq!(empty.wait_error("seed"), "halted");
     drop(empty);
 
     let mut standby = Site::new(2, voters(), &[("QUEEN_LINK_SEED", "1")]);
     standby.read_from(&source);
     // The seed waits for its peers.
-    standby.all().rev().for_each(|node| standby.start_node(node));
+    standby.all().rev().for_each(|node| standby.restart(node));
     wait_healthy(&standby.http(0));
     standby.wait_state("following");
     source.push(count..count + 5);
     for node in standby.all().skip(1) {
-        let (url, raft, http) = (standby.url(), standby.raft(node), standby.http(node));
+        let (url, raft, http) = (standby.url(0), standby.raft(node), standby.http(node));
         let add = std::thread::spawn(move || {
             let id = (node + 1).to_string();
             crate::commands::run(
@@ -34,21 +34,21 @@ fn a_seeded_standby_follows_and_takes_members() {
             )
         });
         // It restarts to load the snapshot that it is sent.
-        assert_eq!(standby.wait_for_end(node), Some(75));
-        standby.start_node(node);
+        standby.wait_for_snapshot(node);
+        standby.restart(node);
         let added = add.join().unwrap();
         assert_eq!(added.code, Some(0), "{added:?}");
     }
     standby.wait_messages(count + 5);
 
     // With the same settings it seeds no second time, and stays promoted.
-    standby.kill();
-    standby.start();
+    standby.kill_all();
+    standby.start_healthy();
     source.push(count + 5..count + 6);
     standby.wait_messages(count + 6);
     standby.ok("POST", PROMOTE, "");
-    standby.kill();
-    standby.start();
+    standby.kill_all();
+    standby.start_healthy();
     standby.push(count + 6..count + 7);
     standby.wait_messages(count + 7);
 }

@@ -6,10 +6,11 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::site::Site;
+use crate::client::call_at;
 use crate::cluster::trio::{until_taken, wait_healthy};
 use crate::commands::run;
-use crate::program::{Program, call_at};
-use crate::{queen, text};
+use crate::program::Program;
+use crate::{queen, succeeds};
 
 const GROUPS: [(&str, &str); 1] = [("QUEEN_RAFT_GROUPS", "2")];
 const FIXTURE_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
@@ -19,11 +20,6 @@ fn lock(address: &str) -> u64 {
     let granted = until_taken(address, "POST", "/api/v1/locks", body);
     let token = serde_json::from_str::<Value>(&granted).unwrap()["results"][0]["token"].as_u64();
     token.unwrap_or_else(|| panic!("{granted}"))
-}
-
-fn offline(arguments: &[&str]) {
-    let done = queen(arguments, &[]);
-    assert!(done.status.success(), "{}{}", text(&done.stdout), text(&done.stderr));
 }
 
 fn name(path: &Path) -> &str {
@@ -38,13 +34,12 @@ fn every_restore_of_a_backup_issues_higher_tokens() {
         let node = Program::start(&home.path().join("first"), settings).unwrap();
         let key = r#"{"value":1,"forever":true}"#;
         until_taken(node.address(), "PUT", "/api/v1/kv/space/key", key);
-        let taken =
-            run(&format!("http://{}", node.address()), &["backup", "--to", name(&backup)], b"");
+        let taken = run(&node.url(), &["backup", "--to", name(&backup)], b"");
         assert_eq!(taken.code, Some(0), "{taken:?}");
         let mut last = lock(node.address());
         drop(node);
         for dir in ["second", "third"].map(|dir| home.path().join(dir)) {
-            offline(&["restore", "--from", name(&backup), "--to", name(&dir)]);
+            succeeds(&["restore", "--from", name(&backup), "--to", name(&dir)]);
             let node = Program::start(&dir, settings).unwrap();
             let token = lock(node.address());
             assert!(token > last && token < 1 << 53, "{token} after {last}");
@@ -72,24 +67,24 @@ fn a_plain_copy_issues_higher_tokens_once_it_is_marked() {
     for wrong in [&*dir, home.path(), &home.path().join("absent")] {
         assert_eq!(queen(&["mark-restored", name(wrong)], &[]).status.code(), Some(1), "{wrong:?}");
     }
-    offline(&["mark-restored", name(&copy)]);
-    offline(&["doctor", name(&copy)]);
+    succeeds(&["mark-restored", name(&copy)]);
+    succeeds(&["doctor", name(&copy)]);
     assert!(lock(Program::start(&copy, &[]).unwrap().address()) > before);
 }
 
 #[test]
 fn a_forced_recovery_issues_higher_tokens() {
     let mut site = Site::new(0, 3, &[]);
-    site.start();
+    site.start_healthy();
     site.push(0..1);
     site.wait_messages(1);
-    site.kill_node(0);
+    site.kill(0);
     wait_healthy(&site.http(1));
     let before = lock(&site.http(1));
-    site.kill_node(1);
-    site.kill_node(2);
+    site.kill(1);
+    site.kill(2);
     site.set("QUEEN_RAFT_FORCE_RECOVER", "1");
-    site.start_node(0);
+    site.restart(0);
     assert!(lock(&site.http(0)) > before);
 }
 
@@ -101,7 +96,7 @@ fn tokens_jump_in_the_backups_of_every_release() {
         let (archive, dir) = (fixtures.join(release).join("backup.tar.gz"), home.path().join("d"));
         let mut unpack = Command::new("tar");
         assert!(unpack.arg("-xzf").arg(archive).current_dir(&home).status().unwrap().success());
-        offline(&["restore", "--from", name(&home.path().join("backup.tar")), "--to", name(&dir)]);
+        succeeds(&["restore", "--from", name(&home.path().join("backup.tar")), "--to", name(&dir)]);
         let node = Program::start(&dir, &[("QUEEN_ENCRYPTION_KEY", FIXTURE_KEY)]).unwrap();
         assert!(lock(node.address()) > 1 << 32, "{release}");
     }

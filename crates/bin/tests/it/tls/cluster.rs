@@ -4,15 +4,15 @@ use queen_tls::testing::{Authority, Paths};
 use tempfile::TempDir;
 
 use super::{connect, name, request};
-use crate::cluster::trio::{Trio, own_ip, wait};
-use crate::program::call_at;
+use crate::client::call_at;
+use crate::cluster::trio::{Trio, wait};
 use crate::{queen, text};
 
 const PUSH: &str = r#"{"items":[{"queue":"q","payload":1}]}"#;
 
 /// A certificate for the address of this test's nodes, from a new CA.
 fn certificate(home: &TempDir, name: &str) -> Paths {
-    Authority::new(name).unwrap().issue(&[&own_ip()]).unwrap().write(home.path(), name).unwrap()
+    Authority::new(name).unwrap().issue(&["127.0.0.1"]).unwrap().write(home.path(), name).unwrap()
 }
 
 fn cluster_settings(paths: &Paths) -> Vec<(&str, &str)> {
@@ -85,16 +85,16 @@ fn the_client_policy_of_a_tls_only_cluster_is_independent_of_the_cluster_ca() {
 
     // Forced recovery must see the other nodes, or say that it cannot.
     let forced = ("QUEEN_RAFT_FORCE_RECOVER", "3");
-    let log = trio.try_start(2, &[forced]).unwrap_err();
+    let log = trio.refused_start(2, &[forced]);
     assert!(log.contains("is running and has a leader"), "{log}");
     let without_tls = [forced, ("QUEEN_RAFT_TLS", "off"), ("QUEEN_TLS_ALLOW_PLAINTEXT", "true")];
-    let log = trio.try_start(2, &without_tls).unwrap_err();
+    let log = trio.refused_start(2, &without_tls);
     assert!(log.contains("its health cannot be checked over TLS"), "{log}");
 
     // The command probes the new node with the scheme and certificates of --url.
     let removed = queen(&["cluster", "remove", "3", "--yes"], &client);
     assert!(removed.status.success(), "{removed:?}");
-    std::fs::remove_dir_all(trio.dir(2)).unwrap();
+    trio.wipe(2);
     trio.restart_with(2, &[("QUEEN_RAFT_JOIN", "true")]);
     let (raft, http) = (trio.raft(2), trio.http(2));
     let added = queen(&["cluster", "add", "3", "--raft", &raft, "--http", &http], &client);

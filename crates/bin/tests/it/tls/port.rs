@@ -1,13 +1,12 @@
 //! The HTTP port of one node.
 
 use std::io::{Read, Write};
-use std::time::Duration;
 
 use queen_tls::testing::rcgen::date_time_ymd;
 use queen_tls::testing::{Authority, LOOPBACK};
 
-use super::{READ_TIMEOUT, Secured, connect, name, request, tcp, until_closed};
-use crate::cluster::trio::wait;
+use super::{Secured, connect, name, request, tcp, until_closed};
+use crate::cluster::trio::{eventually, wait};
 use crate::logs::assert_logged;
 use crate::program::Program;
 
@@ -159,21 +158,15 @@ fn stalled_handshakes_neither_grow_nor_block_probes_or_a_stop() {
     });
     assert!(secured.get("/health").starts_with("HTTP/1.1 200"));
     assert!(secured.metric(CONNECTIONS) <= 24.0);
-    let (status, log) = secured.node.stop();
-    assert!(status.success() && !log.concat().contains("shutdown timeout"), "{log:?}");
+    let log = secured.node.stop();
+    assert!(!log.contains("shutdown timeout"), "{log:?}");
     drop(stalled);
 }
 
 #[test]
 fn a_long_poll_ends_when_its_client_leaves() {
     let secured = Secured::start(&[]);
-    let connections = |count: f64| {
-        let until = std::time::Instant::now() + READ_TIMEOUT;
-        while (secured.metric(CONNECTIONS) - count).abs() > 0.5 {
-            assert!(std::time::Instant::now() < until, "not {count} connections");
-            std::thread::park_timeout(Duration::from_millis(20));
-        }
-    };
+    let connections = |count: f64| eventually(|| (secured.metric(CONNECTIONS) - count).abs() < 0.5);
     // hyper stops reading once it holds a byte of the next request.
     for next_request in ["", "G"] {
         let mut stream = secured.connect();
