@@ -71,7 +71,7 @@ enum Command {
     Restart(restart::Args),
     Operator(operator::Args),
     Schema(schema::Args),
-    /// Simulate a power failure at every disk call of a workload, and check recovery
+    /// Simulate a power failure at the disk calls of a workload, and check recovery
     Crash(Forwarded),
     /// Simulate three months of steady traffic, and compare disk usage with the live data
     Age(Forwarded),

@@ -1,7 +1,7 @@
-//! `cargo xtask crash`: every power cut of the scripted workload, every call failing once, and the figures.
+//! `cargo xtask crash`: power cuts and failing calls in a scripted workload, until enough disk images have been opened.
 #![expect(clippy::print_stdout, reason = "this program talks to the person who called it")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -17,26 +17,29 @@ use queen_sim::variant::{VARIANTS, Variant};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Distinct images that a gate must have looked at.
-const IMAGES_MIN: usize = 100_000;
-/// And a long run.
-const LONG_IMAGES_MIN: usize = 1_000_000;
-/// The calls of a run are shared out into so many parts: power cuts at them, and their failures. After each round of one part
-/// of every layout it may end.
-const SLICES: u64 = 16;
+/// Distinct images that a run opens at least, by default.
+const IMAGES_MIN: u64 = 100_000;
+/// The same with `--long`.
+const LONG_IMAGES_MIN: u64 = 1_000_000;
+/// A round takes one call in this many from every layout, and opens about [`IMAGES_MIN`] images. A smaller run has smaller rounds.
+const SLICES_MIN: u64 = 16;
 /// Threads.
 const THREADS: usize = 2;
 /// Violations of one job after which it ends.
 const VIOLATIONS_MAX: usize = 20;
 
-/// Simulate a power failure and an I/O error at every disk call of a workload, and check recovery
+/// Simulate a power failure and an I/O error at the disk calls of a workload, and check recovery
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask crash")]
 struct Options {
-    /// Check 1,000,000 crash images instead of 100,000
+    /// Stop after the round in which this many distinct crash images have been opened
+    #[arg(long, value_name = "N", default_value_t = IMAGES_MIN, conflicts_with = "long")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1000..))]
+    images: u64,
+    /// Open 1,000,000 crash images
     #[arg(long)]
     long: bool,
-    /// Check 100,000 crash images; this is the default
+    /// Accepted and ignored
     #[arg(long = "gate")]
     _gate: bool,
     /// Seed of the workload
@@ -84,11 +87,12 @@ fn run(options: &Options) -> Result<bool, String> {
         return one(variant, seed, call, options);
     }
     let started = Instant::now();
-    let least = if options.long { LONG_IMAGES_MIN } else { IMAGES_MIN };
+    let least = if options.long { LONG_IMAGES_MIN } else { options.images };
+    let slices = (SLICES_MIN * IMAGES_MIN / least).max(SLICES_MIN);
     let mut total = Total::default();
-    for (seed, slice) in (seed..).flat_map(|seed| (0..SLICES).map(move |slice| (seed, slice))) {
-        work(&jobs(variant, seed, slice, options.long), &mut total);
-        if total.figures.distinct.len() >= least || !total.figures.violations.is_empty() {
+    for (seed, slice) in (seed..).flat_map(|seed| (0..slices).map(move |slice| (seed, slice))) {
+        work(&jobs(variant, seed, (slice, slices), options.long), &mut total);
+        if total.figures.distinct.len() as u64 >= least || !total.figures.violations.is_empty() {
             break;
         }
     }
@@ -145,8 +149,7 @@ impl Job {
 }
 
 /// One part of every layout, or of the one that is asked for.
-fn jobs(only: Option<Variant>, seed: u64, slice: u64, long: bool) -> Vec<Job> {
-    let slice = (slice, SLICES);
+fn jobs(only: Option<Variant>, seed: u64, slice: (u64, u64), long: bool) -> Vec<Job> {
     let mut jobs = Vec::new();
     // The last layout has the most calls: its part begins first.
     for variant in VARIANTS.into_iter().rev() {
@@ -210,12 +213,12 @@ fn do_job(job: &Job) -> Figures {
 }
 
 fn report(Total { figures, runs }: &Total, started: Instant) {
-    println!("variants           {}", VARIANTS.map(|variant| variant.name).join(", "));
+    let variants = runs.keys().map(|(name, _)| *name).collect::<BTreeSet<_>>();
+    println!("variants           {}", Vec::from_iter(variants).join(", "));
     println!("runs               {}", runs.len());
     println!("disk calls         {}", runs.values().sum::<u64>());
-    println!("images built       {}", figures.built);
-    println!("images distinct    {}", figures.distinct.len());
-    println!("disks opened       {}", figures.opened);
+    println!("images opened      {}", figures.opened);
+    println!("distinct of these  {}", figures.distinct.len());
     println!("started again      {}", figures.reopened);
     println!("recovery crashes   {}", figures.recovery);
     println!("second runs        {}, with {} crashes", figures.second_runs, figures.second);

@@ -1,10 +1,10 @@
 //! A small slice of the exploration, and tests of the tests: the trace repeats, the oracle rejects, sites are caught.
 //!
-//! `cargo xtask crash` looks at everything; this only has to notice when one of the parts stops working.
+//! `cargo xtask crash` opens far more images; this only has to notice when one of the parts stops working.
 
 use bytes::Bytes;
 use queen_io::sim::Choice;
-use queen_sim::crash::{Depth, Exploration, parse_choice};
+use queen_sim::crash::{Depth, Exploration, Figures, parse_choice};
 use queen_sim::faults;
 use queen_sim::history::{History, What};
 use queen_sim::oracle::{Bounds, open_and_check};
@@ -15,20 +15,32 @@ fn exploration(variant: Variant, depth: Depth) -> Exploration<'static> {
     Exploration { variant, seed: 1, depth, dropped: &[], repeating: false, violations_max: 1 }
 }
 
+/// Distinct images that the sample must open in each layout; `docs/testing.md` states it.
+const IMAGES_MIN: usize = 30;
+
 #[test]
-fn a_slice_of_the_power_cuts_leaves_nothing_wrong() {
-    let depth = Depth { look: 150, slice: (0, 1), reopen: 4, recovery: 60, second: 60 };
-    let figures = exploration(Variant::named("shards").unwrap(), depth).explore();
-    assert_eq!(figures.violations, Vec::<String>::new());
-    assert!(figures.opened > 150 && figures.built > 10_000, "{}", figures.opened);
-    assert!(figures.recovery > 0 && figures.second > 0 && figures.reopened > 0);
+fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
+    let mut total = Figures::default();
+    for (number, variant) in (0..).zip(VARIANTS) {
+        let depth = Depth { look: 10, slice: (number, 50), reopen: 4, recovery: 120, second: 120 };
+        let figures = exploration(variant, depth).explore();
+        let (name, opened) = (variant.name, figures.distinct.len());
+        println!("{name}: {opened} distinct images opened");
+        assert_eq!(figures.violations, Vec::<String>::new());
+        assert!(opened >= IMAGES_MIN, "{name}: {opened}");
+        total.merge(figures);
+    }
+    assert!(total.recovery > 0 && total.second > 0 && total.reopened > 0);
 }
 
 #[test]
-fn a_slice_of_the_failing_calls_loses_nothing() {
-    let figures = faults::explore(Variant::named("shards").unwrap(), 1, &[], (7, 80), 1);
-    assert_eq!(figures.violations, Vec::<String>::new());
-    assert!(figures.fault_runs >= 20);
+fn a_sample_of_the_failing_calls_loses_nothing() {
+    let variants = VARIANTS.into_iter().filter(|variant| !variant.grouped);
+    for (first, variant) in (7..).step_by(80).zip(variants) {
+        let figures = faults::explore(variant, 1, &[], (first, 400), 1);
+        assert_eq!(figures.violations, Vec::<String>::new());
+        assert!(figures.fault_runs >= 4, "{}", variant.name);
+    }
 }
 
 #[test]
