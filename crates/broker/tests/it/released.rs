@@ -8,7 +8,9 @@ use queen_broker::api::{
 use queen_broker::cycle::{
     AckCommand, Command, ConfigureCommand, ExtendCommand, Input, PopCommand, TransactionCommand,
 };
-use queen_model::{DeliveryEffect, Effect, OptionsPatch, Patch, RetryOptions, RetryPatch};
+use queen_model::{
+    DeliveryEffect, Effect, KINDS_VERSION, OptionsPatch, Patch, RetryOptions, RetryPatch,
+};
 use tokio::sync::oneshot::channel;
 
 use crate::member::Member;
@@ -138,6 +140,7 @@ fn the_cycle_plans_superseded_commands() {
         ConfigureCommand { tenant: T, queue: "q".into(), patch, replace: false, reply: channel().0 }
     };
     let mut member = Member::new();
+    member.cycle.others_read(KINDS_VERSION);
     let input = Input::Configure(configure(7));
     assert!(is_a_request(&input));
     let command = Command::from(input);
