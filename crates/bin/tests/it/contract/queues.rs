@@ -55,9 +55,7 @@ fn every_option_of_the_table_is_stored_and_shown() {
     };
     let mut rig = Rig::new();
     check(&rig.configure("q", &options.clone().into()));
-    let Rig { dir, node, .. } = rig;
-    drop(node);
-    let mut rig = Rig::over(dir, &[]);
+    let mut rig = Rig::over(rig.node.crashed_and_restarted(&[]));
     check(&rig.client.get("/api/v1/resources/queues/q"));
     check(&rig.restarted(&[]).client.get("/api/v1/resources/queues/q"));
 }
