@@ -17,8 +17,6 @@ mod error;
 mod fetch;
 mod filter;
 mod flags;
-// Outside the deprecated module, because current implementations use its macro.
-#[path = "compat/forward.rs"]
 mod forward;
 mod groups;
 mod health;

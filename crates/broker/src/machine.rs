@@ -2,7 +2,6 @@
 //!
 //! The core thread and the simulator both drive this; neither adds a rule of its own.
 
-#[path = "compat/machine.rs"]
 mod compat;
 
 use std::collections::VecDeque;

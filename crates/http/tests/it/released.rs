@@ -16,7 +16,7 @@ const DEADLINE: Duration = Duration::from_secs(1);
 macro_rules! unused {
     ($([$($async:ident)?] $name:ident($($argument:ty),*) -> $result:ty;)*) => {$(
         $($async)? fn $name(&self, $(_: $argument),*) -> $result {
-            unimplemented!()
+            panic!("no test calls {}", stringify!($name))
         }
     )*};
 }

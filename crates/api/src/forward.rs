@@ -1,4 +1,6 @@
 //! Implements the superseded methods of `Api` and `Reads` by calling the current ones.
+//!
+//! This is outside the deprecated `compat` module, because current implementations use it.
 
 /// Implements the superseded methods inside an `impl Api` or `impl Reads` that overrides every current method.
 ///
