@@ -209,7 +209,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
                 .with_context(|| format!("cannot write the manual pages to {}", dir.display()))?;
         }
         Some(Command::Api { markdown_dir: Some(dir), .. }) => {
-            write_pages(&dir, queen_http::api_pages())?
+            write_pages(&dir, queen_http::api_pages())?;
         }
         Some(Command::Api { markdown: true, .. }) => print(&queen_http::api_markdown())?,
         Some(Command::Api { markdown: false, .. }) => print(&queen_http::api_document())?,

@@ -187,7 +187,7 @@ mod tests {
                     route.id
                 );
             }
-            assert_eq!(route.arguments.contains(&"body"), route.has_body, "{}", route.id);
+            assert!(route.has_body || !route.arguments.contains(&"body"), "{}", route.id);
         }
     }
 

@@ -16,9 +16,13 @@ mod schemas;
 mod search;
 mod transaction;
 
+use queen_http_admin as admin;
+use queen_http_monitor as monitor;
+use queen_http_state as state;
+
 pub(crate) use transaction::{Bundle, Shape, framed};
 
 queen_http_core::routes_of! {
     pub(crate) mod push, pop, transaction, ack, next, lease, browse, search, messages, positions, fetch, changed,
-    queen_http_state, queen_http_admin, queen_http_monitor, page,
+    state, admin, monitor, page,
 }

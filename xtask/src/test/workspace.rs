@@ -21,7 +21,7 @@ pub(super) fn parts(parts: Parts<'_, '_>, is_slow: bool) {
             let started = Instant::now();
             match build(|executable| executable.add(parts, is_slow)) {
                 Ok(count) => {
-                    println!("built {count} test executables in {}", shell::seconds(started))
+                    println!("built {count} test executables in {}", shell::seconds(started));
                 }
                 Err(reason) => parts.schedule().record(PREFIX, started, Err(reason)),
             }
