@@ -15,8 +15,9 @@ fn exploration(variant: Variant, depth: Depth) -> Exploration<'static> {
     Exploration { variant, seed: 1, depth, dropped: &[], repeating: false, violations_max: 1 }
 }
 
-/// Distinct images that the sample must open in each layout; `docs/testing.md` states it.
-const IMAGES_MIN: usize = 30;
+/// Distinct images that the sample must open in each layout, and in all of them; `docs/testing.md` states both.
+const IMAGES_MIN: usize = 150;
+const TOTAL_MIN: usize = 4000;
 
 #[test]
 fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
@@ -30,6 +31,7 @@ fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
         assert!(opened >= IMAGES_MIN, "{name}: {opened}");
         total.merge(figures);
     }
+    assert!(total.distinct.len() >= TOTAL_MIN, "{}", total.distinct.len());
     assert!(total.recovery > 0 && total.second > 0 && total.reopened > 0);
 }
 
