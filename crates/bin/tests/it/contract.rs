@@ -1,4 +1,4 @@
-//! What the published clients' own tests ask of a node, asked here without them: one test for each of theirs.
+//! The behaviour that clients rely on, over plain HTTP. Some of these tests mirror those of the published client.
 
 mod activity;
 mod backlog;
