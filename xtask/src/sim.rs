@@ -17,7 +17,7 @@ const GATE_SECONDS: u64 = 60;
 const LINKED_SEEDS: u64 = 6;
 const LINKED_SECONDS: u64 = 30;
 /// Distinct disk images that `cargo xtask test --faults` opens at least.
-const SHORT_CRASH_IMAGES: &str = "20000";
+const SHORT_CRASH_IMAGES: &str = "50000";
 /// How long that may take.
 const GATE_LIMIT: Duration = Duration::from_mins(30);
 

@@ -260,13 +260,19 @@ impl Nemesis<'_> {
                 "--trace=fdatasync",
             ]);
             command.arg(format!("--inject=fdatasync:delay_enter={SLOW_US}"));
-            command.arg(format!("--attach={}", self.cluster.node(*victim)?.id()));
+            let process = self.cluster.node(*victim)?.id();
+            command.arg(format!("--attach={process}"));
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            tracers.push(Running::start(&mut command)?);
+            tracers.push((*victim, process, Running::start(&mut command)?));
         }
         let rested = self.rest(2_000, 8_000);
-        for tracer in &mut tracers {
-            ensure!(tracer.ended()?.is_none(), "strace ended by itself");
+        for (victim, process, mut tracer) in tracers {
+            if tracer.ended()?.is_some() {
+                // It ends with its node, which may have restarted to load a snapshot.
+                self.cluster.tend()?;
+                ensure!(self.cluster.node(victim)?.id() != process, "strace ended by itself");
+                continue;
+            }
             // It lets go of the node first.
             tracer.signal(Signal::TERM)?;
             tracer.wait(HEAL_MAX)?;
