@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use queen_broker::api::{CallError, RequestId, TimerAction, TimerOp, TimerResult};
 use queen_broker::cycle::{Command, TimersCommand};
 use queen_record::ids::Uuid;
 use tokio::sync::oneshot::{Receiver, channel};
 
 use crate::member::{Member, SECOND};
-use crate::support::T;
+use crate::support::{T, timer};
 
 type Answer = Receiver<Result<Vec<TimerResult>, CallError>>;
 
@@ -19,31 +18,15 @@ fn call(id: u8, ops: Vec<TimerOp>, asked_before: Option<Duration>) -> (Command, 
     (Command::Timers(TimersCommand { tenant: T, ops, request, reply }), answer)
 }
 
-fn timer(key: &str, action: TimerAction) -> TimerOp {
-    TimerOp { queue: "q".to_owned(), key: key.to_owned(), action }
-}
-
-fn set(key: &str) -> TimerOp {
-    let action = TimerAction::Set {
-        delay_us: 3600 * SECOND,
-        partition: "p".to_owned(),
-        payload: Bytes::from_static(b"1"),
-        encrypted: false,
-        is_raw: false,
-        transaction_id: key.to_owned(),
-        producer_sub: None,
-    };
-    timer(key, action)
-}
-
 #[test]
 fn what_a_call_about_timers_came_to_outlives_the_leader_that_carried_it_out() {
     let (mut first, mut next) = (Member::new(), Member::new());
+    let set = |key| timer(key, 3600 * SECOND, "1");
     let entry = first.plan(5, call(1, vec![set("old")], None).0).0.unwrap();
     first.apply(&entry, true);
     next.apply(&entry, false);
 
-    let ops = || vec![set("new"), timer("old", TimerAction::Cancel)];
+    let ops = || vec![set("new"), TimerOp { action: TimerAction::Cancel, ..set("old") }];
     let (input, mut answer) = call(2, ops(), None);
     let entry = first.plan(6, input).0.unwrap();
     // Committed, and its leader is lost before anybody hears of it.

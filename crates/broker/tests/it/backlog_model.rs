@@ -15,7 +15,7 @@ use queen_record::ids::Micros;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::support::{DEADLINE, Rig, T, pop};
+use crate::support::{DEADLINE, Rig, T, pop, seek};
 
 const QUEUE: &str = "q";
 const CONFLATING: &str = "conflating";
@@ -53,6 +53,10 @@ struct Run {
 }
 
 impl Run {
+    fn new(seed: u64) -> Self {
+        Self { rig: Rig::new(), random: StdRng::seed_from_u64(seed), pushed: 0, leases: Vec::new() }
+    }
+
     fn pick<V: Clone>(&mut self, values: &[V]) -> V {
         values[self.random.random_range(0..values.len())].clone()
     }
@@ -78,23 +82,14 @@ impl Run {
                 } else {
                     self.pick(&[None, Some(partition)])
                 };
-                let (group, queue, partition) =
-                    (group.into(), QUEUE.into(), partition.map(str::to_owned));
-                self.rig
-                    .api()
-                    .seek(Seek { tenant: T, group, queue, partition, to }, DEADLINE)
-                    .await
-                    .unwrap();
+                let request = Seek { group: group.into(), ..seek(partition, to) };
+                self.rig.api().seek(request, DEADLINE).await.unwrap();
             }
             32 => drop(self.rig.api().resubscribe(T, group.into(), time, DEADLINE).await.unwrap()),
             33 => {
                 self.leases.retain(|(holder, _)| *holder != group);
-                let metadata = self.random.random();
-                self.rig
-                    .api()
-                    .delete_group(T, group.into(), None, metadata, DEADLINE)
-                    .await
-                    .unwrap();
+                let (api, metadata) = (self.rig.api(), self.random.random());
+                api.delete_group(T, group.into(), None, metadata, DEADLINE).await.unwrap();
             }
             34 => self.retention().await,
             35 => self.rig.restart(),
@@ -125,7 +120,7 @@ impl Run {
             }
             _ => {}
         }
-        let popped = self.rig.api().consume(request.into()).await.unwrap();
+        let popped = self.rig.consume(request).await;
         if popped.lease.is_some() {
             self.leases.push((group, popped));
         }
@@ -138,7 +133,7 @@ impl Run {
             let id = self.pick(&claim.messages).transaction_id;
             let item =
                 (str::from_utf8(&id).unwrap(), self.pick(&[Completed, Failed, Retry, DeadLetter]));
-            self.rig.ack(group, popped.lease, claim.partition_id, &[item]).await;
+            self.rig.ack_in(group, popped.lease, claim.partition_id, &[item]).await;
         }
     }
 
@@ -147,13 +142,9 @@ impl Run {
         let api = self.rig.api();
         for letter in api.dead_letters(query).await.unwrap().rows {
             let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());
-            if letter.offset % 2 == 0 {
-                api.replay_letter(ReplayRequest::new(T, id, to), DEADLINE).await.unwrap();
-            } else {
-                let mut request = ReplayRequest::new(T, id, to);
-                request.is_group_only = true;
-                api.replay_letter(request, DEADLINE).await.unwrap();
-            }
+            let mut request = ReplayRequest::new(T, id, to);
+            request.is_group_only = letter.offset % 2 != 0;
+            api.replay_letter(request, DEADLINE).await.unwrap();
         }
     }
 
@@ -188,7 +179,7 @@ impl Run {
         let depth = api.depth(T, QUEUE.into(), None, 100).await.unwrap().unwrap();
         let reported =
             backlog(depth.partitions.into_iter().map(|(name, left)| (name, left.pending)));
-        let detail = api.queue_with_totals(T, QUEUE.into(), 100).await.unwrap().unwrap().0;
+        let detail = self.rig.detail(QUEUE).await;
         assert_eq!(
             backlog(detail.partitions.into_iter().map(|row| (row.name, row.counts.pending))),
             reported
@@ -231,7 +222,7 @@ impl Run {
         let mut claims = Vec::new();
         loop {
             let request = PopRequest { commit_on_delivery: true, ..request(group, 1000) };
-            let popped = self.rig.api().consume(request.into()).await.unwrap();
+            let popped = self.rig.consume(request).await;
             if popped.claims.is_empty() {
                 return backlog(claims);
             }
@@ -287,12 +278,7 @@ async fn every_reported_backlog_equals_what_a_drain_delivers() {
     let seeds = if std::env::var_os("QUEEN_TEST_SLOW").is_some() { 500 } else { 30 };
     for seed in 0..seeds {
         println!("seed {seed}");
-        let mut run = Run {
-            rig: Rig::new(),
-            random: StdRng::seed_from_u64(seed),
-            pushed: 0,
-            leases: Vec::new(),
-        };
+        let mut run = Run::new(seed);
         let options = OptionChanges::default()
             .namespace("ns".into())
             .retry_limit(1)
@@ -315,15 +301,14 @@ async fn subscribe_after(rig: &mut Rig, ids: &[&str], group: &str) {
     rig.push_payloads(QUEUE, "p1", &items).await;
     rig.advance_seconds(1);
     let request = PopRequest { subscribe: Subscribe::New, ..request(group, 1) };
-    assert!(rig.api().consume(request.into()).await.unwrap().claims.is_empty());
+    assert!(rig.consume(request).await.claims.is_empty());
     rig.advance_seconds(1);
 }
 
 /// The seeded runs reach these cases only by chance: no group has a cursor, and each in turn is the slowest.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_slowest_of_several_groups_without_a_cursor_counts() {
-    let (rig, random) = (Rig::new(), StdRng::seed_from_u64(0));
-    let mut run = Run { rig, random, pushed: 0, leases: Vec::new() };
+    let mut run = Run::new(0);
     let options = OptionChanges::default().namespace("ns".into());
     run.rig.configure(QUEUE, options).await;
     let beginning = run.rig.clock_now();
@@ -334,8 +319,7 @@ async fn the_slowest_of_several_groups_without_a_cursor_counts() {
     for id in ["a", "b"] {
         run.rig.push_payloads(QUEUE, "p1", &[(id.to_owned(), "1")]).await;
         let popped = run.rig.pop(QUEUE, "late", 1).await;
-        let partition = popped.claims[0].partition_id;
-        run.rig.ack("late", popped.lease, partition, &[(id, AckStatus::DeadLetter)]).await;
+        run.rig.ack("late", &popped, &[(id, AckStatus::DeadLetter)]).await;
     }
     run.rig.api().delete_group(T, "late".into(), None, true, DEADLINE).await.unwrap();
     subscribe_after(&mut run.rig, &["0", "1"], "early").await;

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use queen_broker::api::{Api, PushBatch, PushItem};
+use queen_broker::api::{PushBatch, PushItem};
 use queen_broker::prepare::MintIds;
 use queen_io::ManualClock;
 use queen_record::ids::Uuid;
 
-use crate::support::{DEADLINE, REQUEST, Rig, T};
+use crate::support::{Rig, item};
 
 /// When the published message was pushed, and the entry that stored it.
 const CREATED_US: i64 = 1_792_836_718_159_733;
@@ -32,14 +32,10 @@ async fn a_node_with_its_clock_and_id_writes_the_published_record() {
     }
     rig.clock.set_us(CREATED_US);
     let item = PushItem {
-        queue: "orders",
-        partition: "Default",
-        transaction_id: Some("order-8891"),
         payload: br#"{"orderId":8891}"#,
-        producer_sub: None,
-        trace_id: None,
+        ..item("orders", "Default", Some("order-8891"))
     };
-    rig.api().push(T, PushBatch::Items(&[item]), REQUEST, DEADLINE).await.unwrap();
+    rig.try_push(PushBatch::Items(&[item])).await.unwrap();
     let record = concat!(
         "6e000000da25b6dc1ed0878c0b000000000000000100000000000000000000000000000001000000",
         "75e7b953935e060000b97eb77dcc2db6dcbcff49435480b3c8",

@@ -42,22 +42,18 @@ async fn leases_end_although_the_clock_is_behind() {
     let mut rig = Rig::new();
     rig.push("q", "p", &["1"]).await;
     set_back(&mut rig);
-    let request = || {
-        let mut request = pop("q", "g", 1);
-        request.lease_seconds = Some(10);
-        request
-    };
-    assert_eq!(rig.api().consume(request().into()).await.unwrap().claims.len(), 1);
+    let request = || PopRequest { lease_seconds: Some(10), ..pop("q", "g", 1) };
+    assert_eq!(rig.consume(request()).await.claims.len(), 1);
     rig.clock.advance_us(9_000_000);
-    assert_eq!(rig.api().consume(request().into()).await.unwrap().claims.len(), 0);
+    assert_eq!(rig.consume(request()).await.claims.len(), 0);
     rig.clock.advance_us(4_000_000);
-    assert_eq!(rig.api().consume(request().into()).await.unwrap().claims.len(), 1);
+    assert_eq!(rig.consume(request()).await.claims.len(), 1);
 }
 
 /// Whether a pop for a lease of 60 s gets the message.
 async fn is_delivered(rig: &Rig) -> bool {
     let request = PopRequest { lease_seconds: Some(60), ..pop("q", "g", 1) };
-    !rig.api().consume(request.into()).await.unwrap().claims.is_empty()
+    !rig.consume(request).await.claims.is_empty()
 }
 
 /// Writes a key if it has version `expect`, and returns its new version.

@@ -1,30 +1,19 @@
 //! Groups, waiting, delays, subscriptions.
 
-use std::time::Duration;
-
-use queen_broker::api::{AckStatus, Api, LeaseExtension, PopRequest, PopTarget, Subscribe};
+use queen_broker::api::{AckStatus, Api, LeaseExtension, PopRequest, QUEUE_MODE, Subscribe};
 use queen_model::OptionChanges;
 
-use crate::support::{Rig, T, ids, pop, queue_mode};
-
-const DEADLINE: Duration = Duration::from_secs(20);
+use crate::support::{DEADLINE, Rig, T, ids, pinned, pop};
 
 #[tokio::test]
 async fn a_parked_pop_wakes_for_a_push() {
     let rig = Rig::new();
-    for target in [
-        PopTarget::Queue("q".into()),
-        PopTarget::Partition { queue: "q2".into(), partition: "p".into() },
-    ] {
-        let queue = match &target {
-            PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } => queue.clone(),
-            PopTarget::Labels { .. } => continue,
-        };
-        let request = PopRequest { target, wait: true, ..pop("", queue_mode(), 5) };
-        let api = rig.api();
-        let waiting = tokio::spawn(async move { api.consume(request.into()).await.unwrap() });
+    for (queue, request) in
+        [("q", pop("q", QUEUE_MODE, 5)), ("q2", pinned("q2", "p", QUEUE_MODE, 5))]
+    {
+        let waiting = rig.waiting(request);
         // Parked or not yet: either way the message must arrive.
-        rig.push(&queue, "p", &["1"]).await;
+        rig.push(queue, "p", &["1"]).await;
         assert_eq!(ids(&waiting.await.unwrap()), ["1"]);
     }
 }
@@ -38,14 +27,14 @@ async fn a_group_that_starts_with_what_is_new_stays_there() {
         let partition = rig.pop("q", "other", 1).await.claims[0].partition_id;
         rig.advance_seconds(1);
         let request = PopRequest { subscribe: Subscribe::New, ..pop("q", "late", 9) };
-        assert!(ids(&rig.api().consume(request.into()).await.unwrap()).is_empty());
+        assert!(ids(&rig.consume(request).await).is_empty());
         rig.advance_seconds(1);
         let new = &["4"][..later];
         if !new.is_empty() {
             rig.push("q", "p", new).await;
         }
         for status in [AckStatus::Failed, AckStatus::Retry] {
-            rig.ack("late", None, partition, &[("2", status)]).await;
+            rig.ack_in("late", None, partition, &[("2", status)]).await;
         }
         assert_eq!(ids(&rig.pop("q", "late", 9).await), new, "{later} came later");
     }
@@ -56,11 +45,8 @@ async fn an_ack_wakes_the_next_in_line() {
     let rig = Rig::new();
     rig.push("q", "p", &["1", "2"]).await;
     let first = rig.pop("q", "g", 1).await;
-    let api = rig.api();
-    let request = PopRequest { wait: true, ..pop("q", "g", 1) };
-    let waiting = tokio::spawn(async move { api.consume(request.into()).await.unwrap() });
-    let id = first.claims[0].partition_id;
-    rig.ack("g", first.lease, id, &[("1", AckStatus::Completed)]).await;
+    let waiting = rig.waiting(pop("q", "g", 1));
+    rig.ack("g", &first, &[("1", AckStatus::Completed)]).await;
     assert_eq!(ids(&waiting.await.unwrap()), ["2"]);
 }
 
@@ -70,9 +56,8 @@ async fn the_budget_is_shared_by_partitions_and_groups_are_apart() {
     for partition in ["a", "b", "c"] {
         rig.push("q", partition, &["1", "2", "3", "4"]).await;
     }
-    let mut request = pop("q", "g", 10);
-    request.partitions = Some(3);
-    let popped = rig.api().consume(request.into()).await.unwrap();
+    let request = PopRequest { partitions: Some(3), ..pop("q", "g", 10) };
+    let popped = rig.consume(request).await;
     assert_eq!(popped.claims.iter().map(|claim| claim.messages.len()).sum::<usize>(), 10);
     assert_eq!(popped.claims.len(), 3);
     assert_eq!(rig.pop("q", "other", 4).await.claims.len(), 1);
@@ -83,9 +68,8 @@ async fn a_new_group_skips_the_backlog_and_sees_later_partitions() {
     let mut rig = Rig::new();
     rig.push("q", "a", &["old"]).await;
     rig.advance_seconds(1);
-    let mut request = pop("q", "g", 10);
-    request.subscribe = Subscribe::New;
-    assert!(rig.api().consume(request.into()).await.unwrap().claims.is_empty());
+    let request = PopRequest { subscribe: Subscribe::New, ..pop("q", "g", 10) };
+    assert!(rig.consume(request).await.claims.is_empty());
     rig.push("q", "a", &["new"]).await;
     rig.push("q", "b", &["later"]).await;
     rig.restart();
@@ -103,13 +87,13 @@ async fn a_delayed_message_comes_after_its_time() {
     let rig = Rig::new();
     rig.configure("q", OptionChanges::default().delayed_processing(2)).await;
     rig.push("q", "p", &["1"]).await;
-    assert!(rig.pop("q", queue_mode(), 10).await.claims.is_empty());
+    assert!(rig.pop("q", QUEUE_MODE, 10).await.claims.is_empty());
     rig.advance_seconds(1);
     rig.push("q", "p", &["2"]).await;
-    assert!(rig.pop("q", queue_mode(), 10).await.claims.is_empty());
+    assert!(rig.pop("q", QUEUE_MODE, 10).await.claims.is_empty());
     // Entries of a clock that stands are a microsecond apart.
     rig.clock.advance_us(1_000_100);
-    assert_eq!(ids(&rig.pop("q", queue_mode(), 10).await), ["1"]);
+    assert_eq!(ids(&rig.pop("q", QUEUE_MODE, 10).await), ["1"]);
 }
 
 #[tokio::test]
@@ -120,7 +104,7 @@ async fn a_window_counts_from_the_oldest_message_under_steady_writes() {
     for step in 0..15 {
         rig.push("q", "p", &[&step.to_string()]).await;
         let request = PopRequest { commit_on_delivery: true, ..pop("q", "g", 100) };
-        sizes.push(ids(&rig.api().consume(request.into()).await.unwrap()).len());
+        sizes.push(ids(&rig.consume(request).await).len());
         rig.clock.advance_us(300_000);
     }
     assert_eq!(sizes, [0, 0, 0, 0, 5].repeat(3));
@@ -136,8 +120,7 @@ async fn a_delayed_partition_does_not_hide_a_ready_one() {
     rig.push("q", "b", &["b1"]).await;
     rig.advance_seconds(6);
     rig.push("q", "a", &["a2"]).await;
-    rig.ack("g", popped.lease, popped.claims[0].partition_id, &[("a1", AckStatus::Completed)])
-        .await;
+    rig.ack("g", &popped, &[("a1", AckStatus::Completed)]).await;
     assert_eq!(ids(&rig.pop("q", "g", 1).await), ["b1"]);
 }
 
@@ -145,17 +128,15 @@ async fn a_delayed_partition_does_not_hide_a_ready_one() {
 async fn a_lease_can_be_extended_while_it_lives() {
     let rig = Rig::new();
     rig.push("q", "p", &["1"]).await;
-    let mut request = pop("q", "g", 1);
-    request.lease_seconds = Some(10);
-    let popped = rig.api().consume(request.into()).await.unwrap();
+    let request = PopRequest { lease_seconds: Some(10), ..pop("q", "g", 1) };
+    let popped = rig.consume(request).await;
     let lease = popped.lease.unwrap().to_string();
     let extended =
         rig.api().extend_lease(LeaseExtension::new(T, lease.clone(), 60), DEADLINE).await.unwrap();
     assert_eq!(extended.renewed, 1);
     rig.advance_seconds(30);
     assert!(rig.pop("q", "g", 1).await.claims.is_empty());
-    let id = popped.claims[0].partition_id;
-    rig.ack("g", popped.lease, id, &[("1", AckStatus::Completed)]).await;
+    rig.ack("g", &popped, &[("1", AckStatus::Completed)]).await;
     let gone = rig.api().extend_lease(LeaseExtension::new(T, lease, 60), DEADLINE).await.unwrap();
     assert_eq!((gone.renewed, gone.expires), (0, None));
 }
@@ -165,8 +146,7 @@ async fn a_deleted_group_registers_again() {
     let rig = Rig::new();
     rig.push("q", "p", &["1"]).await;
     let popped = rig.pop("q", "g", 1).await;
-    let id = popped.claims[0].partition_id;
-    rig.ack("g", popped.lease, id, &[("1", AckStatus::Completed)]).await;
+    rig.ack("g", &popped, &[("1", AckStatus::Completed)]).await;
     let deleted = rig.api().delete_group(T, "g".into(), None, true, DEADLINE).await.unwrap();
     assert_eq!((deleted.partitions, deleted.metadata), (1, true));
     assert_eq!(ids(&rig.pop("q", "g", 1).await), ["1"]);
@@ -176,15 +156,12 @@ async fn a_deleted_group_registers_again() {
 
 #[tokio::test]
 async fn a_deleted_group_wakes_those_who_waited_for_its_leases() {
-    let pinned = PopTarget::Partition { queue: "q".into(), partition: "p".into() };
-    for target in [PopTarget::Queue("q".into()), pinned] {
+    for request in [pop("q", "g", 5), pinned("q", "p", "g", 5)] {
         for queue in [None, Some("q".to_owned())] {
             let rig = Rig::new();
             rig.push("q", "p", &["1"]).await;
             assert_eq!(ids(&rig.pop("q", "g", 1).await), ["1"]);
-            let api = rig.api();
-            let request = PopRequest { wait: true, target: target.clone(), ..pop("q", "g", 5) };
-            let waiting = tokio::spawn(async move { api.consume(request.into()).await.unwrap() });
+            let waiting = rig.waiting(request.clone());
             // Parked or not yet: either way the deletion must reach it.
             rig.api().delete_group(T, "g".into(), queue, true, DEADLINE).await.unwrap();
             assert_eq!(ids(&waiting.await.unwrap()), ["1"]);
@@ -196,9 +173,7 @@ async fn a_deleted_group_wakes_those_who_waited_for_its_leases() {
 async fn a_dropped_pop_leaves_no_lease() {
     let rig = Rig::new();
     for round in 0..30 {
-        let api = rig.api();
-        let request = PopRequest { wait: true, ..pop("q", "g", 5) };
-        let waiting = tokio::spawn(async move { api.consume(request.into()).await });
+        let waiting = rig.waiting(pop("q", "g", 5));
         let id = format!("{round}");
         let pushed = [&*id];
         let push = rig.push("q", "p", &pushed);
@@ -206,11 +181,11 @@ async fn a_dropped_pop_leaves_no_lease() {
         push.await;
         // Whether the claim was made or not, the next pop gets the message.
         let request = PopRequest { wait: true, ..pop("q", "g", 5) };
-        let popped = rig.api().consume(request.into()).await.unwrap();
+        let popped = rig.consume(request).await;
         assert_eq!(ids(&popped), pushed);
         let claim = &popped.claims[0];
         assert_eq!(claim.attempt, 1, "round {round}");
-        rig.ack("g", popped.lease, claim.partition_id, &[(&id, AckStatus::Completed)]).await;
+        rig.ack("g", &popped, &[(&id, AckStatus::Completed)]).await;
     }
 }
 

@@ -1,9 +1,9 @@
 //! A transactionId is stored once per partition within the window.
 
-use queen_broker::api::AckStatus;
+use queen_broker::api::{AckStatus, QUEUE_MODE};
 use queen_model::OptionChanges;
 
-use crate::support::{Rig, ids, queue_mode, statuses};
+use crate::support::{Rig, ids, statuses};
 
 #[tokio::test]
 async fn a_repeat_is_answered_with_the_original() {
@@ -21,7 +21,7 @@ async fn a_repeat_is_answered_with_the_original() {
         rig.restart();
     }
     assert_eq!(statuses(&rig.push("q", "other", &["1"]).await), [(true, 0)]);
-    assert_eq!(ids(&rig.pop("q", queue_mode(), 10).await), ["1", "2", "3"]);
+    assert_eq!(ids(&rig.pop("q", QUEUE_MODE, 10).await), ["1", "2", "3"]);
 }
 
 #[tokio::test]
@@ -55,10 +55,9 @@ async fn many_messages_of_one_record_cost_one_read_of_it() {
     assert!(reads < 100, "{reads} reads for a push that is sent again");
 
     let taken = rig.pop("q", "g", 1000).await;
-    let partition = taken.claims[0].partition_id;
     let before = rig.disk.reads();
     let dead: Vec<_> = names.iter().map(|name| (*name, AckStatus::DeadLetter)).collect();
-    let answers = rig.ack("g", taken.lease, partition, &dead).await;
+    let answers = rig.ack("g", &taken, &dead).await;
     assert!(
         answers.iter().all(|answer| answer.result.as_ref().is_ok_and(|done| done.dead_lettered))
     );
@@ -89,14 +88,8 @@ async fn of_racing_pushes_one_is_stored() {
     for round in 0..20 {
         let id = format!("race-{round}");
         let ids = [&*id];
-        let racers = [
-            rig.push("q", "p", &ids),
-            rig.push("q", "p", &ids),
-            rig.push("q", "p", &ids),
-            rig.push("q", "p", &ids),
-        ];
-        let [a, b, c, d] = racers;
-        let (a, b, c, d) = tokio::join!(a, b, c, d);
+        let push = || rig.push("q", "p", &ids);
+        let (a, b, c, d) = tokio::join!(push(), push(), push(), push());
         let all = [a, b, c, d].map(|answers| (statuses(&answers)[0], answers[0].message_id));
         assert_eq!(all.iter().filter(|(status, _)| status.0).count(), 1, "{all:?}");
         assert!(all.iter().all(|(_, id)| *id == all[0].1), "{all:?}");

@@ -5,21 +5,20 @@ use std::path::Path;
 
 use queen_broker::api::{
     AckStatus, Api, CallError, CommitRequest, CycleAnswer, DeadLetterQuery, FetchEntry,
-    FetchRequest, FramedGroup, LetterRef, MessageDetail, MessageQuery, PartitionRef, PopAnswer,
-    PopRequest, PushBatch, PushItem, QueryCycle, Reads, Registered, Registration, ReplayEnd,
+    FramedGroup, LetterRef, MessageDetail, MessageQuery, PartitionRef, PopAnswer, PopRequest,
+    PushBatch, PushItem, QUEUE_MODE, QueryCycle, Reads, Registered, Registration, ReplayEnd,
     ReplayRequest, ReplayTo, TransactionAnswer,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_io::SimDisk;
 use queen_io::sim::{Explorer, Image};
 use queen_model::OptionChanges;
-use queen_record::compress::{PayloadCompressor, decompress};
-use queen_record::frame::FrameRef;
+use queen_record::compress::decompress;
 use queen_record::header::HEADER_LEN;
 use queen_record::ids::{PartitionId, Uuid};
 use queen_record::scan::{Scanner, Step};
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop, queue_mode, statuses};
+use crate::support::{DEADLINE, REQUEST, Rig, T, entry, fetch, framed, ids, pop, statuses, text};
 
 const FILE: &str = "/data/ENCRYPTION";
 const MARKER: &str = "attack-at-dawn";
@@ -41,7 +40,7 @@ async fn rig() -> Rig {
 /// The payloads of an answer.
 fn payloads(answer: &PopAnswer) -> Vec<String> {
     let messages = answer.claims.iter().flat_map(|claim| &claim.messages);
-    messages.map(|message| String::from_utf8(message.data.to_vec()).unwrap()).collect()
+    messages.map(|message| text(&message.data)).collect()
 }
 
 async fn detail(rig: &Rig, id: &str) -> Result<MessageDetail, CallError> {
@@ -52,7 +51,6 @@ async fn detail(rig: &Rig, id: &str) -> Result<MessageDetail, CallError> {
 async fn dead_payloads(rig: &Rig) -> Result<Vec<String>, CallError> {
     let query = DeadLetterQuery { tenant: T, limit: 10, ..Default::default() };
     let page = rig.api().dead_letters(query).await?;
-    let text = |payload: &[u8]| String::from_utf8(payload.to_vec()).unwrap();
     Ok(page.rows.iter().map(|letter| text(&letter.payload)).collect())
 }
 
@@ -90,10 +88,6 @@ async fn is_unhealthy(rig: &Rig, of: &str) {
     assert!(!rig.api().health().serving);
 }
 
-fn refusal(rig: &Rig) -> String {
-    rig.start_again().err().unwrap().to_string()
-}
-
 #[tokio::test]
 async fn no_byte_of_a_payload_is_on_the_disk() {
     let mut rig = rig().await;
@@ -103,10 +97,9 @@ async fn no_byte_of_a_payload_is_on_the_disk() {
     rig.push_payloads("q", "p", &[("dead", &short), ("short", &short)]).await;
     rig.push_payloads("q", "p", &[("compressible", &compressible)]).await;
     rig.push_payloads("q", "p", &[("large", &large)]).await;
-    let popped = rig.pop("q", queue_mode(), 1).await;
+    let popped = rig.pop("q", QUEUE_MODE, 1).await;
     assert_eq!(payloads(&popped), [&*short]);
-    let id = popped.claims[0].partition_id;
-    let done = rig.ack(queue_mode(), popped.lease, id, &[("dead", AckStatus::Failed)]).await;
+    let done = rig.ack(QUEUE_MODE, &popped, &[("dead", AckStatus::Failed)]).await;
     assert!(done[0].result.as_ref().unwrap().dead_lettered);
 
     for _ in 0..2 {
@@ -123,11 +116,9 @@ async fn no_byte_of_a_payload_is_on_the_disk() {
     let mut got = Vec::new();
     while got.len() < 3 {
         let popped = rig.pop("q", "readers", 10).await;
-        let claim = &popped.claims[0];
         got.extend(payloads(&popped));
-        let last = String::from_utf8(claim.messages.last().unwrap().transaction_id.to_vec());
-        let acks = [(&*last.unwrap(), AckStatus::Completed)];
-        rig.ack("readers", popped.lease, claim.partition_id, &acks).await;
+        let last = ids(&popped).pop().unwrap();
+        rig.ack("readers", &popped, &[(&last, AckStatus::Completed)]).await;
     }
     assert_eq!(got[..2], [short.clone(), short]);
     assert_eq!(got[2..], [compressible, large][..got.len() - 2]);
@@ -150,13 +141,13 @@ async fn a_start_without_the_key_or_with_another_is_refused() {
     let before = rig.disk.fingerprint();
     for (key, wanted) in [(None, "is not set"), (Some(key('b')), "is not the key")] {
         rig.key = key;
-        let text = refusal(&rig);
+        let text = rig.refusal();
         assert!(text.contains("QUEEN_ENCRYPTION_KEY") && text.contains(wanted), "{text}");
         assert!(text.contains(FILE), "{text}");
     }
     assert_eq!(rig.disk.fingerprint(), before, "a refused start changes nothing");
     rig.start_with(Some(key('a')));
-    assert_eq!(payloads(&rig.pop("q", queue_mode(), 1).await), ["{\"id\":\"1\"}"]);
+    assert_eq!(payloads(&rig.pop("q", QUEUE_MODE, 1).await), ["{\"id\":\"1\"}"]);
 }
 
 #[tokio::test]
@@ -199,8 +190,7 @@ async fn under_another_key() -> Rig {
     let mut rig = rig().await;
     rig.push("q", "p", &["1", "2"]).await;
     let popped = rig.pop("q", "undertaker", 1).await;
-    let id = popped.claims[0].partition_id;
-    rig.ack("undertaker", popped.lease, id, &[("1", AckStatus::DeadLetter)]).await;
+    rig.ack("undertaker", &popped, &[("1", AckStatus::DeadLetter)]).await;
     rig.stop();
     rig.disk.remove(Path::new(FILE));
     rig
@@ -212,14 +202,9 @@ async fn a_message_that_does_not_open_is_an_error_and_stays() {
     for next in [Some(key('b')), None] {
         rig.start_with(next);
         assert!(rig.api().health().serving);
-        let request = |commit_on_delivery| {
-            let api = rig.api();
-            let mut request = pop("q", queue_mode(), 10);
-            request.commit_on_delivery = commit_on_delivery;
-            async move { api.consume(request.into()).await }
-        };
         for commit_on_delivery in [false, true, false] {
-            let error = request(commit_on_delivery).await.unwrap_err();
+            let request = PopRequest { commit_on_delivery, ..pop("q", QUEUE_MODE, 10) };
+            let error = rig.api().consume(request.into()).await.unwrap_err();
             let CallError::Internal(text) = error else { panic!("{error}") };
             for part in ["queue q", "partition p", "offset 0", "QUEEN_ENCRYPTION_KEY"] {
                 assert!(text.contains(part), "{part}: {text}");
@@ -234,7 +219,7 @@ async fn a_message_that_does_not_open_is_an_error_and_stays() {
         rig.disk.remove(Path::new(FILE));
     }
     rig.start_with(Some(key('a')));
-    let popped = rig.pop("q", queue_mode(), 10).await;
+    let popped = rig.pop("q", QUEUE_MODE, 10).await;
     assert_eq!(ids(&popped), ["1", "2"], "nothing was committed");
     assert_eq!(popped.claims[0].attempt, 1, "nor leased");
     assert_eq!(dead_payloads(&rig).await.unwrap(), ["{\"id\":\"1\"}"]);
@@ -243,17 +228,12 @@ async fn a_message_that_does_not_open_is_an_error_and_stays() {
 
 /// The payload at an offset of the first partition, and what the message list says of it.
 async fn by_offset(rig: &Rig, offset: u64) -> Result<(String, String, bool), CallError> {
-    let entry =
-        FetchEntry { queue: "q".to_owned(), partition: "p".to_owned(), offset, bytes_max: 1 };
-    let (wait, bytes_min) = (std::time::Duration::ZERO, 1);
-    let request =
-        FetchRequest { tenant: T, entries: vec![entry], bytes_max: u64::MAX, wait, bytes_min };
+    let request = fetch(vec![FetchEntry { bytes_max: 1, ..entry("q", "p", offset) }]);
     let fetched = rig.api().fetch(request).await;
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
     let listed = rig.api().messages_limited(query).await?.value;
     assert_eq!(fetched.is_err(), !listed.damaged.is_empty(), "{listed:?}");
     let mut fetched = fetched?;
-    let text = |payload: &[u8]| String::from_utf8(payload.to_vec()).unwrap();
     let message = fetched.remove(0).messages.remove(0);
     let row = listed.rows.iter().find(|row| row.message.offset.0 == offset).unwrap();
     Ok((text(&message.data), text(&row.message.data), row.encrypted))
@@ -290,7 +270,7 @@ async fn an_unexpected_envelope_gives_its_lease_back() {
     rig.stop();
     rig.disk.remove(Path::new(FILE));
     rig.start_with(None);
-    let mut request = pop("q", queue_mode(), 1);
+    let mut request = pop("q", QUEUE_MODE, 1);
     // The lease goes back a moment after the answer.
     request.wait = true;
     for _ in 0..3 {
@@ -298,15 +278,11 @@ async fn an_unexpected_envelope_gives_its_lease_back() {
         assert!(error.to_string().contains("cannot be read"), "{error}");
     }
     is_unhealthy(&rig, "offset 0").await;
-    let leased = || async {
-        let detail = rig.api().queue_with_totals(T, "q".to_owned(), 10).await.unwrap().unwrap().0;
-        detail.summary.counts.unwrap().processing > 0
-    };
-    while leased().await {
+    while rig.detail("q").await.summary.counts.unwrap().processing > 0 {
         tokio::task::yield_now().await;
     }
     rig.start_with(Some(key('a')));
-    let popped = rig.pop("q", queue_mode(), 1).await;
+    let popped = rig.pop("q", QUEUE_MODE, 1).await;
     assert_eq!((ids(&popped), popped.claims[0].attempt), (vec!["1".to_owned()], 1));
 }
 
@@ -315,9 +291,8 @@ async fn what_opens_is_served_around_what_does_not() {
     let mut rig = under_another_key().await;
     rig.start_with(Some(key('b')));
     rig.push("q", "good", &["3", "4"]).await;
-    let mut request = pop("q", queue_mode(), 10);
-    request.partitions = Some(5);
-    let popped = rig.api().consume(request.clone().into()).await.unwrap();
+    let request = PopRequest { partitions: Some(5), ..pop("q", QUEUE_MODE, 10) };
+    let popped = rig.consume(request.clone()).await;
     assert_eq!(payloads(&popped), ["{\"id\":\"3\"}", "{\"id\":\"4\"}"]);
     is_unhealthy(&rig, "partition p").await;
     assert!(rig.api().consume(request.into()).await.is_err(), "only the other partition is left");
@@ -327,38 +302,18 @@ async fn what_opens_is_served_around_what_does_not() {
     rig.stop();
     rig.disk.remove(Path::new(FILE));
     rig.start_with(Some(key('a')));
-    let mut request = pop("q", "g", 10);
-    request.partitions = Some(5);
-    let popped = rig.api().consume(request.into()).await.unwrap();
+    let request = PopRequest { partitions: Some(5), ..pop("q", "g", 10) };
+    let popped = rig.consume(request).await;
     assert_eq!(ids(&popped), ["1", "2"]);
-    let id = popped.claims[0].partition_id;
-    rig.ack("g", popped.lease, id, &[("2", AckStatus::Completed)]).await;
+    rig.ack("g", &popped, &[("2", AckStatus::Completed)]).await;
     let error = rig.api().consume(pop("q", "g", 10).into()).await.unwrap_err();
     assert!(error.to_string().contains("offset"), "{error}");
 }
 
-/// Frames as a client makes them.
-fn framed(queue: &str, encrypted: bool, payload: &str) -> FramedGroup {
-    let mut frames = Vec::new();
-    for id in 1..3 {
-        let frame = FrameRef {
-            flags: 0,
-            id: Uuid::v7(id, 0, id),
-            trace: None,
-            transaction_id: &format!("framed-{id}"),
-            producer_sub: None,
-            data: payload.as_bytes(),
-            encrypted,
-        };
-        frame.encode(&mut frames).unwrap();
-    }
-    let packed = PayloadCompressor::new(1).unwrap().compress(&frames).unwrap();
-    FramedGroup {
-        queue: queue.to_owned(),
-        partition: "p".to_owned(),
-        frames: frames.into(),
-        packed: packed.into(),
-    }
+/// Two messages that a client has framed.
+fn two_framed(encrypted: bool, payload: &str) -> FramedGroup {
+    let messages = [(Uuid::v7(1, 0, 1), "framed-1"), (Uuid::v7(2, 0, 2), "framed-2")];
+    framed("p", &messages, payload, encrypted)
 }
 
 #[tokio::test]
@@ -366,7 +321,7 @@ async fn every_way_in_is_encrypted() {
     let mut rig = rig().await;
     let text = format!("{{\"orders\":\"{}\"}}", MARKER.repeat(100));
     let api = rig.api();
-    let groups = [framed("q", false, &text)];
+    let groups = [two_framed(false, &text)];
     api.push(T, PushBatch::Framed(&groups, None), REQUEST, DEADLINE).await.unwrap();
     let item = PushItem {
         queue: "q",
@@ -399,17 +354,16 @@ async fn every_way_in_is_encrypted() {
     let cycle = QueryCycle { query, partition: source, settle: None, ops: Vec::new() };
     let done = api.cycle(T, cycle, PushBatch::Items(&[output]), REQUEST, DEADLINE).await.unwrap();
     assert!(matches!(done, CycleAnswer::Committed { .. }), "{done:?}");
-    assert_eq!(payloads(&rig.pop("out", queue_mode(), 10).await), [&*text]);
-    let popped = rig.pop("q", queue_mode(), 10).await;
+    assert_eq!(payloads(&rig.pop("out", QUEUE_MODE, 10).await), [&*text]);
+    let popped = rig.pop("q", QUEUE_MODE, 10).await;
     assert_eq!(payloads(&popped), [&*text; 3]);
     let message = &popped.claims[0].messages[2];
     assert_eq!(
         (message.producer_sub.as_deref(), message.trace_id),
         (Some(&b"somebody"[..]), item.trace_id)
     );
-    let id = popped.claims[0].partition_id;
     let acks = [("framed-1", AckStatus::DeadLetter), ("bundled", AckStatus::Completed)];
-    rig.ack(queue_mode(), popped.lease, id, &acks).await;
+    rig.ack(QUEUE_MODE, &popped, &acks).await;
     assert_eq!(dead_payloads(&rig).await.unwrap(), [&*text]);
     // The dead letter goes to the same queue and is buried there again, then to one that is not encrypted.
     let letter = |id: &str| LetterRef::Message {
@@ -421,10 +375,10 @@ async fn every_way_in_is_encrypted() {
         .await;
     let replayed = replayed.unwrap().unwrap();
     assert!(matches!(replayed.end, ReplayEnd::Moved(_)), "{replayed:?}");
-    let popped = rig.pop("q", queue_mode(), 10).await;
+    let popped = rig.pop("q", QUEUE_MODE, 10).await;
     assert_eq!(payloads(&popped), [&*text]);
     let acks = [(&*replayed.copy_id, AckStatus::DeadLetter)];
-    rig.ack(queue_mode(), popped.lease, id, &acks).await;
+    rig.ack(QUEUE_MODE, &popped, &acks).await;
     drop(api);
     rig.stop();
     assert_eq!(places_of(&rig.disk, MARKER), Vec::<String>::new());
@@ -432,13 +386,10 @@ async fn every_way_in_is_encrypted() {
     rig.restart();
     let to = ReplayTo { queue: Some("open".to_owned()), partition: None };
     let api = rig.api();
-    let moved = api
-        .replay_letter(ReplayRequest::new(T, letter(&replayed.copy_id), to), DEADLINE)
-        .await
-        .unwrap()
-        .unwrap();
+    let request = ReplayRequest::new(T, letter(&replayed.copy_id), to);
+    let moved = api.replay_letter(request, DEADLINE).await.unwrap().unwrap();
     assert!(matches!(moved.end, ReplayEnd::Moved(_)), "{moved:?}");
-    assert_eq!(payloads(&rig.pop("open", queue_mode(), 10).await), [&*text]);
+    assert_eq!(payloads(&rig.pop("open", QUEUE_MODE, 10).await), [&*text]);
     assert!(!places_of(&rig.disk, MARKER).is_empty());
 }
 
@@ -452,7 +403,7 @@ async fn a_framed_pop_falls_back_to_json_only_for_encrypted_records() {
     let mixed = [r#"{"id":"2"}"#, r#"{"id":"3"}"#];
     for (batch, json, framed) in [(1, &[][..], 1), (2, &mixed, 0), (1, &[], 1)] {
         let request = PopRequest { frames: true, commit_on_delivery: true, ..pop("q", "g", batch) };
-        let answer = rig.api().consume(request.into()).await.unwrap();
+        let answer = rig.consume(request).await;
         assert_eq!(payloads(&answer), json);
         assert_eq!(answer.records.len(), framed);
     }
@@ -461,14 +412,10 @@ async fn a_framed_pop_falls_back_to_json_only_for_encrypted_records() {
 #[tokio::test]
 async fn a_client_cannot_call_its_payload_encrypted() {
     for rig in [Rig::new(), Rig::with_key(key('a'))] {
-        let groups = [framed("q", true, &"[\"anything\"]".repeat(100))];
-        let error = rig
-            .api()
-            .push(T, PushBatch::Framed(&groups, None), REQUEST, DEADLINE)
-            .await
-            .unwrap_err();
+        let groups = [two_framed(true, &"[\"anything\"]".repeat(100))];
+        let error = rig.try_push(PushBatch::Framed(&groups, None)).await.unwrap_err();
         assert!(matches!(error, CallError::Refused(_)), "{error}");
-        assert!(rig.pop("q", queue_mode(), 1).await.claims.is_empty());
+        assert!(rig.pop("q", QUEUE_MODE, 1).await.claims.is_empty());
     }
 }
 
@@ -483,7 +430,7 @@ async fn a_power_cut_leaves_no_envelope_without_the_fingerprint() {
     for Image { disk, call, choice, .. } in Explorer::new(&rig.disk, 1) {
         if !places_of(&disk, "authTag").is_empty() {
             let crashed = Rig::over(disk, &rig);
-            let text = refusal(&crashed);
+            let text = crashed.refusal();
             assert!(text.contains("is not set"), "{choice:?} behind {call}: {text}");
             refused.insert(call);
         }

@@ -1,47 +1,30 @@
 //! Messages that the caller framed, and pops that hand stored records on.
 
 use bytes::Bytes;
-use queen_broker::api::{Api, FramedGroup, PopRequest, PushAnswer, PushBatch, PushStatus};
-use queen_record::frame::{FrameRef, Frames};
+use queen_broker::api::{FramedGroup, PopRequest, PushAnswer, PushBatch, PushStatus};
+use queen_record::frame::Frames;
 use queen_record::ids::{Offset, Uuid};
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop};
+use crate::support::{Rig, framed, ids, pop};
 
 fn id(n: u8) -> Uuid {
     Uuid([n; 16])
 }
 
 fn group(partition: &str, messages: &[(u8, &str)]) -> FramedGroup {
-    let mut frames = Vec::new();
-    for (n, transaction_id) in messages {
-        let frame = FrameRef {
-            flags: 0,
-            id: id(*n),
-            trace: None,
-            transaction_id,
-            producer_sub: None,
-            data: br#"{"padding":"................................................"}"#,
-            encrypted: false,
-        };
-        frame.encode(&mut frames).unwrap();
-    }
-    let packed = zstd::bulk::compress(&frames, 1).unwrap();
-    FramedGroup {
-        queue: "q".into(),
-        partition: partition.into(),
-        frames: frames.into(),
-        packed: packed.into(),
-    }
+    let messages: Vec<_> = messages.iter().map(|(n, name)| (id(*n), *name)).collect();
+    let data = r#"{"padding":"................................................"}"#;
+    framed(partition, &messages, data, false)
 }
 
 async fn push(rig: &Rig, groups: &[FramedGroup], sub: Option<&str>) -> Vec<PushAnswer> {
-    rig.api().push(T, PushBatch::Framed(groups, sub), REQUEST, DEADLINE).await.unwrap()
+    rig.try_push(PushBatch::Framed(groups, sub)).await.unwrap()
 }
 
 /// The records of one partition, as a framed pop gives them.
 async fn records(rig: &Rig, consumer: &str) -> Vec<(u64, bool, Bytes)> {
     let request = PopRequest { frames: true, ..pop("q", consumer, 100) };
-    let answer = rig.api().consume(request.into()).await.unwrap();
+    let answer = rig.consume(request).await;
     assert!(answer.claims.is_empty());
     let claim = &answer.records[0];
     let record = |record: &queen_broker::api::FramedRecord| {
@@ -96,9 +79,8 @@ async fn groups_of_one_partition_are_one_append_and_a_subject_is_stamped() {
     let answers = push(&rig, &groups, Some("svc")).await;
     assert_eq!(answers[2].status, PushStatus::Duplicate(Offset(0)));
     assert_eq!(answers[3].status, PushStatus::Queued(Offset(1)));
-    let mut request = pop("q", "g", 9);
-    request.partitions = Some(2);
-    let taken = rig.api().consume(request.into()).await.unwrap();
+    let request = PopRequest { partitions: Some(2), ..pop("q", "g", 9) };
+    let taken = rig.consume(request).await;
     let subs: Vec<_> = taken.claims.iter().flat_map(|claim| &claim.messages).collect();
     assert_eq!(subs.len(), 3);
     assert!(subs.iter().all(|message| message.producer_sub.as_deref() == Some(b"svc")));
@@ -109,7 +91,7 @@ async fn a_framed_pop_leases_and_may_hold_more_than_was_taken() {
     let rig = Rig::new();
     push(&rig, &[group("p", &[(1, "a"), (2, "b"), (3, "c")])], None).await;
     let request = PopRequest { frames: true, ..pop("q", "g", 2) };
-    let answer = rig.api().consume(request.into()).await.unwrap();
+    let answer = rig.consume(request).await;
     assert!(answer.lease.is_some());
     let claim = &answer.records[0];
     assert_eq!((claim.first, claim.last, claim.attempt), (Offset(0), Offset(1), 1));
@@ -117,7 +99,7 @@ async fn a_framed_pop_leases_and_may_hold_more_than_was_taken() {
     assert_eq!(Frames::new(&frames).count(), 3);
     // A group that only wants the newest message is answered with messages.
     let newest = PopRequest { frames: true, conflation: Some(true), ..pop("q", "n", 1) };
-    let answer = rig.api().consume(newest.into()).await.unwrap();
+    let answer = rig.consume(newest).await;
     assert_eq!((ids(&answer), answer.records.len()), (vec!["c".to_owned()], 0));
 }
 

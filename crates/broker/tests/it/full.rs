@@ -1,25 +1,14 @@
 //! A disk that fills: what would be pushed to it waits until there is room.
 
-use bytes::Bytes;
-use queen_broker::api::{
-    AckStatus, Api, CallError, PushBatch, PushItem, Reads, TimerAction, TimerOp,
-};
+use queen_broker::api::{AckStatus, Api, CallError, PushBatch, Reads};
 use queen_io::Space;
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop};
+use crate::support::{DEADLINE, REQUEST, Rig, T, ids, item, pop, timer};
 
 /// Pushes beside what the test looks at until the node knows how full its disk is.
 async fn looked(rig: &Rig, is_full: bool) {
-    let item = PushItem {
-        queue: "beside",
-        partition: "p",
-        transaction_id: None,
-        payload: b"1",
-        producer_sub: None,
-        trace_id: None,
-    };
     loop {
-        match rig.api().push(T, PushBatch::Items(&[item]), REQUEST, DEADLINE).await {
+        match rig.try_push(PushBatch::Items(&[item("beside", "p", None)])).await {
             Err(CallError::StorageFull) if is_full => return,
             Ok(_) if !is_full => return,
             Ok(_) | Err(CallError::StorageFull) => tokio::task::yield_now().await,
@@ -43,9 +32,8 @@ async fn what_fails_while_the_disk_is_full_is_delivered_again() {
     let give_up = async |rig: &Rig| {
         let popped = rig.pop("q", "g", 1).await;
         assert_eq!(ids(&popped), ["poison"]);
-        let claim = &popped.claims[0];
         let acks = [("poison", AckStatus::DeadLetter)];
-        rig.ack("g", popped.lease, claim.partition_id, &acks).await[0].result.clone().unwrap()
+        rig.ack("g", &popped, &acks).await[0].result.clone().unwrap()
     };
     fill(&rig.disk, 90);
     looked(&rig, true).await;
@@ -92,17 +80,7 @@ async fn timers_wait_while_the_disk_is_full() {
     fill(&rig.disk, 50);
     // Whether its volume has an end, a node asks once.
     rig.restart();
-    let action = TimerAction::Set {
-        delay_us: 3_600_000_000,
-        partition: "p".to_owned(),
-        payload: Bytes::from_static(b"1"),
-        encrypted: false,
-        is_raw: false,
-        transaction_id: "timed".to_owned(),
-        producer_sub: None,
-    };
-    let timer = TimerOp { queue: "q".to_owned(), key: "k".to_owned(), action };
-    rig.api().timers(T, vec![timer], REQUEST, DEADLINE).await.unwrap();
+    rig.api().timers(T, vec![timer("timed", 3_600_000_000, "1")], REQUEST, DEADLINE).await.unwrap();
 
     fill(&rig.disk, 90);
     looked(&rig, true).await;
@@ -111,12 +89,12 @@ async fn timers_wait_while_the_disk_is_full() {
         // Each call is a plan, which would push what is due.
         assert!(ids(&rig.pop("q", "g", 1).await).is_empty());
     }
-    let timer = rig.api().timer(T, "q".to_owned(), "k".to_owned()).await.unwrap();
+    let timer = rig.api().timer(T, "q".to_owned(), "timed".to_owned()).await.unwrap();
     assert!(timer.is_some(), "it went without a message");
 
     fill(&rig.disk, 50);
     looked(&rig, false).await;
     rig.advance_seconds(2);
     let request = queen_broker::api::PopRequest { wait: true, ..pop("q", "g", 1) };
-    assert_eq!(ids(&rig.api().consume(request.into()).await.unwrap()), ["timed"]);
+    assert_eq!(ids(&rig.consume(request).await), ["timed"]);
 }

@@ -1,40 +1,23 @@
 //! Messages of many partitions that one call gives up.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use queen_broker::LeaderClock;
-use queen_broker::api::{Ack, AckStatus, Acks, PushBatch, PushItem};
-use queen_broker::cipher::Sealing;
-use queen_broker::cycle::{Command, PushCommand};
+use queen_broker::api::{Ack, AckStatus, Acks};
+use queen_broker::cycle::Command;
 use queen_broker::lookup::{Found, Lookup};
-use queen_broker::prepare::{ClockIds, prepare};
-use queen_io::ManualClock;
 use queen_planner::consume::{AckQuestion, DeadMessage};
-use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
+use queen_record::ids::{Offset, PartitionId, Uuid};
 use tokio::sync::oneshot::channel;
 
-use crate::member::Member;
-use crate::support::T;
+use crate::member::{Member, push_command};
+use crate::support::{T, item};
 
 const PARTITIONS: u64 = 40;
 const TRANSACTION_ID: &str = "t";
 
 fn pushes() -> Command {
-    let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5_000_000))));
     let names: Vec<String> = (0..PARTITIONS).map(|n| n.to_string()).collect();
-    let item = |partition| PushItem {
-        queue: "q",
-        partition,
-        transaction_id: Some(TRANSACTION_ID),
-        payload: b"1",
-        producer_sub: None,
-        trace_id: None,
-    };
-    let items: Vec<PushItem<'_>> = names.iter().map(|name| item(&**name)).collect();
-    let ids = ClockIds::new(clock, Micros(0));
-    let parts = prepare(T, PushBatch::Items(&items), &ids, 0, Sealing::PLAIN).unwrap().parts;
-    Command::Push(PushCommand { parts, reply: channel().0 })
+    let items: Vec<_> = names.iter().map(|name| item("q", name, Some(TRANSACTION_ID))).collect();
+    push_command(&items).0
 }
 
 /// The answer of a log in which each partition has one message.
@@ -67,19 +50,13 @@ fn their_messages_are_read_a_few_partitions_at_a_time() {
     let mut node = Member::new();
     let entry = node.plan(10, pushes()).0.unwrap();
     node.apply(&entry, true);
-    let item = |partition| {
-        Ack::new(
-            TRANSACTION_ID.to_owned(),
-            Some(PartitionId(partition)),
-            None,
-            AckStatus::DeadLetter,
-        )
-    };
+    let ack =
+        |id| Ack::new(TRANSACTION_ID.into(), Some(PartitionId(id)), None, AckStatus::DeadLetter);
     let first = entry.effects.iter().find_map(|effect| match effect {
         queen_model::Effect::PartitionCreate(made) => Some(made.id.0),
         _ => None,
     });
-    let items = (0..PARTITIONS).map(|n| item(first.unwrap() + n)).collect();
+    let items = (0..PARTITIONS).map(|n| ack(first.unwrap() + n)).collect();
     let (reply, mut done) = channel();
     let command = Command::Acknowledge(Acks::new(T, "g".to_owned(), items), reply);
     let (mut entry, mut open) = node.plan(11, command);

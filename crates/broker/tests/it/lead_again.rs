@@ -1,48 +1,23 @@
 //! What a node that led before knows when it leads again, and what one that never leads keeps.
 
-use std::sync::Arc;
-
-use queen_broker::LeaderClock;
-use queen_broker::api::{CallError, PushBatch, PushItem};
-use queen_broker::cipher::Sealing;
-use queen_broker::cycle::{Command, PartAnswer, PushCommand};
-use queen_broker::prepare::{ClockIds, prepare};
-use queen_io::ManualClock;
 use queen_planner::push::PushVerdict;
 use queen_record::ids::Micros;
-use tokio::sync::oneshot::{Receiver, channel};
 
-use crate::member::{Member, SECOND};
-use crate::support::T;
-
-fn push(id: &str) -> (Command, Receiver<Result<Vec<PartAnswer>, CallError>>) {
-    let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5_000_000))));
-    let ids = ClockIds::new(clock, Micros(0));
-    let items = [PushItem {
-        queue: "q",
-        partition: "p",
-        transaction_id: Some(id),
-        payload: b"1",
-        producer_sub: None,
-        trace_id: None,
-    }];
-    let parts = prepare(T, PushBatch::Items(&items), &ids, 0, Sealing::PLAIN).unwrap().parts;
-    let (reply, answer) = channel();
-    (Command::Push(PushCommand { parts, reply }), answer)
-}
+use crate::member::{Member, SECOND, push_command};
+use crate::support::item;
 
 #[test]
 fn what_was_stored_while_the_log_was_asked_is_known_after_the_lead_came_back() {
     let mut node = Member::new();
-    let (input, _first) = push("first");
+    let (input, _first) = push_command(&[item("q", "p", Some("first"))]);
     let entry = node.plan(10, input).0.unwrap();
     node.apply(&entry, true);
     // A repeat: the log is asked, and takes its time.
-    let (input, _repeat) = push("first");
+    let (input, _repeat) = push_command(&[item("q", "p", Some("first"))]);
     let (_, lookups) = node.plan(11, input);
     assert_eq!(lookups.len(), 1);
     // Meanwhile another message is stored and acknowledged.
-    let (input, mut answer) = push("second");
+    let (input, mut answer) = push_command(&[item("q", "p", Some("second"))]);
     let entry = node.plan(12, input).0.unwrap();
     node.apply(&entry, true);
     let answered = answer.try_recv().unwrap().unwrap();
@@ -50,7 +25,7 @@ fn what_was_stored_while_the_log_was_asked_is_known_after_the_lead_came_back() {
     // The lead goes, and comes back.
     node.cycle.begin(&node.state);
     node.cycle.begin(&node.state);
-    let (input, _again) = push("second");
+    let (input, _again) = push_command(&[item("q", "p", Some("second"))]);
     let (entry, lookups) = node.plan(13, input);
     assert!(entry.is_none() && lookups.len() == 1, "the message is stored twice: {entry:?}");
 }
@@ -61,7 +36,7 @@ fn who_follows_forgets_hashes_with_time() {
     // A message a second, for five days; windows are of an hour.
     let mut most = (0, 0);
     for second in 0..432_000 {
-        let (input, _) = push(&second.to_string());
+        let (input, _) = push_command(&[item("q", "p", Some(&second.to_string()))]);
         let (entry, _) = leader.plan(second + 10, input);
         // Now and then a hash looks like another one, and the log would be asked.
         let Some(entry) = entry else { continue };

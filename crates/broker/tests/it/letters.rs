@@ -2,20 +2,20 @@
 
 use queen_broker::api::{
     Ack, AckStatus, Api, CommitRequest, DeadLetterQuery, GroupAck, LetterRef, LetterSelect,
-    PartitionRef, PopRequest, PushBatch, Reads, ReplayEnd, ReplayRequest, ReplayTo, Seek, SeekTo,
+    PartitionRef, PopRequest, PushBatch, Reads, ReplayEnd, ReplayRequest, ReplayTo, SeekTo,
     Subscribe, TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId, Uuid};
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop};
+use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop, seek};
 
 /// Pushes a message and gives up on it; returns its partition.
 async fn bury(rig: &Rig, queue: &str, id: &str) -> PartitionId {
     rig.push(queue, "p", &[id]).await;
     let taken = rig.pop(queue, "g", 1).await;
     let partition = taken.claims[0].partition_id;
-    rig.ack("g", taken.lease, partition, &[(id, AckStatus::DeadLetter)]).await;
+    rig.ack("g", &taken, &[(id, AckStatus::DeadLetter)]).await;
     partition
 }
 
@@ -26,11 +26,8 @@ async fn letters(rig: &Rig) -> Vec<(Uuid, String)> {
 }
 
 async fn replay(rig: &Rig, letter: LetterRef, to: ReplayTo) -> Option<ReplayEnd> {
-    rig.api()
-        .replay_letter(ReplayRequest::new(T, letter, to), DEADLINE)
-        .await
-        .unwrap()
-        .map(|replay| replay.end)
+    let request = ReplayRequest::new(T, letter, to);
+    rig.api().replay_letter(request, DEADLINE).await.unwrap().map(|replay| replay.end)
 }
 
 #[tokio::test]
@@ -67,18 +64,15 @@ async fn pages_of_many_letters_follow_each_other() {
             rig.push(queue, "p", &names).await;
             let taken = rig.pop(queue, "g", 300).await;
             let dead: Vec<_> = names.iter().map(|name| (*name, AckStatus::DeadLetter)).collect();
-            rig.ack("g", taken.lease, taken.claims[0].partition_id, &dead).await;
+            rig.ack("g", &taken, &dead).await;
             rig.advance_seconds(1);
         }
     }
     let api = rig.api();
-    let page = |query: DeadLetterQuery| {
-        let api = api.clone();
-        async move {
-            let page = api.dead_letters(query).await.unwrap();
-            let rows = page.rows.into_iter().map(|row| (row.failed, row.id, row.queue));
-            (rows.collect::<Vec<_>>(), page.total)
-        }
+    let page = async |query: DeadLetterQuery| {
+        let page = api.dead_letters(query).await.unwrap();
+        let rows = page.rows.into_iter().map(|row| (row.failed, row.id, row.queue));
+        (rows.collect::<Vec<_>>(), page.total)
     };
     let all_of = |queue: Option<&str>, group: Option<&str>| DeadLetterQuery {
         tenant: T,
@@ -133,41 +127,28 @@ async fn more_than_an_entry_holds_is_not_filed_at_once() {
     let dead = |from: usize, to: usize| -> Vec<(&str, AckStatus)> {
         names[from..to].iter().map(|name| (name.as_str(), AckStatus::DeadLetter)).collect()
     };
-    let answers = rig.ack("g", taken.lease, partition, &dead(0, 60)).await;
+    let answers = rig.ack("g", &taken, &dead(0, 60)).await;
     assert_eq!(answers.len(), 60);
     for answer in answers {
         let error = answer.result.unwrap_err();
         assert!(error.contains("too large"), "{error}");
     }
     assert!(letters(&rig).await.is_empty());
-    let item = |(name, status): &(&str, AckStatus)| {
-        GroupAck::new(
-            "g".to_owned(),
-            Ack::new(
-                (*name).to_owned(),
-                Some(partition),
-                taken.lease.map(|lease| lease.to_string()),
-                *status,
-            ),
-        )
-    };
-    let transaction = |acks: Vec<GroupAck>| {
-        let (pushes, request) = (PushBatch::Items(&[]), REQUEST);
-        let mut transaction = CommitRequest::new(T, pushes, request);
-        transaction.acks = acks;
+    let transaction = |lease: Option<Uuid>, from, to| {
+        let mut transaction = CommitRequest::new(T, PushBatch::Items(&[]), REQUEST);
+        for (name, status) in dead(from, to) {
+            let lease = lease.map(|lease| lease.to_string());
+            let ack = Ack::new(name.to_owned(), Some(partition), lease, status);
+            transaction.acks.push(GroupAck::new("g".to_owned(), ack));
+        }
         transaction
     };
-    let all = transaction(dead(0, 60).iter().map(item).collect());
-    let answer = rig.api().commit(all, DEADLINE).await.unwrap();
+    let answer = rig.api().commit(transaction(taken.lease, 0, 60), DEADLINE).await.unwrap();
     let TransactionAnswer::RolledBack(rollback) = answer else { panic!("{answer:?}") };
     assert!(rollback.error.contains("too large"), "{rollback:?}");
     let mut lease = taken.lease;
-    for half in [dead(0, 30), dead(30, 60)] {
-        let mut half = transaction(half.iter().map(item).collect());
-        for ack in &mut half.acks {
-            ack.item.lease = lease.map(|lease| lease.to_string());
-        }
-        let answer = rig.api().commit(half, DEADLINE).await.unwrap();
+    for (from, to) in [(0, 30), (30, 60)] {
+        let answer = rig.api().commit(transaction(lease, from, to), DEADLINE).await.unwrap();
         assert!(matches!(answer, TransactionAnswer::Committed { .. }), "{answer:?}");
         lease = rig.pop("q", "g", 60).await.lease;
     }
@@ -194,10 +175,7 @@ async fn letters_are_deleted_by_queue_group_and_message() {
     let partition = bury(&rig, "q", "1").await;
     bury(&rig, "q", "2").await;
     bury(&rig, "r", "3").await;
-    let delete = |select| {
-        let api = rig.api();
-        async move { api.delete_letters(T, select, DEADLINE).await.unwrap() }
-    };
+    let delete = async |select| rig.api().delete_letters(T, select, DEADLINE).await.unwrap();
     let of_queue = |queue: &str, group: Option<&str>| LetterSelect::Queue {
         queue: queue.to_owned(),
         group: group.map(str::to_owned),
@@ -217,23 +195,10 @@ async fn letters_are_deleted_by_queue_group_and_message() {
     assert_eq!(delete(of_queue("r", None)).await, 0);
 }
 
-fn seek(partition: Option<&str>, to: SeekTo) -> Seek {
-    Seek {
-        tenant: T,
-        group: "g".into(),
-        queue: "q".into(),
-        partition: partition.map(str::to_owned),
-        to,
-    }
-}
-
 #[tokio::test]
 async fn a_group_seeks_to_a_time_and_to_the_end() {
     let rig = Rig::new();
-    let moved = |seek| {
-        let api = rig.api();
-        async move { api.seek(seek, DEADLINE).await.unwrap() }
-    };
+    let moved = async |seek| rig.api().seek(seek, DEADLINE).await.unwrap();
     assert_eq!(moved(seek(None, SeekTo::End)).await, None);
     rig.push("q", "a", &["1"]).await;
     rig.advance_seconds(10);
@@ -244,8 +209,7 @@ async fn a_group_seeks_to_a_time_and_to_the_end() {
     let middle = taken.claims[0].messages.last().unwrap().created;
     assert_eq!(moved(seek(None, SeekTo::End)).await, Some(2));
     assert!(ids(&rig.pop("q", "g", 9).await).is_empty());
-    let stale =
-        rig.ack("g", taken.lease, taken.claims[0].partition_id, &[("2", AckStatus::Completed)]);
+    let stale = rig.ack("g", &taken, &[("2", AckStatus::Completed)]);
     assert!(stale.await[0].result.is_err(), "a seek ends the lease");
     assert_eq!(moved(seek(Some("a"), SeekTo::Time(middle))).await, Some(1));
     assert_eq!(ids(&rig.pop("q", "g", 9).await), ["2"]);
@@ -261,9 +225,7 @@ async fn a_seek_wakes_a_parked_pop() {
     let rig = Rig::new();
     rig.push("q", "a", &["1"]).await;
     rig.api().seek(seek(None, SeekTo::End), DEADLINE).await.unwrap();
-    let api = rig.api();
-    let request = PopRequest { wait: true, ..pop("q", "g", 1) };
-    let waiting = tokio::spawn(async move { api.consume(request.into()).await.unwrap() });
+    let waiting = rig.waiting(pop("q", "g", 1));
     // Parked or not yet: either way the seek must reach it.
     rig.api().seek(seek(None, SeekTo::Time(Micros(0))), DEADLINE).await.unwrap();
     assert_eq!(ids(&waiting.await.unwrap()), ["1"]);
@@ -274,11 +236,11 @@ async fn a_changed_subscription_counts_for_partitions_without_a_cursor() {
     let rig = Rig::new();
     let new = PopRequest { subscribe: Subscribe::New, ..pop("q", "g", 9) };
     rig.push("q", "a", &["1"]).await;
-    assert!(ids(&rig.api().consume(new.clone().into()).await.unwrap()).is_empty());
+    assert!(ids(&rig.consume(new.clone()).await).is_empty());
     let changed = rig.api().resubscribe(T, "g".into(), Micros(1), DEADLINE).await.unwrap();
     assert_eq!(changed, 1);
     assert_eq!(rig.api().resubscribe(T, "h".into(), Micros(1), DEADLINE).await.unwrap(), 0);
-    assert_eq!(ids(&rig.api().consume(new.into()).await.unwrap()), ["1"]);
+    assert_eq!(ids(&rig.consume(new).await), ["1"]);
 }
 
 #[tokio::test]

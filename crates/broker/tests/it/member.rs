@@ -2,21 +2,43 @@
 
 use std::sync::Arc;
 
-use queen_broker::cipher::Vault;
-use queen_broker::cycle::{Command, Cycle, CycleLimits};
+use queen_broker::LeaderClock;
+use queen_broker::api::{CallError, PushBatch, PushItem};
+use queen_broker::cipher::{Sealing, Vault};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, PartAnswer, PushCommand};
 use queen_broker::lookup::{Lookup, Reader};
+use queen_broker::prepare::{ClockIds, prepare};
 use queen_broker::recover::{self, Kind};
-use queen_io::{Disk, SimDisk};
+use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::Entry;
 use queen_planner::draft::Stamp;
 use queen_planner::filter::DuplicateFilter;
 use queen_record::ids::Micros;
 use queen_state::State;
 use queen_store::DiskStore;
+use tokio::sync::oneshot::{Receiver, channel};
 
-use crate::support::dir;
+use crate::support::{T, dir};
 
 pub(crate) const SECOND: i64 = 1_000_000;
+
+/// The state and the logs of a new node on a simulated disk.
+pub(crate) fn open_empty(qlog: &queen_qlog::Options) -> recover::Opened {
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+    disk.create_dir(&dir()).unwrap();
+    let mut store = DiskStore::open(disk.clone(), &dir().join("store")).unwrap();
+    recover::open(&disk, &dir(), qlog, &mut store, Kind::Local).unwrap()
+}
+
+pub(crate) fn push_command(
+    items: &[PushItem<'_>],
+) -> (Command, Receiver<Result<Vec<PartAnswer>, CallError>>) {
+    let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5 * SECOND))));
+    let ids = ClockIds::new(clock, Micros(0));
+    let parts = prepare(T, PushBatch::Items(items), &ids, 0, Sealing::PLAIN).unwrap().parts;
+    let (reply, answer) = channel();
+    (Command::Push(PushCommand { parts, reply }), answer)
+}
 
 pub(crate) struct Member {
     pub(crate) state: State,
@@ -26,11 +48,7 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn new() -> Self {
-        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
-        disk.create_dir(&dir()).unwrap();
-        let qlog = queen_qlog::Options::new(dir().join("qlog"));
-        let mut store = DiskStore::open(disk.clone(), &dir().join("store")).unwrap();
-        let opened = recover::open(&disk, &dir(), &qlog, &mut store, Kind::Local).unwrap();
+        let opened = open_empty(&queen_qlog::Options::new(dir().join("qlog")));
         let cycle = Cycle::new(&opened.state, DuplicateFilter::default(), CycleLimits::default());
         let reader = Reader::new(opened.qlog, Arc::new(Vault::without_key()));
         Self { state: opened.state, reader, cycle }

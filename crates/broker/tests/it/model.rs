@@ -7,7 +7,7 @@ use queen_broker::api::{AckStatus, Api, LeaseExtension, PopAnswer, Reads};
 use queen_model::OptionChanges;
 use queen_record::ids::{PartitionId, Uuid};
 
-use crate::support::{Rig, T, pop, statuses};
+use crate::support::{DEADLINE, Rig, T, pop, statuses, text};
 
 const QUEUE: &str = "q";
 const GROUPS: [&str; 2] = ["g", "h"];
@@ -130,7 +130,7 @@ async fn run(ops: Vec<Op>) {
             Op::Pop { group, batch, partitions, commit } => {
                 let mut request = pop(QUEUE, GROUPS[group], batch);
                 (request.partitions, request.commit_on_delivery) = (Some(partitions), commit);
-                let answer = rig.api().consume(request.into()).await.unwrap();
+                let answer = rig.consume(request).await;
                 held.extend(check_pop(&mut model, group, batch, &answer));
             }
             Op::Ack { held: at, upto, then } if !held.is_empty() => {
@@ -141,18 +141,13 @@ async fn run(ops: Vec<Op>) {
                 let claim = &held[at % held.len()];
                 let acks = [(&*claim.ids[0], AckStatus::Completed)];
                 let invented = Some(Uuid([7; 16]));
-                let done = rig.ack(GROUPS[claim.group], invented, claim.id, &acks).await;
+                let done = rig.ack_in(GROUPS[claim.group], invented, claim.id, &acks).await;
                 assert!(done[0].result.as_ref().unwrap_err().contains("lease"));
             }
             Op::Extend { held: at } if !held.is_empty() => {
                 let claim = held[at % held.len()].clone();
-                let lease = claim.lease.to_string();
-                let deadline = std::time::Duration::from_secs(20);
-                let done = rig
-                    .api()
-                    .extend_lease(LeaseExtension::new(T, lease, LEASE_S), deadline)
-                    .await
-                    .unwrap();
+                let extension = LeaseExtension::new(T, claim.lease.to_string(), LEASE_S);
+                let done = rig.api().extend_lease(extension, DEADLINE).await.unwrap();
                 assert_eq!(done.renewed > 0, any_live(&mut model, &held, claim.lease), "{claim:?}");
                 let now = model.now_s;
                 for cursor in model.cursors.values_mut() {
@@ -219,11 +214,8 @@ fn check_pop(model: &mut Model, group: usize, batch: u32, answer: &PopAnswer) ->
         let leased = cursor.lease.is_some_and(|(.., expires)| expires >= now);
         assert!(!leased, "{name} is held by {:?}", cursor.lease);
         let first = cursor.committed + 1;
-        let ids: Vec<String> = claim
-            .messages
-            .iter()
-            .map(|message| String::from_utf8(message.transaction_id.to_vec()).unwrap())
-            .collect();
+        let ids: Vec<String> =
+            claim.messages.iter().map(|message| text(&message.transaction_id)).collect();
         let from = usize::try_from(first).unwrap();
         assert_eq!(ids, log[from..from + ids.len()], "in order, without a gap");
         assert_eq!(claim.messages[0].offset.0, from as u64);
@@ -257,7 +249,7 @@ async fn check_ack(
         return;
     }
     let live = model.is_live(claim);
-    let done = rig.ack(GROUPS[claim.group], Some(claim.lease), claim.id, &acks).await;
+    let done = rig.ack_in(GROUPS[claim.group], Some(claim.lease), claim.id, &acks).await;
     if !live {
         // Taken only when this very lease was settled to its end before.
         assert!(done.iter().all(|answer| {

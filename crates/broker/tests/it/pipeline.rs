@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 use queen_broker::LeaderClock;
 use queen_broker::api::{
-    Ack, AckStatus, Acks, CallError, PopRequest, PositionSet, PushBatch, PushItem, QueueChange,
+    Ack, AckStatus, Acks, CallError, PopRequest, PositionSet, PushBatch, QueueChange,
 };
 use queen_broker::cipher::{Sealing, Vault};
 use queen_broker::cycle::{
@@ -17,8 +17,7 @@ use queen_broker::cycle::{
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
 use queen_broker::prepare::{ClockIds, prepare};
-use queen_broker::recover::{self, Kind};
-use queen_io::{Disk, ManualClock, SimDisk};
+use queen_io::ManualClock;
 use queen_model::OptionChanges;
 use queen_planner::consume::Place;
 use queen_planner::filter::DuplicateFilter;
@@ -26,13 +25,12 @@ use queen_planner::retention::{self, Boundary, Expiry};
 use queen_qlog::Fault;
 use queen_raft::{LocalReplicator, Proposal, Replicator, Step};
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId};
-use queen_store::DiskStore;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
-use crate::member::SECOND;
-use crate::support::{T, dir, pop};
+use crate::member::{SECOND, open_empty};
+use crate::support::{T, dir, item, pop};
 
 type Response<T> = oneshot::Receiver<Result<T, CallError>>;
 
@@ -82,15 +80,12 @@ struct Leader {
 
 impl Leader {
     fn new() -> Self {
-        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
-        disk.create_dir(&dir()).unwrap();
         let qlog = queen_qlog::Options {
             fsync_threads: 0,
             prealloc_kb: 0,
             ..queen_qlog::Options::new(dir().join("qlog"))
         };
-        let mut store = DiskStore::open(disk.clone(), &dir().join("store")).unwrap();
-        let opened = recover::open(&disk, &dir(), &qlog, &mut store, Kind::Local).unwrap();
+        let opened = open_empty(&qlog);
         let limits = CycleLimits {
             idle_unload_s: 1,
             sweep_rows_max: 2,
@@ -138,15 +133,7 @@ impl Leader {
     }
 
     fn push(&mut self, partition: &str, id: &str) {
-        let transaction_id = Some(id);
-        let items = [PushItem {
-            queue: "q",
-            partition,
-            transaction_id,
-            payload: b"1",
-            producer_sub: None,
-            trace_id: None,
-        }];
+        let items = [item("q", partition, Some(id))];
         let parts =
             prepare(T, PushBatch::Items(&items), &self.ids, 0, Sealing::PLAIN).unwrap().parts;
         self.send(|reply| Command::Push(PushCommand { parts, reply }));
@@ -163,14 +150,8 @@ impl Leader {
     fn consume(&mut self) -> Vec<(u64, usize)> {
         let mut response = self.pop(true, false);
         self.settle();
-        response
-            .try_recv()
-            .unwrap()
-            .unwrap()
-            .claims
-            .iter()
-            .map(|claim| (claim.first.0, claim.count))
-            .collect()
+        let granted = response.try_recv().unwrap().unwrap();
+        granted.claims.iter().map(|claim| (claim.first.0, claim.count)).collect()
     }
 
     fn ack(&mut self, partition: &str, id: &str, status: AckStatus) -> Response<Vec<AckDoneItem>> {
@@ -185,15 +166,8 @@ impl Leader {
 
     fn seek(&mut self, partition: &str, place: Place) {
         let places = vec![(self.id_of(partition), place)];
-        self.send(|reply| {
-            Command::Seek(SeekCommand {
-                tenant: T,
-                queue: "q".into(),
-                group: "g".into(),
-                places,
-                reply,
-            })
-        });
+        let (queue, group) = ("q".into(), "g".into());
+        self.send(|reply| Command::Seek(SeekCommand { tenant: T, queue, group, places, reply }));
     }
 
     fn set_position(&mut self, partition: &str, offset: Option<Offset>) {

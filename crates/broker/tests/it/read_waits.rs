@@ -9,29 +9,17 @@ use queen_model::OptionChanges;
 use queen_record::ids::Micros;
 use tokio::task::JoinHandle;
 
-use crate::support::{Rig, T};
+use crate::support::{Rig, T, entry, fetch};
 
 const LONG: Duration = Duration::from_secs(30);
 
-fn entry(queue: &str, partition: &str, offset: u64) -> FetchEntry {
-    FetchEntry { queue: queue.into(), partition: partition.into(), offset, bytes_max: 1 << 20 }
-}
-
 fn request(entries: Vec<FetchEntry>, wait: Duration, bytes_min: u64) -> FetchRequest {
-    FetchRequest { tenant: T, entries, bytes_max: u64::MAX, wait, bytes_min }
+    FetchRequest { wait, bytes_min, ..fetch(entries) }
 }
 
 fn waiting(rig: &Rig, request: FetchRequest) -> JoinHandle<Vec<Fetched>> {
     let api = rig.api();
     tokio::spawn(async move { api.fetch(request).await.unwrap() })
-}
-
-/// Waits until the node has taken everything that was sent to it before.
-async fn settle(rig: &Rig) {
-    for _ in 0..4 {
-        tokio::task::yield_now().await;
-        rig.configure("settle", OptionChanges::default()).await;
-    }
 }
 
 fn offsets(fetched: &Fetched) -> Vec<u64> {
@@ -48,10 +36,10 @@ async fn a_fetch_wakes_for_its_partitions_only() {
         let from = u64::from(partition == "a");
         let entries = vec![entry("q", partition, from), entry("q", "b", 1)];
         let fetch = waiting(&rig, request(entries, LONG, 1));
-        settle(&rig).await;
+        rig.settle().await;
         rig.push("q", "elsewhere", &[partition]).await;
         rig.push("other", "a", &[partition]).await;
-        settle(&rig).await;
+        rig.settle().await;
         assert!(!fetch.is_finished());
         rig.push("q", partition, &[&*format!("{partition}-3"), "4"]).await;
         let fetched = fetch.await.unwrap();
@@ -68,11 +56,11 @@ async fn a_fetch_waits_for_as_much_as_it_asks_for() {
     let entries = vec![entry("q", "a", 0), entry("q", "b", 0)];
     let fetch = waiting(&rig, request(entries, LONG, payload * 4));
     for id in ["2", "3"] {
-        settle(&rig).await;
+        rig.settle().await;
         assert!(!fetch.is_finished());
         rig.push("q", "a", &[id]).await;
     }
-    settle(&rig).await;
+    rig.settle().await;
     assert!(!fetch.is_finished());
     rig.push("q", "b", &["4"]).await;
     let fetched = fetch.await.unwrap();
@@ -110,7 +98,7 @@ async fn a_waiting_fetch_learns_that_its_queue_is_gone() {
     let rig = Rig::new();
     rig.push("q", "a", &["1"]).await;
     let fetch = waiting(&rig, request(vec![entry("q", "a", 1)], LONG, 1));
-    settle(&rig).await;
+    rig.settle().await;
     assert_eq!(rig.delete_queue("q").await, Ok(true));
     let fetched = fetch.await.unwrap();
     assert_eq!(fetched[0].error, Some(FetchError::UnknownQueue));
@@ -121,7 +109,7 @@ async fn a_stop_answers_what_waits() {
     let mut rig = Rig::new();
     rig.push("q", "a", &["1"]).await;
     let fetch = waiting(&rig, request(vec![entry("q", "a", 0), entry("q", "a", 1)], LONG, 1 << 20));
-    settle(&rig).await;
+    rig.settle().await;
     rig.stop();
     let fetched = fetch.await.unwrap();
     assert_eq!((offsets(&fetched[0]), offsets(&fetched[1])), (vec![0], vec![]));
@@ -134,7 +122,7 @@ async fn many_wait_and_leave() {
     let waits =
         || waiting(&rig, request(vec![entry("q", "a", 1), entry("q", "later", 0)], LONG, 1));
     let (stay, leave): (Vec<_>, Vec<_>) = (0..50).map(|_| (waits(), waits())).unzip();
-    settle(&rig).await;
+    rig.settle().await;
     leave.iter().for_each(JoinHandle::abort);
     rig.push("q", "a", &["2"]).await;
     for fetch in stay {

@@ -1,18 +1,17 @@
 //! Reads against a naive model: random pushes, pops, acks, deletes and restarts, then the same questions to both.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use proptest::prelude::*;
 use queen_broker::PageLimits;
 use queen_broker::api::{
-    AckStatus, Api, ChangedQuery, FetchEntry, FetchError, FetchRequest, LAGGING_DEFAULT,
-    MessageQuery, MessageStatus, OffsetQuery, PartitionRef, Reads,
+    AckStatus, ChangedQuery, FetchEntry, FetchError, FetchRequest, LAGGING_DEFAULT, MessageQuery,
+    MessageStatus, OffsetQuery, PartitionRef, QUEUE_MODE, Reads,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId};
 
-use crate::support::{Rig, T, pop, queue_mode};
+use crate::support::{Rig, T, entry, fetch, text};
 
 const QUEUES: [&str; 3] = ["a", "b.n", "missing"];
 const GROUPS: [&str; 2] = ["g", "__QUEUE_MODE__"];
@@ -108,18 +107,8 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
             }
             Op::Restart => rig.restart(),
             Op::Look(queue) => {
-                let query = MessageQuery {
-                    tenant: T,
-                    queue: QUEUES[..2].get(queue).map(|queue| (*queue).into()),
-                    partition: None,
-                    namespace: None,
-                    task: None,
-                    status: None,
-                    from: None,
-                    to: None,
-                    limit: 3,
-                    offset: 0,
-                };
+                let queue = QUEUES[..2].get(queue).map(|queue| (*queue).into());
+                let query = MessageQuery { tenant: T, queue, limit: 3, ..MessageQuery::default() };
                 rig.api().messages_limited(query).await.unwrap();
             }
         }
@@ -149,12 +138,12 @@ impl Model {
 }
 
 async fn take(rig: &Rig, queue: usize, group: usize, batch: u32, verdict: Option<AckStatus>) {
-    let popped = rig.api().consume(pop(QUEUES[queue], GROUPS[group], batch).into()).await.unwrap();
+    let popped = rig.pop(QUEUES[queue], GROUPS[group], batch).await;
     for claim in &popped.claims {
         let last = claim.messages.last().unwrap();
         let id = std::str::from_utf8(&last.transaction_id).unwrap();
         if let Some(verdict) = verdict {
-            rig.ack(GROUPS[group], popped.lease, claim.partition_id, &[(id, verdict)]).await;
+            rig.ack_in(GROUPS[group], popped.lease, claim.partition_id, &[(id, verdict)]).await;
         }
     }
 }
@@ -163,21 +152,14 @@ async fn take(rig: &Rig, queue: usize, group: usize, batch: u32, verdict: Option
 async fn check_fetch_of_all(rig: &Rig, model: &Model) -> Vec<Part> {
     let mut parts = Vec::new();
     for (queue, queue_name) in QUEUES.into_iter().enumerate().take(2) {
-        let detail =
-            rig.api().queue_with_totals(T, queue_name.into(), 100).await.unwrap().unwrap().0;
+        let detail = rig.detail(queue_name).await;
         assert_eq!(
             detail.partitions.len(),
             model.pushed.keys().filter(|(of, _)| *of == queue).count()
         );
         for row in detail.partitions {
             let pushed = &model.pushed[&(queue, row.name.clone())];
-            let entry = FetchEntry {
-                queue: queue_name.into(),
-                partition: row.name.clone(),
-                offset: 0,
-                bytes_max: u64::MAX,
-            };
-            let request = fetch(vec![entry], u64::MAX);
+            let request = fetch(vec![entry(queue_name, &row.name, 0)]);
             let fetched = rig.api().fetch(request).await.unwrap().pop().unwrap();
             assert_eq!(fetched.bounds.high_watermark, pushed.len() as u64);
             let mut messages = Vec::new();
@@ -201,10 +183,6 @@ async fn check_fetch_of_all(rig: &Rig, model: &Model) -> Vec<Part> {
         }
     }
     parts
-}
-
-fn fetch(entries: Vec<FetchEntry>, bytes_max: u64) -> FetchRequest {
-    FetchRequest { tenant: T, entries, bytes_max, wait: Duration::ZERO, bytes_min: 1 }
 }
 
 /// A row of numbers; it never ends.
@@ -245,7 +223,8 @@ async fn check_fetch(rig: &Rig, parts: &[Part], dice: &mut Roll) {
         })
         .collect();
     let bytes_max = dice.maybe(|dice| dice.below(4000) as u64 + 1).unwrap_or(u64::MAX);
-    let fetched = rig.api().fetch(fetch(entries.clone(), bytes_max)).await.unwrap();
+    let request = FetchRequest { bytes_max, ..fetch(entries.clone()) };
+    let fetched = rig.api().fetch(request).await.unwrap();
     assert_eq!(fetched.len(), entries.len());
     let mut call_left = bytes_max;
     for (entry, found) in entries.iter().zip(fetched) {
@@ -274,10 +253,7 @@ async fn check_fetch(rig: &Rig, parts: &[Part], dice: &mut Roll) {
         let found: Vec<_> = found
             .messages
             .iter()
-            .map(|message| {
-                let id = String::from_utf8(message.transaction_id.to_vec()).unwrap();
-                (message.offset.0, id, message.created)
-            })
+            .map(|message| (message.offset.0, text(&message.transaction_id), message.created))
             .collect();
         assert_eq!(found, expected, "{entry:?} {bytes_max}");
     }
@@ -341,16 +317,13 @@ async fn check_browse(rig: &Rig, parts: &[Part], dice: &mut Roll) {
         .map(|row| {
             let queue = QUEUES.into_iter().find(|queue| **queue == *row.queue).unwrap();
             let message = &row.message;
-            let id = String::from_utf8(message.transaction_id.to_vec()).unwrap();
+            let id = text(&message.transaction_id);
             (queue, row.partition.clone(), message.offset.0, message.created, id, Some(row.status))
         })
         .collect();
     assert_eq!(found, expected, "{query:?}");
     for row in &page.rows {
-        assert_eq!(
-            row.hash,
-            queen_record::hash::tx_hash(std::str::from_utf8(&row.message.transaction_id).unwrap())
-        );
+        assert_eq!(row.hash, queen_record::hash::tx_hash(&text(&row.message.transaction_id)));
     }
 }
 
@@ -414,7 +387,7 @@ async fn check_groups(rig: &Rig, parts: &[Part]) {
     let lagging = rig.api().lagging_limited(T, 0, LAGGING_DEFAULT).await.unwrap().value;
     assert!(lagging.is_sorted_by_key(|row| row.oldest));
     let mut seen = 0;
-    for group in [GROUPS[0], queue_mode()] {
+    for group in [GROUPS[0], QUEUE_MODE] {
         let positions = rig.api().positions(T, group.into(), None).await.unwrap();
         for queue in &QUEUES[..2] {
             let mine: Vec<_> =
@@ -454,13 +427,8 @@ async fn check_groups(rig: &Rig, parts: &[Part]) {
                 .collect();
             let again = rig.api().positions(T, group.into(), Some(named)).await.unwrap();
             assert_eq!(again.iter().collect::<Vec<_>>(), mine);
-            let depth = rig
-                .api()
-                .depth(T, (*queue).into(), Some(group.into()), 100)
-                .await
-                .unwrap()
-                .unwrap();
-            assert_eq!(depth.total.pending, lag);
+            let depth = rig.api().depth(T, (*queue).into(), Some(group.into()), 100).await;
+            assert_eq!(depth.unwrap().unwrap().total.pending, lag);
         }
     }
     assert_eq!(listed.len(), seen);

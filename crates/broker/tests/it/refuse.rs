@@ -2,14 +2,10 @@
 
 use std::path::Path;
 
+use queen_broker::api::QUEUE_MODE;
 use queen_io::Disk;
 
-use crate::support::{Rig, ids, queue_mode};
-
-/// The text of a start that is refused.
-fn refusal(rig: &Rig) -> String {
-    rig.start_again().err().unwrap().to_string()
-}
+use crate::support::{Rig, ids};
 
 #[tokio::test]
 async fn a_lost_checkpoint_is_rebuilt_from_whole_logs() {
@@ -22,7 +18,7 @@ async fn a_lost_checkpoint_is_rebuilt_from_whole_logs() {
         }
     }
     rig.restart();
-    assert_eq!(ids(&rig.pop("q", queue_mode(), 10).await), ["1", "2"]);
+    assert_eq!(ids(&rig.pop("q", QUEUE_MODE, 10).await), ["1", "2"]);
 }
 
 #[tokio::test]
@@ -37,7 +33,7 @@ async fn a_lost_checkpoint_beside_logs_without_beginning_is_refused() {
             rig.disk.remove(&path);
         }
     }
-    assert!(refusal(&rig).contains("Cannot re-apply logs"));
+    assert!(rig.refusal().contains("Cannot re-apply logs"));
 }
 
 #[tokio::test]
@@ -46,7 +42,7 @@ async fn a_directory_of_the_cluster_replicator_is_refused() {
     rig.stop();
     rig.disk.create_dir(Path::new("/data/raft")).unwrap();
     rig.disk.set_contents(Path::new("/data/raft/state.json"), b"{}");
-    assert!(refusal(&rig).contains("written by the openraft replicator"));
+    assert!(rig.refusal().contains("written by the openraft replicator"));
 }
 
 #[tokio::test]
@@ -64,6 +60,6 @@ async fn a_changed_byte_below_the_checkpoint_is_refused() {
     let mut bytes = rig.disk.contents(path).unwrap();
     bytes[90] ^= 1;
     rig.disk.set_contents(path, &bytes);
-    let text = refusal(&rig);
+    let text = rig.refusal();
     assert!(text.contains(&*path.to_string_lossy()), "{text}");
 }

@@ -1,6 +1,6 @@
 //! What an acknowledgment means after a restart: the same as without one.
 
-use queen_broker::api::{AckStatus, Api, DeadLetterQuery, PopRequest, Reads};
+use queen_broker::api::{AckStatus, DeadLetterQuery, PopRequest, Reads};
 use queen_model::OptionChanges;
 
 use crate::support::{Rig, T, ids, pop};
@@ -15,15 +15,15 @@ async fn a_message_that_stands_for_others_is_the_one_that_is_given_up() {
         rig.push_payloads("prices", "p", &[("eur", price)]).await;
     }
     let newest = || PopRequest { conflation: Some(true), ..pop("prices", "screen", 1) };
-    let taken = rig.api().consume(newest().into()).await.unwrap();
+    let taken = rig.consume(newest()).await;
     rig.restart();
     let dead = [("eur", AckStatus::DeadLetter)];
-    rig.ack("screen", taken.lease, taken.claims[0].partition_id, &dead).await;
+    rig.ack("screen", &taken, &dead).await;
     let query = DeadLetterQuery { tenant: T, limit: 9, ..DeadLetterQuery::default() };
     let letters = rig.api().dead_letters(query).await.unwrap().rows;
     let filed: Vec<_> = letters.iter().map(|row| (row.offset, &row.payload[..])).collect();
     assert_eq!(filed, [(3, &b"4"[..])]);
-    assert!(ids(&rig.api().consume(newest().into()).await.unwrap()).is_empty());
+    assert!(ids(&rig.consume(newest()).await).is_empty());
 }
 
 #[tokio::test]
@@ -31,12 +31,11 @@ async fn an_ack_is_repeated_though_its_lease_was_settled_after_a_restart() {
     let mut rig = Rig::new();
     rig.push("q", "p", &["0", "1", "2"]).await;
     let taken = rig.pop("q", "g", 3).await;
-    let partition = taken.claims[0].partition_id;
     let first = [("0", AckStatus::Completed)];
-    rig.ack("g", taken.lease, partition, &first).await;
+    rig.ack("g", &taken, &first).await;
     rig.restart();
     let rest = [("1", AckStatus::Completed), ("2", AckStatus::Completed)];
-    rig.ack("g", taken.lease, partition, &rest).await;
-    let again = rig.ack("g", taken.lease, partition, &first).await;
+    rig.ack("g", &taken, &rest).await;
+    let again = rig.ack("g", &taken, &first).await;
     assert!(again[0].result.is_ok(), "{again:?}");
 }

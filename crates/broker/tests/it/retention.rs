@@ -3,14 +3,13 @@
 use std::time::{Duration, Instant};
 
 use queen_broker::api::{
-    AckAnswer, AckStatus, Api, FetchEntry, FetchError, FetchRequest, Fetched, PopRequest,
-    QueueDetail, Reads, Seek, SeekTo,
+    AckAnswer, AckStatus, Api, FetchError, Fetched, PopRequest, QUEUE_MODE, Reads, SeekTo,
 };
 use queen_broker::cycle::CycleLimits;
 use queen_model::OptionChanges;
 use queen_record::ids::PartitionId;
 
-use crate::support::{DEADLINE, Rig, T, ids, pop, queue_mode, statuses};
+use crate::support::{DEADLINE, Rig, T, entry, fetch, ids, pop, seek, statuses};
 
 /// Steps move over up to three pushes; hashes are kept as long as a queue's window says.
 fn rig() -> Rig {
@@ -30,29 +29,12 @@ fn window(seconds: i32) -> OptionChanges {
     OptionChanges::default().dedup_window_seconds(seconds)
 }
 
-async fn fetch(rig: &Rig, queue: &str, offset: u64) -> Fetched {
-    let entry = FetchEntry {
-        queue: queue.to_owned(),
-        partition: "p".to_owned(),
-        offset,
-        bytes_max: 1 << 20,
-    };
-    let request = FetchRequest {
-        tenant: T,
-        entries: vec![entry],
-        bytes_max: 1 << 20,
-        wait: Duration::ZERO,
-        bytes_min: 1,
-    };
-    rig.api().fetch(request).await.unwrap().remove(0)
-}
-
-async fn detail(rig: &Rig, queue: &str) -> QueueDetail {
-    rig.api().queue_with_totals(T, queue.to_owned(), 100).await.unwrap().unwrap().0
+async fn read(rig: &Rig, queue: &str, offset: u64) -> Fetched {
+    rig.api().fetch(fetch(vec![entry(queue, "p", offset)])).await.unwrap().remove(0)
 }
 
 async fn start(rig: &Rig, queue: &str) -> u64 {
-    fetch(rig, queue, 0).await.bounds.log_start
+    read(rig, queue, 0).await.bounds.log_start
 }
 
 /// Waits until the log of `queue/p` starts here, and is at rest there for a few walks.
@@ -74,7 +56,7 @@ async fn turn(rig: &Rig) {
 async fn stays(rig: &Rig, queue: &str, expected: u64) {
     // Another partition that is due shows that walks have passed.
     rig.configure("probe", retained(1)).await;
-    let next = fetch(rig, "probe", 0).await.bounds.high_watermark;
+    let next = read(rig, "probe", 0).await.bounds.high_watermark;
     rig.push("probe", "p", &[&format!("probe-{next}")]).await;
     rig.advance_seconds(2);
     wait_start(rig, "probe", next + 1).await;
@@ -88,7 +70,7 @@ fn done(answers: &[AckAnswer]) -> bool {
 async fn partition(rig: &Rig, queue: &str) -> PartitionId {
     let taken = rig.pop(queue, "look", 1).await;
     let id = taken.claims[0].partition_id;
-    rig.ack("look", taken.lease, id, &[(&ids(&taken)[0], AckStatus::Retry)]).await;
+    rig.ack("look", &taken, &[(&ids(&taken)[0], AckStatus::Retry)]).await;
     id
 }
 
@@ -129,37 +111,29 @@ async fn old_messages_go_and_reads_below_say_so() {
     // 81 seconds after the first push those made 60 or more seconds ago are the first three.
     rig.advance_seconds(1);
     wait_start(&rig, "q", 6).await;
-    let before = detail(&rig, "q").await;
-    assert_eq!(
-        (before.summary.counts.unwrap().total, before.summary.counts.unwrap().pending),
-        (10, 10)
-    );
-    let refused = fetch(&rig, "q", 5).await;
+    let before = rig.detail("q").await;
+    let counts = before.summary.counts.unwrap();
+    assert_eq!((counts.total, counts.pending), (10, 10));
+    let refused = read(&rig, "q", 5).await;
     assert_eq!(refused.error, Some(FetchError::OffsetOutOfRange));
     assert_eq!((refused.bounds.log_start, refused.bounds.high_watermark), (6, 16));
-    assert_eq!(fetch(&rig, "q", 6).await.messages.len(), 10);
+    assert_eq!(read(&rig, "q", 6).await.messages.len(), 10);
     rig.restart();
     assert_eq!(start(&rig, "q").await, 6);
-    assert_eq!(detail(&rig, "q").await.summary.retained_bytes, before.summary.retained_bytes);
+    assert_eq!(rig.detail("q").await.summary.retained_bytes, before.summary.retained_bytes);
     let taken = rig.pop("q", "g", 100).await;
     assert_eq!(ids(&taken)[0], "a3");
     assert_eq!(taken.claims[0].messages.len(), 10);
     // All of it goes, in steps of three pushes, and the counter comes to nothing.
     rig.advance_seconds(500);
     wait_start(&rig, "q", 16).await;
-    let after = detail(&rig, "q").await;
-    assert_eq!(
-        (
-            after.summary.retained_bytes,
-            after.summary.counts.unwrap().total,
-            after.summary.counts.unwrap().pending
-        ),
-        (0, 0, 0)
-    );
+    let after = rig.detail("q").await;
+    let counts = after.summary.counts.unwrap();
+    assert_eq!((after.summary.retained_bytes, counts.total, counts.pending), (0, 0, 0));
     rig.push("q", "p", &["late"]).await;
-    let found = fetch(&rig, "q", 16).await;
+    let found = read(&rig, "q", 16).await;
     assert_eq!((found.messages.len(), found.messages[0].offset.0), (1, 16));
-    assert!(detail(&rig, "q").await.summary.retained_bytes > 0);
+    assert!(rig.detail("q").await.summary.retained_bytes > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,10 +153,10 @@ async fn retained_bytes_are_those_of_what_is_left() {
         rig.advance_seconds(if n == 2 { 100 } else { 1 });
     }
     wait_start(&rig, "q", 4).await;
-    let left = detail(&rig, "q").await.summary.retained_bytes;
+    let left = rig.detail("q").await.summary.retained_bytes;
     assert_eq!(
         left,
-        detail(&rig, "same").await.summary.retained_bytes,
+        rig.detail("same").await.summary.retained_bytes,
         "compressed ones count in full"
     );
 }
@@ -197,24 +171,23 @@ async fn completed_messages_go_only_once_every_group_has_done_them() {
     rig.advance_seconds(100);
     stays(&rig, "q", 0).await;
     let taken = rig.pop("q", "g", 5).await;
-    let id = taken.claims[0].partition_id;
     let all = ids(&taken);
     let of = |range: std::ops::Range<usize>| -> Vec<(&str, AckStatus)> {
         all[range].iter().map(|id| (&**id, AckStatus::Completed)).collect()
     };
-    assert!(done(&rig.ack("g", taken.lease, id, &of(0..3)).await));
+    assert!(done(&rig.ack("g", &taken, &of(0..3)).await));
     // Three of four messages of two pushes are done: only the first push is whole.
     wait_start(&rig, "q", 2).await;
     let slow = rig.pop("q", "slow", 1).await;
     assert_eq!(ids(&slow), ["a1"]);
-    assert!(done(&rig.ack("g", taken.lease, id, &of(3..5)).await));
+    assert!(done(&rig.ack("g", &taken, &of(3..5)).await));
     stays(&rig, "q", 2).await;
     let last = rig.pop("q", "g", 5).await;
     let rest: Vec<_> = ids(&last);
     let rest: Vec<_> = rest.iter().map(|id| (&**id, AckStatus::Completed)).collect();
-    assert!(done(&rig.ack("g", last.lease, id, &rest).await));
+    assert!(done(&rig.ack("g", &last, &rest).await));
     stays(&rig, "q", 2).await;
-    assert!(done(&rig.ack("slow", slow.lease, id, &[("a1", AckStatus::Completed)]).await));
+    assert!(done(&rig.ack("slow", &slow, &[("a1", AckStatus::Completed)]).await));
     stays(&rig, "q", 2).await;
     let deleted = rig.api().delete_group(T, "slow".to_owned(), None, true, DEADLINE).await;
     assert_eq!(deleted.unwrap().partitions, 1);
@@ -229,22 +202,20 @@ async fn a_group_without_cursor_here_holds_what_it_starts_with() {
     let taken = rig.pop("q", "g", 1).await;
     assert_eq!(ids(&taken), ["x"]);
     rig.push("q", "p", &["1", "2"]).await;
-    let mode = rig.pop("q", queue_mode(), 10).await;
-    let more = rig.pop("q", queue_mode(), 10).await;
+    let mode = rig.pop("q", QUEUE_MODE, 10).await;
+    let more = rig.pop("q", QUEUE_MODE, 10).await;
     for taken in [&mode, &more] {
-        let id = taken.claims[0].partition_id;
         let all = ids(taken);
         let all: Vec<_> = all.iter().map(|id| (&**id, AckStatus::Completed)).collect();
-        assert!(done(&rig.ack(queue_mode(), taken.lease, id, &all).await));
+        assert!(done(&rig.ack(QUEUE_MODE, taken, &all).await));
     }
     rig.advance_seconds(100);
     // The registered group has never seen this partition, and has both messages yet to do.
     stays(&rig, "q", 0).await;
     let taken = rig.pop("q", "g", 2).await;
-    let id = taken.claims[0].partition_id;
     assert_eq!(ids(&taken), ["1", "2"]);
     let both = [("1", AckStatus::Completed), ("2", AckStatus::Completed)];
-    assert!(done(&rig.ack("g", taken.lease, id, &both).await));
+    assert!(done(&rig.ack("g", &taken, &both).await));
     wait_start(&rig, "q", 2).await;
 }
 
@@ -255,17 +226,9 @@ async fn a_cursor_that_was_moved_back_holds_again() {
     let began = rig.clock_now();
     rig.push("q", "p", &["1", "2"]).await;
     let taken = rig.pop("q", "g", 2).await;
-    let id = taken.claims[0].partition_id;
     let both = [("1", AckStatus::Completed), ("2", AckStatus::Completed)];
-    assert!(done(&rig.ack("g", taken.lease, id, &both).await));
-    let seek = Seek {
-        tenant: T,
-        group: "g".to_owned(),
-        queue: "q".to_owned(),
-        partition: Some("p".to_owned()),
-        to: SeekTo::Time(began),
-    };
-    rig.api().seek(seek, DEADLINE).await.unwrap();
+    assert!(done(&rig.ack("g", &taken, &both).await));
+    rig.api().seek(seek(Some("p"), SeekTo::Time(began)), DEADLINE).await.unwrap();
     rig.advance_seconds(100);
     stays(&rig, "q", 0).await;
     assert_eq!(ids(&rig.pop("q", "g", 2).await), ["1", "2"]);
@@ -294,29 +257,28 @@ async fn a_consumer_that_fell_behind_goes_on_at_the_start() {
         rig.advance_seconds(25);
     }
     let taken = rig.pop("q", "g", 1).await;
-    let id = taken.claims[0].partition_id;
     assert_eq!(ids(&taken), ["a0"]);
     // Its message is removed while it is leased: the lease holds, and so does its ack.
     wait_start(&rig, "q", 2).await;
-    let counts = detail(&rig, "q").await.summary.counts.unwrap();
+    let counts = rig.detail("q").await.summary.counts.unwrap();
     assert_eq!(
         (counts.total, counts.pending, counts.processing),
         (4, 4, 0),
         "no retained message is leased"
     );
     assert!(ids(&rig.pop("q", "g", 1).await).is_empty());
-    assert!(done(&rig.ack("g", taken.lease, id, &[("a0", AckStatus::Failed)]).await));
+    assert!(done(&rig.ack("g", &taken, &[("a0", AckStatus::Failed)]).await));
     let taken = rig.pop("q", "g", 2).await;
     assert_eq!((ids(&taken), taken.claims[0].attempt), (vec!["a1".into(), "b1".into()], 1));
     // What failed was about a message that is gone: the next one has its whole budget.
-    assert!(done(&rig.ack("g", taken.lease, id, &[("a1", AckStatus::Failed)]).await));
+    assert!(done(&rig.ack("g", &taken, &[("a1", AckStatus::Failed)]).await));
     let taken = rig.pop("q", "g", 1).await;
     assert_eq!((ids(&taken), taken.claims[0].attempt), (vec!["a1".into()], 2));
     rig.advance_seconds(100);
     wait_start(&rig, "q", 6).await;
     // Everything is gone; the cursor goes to the end once, and the group waits for what comes.
     assert!(ids(&rig.pop("q", "g", 1).await).is_empty());
-    let counts = detail(&rig, "q").await.summary.counts.unwrap();
+    let counts = rig.detail("q").await.summary.counts.unwrap();
     assert_eq!((counts.total, counts.pending, counts.processing), (0, 0, 0));
     rig.restart();
     assert!(ids(&rig.pop("q", "g", 1).await).is_empty());
@@ -348,14 +310,14 @@ async fn dead_letters_outlive_their_messages() {
     rig.push("q", "p", &["1", "2"]).await;
     let taken = rig.pop("q", "g", 2).await;
     let id = taken.claims[0].partition_id;
-    assert!(done(&rig.ack("g", taken.lease, id, &[("1", AckStatus::DeadLetter)]).await));
+    assert!(done(&rig.ack("g", &taken, &[("1", AckStatus::DeadLetter)]).await));
     rig.advance_seconds(50);
     wait_start(&rig, "q", 2).await;
-    let counts = detail(&rig, "q").await.summary.counts.unwrap();
+    let counts = rig.detail("q").await.summary.counts.unwrap();
     assert_eq!((counts.total, counts.pending, counts.dead_letter), (0, 0, 1));
-    let gone = rig.ack("g", None, id, &[("2", AckStatus::DeadLetter)]).await;
+    let gone = rig.ack_in("g", None, id, &[("2", AckStatus::DeadLetter)]).await;
     assert!(gone[0].result.is_err(), "its hash went with its window");
-    assert_eq!(detail(&rig, "q").await.summary.counts.unwrap().dead_letter, 1);
+    assert_eq!(rig.detail("q").await.summary.counts.unwrap().dead_letter, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -370,15 +332,15 @@ async fn a_partition_that_nobody_uses_is_removed() {
     let first = partition(&rig, "q").await;
     rig.advance_seconds(2 * 86_400);
     wait_start(&rig, "q", 1).await;
-    assert_eq!(detail(&rig, "q").await.partitions.len(), 1);
+    assert_eq!(rig.detail("q").await.partitions.len(), 1);
     rig.advance_seconds(86_400 + 1);
     let until = Instant::now() + DEADLINE;
-    while !detail(&rig, "q").await.partitions.is_empty() {
+    while !rig.detail("q").await.partitions.is_empty() {
         assert!(Instant::now() < until, "it is still there");
         turn(&rig).await;
     }
-    assert_eq!(detail(&rig, "kept").await.partitions.len(), 1, "it holds a message");
-    let nothing = rig.ack("look", None, first, &[("1", AckStatus::Completed)]).await;
+    assert_eq!(rig.detail("kept").await.partitions.len(), 1, "it holds a message");
+    let nothing = rig.ack_in("look", None, first, &[("1", AckStatus::Completed)]).await;
     assert!(nothing[0].result.is_err());
     rig.restart();
     assert_eq!(statuses(&rig.push("q", "p", &["1"]).await), [(true, 0)]);
@@ -406,7 +368,7 @@ async fn the_offsets_of_a_kafka_topic_never_start_again() {
     }
     rig.advance_seconds(401);
     let until = Instant::now() + DEADLINE;
-    while !detail(&rig, "q").await.partitions.is_empty() {
+    while !rig.detail("q").await.partitions.is_empty() {
         assert!(Instant::now() < until, "the partition was not removed");
         turn(&rig).await;
     }
@@ -438,16 +400,13 @@ async fn completed_retention_waits_for_paused_workers_without_a_group() {
             partitions: Some(2),
             ..pop("q", group, 10)
         };
-        rig.api().consume(take(queue_mode()).into()).await.unwrap();
+        rig.consume(take(QUEUE_MODE)).await;
         rig.restart();
         rig.push("q", "p", &["kept"]).await;
-        assert!(
-            ids(&rig.api().consume(take("named").into()).await.unwrap())
-                .contains(&"kept".to_owned())
-        );
+        assert!(ids(&rig.consume(take("named")).await).contains(&"kept".to_owned()));
         rig.advance_seconds(2);
         stays(&rig, "q", 0).await;
-        assert_eq!(ids(&rig.api().consume(take(queue_mode()).into()).await.unwrap()), ["kept"]);
+        assert_eq!(ids(&rig.consume(take(QUEUE_MODE)).await), ["kept"]);
         wait_start(&rig, "q", 1).await;
     }
 }

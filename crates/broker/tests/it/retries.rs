@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::convert::identity;
 
-use queen_broker::api::{AckStatus, Api, PopAnswer, PopRequest, PopTarget, Reads, Seek, SeekTo};
+use queen_broker::api::{AckStatus, Api, PopAnswer, PopRequest, Reads, SeekTo};
 use queen_model::OptionChanges;
 use queen_record::ids::Micros;
 
-use crate::support::{DEADLINE, Rig, T, ids, pop};
+use crate::support::{DEADLINE, Rig, T, ids, pinned, pop, seek};
 
 async fn configure(rig: &Rig, delay_ms: i32, change: impl FnOnce(OptionChanges) -> OptionChanges) {
     let changes = OptionChanges::default().retry_delay(delay_ms).retry_limit(4).lease_time(1);
@@ -22,7 +22,7 @@ async fn ack_all(rig: &Rig, popped: &PopAnswer, status: AckStatus) {
             .iter()
             .map(|message| (str::from_utf8(&message.transaction_id).unwrap(), status))
             .collect();
-        let results = rig.ack("g", popped.lease, claim.partition_id, &items).await;
+        let results = rig.ack_in("g", popped.lease, claim.partition_id, &items).await;
         assert!(results.iter().all(|item| item.result.is_ok()), "{results:?}");
     }
 }
@@ -40,15 +40,7 @@ async fn waits_grow_to_the_cap_survive_restarts_and_hold_one_partition_of_one_gr
         ack_all(&rig, &rig.pop("q", "g", 1).await, AckStatus::Failed).await;
         rig.restart();
         rig.advance_seconds(wait_s - 1);
-        let target = PopTarget::Partition { queue: "q".into(), partition: "p".into() };
-        assert_eq!(
-            rig.api()
-                .consume(PopRequest { target, ..pop("q", "g", 1) }.into())
-                .await
-                .unwrap()
-                .claims,
-            []
-        );
+        assert_eq!(rig.consume(pinned("q", "p", "g", 1)).await.claims, []);
         assert_eq!(ids(&rig.pop("q", "other", 1).await), ["bad"]);
         rig.advance_seconds(2);
     }
@@ -72,14 +64,7 @@ async fn an_ack_or_a_seek_ends_a_wait() {
     ack_all(&rig, &popped, AckStatus::Failed).await;
     ack_all(&rig, &PopAnswer { lease: None, ..popped }, AckStatus::Completed).await;
     ack_all(&rig, &rig.pop("q", "g", 1).await, AckStatus::Failed).await;
-    let seek = Seek {
-        tenant: T,
-        group: "g".into(),
-        queue: "q".into(),
-        partition: None,
-        to: SeekTo::Time(Micros(0)),
-    };
-    rig.api().seek(seek, DEADLINE).await.unwrap();
+    rig.api().seek(seek(None, SeekTo::Time(Micros(0))), DEADLINE).await.unwrap();
     assert_eq!(ids(&rig.pop("q", "g", 9).await), ["1", "2"]);
 }
 
@@ -96,7 +81,7 @@ async fn only_the_message_that_fails_its_consumer_is_dead_lettered() {
         let (mut deliveries, mut completed) = (BTreeMap::<String, u32>::new(), 0);
         while completed < 4 {
             let request = PopRequest { partitions: Some(8), wait: true, ..pop("q", "g", 10) };
-            let popped = rig.api().consume(request.into()).await.unwrap();
+            let popped = rig.consume(request).await;
             for id in ids(&popped) {
                 *deliveries.entry(id).or_default() += 1;
             }
@@ -137,8 +122,7 @@ async fn a_stuck_partition_is_reported_until_a_limit_frees_it() {
     configure(&rig, 0, |retry| retry.max_deliveries(3)).await;
     assert_eq!(ids(&rig.pop("q", "g", 9).await), ["poison"]);
     rig.advance_seconds(2);
-    let next =
-        rig.api().consume(PopRequest { wait: true, ..pop("q", "g", 9) }.into()).await.unwrap();
+    let next = rig.consume(PopRequest { wait: true, ..pop("q", "g", 9) }).await;
     assert_eq!(ids(&next), ["next"]);
     assert_eq!((dead_letters(&rig), rig.api().stuck_partitions(None, 9).total), (1, 0));
 }

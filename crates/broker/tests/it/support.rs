@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use metrics::NoopRecorder;
 use queen_broker::api::{
-    Ack, AckAnswer, AckStatus, Acks, Api, CallError, PopAnswer, PopRequest, PopTarget, PushAnswer,
-    PushBatch, PushItem, PushStatus, QUEUE_MODE, QueueChange, RequestId, Subscribe,
+    Ack, AckAnswer, AckStatus, Acks, Api, CallError, FetchEntry, FetchRequest, FramedGroup,
+    PopAnswer, PopRequest, PopTarget, PushAnswer, PushBatch, PushItem, PushStatus, QueueChange,
+    QueueDetail, Reads, RequestId, Seek, SeekTo, Subscribe, TimerAction, TimerOp,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_broker::cycle::CycleLimits;
@@ -18,9 +20,11 @@ use queen_broker::{
 };
 use queen_io::{Clock, Disk, ManualClock, SimDisk};
 use queen_model::OptionChanges;
+use queen_record::frame::FrameRef;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_record::layout::Shards;
 use queen_store::DiskStore;
+use tokio::task::JoinHandle;
 
 pub(crate) const T: Tenant = Tenant::DEFAULT;
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
@@ -167,53 +171,84 @@ impl Rig {
         let items: Vec<PushItem<'_>> = items
             .iter()
             .map(|(id, payload)| PushItem {
-                queue,
-                partition,
-                transaction_id: Some(id.as_ref()),
                 payload: payload.as_ref().as_bytes(),
-                producer_sub: None,
-                trace_id: None,
+                ..item(queue, partition, Some(id.as_ref()))
             })
             .collect();
-        self.api().push(T, PushBatch::Items(&items), REQUEST, DEADLINE).await.unwrap()
+        self.try_push(PushBatch::Items(&items)).await.unwrap()
+    }
+
+    pub(crate) async fn try_push(
+        &self,
+        batch: PushBatch<'_>,
+    ) -> Result<Vec<PushAnswer>, CallError> {
+        self.api().push(T, batch, REQUEST, DEADLINE).await
     }
 
     pub(crate) async fn pop(&self, queue: &str, group: &str, batch: u32) -> PopAnswer {
-        self.api().consume(pop(queue, group, batch).into()).await.unwrap()
+        self.consume(pop(queue, group, batch)).await
     }
 
+    pub(crate) async fn consume(&self, request: PopRequest) -> PopAnswer {
+        self.api().consume(request.into()).await.unwrap()
+    }
+
+    /// Starts a pop that waits for a message.
+    pub(crate) fn waiting(&self, request: PopRequest) -> JoinHandle<PopAnswer> {
+        let (api, request) = (self.api(), PopRequest { wait: true, ..request });
+        tokio::spawn(async move { api.consume(request.into()).await.unwrap() })
+    }
+
+    /// Waits until the node has taken everything that was sent to it before.
+    pub(crate) async fn settle(&self) {
+        for _ in 0..4 {
+            tokio::task::yield_now().await;
+            self.configure("settle", OptionChanges::default()).await;
+        }
+    }
+
+    /// Acknowledges messages of the first claim of a pop, under its lease.
     pub(crate) async fn ack(
+        &self,
+        group: &str,
+        popped: &PopAnswer,
+        items: &[(&str, AckStatus)],
+    ) -> Vec<AckAnswer> {
+        self.ack_in(group, popped.lease, popped.claims[0].partition_id, items).await
+    }
+
+    pub(crate) async fn ack_in(
         &self,
         group: &str,
         lease: Option<Uuid>,
         partition: PartitionId,
         items: &[(&str, AckStatus)],
     ) -> Vec<AckAnswer> {
-        let items = items
-            .iter()
-            .map(|(id, status)| {
-                Ack::new(
-                    (*id).to_owned(),
-                    Some(partition),
-                    lease.map(|lease| lease.to_string()),
-                    *status,
-                )
+        let ack = |(id, status): &(&str, AckStatus)| {
+            let lease = lease.map(|lease| lease.to_string());
+            Ack::new((*id).to_owned(), Some(partition), lease, *status)
                 .with_error(Some("boom".to_owned()))
-            })
-            .collect();
+        };
+        let items = items.iter().map(ack).collect();
         self.api().acknowledge(Acks::new(T, group.to_owned(), items), DEADLINE).await.unwrap()
     }
 
     pub(crate) async fn configure(&self, queue: &str, patch: OptionChanges) {
-        let call = self
-            .api()
-            .configure_queue(QueueChange::new(T, queue.to_owned(), patch), DEADLINE)
-            .await;
-        call.unwrap();
+        let change = QueueChange::new(T, queue.to_owned(), patch);
+        self.api().configure_queue(change, DEADLINE).await.unwrap();
     }
 
     pub(crate) async fn delete_queue(&self, queue: &str) -> Result<bool, CallError> {
         self.api().delete_queue(T, queue.to_owned(), DEADLINE).await
+    }
+
+    pub(crate) async fn detail(&self, queue: &str) -> QueueDetail {
+        self.api().queue_with_totals(T, queue.to_owned(), 100).await.unwrap().unwrap().0
+    }
+
+    /// The error of a start that is refused.
+    pub(crate) fn refusal(&self) -> String {
+        self.start_again().err().unwrap().to_string()
     }
 }
 
@@ -275,14 +310,72 @@ pub(crate) fn pop(queue: &str, group: &str, batch: u32) -> PopRequest {
     }
 }
 
-pub(crate) fn queue_mode() -> &'static str {
-    QUEUE_MODE
+/// A pop of one partition.
+pub(crate) fn pinned(queue: &str, partition: &str, group: &str, batch: u32) -> PopRequest {
+    let target = PopTarget::Partition { queue: queue.into(), partition: partition.into() };
+    PopRequest { target, ..pop(queue, group, batch) }
+}
+
+/// A message with the payload `1`.
+pub(crate) fn item<'a>(queue: &'a str, partition: &'a str, id: Option<&'a str>) -> PushItem<'a> {
+    let (producer_sub, trace_id) = (None, None);
+    PushItem { queue, partition, transaction_id: id, payload: b"1", producer_sub, trace_id }
+}
+
+/// Messages for the queue `q`, framed and compressed as a client does it.
+pub(crate) fn framed(
+    partition: &str,
+    messages: &[(Uuid, &str)],
+    data: &str,
+    encrypted: bool,
+) -> FramedGroup {
+    let mut frames = Vec::new();
+    for &(id, transaction_id) in messages {
+        let (data, trace, producer_sub) = (data.as_bytes(), None, None);
+        let frame = FrameRef { flags: 0, id, trace, transaction_id, producer_sub, data, encrypted };
+        frame.encode(&mut frames).unwrap();
+    }
+    let packed = zstd::bulk::compress(&frames, 1).unwrap().into();
+    FramedGroup { queue: "q".into(), partition: partition.into(), frames: frames.into(), packed }
+}
+
+/// Sets a timer of the queue `q`. Its key is also its transactionId.
+pub(crate) fn timer(key: &str, delay_us: i64, payload: &str) -> TimerOp {
+    let action = TimerAction::Set {
+        delay_us,
+        partition: "p".to_owned(),
+        payload: Bytes::copy_from_slice(payload.as_bytes()),
+        encrypted: false,
+        is_raw: false,
+        transaction_id: key.to_owned(),
+        producer_sub: None,
+    };
+    TimerOp { queue: "q".to_owned(), key: key.to_owned(), action }
+}
+
+/// Moves the group `g` of the queue `q`.
+pub(crate) fn seek(partition: Option<&str>, to: SeekTo) -> Seek {
+    let partition = partition.map(str::to_owned);
+    Seek { tenant: T, group: "g".into(), queue: "q".into(), partition, to }
+}
+
+pub(crate) fn entry(queue: &str, partition: &str, offset: u64) -> FetchEntry {
+    FetchEntry { queue: queue.into(), partition: partition.into(), offset, bytes_max: u64::MAX }
+}
+
+/// A fetch that does not wait.
+pub(crate) fn fetch(entries: Vec<FetchEntry>) -> FetchRequest {
+    FetchRequest { tenant: T, entries, bytes_max: u64::MAX, wait: Duration::ZERO, bytes_min: 1 }
+}
+
+pub(crate) fn text(bytes: &[u8]) -> String {
+    String::from_utf8(bytes.to_vec()).unwrap()
 }
 
 /// The transactionIds of an answer.
 pub(crate) fn ids(answer: &PopAnswer) -> Vec<String> {
     let messages = answer.claims.iter().flat_map(|claim| &claim.messages);
-    messages.map(|message| String::from_utf8(message.transaction_id.to_vec()).unwrap()).collect()
+    messages.map(|message| text(&message.transaction_id)).collect()
 }
 
 /// The statuses of a push as (queued?, offset).

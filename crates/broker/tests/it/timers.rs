@@ -1,38 +1,24 @@
 //! Messages of timers among others.
 
-use bytes::Bytes;
-use queen_broker::api::{Api, PopRequest, Reads, TimerAction, TimerOp};
+use queen_broker::api::{Api, PopRequest, QUEUE_MODE, Reads};
 use queen_broker::cipher::EncryptionKey;
 use queen_model::OptionChanges;
 use queen_record::ids::Uuid;
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, pop, queue_mode};
-
-fn timer(key: &str, delay_us: i64, payload: Bytes) -> TimerOp {
-    let action = TimerAction::Set {
-        delay_us,
-        partition: "p".to_owned(),
-        payload,
-        encrypted: false,
-        is_raw: false,
-        transaction_id: key.to_owned(),
-        producer_sub: None,
-    };
-    TimerOp { queue: "q".to_owned(), key: key.to_owned(), action }
-}
+use crate::support::{DEADLINE, REQUEST, Rig, T, pop, text, timer};
 
 /// Everything in the queue: transactionId, millisecond and id of each message, in the order of delivery.
 async fn all(rig: &Rig, count: usize) -> Vec<(String, i64, Uuid)> {
     let mut found = Vec::new();
     while found.len() < count {
         rig.clock.advance_us(1000);
-        let request = PopRequest { commit_on_delivery: true, ..pop("q", queue_mode(), 100) };
-        let answer = rig.api().consume(request.into()).await.unwrap();
+        let request = PopRequest { commit_on_delivery: true, ..pop("q", QUEUE_MODE, 100) };
+        let answer = rig.consume(request).await;
         let now = rig.clock_now();
         for message in answer.claims.iter().flat_map(|claim| &claim.messages) {
             // Leases end by the clock that these times carry ahead.
             assert!(message.created.0 < now.0 + 1000, "{message:?} at {now:?}");
-            let id = String::from_utf8(message.transaction_id.to_vec()).unwrap();
+            let id = text(&message.transaction_id);
             found.push((id, message.created.0.div_euclid(1000), message.id));
         }
     }
@@ -42,11 +28,10 @@ async fn all(rig: &Rig, count: usize) -> Vec<(String, i64, Uuid)> {
 #[tokio::test]
 async fn who_sorts_by_millisecond_and_id_has_the_order_of_the_partition() {
     let rig = Rig::new();
-    let one = || Bytes::from_static(b"1");
     // Due in another order than they were set in; some, and very many at once.
     for (name, count) in [("some", 40), ("many", 400)] {
         let timers =
-            (0..count).map(|n| timer(&format!("{name}{n}"), (count - n) * 10 + 500_000, one()));
+            (0..count).map(|n| timer(&format!("{name}{n}"), (count - n) * 10 + 500_000, "1"));
         rig.api().timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
         rig.push("q", "p", &[&format!("{name} before")]).await;
         rig.advance_seconds(1);
@@ -66,9 +51,9 @@ async fn who_sorts_by_millisecond_and_id_has_the_order_of_the_partition() {
 #[tokio::test]
 async fn timers_of_one_partition_do_not_fall_behind_whatever_their_order() {
     let rig = Rig::new();
-    let (count, one) = (2000, || Bytes::from_static(b"1"));
+    let count = 2000;
     // Scattered: hardly three in a row are due in the order in which they were set.
-    let timers = (0..count).map(|n| timer(&format!("t{n}"), n * 7919 % 1000 * 100, one()));
+    let timers = (0..count).map(|n| timer(&format!("t{n}"), n * 7919 % 1000 * 100, "1"));
     rig.api().timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
     rig.advance_seconds(1);
     while rig.api().timer_count(T, "q".into(), "t".into()).await.unwrap() > 0 {
@@ -83,7 +68,7 @@ async fn timers_of_one_partition_do_not_fall_behind_whatever_their_order() {
 #[tokio::test]
 async fn timers_set_for_one_instant_come_as_they_were_set() {
     let rig = Rig::new();
-    let timers = (0..30).map(|n| timer(&format!("t{n}"), 500_000, Bytes::from_static(b"1")));
+    let timers = (0..30).map(|n| timer(&format!("t{n}"), 500_000, "1"));
     rig.api().timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
     rig.advance_seconds(1);
     let found = all(&rig, 30).await;
@@ -96,9 +81,9 @@ async fn timers_that_are_sealed_when_they_are_due_still_fit() {
     let mut rig = Rig::with_key(EncryptionKey::parse(&"7".repeat(64)).unwrap());
     rig.cycle.planning.command_bytes_max = 1 << 20;
     rig.restart();
-    let payload = Bytes::from(format!("\"{}\"", "x".repeat(16 << 10)));
+    let payload = format!("\"{}\"", "x".repeat(16 << 10));
     for n in 0..60 {
-        let timers = vec![timer(&format!("t{n}"), 1_000_000, payload.clone())];
+        let timers = vec![timer(&format!("t{n}"), 1_000_000, &payload)];
         rig.api().timers(T, timers, REQUEST, DEADLINE).await.unwrap();
     }
     rig.configure("q", OptionChanges::default().encryption_enabled(true)).await;

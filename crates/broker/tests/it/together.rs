@@ -1,36 +1,12 @@
 //! Calls that meet in one round, and callers that wait while the world changes.
 
-use std::time::Duration;
-
 use queen_broker::api::{
-    Ack, AckStatus, Acks, Api, CallError, DeadLetterQuery, PopAnswer, PopRequest, PopTarget,
-    PushBatch, PushItem, Reads, Subscribe,
+    Ack, AckStatus, Acks, Api, CallError, DeadLetterQuery, PopRequest, PushBatch, QUEUE_MODE,
+    Reads, Subscribe,
 };
 use queen_model::OptionChanges;
-use tokio::task::JoinHandle;
 
-use crate::support::{REQUEST, Rig, T, ids, pop, queue_mode, statuses};
-
-const DEADLINE: Duration = Duration::from_secs(20);
-
-fn waiting(rig: &Rig, request: PopRequest) -> JoinHandle<PopAnswer> {
-    let api = rig.api();
-    let request = PopRequest { wait: true, ..request };
-    tokio::spawn(async move { api.consume(request.into()).await.unwrap() })
-}
-
-fn pinned(queue: &str, partition: &str, group: &str) -> PopRequest {
-    let target = PopTarget::Partition { queue: queue.into(), partition: partition.into() };
-    PopRequest { target, ..pop(queue, group, 10) }
-}
-
-/// Waits until the node has taken everything that was sent to it before.
-async fn settle(rig: &Rig) {
-    for _ in 0..3 {
-        tokio::task::yield_now().await;
-        rig.configure("settle", OptionChanges::default()).await;
-    }
-}
+use crate::support::{DEADLINE, Rig, T, ids, item, pinned, pop, statuses};
 
 #[tokio::test]
 async fn deletes_of_one_group_and_queue_may_meet() {
@@ -82,20 +58,19 @@ async fn a_pinned_pop_wakes_for_every_message() {
     let rig = Rig::new();
     for n in 0..4 {
         let id = format!("{n}");
-        let parked = waiting(&rig, pinned("q", "p", "g"));
-        settle(&rig).await;
+        let parked = rig.waiting(pinned("q", "p", "g", 10));
+        rig.settle().await;
         rig.push("q", "p", &[&id]).await;
         let popped = parked.await.unwrap();
         assert_eq!(ids(&popped), std::slice::from_ref(&id));
-        let partition = popped.claims[0].partition_id;
         // The next one waits for the lease to end.
-        let parked = waiting(&rig, pinned("q", "p", "g"));
+        let parked = rig.waiting(pinned("q", "p", "g", 10));
         rig.push("q", "p", &[&*format!("more-{n}")]).await;
-        rig.ack("g", popped.lease, partition, &[(&id, AckStatus::Completed)]).await;
+        rig.ack("g", &popped, &[(&id, AckStatus::Completed)]).await;
         let popped = parked.await.unwrap();
         assert_eq!(ids(&popped), [format!("more-{n}")]);
         let more = format!("more-{n}");
-        rig.ack("g", popped.lease, partition, &[(&more, AckStatus::Completed)]).await;
+        rig.ack("g", &popped, &[(&more, AckStatus::Completed)]).await;
     }
 }
 
@@ -107,19 +82,19 @@ async fn a_pinned_new_pop_sees_the_first_message_of_a_partition_made_meanwhile()
             rig.push(queue, "other", &["0"]).await;
         }
         let parked =
-            waiting(&rig, PopRequest { subscribe: Subscribe::New, ..pinned(queue, "p", "g") });
-        settle(&rig).await;
+            rig.waiting(PopRequest { subscribe: Subscribe::New, ..pinned(queue, "p", "g", 10) });
+        rig.settle().await;
         rig.push(queue, "p", &["1"]).await;
         assert_eq!(ids(&parked.await.unwrap()), ["1"]);
     }
     // And one that begins at the end stays where it began.
     rig.push("end", "p", &["old"]).await;
-    let new = || PopRequest { subscribe: Subscribe::New, ..pinned("end", "p", "g") };
+    let new = || PopRequest { subscribe: Subscribe::New, ..pinned("end", "p", "g", 10) };
     rig.advance_seconds(1);
-    assert!(rig.api().consume(new().into()).await.unwrap().claims.is_empty());
+    assert!(rig.consume(new()).await.claims.is_empty());
     rig.push("end", "p", &["new"]).await;
     rig.advance_seconds(1);
-    assert_eq!(ids(&rig.api().consume(new().into()).await.unwrap()), ["new"]);
+    assert_eq!(ids(&rig.consume(new()).await), ["new"]);
 }
 
 #[tokio::test]
@@ -128,19 +103,18 @@ async fn a_parked_new_pop_outlives_its_queue_and_its_group() {
     rig.push("q", "p", &["0"]).await;
     let new = || PopRequest { subscribe: Subscribe::New, ..pop("q", "g", 10) };
     rig.advance_seconds(1);
-    let parked = waiting(&rig, new());
-    settle(&rig).await;
+    let parked = rig.waiting(new());
+    rig.settle().await;
     rig.delete_queue("q").await.unwrap();
     rig.push("q", "p", &["1"]).await;
     assert_eq!(ids(&parked.await.unwrap()), ["1"]);
 
     rig.advance_seconds(100);
     let popped = rig.pop("q", "g", 10).await;
-    let partition = popped.claims[0].partition_id;
-    rig.ack("g", popped.lease, partition, &[("1", AckStatus::Completed)]).await;
+    rig.ack("g", &popped, &[("1", AckStatus::Completed)]).await;
     rig.advance_seconds(1);
-    let parked = waiting(&rig, new());
-    settle(&rig).await;
+    let parked = rig.waiting(new());
+    rig.settle().await;
     rig.api().delete_group(T, "g".into(), None, true, DEADLINE).await.unwrap();
     rig.push("q", "p", &["2"]).await;
     assert_eq!(ids(&parked.await.unwrap()), ["2"]);
@@ -153,13 +127,12 @@ async fn a_group_that_is_deleted_while_it_acks_starts_over() {
         let queue = format!("q{round}");
         rig.push(&queue, "p", &["1", "2"]).await;
         let popped = rig.pop(&queue, "g", 2).await;
-        let partition = popped.claims[0].partition_id;
         let acks = [("2", AckStatus::Completed)];
         let api = rig.api();
         let (_, deleted, _) = tokio::join!(
             rig.pop(&queue, "g", 2),
             api.delete_group(T, "g".into(), Some(queue.clone()), true, DEADLINE),
-            rig.ack("g", popped.lease, partition, &acks)
+            rig.ack("g", &popped, &acks)
         );
         deleted.unwrap();
         rig.advance_seconds(100);
@@ -177,13 +150,12 @@ async fn dead_letters_outlive_their_group_and_are_filed_on_demand() {
     rig.configure("q", none).await;
     rig.push("q", "p", &["dropped", "filed", "done"]).await;
     let popped = rig.pop("q", "g", 3).await;
-    let partition = popped.claims[0].partition_id;
     let acks = [
         ("dropped", AckStatus::Failed),
         ("filed", AckStatus::DeadLetter),
         ("done", AckStatus::Completed),
     ];
-    let done = rig.ack("g", popped.lease, partition, &acks).await;
+    let done = rig.ack("g", &popped, &acks).await;
     let filed: Vec<bool> =
         done.iter().map(|answer| answer.result.as_ref().unwrap().dead_lettered).collect();
     assert_eq!(filed, [false, true, false]);
@@ -199,9 +171,9 @@ async fn a_shorter_delay_frees_what_waited_for_the_longer_one() {
     let rig = Rig::new();
     rig.configure("q", OptionChanges::default().delayed_processing(3600)).await;
     rig.push("q", "p", &["1"]).await;
-    assert!(rig.pop("q", queue_mode(), 1).await.claims.is_empty());
-    let parked = waiting(&rig, pop("q", queue_mode(), 1));
-    settle(&rig).await;
+    assert!(rig.pop("q", QUEUE_MODE, 1).await.claims.is_empty());
+    let parked = rig.waiting(pop("q", QUEUE_MODE, 1));
+    rig.settle().await;
     rig.configure("q", OptionChanges::default().delayed_processing(0)).await;
     assert_eq!(ids(&parked.await.unwrap()), ["1"]);
 }
@@ -216,7 +188,7 @@ async fn repeats_name_the_next_message_and_names_are_limited_on_every_call() {
     let popped = rig.pop("q", "g", 3).await;
     let partition = popped.claims[0].partition_id;
     let acks = [("same", AckStatus::Completed); 3];
-    let done = rig.ack("g", popped.lease, partition, &acks).await;
+    let done = rig.ack("g", &popped, &acks).await;
     assert!(done.iter().all(|answer| answer.result.as_ref().unwrap().lease_released));
     rig.advance_seconds(1000);
     assert!(rig.pop("q", "g", 3).await.claims.is_empty());
@@ -239,24 +211,15 @@ async fn trap_t8_the_longest_names_reach_the_checkpoint_and_longer_ones_reach_no
     assert_eq!((queue.len() + partition.len(), queue.len() + group.len()), (411, 411));
     rig.push(&queue, &partition, &["a", "b"]).await;
     let popped = rig.pop(&queue, &group, 2).await;
-    let id = popped.claims[0].partition_id;
     let acks = [("a", AckStatus::DeadLetter), ("b", AckStatus::Completed)];
-    let done = rig.ack(&group, popped.lease, id, &acks).await;
+    let done = rig.ack(&group, &popped, &acks).await;
     assert!(done.iter().all(|answer| answer.result.is_ok()), "{done:?}");
     // A stop writes a checkpoint of all of it, and the start reads it.
     rig.restart();
     assert_eq!(statuses(&rig.push(&queue, &partition, &["a", "c"]).await), [(false, 0), (true, 2)]);
     assert_eq!(ids(&rig.pop(&queue, &group, 9).await), ["c"]);
     let longer = partition + "x";
-    let item = PushItem {
-        queue: &queue,
-        partition: &longer,
-        transaction_id: Some("a"),
-        payload: b"1",
-        producer_sub: None,
-        trace_id: None,
-    };
-    let pushed = rig.api().push(T, PushBatch::Items(&[item]), REQUEST, DEADLINE).await;
+    let pushed = rig.try_push(PushBatch::Items(&[item(&queue, &longer, Some("a"))])).await;
     assert!(matches!(pushed, Err(CallError::Refused(_))), "{pushed:?}");
     let popped = rig.api().consume(pop(&queue, &(group + "x"), 1).into()).await;
     assert!(matches!(popped, Err(CallError::Refused(_))), "{popped:?}");

@@ -2,13 +2,13 @@
 
 use queen_broker::api::{
     Ack, AckStatus, Api, CommitRequest, Expiry, GroupAck, KvAction, KvLost, KvOp, KvOutcome,
-    KvResult, Number, PopAnswer, PositionSet, PushBatch, PushItem, PushStatus, Reads,
+    KvResult, Number, PopAnswer, PositionSet, PushBatch, PushItem, PushStatus, QUEUE_MODE, Reads,
     RollbackReason, TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::Offset;
 
-use crate::support::{DEADLINE, REQUEST, Rig, T, ids, queue_mode};
+use crate::support::{DEADLINE, REQUEST, Rig, T, ids, item, text};
 
 /// A transaction under construction.
 #[derive(Default)]
@@ -25,7 +25,7 @@ impl Parts {
         let claim = &answer.claims[0];
         for message in &claim.messages[..count] {
             let item = Ack::new(
-                String::from_utf8(message.transaction_id.to_vec()).unwrap(),
+                text(&message.transaction_id),
                 Some(claim.partition_id),
                 answer.lease.map(|lease| lease.to_string()),
                 status,
@@ -61,22 +61,12 @@ impl Parts {
         let items: Vec<PushItem<'_>> = self
             .pushes
             .iter()
-            .map(|(queue, partition, id)| PushItem {
-                queue,
-                partition,
-                transaction_id: Some(id),
-                payload: b"1",
-                producer_sub: None,
-                trace_id: None,
-            })
+            .map(|(queue, partition, id)| item(queue, partition, Some(id)))
             .collect();
-        let (acks, positions) = (self.acks, self.positions);
-        let pushes = PushBatch::Items(&items);
-        let (kv, request) = (self.keys, REQUEST);
-        let mut transaction = CommitRequest::new(T, pushes, request);
-        transaction.acks = acks;
-        transaction.positions = positions;
-        transaction.kv = kv;
+        let mut transaction = CommitRequest::new(T, PushBatch::Items(&items), REQUEST);
+        transaction.acks = self.acks;
+        transaction.positions = self.positions;
+        transaction.kv = self.keys;
         rig.api().commit(transaction, DEADLINE).await.unwrap()
     }
 }
@@ -140,7 +130,7 @@ async fn a_refused_ack_leaves_nothing_and_the_leases_run_on() {
     let mut unknown = bundle();
     unknown.acks[2].item.transaction_id = "never".to_owned();
     assert_eq!(refused(&unknown.run(&rig).await), RollbackReason::RejectedAck);
-    assert!(ids(&rig.pop("out", queue_mode(), 1).await).is_empty());
+    assert!(ids(&rig.pop("out", QUEUE_MODE, 1).await).is_empty());
     assert_eq!(statuses(&bundle().run(&rig).await), [PushStatus::Queued(Offset(0))]);
     // Sent again it is another transaction, and its leases are gone.
     assert_eq!(refused(&bundle().run(&rig).await), RollbackReason::RejectedAck);
