@@ -1,15 +1,12 @@
 //! The boundaries of a partition's appends and what each counts, in the active file, in sealed ones, and across them.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
-use std::sync::Arc;
-
-use queen_io::{Disk, SimDisk};
-use queen_qlog::{DurablePoint, EntryWrite, MessageWrite, Place, Qlog};
+use queen_io::SimDisk;
+use queen_qlog::{EntryWrite, MessageWrite, Place, Qlog};
 use queen_record::compress::PayloadCompressor;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash};
 
-use crate::common::{DIR, options, reopen};
+use crate::common::{DIR, edit, open, options};
 
 const LOG: LogId = LogId(10_000);
 const P: PartitionId = PartitionId(7);
@@ -95,31 +92,27 @@ fn check(qlog: &Qlog, made: &[Made]) {
 
 #[test]
 fn appends_and_what_they_count() {
-    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
-    let open = || reopen(&disk, options(DIR, 1500), &DurablePoint::default()).unwrap().0;
-    let qlog = open();
+    let disk = SimDisk::new();
+    let qlog = open(&disk, options(DIR, 1500));
     let made = fill(&qlog, 24);
     assert!(qlog.stats().rolls > 3, "several files");
     check(&qlog, &made);
     while qlog.background().unwrap() {}
     check(&qlog, &made);
     drop(qlog);
-    check(&open(), &made);
+    check(&open(&disk, options(DIR, 1500)), &made);
 }
 
 #[test]
 fn a_head_that_is_not_the_indexed_one_is_damage() {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-    let (qlog, _, _) = reopen(&disk, options(DIR, 1 << 20), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, options(DIR, 1 << 20));
     fill(&qlog, 4);
     let (path, _) =
         sim.files().into_iter().find(|(path, _)| path.ends_with("r00000001.qlog")).unwrap();
-    let mut bytes = sim.contents(&path).unwrap();
     // The count in the head of the second record, behind the first one's 49 bytes, hash and payload.
     let at = 32 + (49 + 16 + 7) + 4 + 8 + 8 + 8 + 8;
-    bytes[at] ^= 1;
-    sim.set_contents(&path, &bytes);
+    edit(&sim, &path, |bytes| bytes[at] ^= 1);
     let found = qlog.retained_bytes(LOG, P, Offset(0)..Offset(9));
     assert!(found.unwrap_err().to_string().contains("the record does not match its index"));
 }

@@ -1,13 +1,13 @@
 //! A scripted writer over a few logs, and the list of what it wrote.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 pub(crate) mod run;
+pub(crate) mod watched;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use queen_io::Disk;
+use queen_io::{Disk, SimDisk};
 use queen_qlog::{
     Cut, DurablePoint, EntryWrite, Fault, FoundHash, MessageWrite, OpenError, Options, Qlog,
     ReadLimit, RecoveredEntry, SeqRange,
@@ -89,10 +89,22 @@ impl Model {
             self.next.insert((append.log, append.partition), end);
         }
     }
+
+    /// A copy without the entries above `index`.
+    pub(crate) fn up_to(&self, index: EntryIndex) -> Self {
+        let mut kept = self.clone();
+        kept.truncate(index);
+        kept
+    }
 }
 
 pub(crate) fn write(qlog: &Qlog, group: &[Entry]) -> Result<Vec<LogId>, Fault> {
     write_in_term(qlog, group, 7)
+}
+
+/// Writes a group and syncs it.
+pub(crate) fn commit(qlog: &Qlog, group: &[Entry]) {
+    qlog.sync(&write(qlog, group).unwrap()).unwrap();
 }
 
 pub(crate) fn write_in_term(qlog: &Qlog, group: &[Entry], term: u64) -> Result<Vec<LogId>, Fault> {
@@ -132,14 +144,43 @@ pub(crate) fn options(dir: impl AsRef<Path>, segment_bytes: u64) -> Options {
 
 pub(crate) type Opening = Result<(Qlog, Vec<RecoveredEntry>, Cut), OpenError>;
 
-pub(crate) fn reopen(disk: &Arc<dyn Disk>, options: Options, durable: &DurablePoint) -> Opening {
-    let (qlog, recovery) = Qlog::open(disk.clone(), options, durable)?;
+pub(crate) fn reopen(
+    disk: &(impl Disk + Clone),
+    options: Options,
+    durable: &DurablePoint,
+) -> Opening {
+    let (qlog, recovery) = Qlog::open(Arc::new(disk.clone()), options, durable)?;
     let mut entries = Vec::new();
     let cut = recovery.for_each(&mut |entry| {
         entries.push(entry);
         Ok(())
     })?;
     Ok((qlog, entries, cut))
+}
+
+/// Opens the logs without a durable point.
+pub(crate) fn open(disk: &(impl Disk + Clone), options: Options) -> Qlog {
+    reopen(disk, options, &DurablePoint::default()).unwrap().0
+}
+
+/// Every file with its bytes.
+pub(crate) fn contents(sim: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
+    let files = sim.files().into_iter();
+    files.map(|(path, _)| (path.clone(), sim.contents(&path).unwrap())).collect()
+}
+
+pub(crate) fn edit(sim: &SimDisk, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = sim.contents(path).unwrap();
+    change(&mut bytes);
+    sim.set_contents(path, &bytes);
+}
+
+/// What was promised after how many calls.
+#[derive(Clone)]
+pub(crate) struct Promise {
+    pub(crate) calls: u64,
+    pub(crate) synced: EntryIndex,
+    pub(crate) durable: DurablePoint,
 }
 
 /// Whether `found` are the model's entries from `first` on, with all their messages.

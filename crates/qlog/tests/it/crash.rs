@@ -2,29 +2,16 @@
 //!
 //! Whatever is left must open; every synced entry is there, what is there is a prefix of what was sent, opening again
 //! changes no byte, a cut during recovery leads to the same end, and writing goes on.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
-use std::path::PathBuf;
-use std::sync::Arc;
-
+use queen_io::SimDisk;
 use queen_io::sim::{Choice, Explorer};
-use queen_io::{Disk, SimDisk};
-use queen_qlog::{DurablePoint, Options, Qlog};
+use queen_qlog::{DurablePoint, Qlog};
 use queen_record::ids::EntryIndex;
 
-use crate::common::{DIR, Model, assert_entries, assert_reads, options, reopen, write};
-
-fn settings() -> Options {
-    Options { prealloc_min_syncs: 1, prealloc_kb: 1, ..options(DIR, 700) }
-}
-
-/// What was promised after how many calls.
-#[derive(Clone)]
-struct Promise {
-    calls: u64,
-    synced: EntryIndex,
-    durable: DurablePoint,
-}
+use crate::common::run::settings;
+use crate::common::{
+    Model, Promise, assert_entries, assert_reads, commit, contents, open, reopen, write,
+};
 
 fn promise(promises: &mut Vec<Promise>, sim: &SimDisk, qlog: &Qlog, durable: &DurablePoint) {
     promises.push(Promise {
@@ -36,10 +23,9 @@ fn promise(promises: &mut Vec<Promise>, sim: &SimDisk, qlog: &Qlog, durable: &Du
 
 /// Groups over three logs and the system log, with rolls, files made ahead, zeros ahead, side files and points.
 fn run(sim: &SimDisk, model: &mut Model, rounds: u64, background: bool) -> Vec<Promise> {
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let mut durable = DurablePoint::default();
     let mut promises = vec![Promise { calls: 0, synced: EntryIndex(0), durable: durable.clone() }];
-    let (qlog, _, _) = reopen(&disk, settings(), &durable).unwrap();
+    let (qlog, _, _) = reopen(sim, settings(), &durable).unwrap();
     for round in 0..rounds {
         let mut group = vec![model.entry(&[(10_000, 1), (10_001, 2)], 2, 60, &[])];
         if round % 2 == 0 {
@@ -69,23 +55,16 @@ fn run(sim: &SimDisk, model: &mut Model, rounds: u64, background: bool) -> Vec<P
     promises
 }
 
-fn logs(sim: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
-    let files = sim.files().into_iter();
-    files.map(|(path, _)| (path.clone(), sim.contents(&path).unwrap())).collect()
-}
-
 /// Opens the image and checks what is there; the entries it holds.
 fn check(image: &SimDisk, model: &Model, promise: &Promise, note: &str, read: bool) -> Model {
-    let disk: Arc<dyn Disk> = Arc::new(image.clone());
-    let (qlog, entries, cut) = match reopen(&disk, settings(), &promise.durable) {
+    let (qlog, entries, cut) = match reopen(image, settings(), &promise.durable) {
         Ok(opened) => opened,
-        Err(error) => unreachable_open(note, &error.to_string()),
+        Err(error) => panic!("{note}: a power cut was refused: {error}"),
     };
     assert!(cut.last >= promise.synced, "{note}: {} of {}", cut.last, promise.synced);
     assert_eq!(cut.last.0, promise.durable.index.0 + entries.len() as u64, "{note}");
     assert_entries(model, promise.durable.index.next(), &entries);
-    let mut kept = model.clone();
-    kept.truncate(cut.last);
+    let kept = model.up_to(cut.last);
     assert_eq!(kept.last(), cut.last, "{note}");
     if read {
         assert_reads(&qlog, &kept);
@@ -93,21 +72,13 @@ fn check(image: &SimDisk, model: &Model, promise: &Promise, note: &str, read: bo
     kept
 }
 
-fn unreachable_open(note: &str, error: &str) -> ! {
-    std::panic::panic_any(format!("{note}: a power cut was refused: {error}"))
-}
-
 fn check_again(image: &SimDisk, kept: &Model, promise: &Promise, note: &str) {
-    let before = logs(image);
+    let before = contents(image);
     check(image, kept, promise, note, false);
-    assert!(before == logs(image), "{note}: opening again changed something");
+    assert!(before == contents(image), "{note}: opening again changed something");
 }
 
-fn explore(rounds: u64, background: bool, seed: u64) -> usize {
-    explore_on(&SimDisk::new(), rounds, background, seed)
-}
-
-fn explore_on(sim: &SimDisk, rounds: u64, background: bool, seed: u64) -> usize {
+fn explore(sim: &SimDisk, rounds: u64, background: bool, seed: u64) -> usize {
     let mut model = Model::default();
     let promises = run(sim, &mut model, rounds, background);
     let mut images = 0;
@@ -150,14 +121,13 @@ fn during_recovery(
 
 /// Writing goes on after recovery, and a second cut that keeps nothing unsynced loses nothing of it.
 fn go_on(image: &SimDisk, mut model: Model, promise: &Promise, note: &str) {
-    let disk: Arc<dyn Disk> = Arc::new(image.clone());
-    let (qlog, _, _) = reopen(&disk, settings(), &promise.durable).unwrap();
+    let (qlog, _, _) = reopen(image, settings(), &promise.durable).unwrap();
     for _ in 0..4 {
         let group = [
             model.entry(&[(10_000, 1), (10_001, 2), (10_002, 3)], 2, 70, &[]),
             model.entry(&[(10_001, 2)], 1, 10, &[0]),
         ];
-        qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+        commit(&qlog, &group);
         while qlog.background().unwrap() {}
     }
     assert_reads(&qlog, &model);
@@ -171,13 +141,13 @@ fn go_on(image: &SimDisk, mut model: Model, promise: &Promise, note: &str) {
 
 #[test]
 fn every_power_cut_of_a_run_recovers() {
-    let images = explore(10, true, 1);
+    let images = explore(&SimDisk::new(), 10, true, 1);
     assert!(images > 1000, "{images} images");
 }
 
 #[test]
 fn every_power_cut_recovers_without_files_made_ahead() {
-    let images = explore(9, false, 2);
+    let images = explore(&SimDisk::new(), 9, false, 2);
     assert!(images > 500, "{images} images");
 }
 
@@ -190,8 +160,7 @@ fn a_failed_call_poisons_and_loses_nothing_acknowledged() {
         for fault in [SimFault::Eio, SimFault::Enospc, SimFault::ShortWrite] {
             let sim = SimDisk::new();
             sim.fail_call(call, fault);
-            let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-            let Ok((qlog, _, _)) = reopen(&disk, settings(), &DurablePoint::default()) else {
+            let Ok((qlog, _, _)) = reopen(&sim, settings(), &DurablePoint::default()) else {
                 continue;
             };
             let mut model = Model::default();
@@ -225,7 +194,7 @@ fn every_sync_is_needed() {
     for site in sim.sync_sites() {
         let sim = SimDisk::new();
         sim.drop_sync(&site);
-        let outcome = std::panic::catch_unwind(|| explore_on(&sim, 7, true, 1));
+        let outcome = std::panic::catch_unwind(|| explore(&sim, 7, true, 1));
         if outcome.is_ok() {
             unneeded.push(site);
         }
@@ -237,19 +206,17 @@ fn every_sync_is_needed() {
 #[test]
 fn recovered_entries_are_durable() {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let mut model = Model::default();
-    let (qlog, _, _) = reopen(&disk, settings(), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, settings());
     let first = [model.entry(&[(10_000, 1), (10_001, 2)], 1, 30, &[])];
-    qlog.sync(&write(&qlog, &first).unwrap()).unwrap();
+    commit(&qlog, &first);
     let durable = qlog.durable_point(EntryIndex(1));
     for point in [DurablePoint::default(), durable] {
         let group = [model.entry(&[(10_000, 1), (10_001, 2)], 1, 30, &[0])];
-        let disk_now = Arc::new(sim.clone()) as Arc<dyn Disk>;
-        let (qlog, _, _) = reopen(&disk_now, settings(), &point).unwrap();
+        let (qlog, _, _) = reopen(&sim, settings(), &point).unwrap();
         write(&qlog, &group).unwrap();
         drop(qlog);
-        let (_, _, cut) = reopen(&disk_now, settings(), &point).unwrap();
+        let (_, _, cut) = reopen(&sim, settings(), &point).unwrap();
         assert_eq!(cut.last, model.last());
         let promise = Promise { calls: 0, synced: model.last(), durable: point };
         check(&sim.crash_now(&Choice::AllLost), &model, &promise, "killed, then cut", true);

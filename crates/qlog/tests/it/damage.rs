@@ -1,16 +1,14 @@
 //! Damage in the file that is being written: what it holds elsewhere is served on, also after the next start.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use std::path::Path;
-use std::sync::Arc;
 
+use queen_io::SimDisk;
 use queen_io::sim::Choice;
-use queen_io::{Disk, SimDisk};
 use queen_qlog::{DurablePoint, Qlog, ReadError, ReadLimit, SeqRange};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId};
 
-use crate::common::{DIR, Model, options, reopen, write};
+use crate::common::{DIR, Model, commit, edit, open, options, reopen};
 
 const LOG: u64 = 10_000;
 const ACTIVE: &str = "/qlog/q10000/r00000001.qlog";
@@ -20,12 +18,10 @@ const HEADER: usize = 32;
 
 fn written() -> (SimDisk, Qlog, Model) {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let mut model = Model::default();
-    let (qlog, _, _) = reopen(&disk, options(DIR, 1 << 20), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, options(DIR, 1 << 20));
     for _ in 0..MESSAGES {
-        let group = [model.entry(&PARTITIONS.map(|id| (LOG, id)), 1, 20, &[])];
-        qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+        commit(&qlog, &[model.entry(&PARTITIONS.map(|id| (LOG, id)), 1, 20, &[])]);
     }
     (sim, qlog, model)
 }
@@ -52,12 +48,10 @@ fn readable(qlog: &Qlog) -> Vec<bool> {
 
 /// Takes another entry, and starts again from a point behind it.
 fn goes_on(sim: &SimDisk, qlog: Qlog, model: &mut Model) -> Qlog {
-    let group = [model.entry(&[(LOG, 1)], 1, 20, &[])];
-    qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+    commit(&qlog, &[model.entry(&[(LOG, 1)], 1, 20, &[])]);
     let point = qlog.durable_point(model.last());
     drop(qlog);
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-    let (qlog, found, _) = reopen(&disk, options(DIR, 1 << 20), &point).unwrap();
+    let (qlog, found, _) = reopen(sim, options(DIR, 1 << 20), &point).unwrap();
     assert!(found.is_empty());
     qlog
 }
@@ -75,9 +69,7 @@ fn a_flipped_byte_of_the_active_file_costs_one_record_also_after_a_start() {
         // Met by a reader, or by nobody before the file is full.
         for is_read in [true, false] {
             let (sim, qlog, mut model) = written();
-            let mut bad = sim.contents(Path::new(ACTIVE)).unwrap();
-            bad[at] ^= 0x10;
-            sim.set_contents(Path::new(ACTIVE), &bad);
+            edit(&sim, Path::new(ACTIVE), |bytes| bytes[at] ^= 0x10);
             let before = readable(&qlog);
             let count = before.iter().filter(|there| !**there).count();
             assert!(count <= 1, "byte {at}: {before:?}");
@@ -135,7 +127,7 @@ fn messages_beside_a_damaged_one_are_recognised_also_after_a_power_cut() {
     assert_eq!((qlog.stats().rolls, qlog.damage_met().len()), (1, 2));
     assert_eq!(recognised(&qlog), expected);
     let point = qlog.durable_point(model.last());
-    let disk: Arc<dyn Disk> = Arc::new(sim.crash_now(&Choice::AllLost));
+    let disk = sim.crash_now(&Choice::AllLost);
     let (qlog, _, _) = reopen(&disk, options(DIR, 1 << 20), &point).unwrap();
     assert_eq!(recognised(&qlog), expected);
     assert_eq!(readable(&qlog), expected);
@@ -181,9 +173,7 @@ fn a_record_of_another_place_costs_the_one_that_stood_there() {
     costs_itself(|sim, records, place| {
         let (at, len) = records[place];
         let same = records.iter().find(|(other, size)| *other != at && *size == len).unwrap();
-        let mut bytes = sim.contents(Path::new(ACTIVE)).unwrap();
-        bytes.copy_within(same.0..same.0 + len, at);
-        sim.set_contents(Path::new(ACTIVE), &bytes);
+        edit(sim, Path::new(ACTIVE), |bytes| bytes.copy_within(same.0..same.0 + len, at));
     });
 }
 
@@ -206,8 +196,7 @@ fn side_files_that_the_disk_does_not_give_are_made_again() {
         sim.set_unreadable(&path, len - 1..len);
         let point = qlog.durable_point(model.last());
         drop(qlog);
-        let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-        let (qlog, _, _) = reopen(&disk, options(DIR, 1 << 20), &point).unwrap();
+        let (qlog, _, _) = reopen(&sim, options(DIR, 1 << 20), &point).unwrap();
         assert!(readable(&qlog).into_iter().all(|there| there) && recognised(&qlog)[0], "{side}");
     }
 }
@@ -220,8 +209,7 @@ fn damage_before_sound_entries_is_refused_when_the_store_is_gone() {
     for is_last in [false, true] {
         let (sim, qlog, mut model) = written();
         if is_last {
-            let group = [model.entry(&[(OTHER, 9)], 1, 20, &[])];
-            qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+            commit(&qlog, &[model.entry(&[(OTHER, 9)], 1, 20, &[])]);
         }
         qlog.point_written(&qlog.durable_point(model.last()));
         drop(qlog);
@@ -230,8 +218,7 @@ fn damage_before_sound_entries_is_refused_when_the_store_is_gone() {
         let place = if is_last { records.len() - 1 } else { 3 };
         bytes[records[place].0 + 20] ^= 1;
         sim.set_contents(Path::new(ACTIVE), &bytes);
-        let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-        let open = || reopen(&disk, options(DIR, 1 << 20), &DurablePoint::default());
+        let open = || reopen(&sim, options(DIR, 1 << 20), &DurablePoint::default());
         let Err(error) = open() else { panic!("it starts, {is_last}") };
         let at = format!("byte {} of {ACTIVE}", records[place].0);
         assert!(error.to_string().contains(&at) && error.to_string().contains("FILES"), "{error}");

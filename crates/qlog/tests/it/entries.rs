@@ -1,6 +1,5 @@
 //! Entries read back by index: what was appended comes back, from any place, in pieces of any size, after restarts and
 //! truncations; damage is an error; what reclaim took is its own error.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +11,7 @@ use queen_qlog::{EntryReader, ReadError, Rewrite, StoredEntry};
 use queen_record::ids::{EntryIndex, LogId};
 
 use crate::common::reopen;
-use crate::common::run::{ALL, Run, assert_not_there, assert_reads, handle, read, settings};
+use crate::common::run::{ALL, Run, assert_not_there, assert_reads, read, settings};
 
 #[test]
 fn what_was_appended_is_read() {
@@ -56,7 +55,7 @@ fn entries_are_read_after_a_restart() {
         if with_point {
             run.point(EntryIndex(run.last().0 / 2));
         }
-        let (qlog, recovered, _) = reopen(&handle(&run.sim), settings(), &run.durable).unwrap();
+        let (qlog, recovered, _) = reopen(&run.sim, settings(), &run.durable).unwrap();
         assert_reads(&qlog, &run.wanted);
         assert_eq!(qlog.last_entry(), (run.last(), Some(5)));
         let above = run.wanted.iter().filter(|entry| entry.index > run.durable.index);
@@ -76,7 +75,7 @@ fn the_term_of_the_points_own_entry_is_read() {
     let mut run = Run::new();
     run.fill(3, 4);
     run.point(run.last());
-    let (qlog, _, _) = reopen(&handle(&run.sim), settings(), &run.durable).unwrap();
+    let (qlog, _, _) = reopen(&run.sim, settings(), &run.durable).unwrap();
     assert_eq!(qlog.last_entry(), (run.last(), None));
     let last = run.last().0;
     let found = read(&qlog, &mut EntryReader::default(), last, last + 1, 0).unwrap();
@@ -293,7 +292,7 @@ fn the_floor_holds_reclaim_back_and_what_is_below_it_is_not_there() {
         }
         assert!(taken > 3, "{taken}");
         // After a restart too.
-        let (qlog, _, _) = reopen(&handle(&run.sim), settings(), &run.durable).unwrap();
+        let (qlog, _, _) = reopen(&run.sim, settings(), &run.durable).unwrap();
         assert_reads(&qlog, &run.wanted[30..]);
     }
 }

@@ -1,130 +1,21 @@
 //! Catching up: what it costs, counted at the disk, and that it goes on beside a writer that changes everything.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    reason = "a test may fail loudly, and says its seed"
-)]
+#![allow(clippy::print_stdout, reason = "a test says its seed")]
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use queen_io::{DirEntry, Disk, DiskFile, OpenMode, RealDisk, SimDisk};
-use queen_qlog::{DurablePoint, EntryReader, Options, Qlog, ReadError, StoredEntry};
+use queen_io::{Disk, RealDisk, SimDisk};
+use queen_qlog::{EntryReader, Options, Qlog, ReadError, StoredEntry};
 use queen_record::ids::{EntryIndex, LogId};
 
-use crate::common::run::{ALL, handle, stored};
-use crate::common::{DIR, Model, options, reopen, write_in_term};
+use crate::common::run::{ALL, read, stored};
+use crate::common::watched::Watched;
+use crate::common::{DIR, Model, open, options, reopen, write_in_term};
 
-/// Counts what is read.
-#[derive(Clone)]
-struct CountingDisk {
-    disk: SimDisk,
-    bytes: Arc<AtomicU64>,
-    calls: Arc<AtomicU64>,
-}
-
-struct CountingFile {
-    file: Arc<dyn DiskFile>,
-    bytes: Arc<AtomicU64>,
-    calls: Arc<AtomicU64>,
-}
-
-impl CountingDisk {
-    fn new() -> Self {
-        Self { disk: SimDisk::new(), bytes: Arc::default(), calls: Arc::default() }
-    }
-
-    /// Bytes and calls since the last time.
-    fn take(&self) -> (u64, u64) {
-        (self.bytes.swap(0, Ordering::SeqCst), self.calls.swap(0, Ordering::SeqCst))
-    }
-}
-
-impl Disk for CountingDisk {
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let (bytes, calls) = (self.bytes.clone(), self.calls.clone());
-        Ok(Arc::new(CountingFile { file: self.disk.open(path, mode)?, bytes, calls }))
-    }
-
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.create_dir(path)
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.disk.list(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-
-    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.link(from, to)
-    }
-
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_file(path)
-    }
-
-    fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_dir(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.sync_dir(path)
-    }
-
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.disk.exists(path)
-    }
-}
-
-impl DiskFile for CountingFile {
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let count = self.file.read_at(buf, offset)?;
-        self.bytes.fetch_add(count as u64, Ordering::SeqCst);
-        self.calls.fetch_add(1, Ordering::SeqCst);
-        Ok(count)
-    }
-
-    fn read_at_nowait(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
-        self.file.read_at_nowait(buf, offset)
-    }
-
-    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.file.write_all_at(bytes, offset)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-
-    fn forget_range(&self, offset: u64, len: u64) {
-        self.file.forget_range(offset, len);
-    }
-}
-
-fn read(
-    qlog: &Qlog,
-    reader: &mut EntryReader,
-    from: u64,
-    to: u64,
-    max: usize,
-) -> Result<Vec<StoredEntry>, ReadError> {
-    qlog.entries(reader, EntryIndex(from), EntryIndex(to), max)
+/// The bytes read and the reads since the last call.
+fn take_reads(disk: &Watched) -> (u64, u64) {
+    (disk.counts.bytes_read.swap(0, Ordering::SeqCst), disk.counts.reads.swap(0, Ordering::SeqCst))
 }
 
 /// Appends `count` entries of one message each, in groups, round about the logs.
@@ -144,10 +35,9 @@ fn point(qlog: &Qlog, model: &Model) {
 #[test]
 fn a_catch_up_reads_every_byte_about_once() {
     for (logs, segment_bytes) in [(1, 40_000), (40, 40_000), (300, 40_000), (2, 900_000)] {
-        let counting = CountingDisk::new();
-        let disk: Arc<dyn Disk> = Arc::new(counting.clone());
+        let disk = Watched::default();
         let settings = options(DIR, segment_bytes);
-        let (qlog, _, _) = reopen(&disk, settings, &DurablePoint::default()).unwrap();
+        let qlog = open(&disk, settings);
         let mut model = Model::default();
         fill(&qlog, &mut model, 6000, logs, 200);
         // Nothing in memory tells where the entries are.
@@ -155,7 +45,7 @@ fn a_catch_up_reads_every_byte_about_once() {
         while qlog.background().unwrap() {}
         let bytes = qlog.stats().bytes;
         let files = qlog.stats().files;
-        counting.take();
+        take_reads(&disk);
         let mut reader = EntryReader::default();
         let mut next = 1;
         let mut calls = 0;
@@ -164,7 +54,7 @@ fn a_catch_up_reads_every_byte_about_once() {
             next += found.len() as u64;
             calls += 1;
         }
-        let (read_bytes, reads) = counting.take();
+        let (read_bytes, reads) = take_reads(&disk);
         println!(
             "{logs} logs, {files} files of {bytes} bytes: {read_bytes} bytes in {reads} reads, {calls} calls"
         );
@@ -176,37 +66,35 @@ fn a_catch_up_reads_every_byte_about_once() {
 
 #[test]
 fn a_reader_that_follows_reads_what_is_new() {
-    let counting = CountingDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(counting.clone());
-    let (qlog, _, _) = reopen(&disk, options(DIR, 100_000), &DurablePoint::default()).unwrap();
+    let disk = Watched::default();
+    let qlog = open(&disk, options(DIR, 100_000));
     let mut model = Model::default();
     fill(&qlog, &mut model, 2000, 50, 300);
     point(&qlog, &model);
     let mut reader = EntryReader::default();
     read(&qlog, &mut reader, 1, u64::MAX, ALL).unwrap();
     let before = qlog.stats().bytes;
-    counting.take();
+    take_reads(&disk);
     for _ in 0..100 {
         let next = model.last().0 + 1;
         fill(&qlog, &mut model, 20, 50, 300);
         assert_eq!(read(&qlog, &mut reader, next, u64::MAX, ALL).unwrap().len(), 20);
     }
     let new = qlog.stats().bytes - before;
-    let (bytes, _) = counting.take();
+    let (bytes, _) = take_reads(&disk);
     assert!(bytes <= new, "{bytes} of {new}");
     // Marks tell a new reader where the newest entries are, and in which logs there is none.
     read(&qlog, &mut EntryReader::default(), model.last().0, u64::MAX, ALL).unwrap();
-    let (bytes, _) = counting.take();
+    let (bytes, _) = take_reads(&disk);
     assert!(bytes < 5000, "{bytes}");
 }
 
 #[test]
 fn a_new_place_costs_little_in_a_large_file() {
     for sealed in [false, true] {
-        let counting = CountingDisk::new();
-        let disk: Arc<dyn Disk> = Arc::new(counting.clone());
+        let disk = Watched::default();
         let settings = options(DIR, if sealed { 7_000_000 } else { 60_000_000 });
-        let (qlog, _, _) = reopen(&disk, settings.clone(), &DurablePoint::default()).unwrap();
+        let qlog = open(&disk, settings.clone());
         let mut model = Model::default();
         fill(&qlog, &mut model, 20_000, 2, 700);
         point(&qlog, &model);
@@ -214,11 +102,11 @@ fn a_new_place_costs_little_in_a_large_file() {
         let durable = qlog.durable_point(model.last());
         let (again, _, _) = reopen(&disk, settings, &durable).unwrap();
         for (qlog, is_again) in [(qlog, false), (again, true)] {
-            counting.take();
+            take_reads(&disk);
             for from in (1..20_000).step_by(1237) {
                 let found = read(&qlog, &mut EntryReader::default(), from, from + 2, ALL).unwrap();
                 assert_eq!(found[1], stored(&model.entries[usize::try_from(from).unwrap()], 1));
-                let (bytes, _) = counting.take();
+                let (bytes, _) = take_reads(&disk);
                 // Two logs of 8 MB each.
                 assert!(bytes < 1_500_000, "from {from}: {bytes} bytes, again: {is_again}");
             }
@@ -390,9 +278,9 @@ fn follow(qlog: &Qlog, story: &Mutex<Story>, turns: &Turns, random: &mut Random)
     }
 }
 
-fn beside_a_writer(disk: &Arc<dyn Disk>, settings: Options, seed: u64, steps: u64) {
+fn beside_a_writer(disk: &(impl Disk + Clone), settings: Options, seed: u64, steps: u64) {
     println!("seed {seed}");
-    let (qlog, _, _) = reopen(disk, settings, &DurablePoint::default()).unwrap();
+    let qlog = open(disk, settings);
     qlog.set_floor(EntryIndex(0));
     let story = Mutex::new(Story::default());
     let turns = Turns::default();
@@ -420,7 +308,7 @@ fn beside_a_writer(disk: &Arc<dyn Disk>, settings: Options, seed: u64, steps: u6
 #[test]
 fn readers_go_on_beside_a_writer() {
     for seed in 0..12 {
-        beside_a_writer(&handle(&SimDisk::new()), options(DIR, 2000), seed, 600);
+        beside_a_writer(&SimDisk::new(), options(DIR, 2000), seed, 600);
     }
 }
 
@@ -429,6 +317,6 @@ fn readers_go_on_beside_a_writer_on_a_real_disk() {
     for seed in 100..102 {
         let dir = tempfile::tempdir().unwrap();
         let settings = options(dir.path().join("qlog"), 2000);
-        beside_a_writer(&(Arc::new(RealDisk) as Arc<dyn Disk>), settings, seed, 200);
+        beside_a_writer(&RealDisk, settings, seed, 200);
     }
 }

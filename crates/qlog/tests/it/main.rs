@@ -1,4 +1,5 @@
 //! Tests of the queue logs on a simulated disk.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 mod appends;
 mod bounded;

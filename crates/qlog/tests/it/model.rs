@@ -1,16 +1,15 @@
 //! A log against a list: whatever is appended, rolled, sealed and reopened reads back the same.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
-
-use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use queen_io::{Disk, RealDisk, SimDisk};
+use queen_io::{RealDisk, SimDisk};
 use queen_qlog::{DurablePoint, Options, ReadLimit};
 use queen_record::ids::{EntryIndex, Offset};
 use queen_record::layout::Shards;
 
-use crate::common::{DIR, Model, assert_entries, assert_reads, options, reopen, write};
+use crate::common::{
+    DIR, Model, assert_entries, assert_reads, commit, open, options, reopen, write,
+};
 
 /// Targets, messages per target, payload bytes, logs that are only touched.
 type EntryPlan = (Vec<(u64, u64)>, usize, usize, Vec<u64>);
@@ -50,7 +49,7 @@ proptest! {
     fn a_log_is_a_list(
         steps in vec(step(), 1..40), segment in 200u64..2000, prealloc in 0u32..3,
     ) {
-        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+        let disk = SimDisk::new();
         let settings = || Options {
             prealloc_kb: prealloc, prealloc_min_syncs: 2, ..options(DIR, segment)
         };
@@ -100,7 +99,6 @@ proptest! {
 fn a_real_directory_reads_back() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("qlog");
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let settings = Options {
         fsync_threads: 3,
         fd_cache: 2,
@@ -109,7 +107,7 @@ fn a_real_directory_reads_back() {
         ..options(&dir, 3000)
     };
     let mut model = Model::default();
-    let (qlog, _, _) = reopen(&disk, settings.clone(), &DurablePoint::default()).unwrap();
+    let qlog = open(&RealDisk, settings.clone());
     for round in 0..200 {
         let targets = [(2, 1), (3, 2), (4, round % 7)];
         let group = [model.entry(&targets, 3, 100, &[5]), model.entry(&[], 0, 0, &[0])];
@@ -127,20 +125,18 @@ fn a_real_directory_reads_back() {
     let point = qlog.durable_point(EntryIndex(350));
     assert_eq!(point.layout, Some((1, 4)));
     drop(qlog);
-    let (qlog, entries, cut) = reopen(&disk, settings, &point).unwrap();
+    let (qlog, entries, cut) = reopen(&RealDisk, settings, &point).unwrap();
     assert_eq!((entries.len(), cut.delivered, cut.bytes), (50, 50, 0));
     assert_entries(&model, EntryIndex(351), &entries);
     assert_reads(&qlog, &model);
-    let group = [model.entry(&[(2, 1)], 1, 10, &[])];
-    qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+    commit(&qlog, &[model.entry(&[(2, 1)], 1, 10, &[])]);
     assert_reads(&qlog, &model);
 }
 
 #[test]
 fn a_read_that_may_not_wait_takes_only_what_is_in_memory() {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-    let (qlog, _, _) = reopen(&disk, options(DIR, 1 << 20), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, options(DIR, 1 << 20));
     let mut model = Model::default();
     let group = [model.entry(&[(10_000, 1)], 2, 100, &[])];
     write(&qlog, &group).unwrap();
@@ -155,13 +151,12 @@ fn a_read_that_may_not_wait_takes_only_what_is_in_memory() {
 #[test]
 fn a_roll_keeps_a_group_in_one_file_and_seals_without_zeros() {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let settings = Options { prealloc_min_syncs: 0, ..options(DIR, 4000) };
-    let (qlog, _, _) = reopen(&disk, settings, &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, settings);
     let mut model = Model::default();
     for _ in 0..60 {
         let group: Vec<_> = (0..3).map(|_| model.entry(&[(10_000, 1)], 1, 50, &[])).collect();
-        qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+        commit(&qlog, &group);
         while qlog.background().unwrap() {}
     }
     let stats = qlog.stats();
@@ -176,9 +171,9 @@ fn a_roll_keeps_a_group_in_one_file_and_seals_without_zeros() {
 /// An index of several blocks, over which the records of a partition reach, in more files than one.
 #[test]
 fn sealed_files_of_many_records_read_back() {
-    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+    let disk = SimDisk::new();
     let settings = || options(DIR, 60_000);
-    let (qlog, _, _) = reopen(&disk, settings(), &DurablePoint::default()).unwrap();
+    let qlog = open(&disk, settings());
     let mut model = Model::default();
     for round in 0..700 {
         // One partition in each entry, one now and then, and one that is not in every file.
@@ -186,8 +181,7 @@ fn sealed_files_of_many_records_read_back() {
         targets.extend((round % 7 == 0).then_some((10_000, 6)));
         targets.extend((round % 300 == 299).then_some((10_000, 7)));
         let messages = 1 + round % 3;
-        let group = [model.entry(&targets, messages, 10, &[])];
-        qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+        commit(&qlog, &[model.entry(&targets, messages, 10, &[])]);
     }
     while qlog.background().unwrap() {}
     assert!(qlog.stats().files > 2);
@@ -198,9 +192,8 @@ fn sealed_files_of_many_records_read_back() {
 fn ten_thousand_logs_open_without_a_handle_each() {
     let sim = SimDisk::new();
     sim.forget_journal();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let mut model = Model::default();
-    let (qlog, _, _) = reopen(&disk, options(DIR, 1 << 20), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, options(DIR, 1 << 20));
     let logs: Vec<u64> = (10_000..20_000).collect();
     let mut synced = Vec::new();
     for chunk in logs.chunks(500) {
@@ -211,7 +204,7 @@ fn ten_thousand_logs_open_without_a_handle_each() {
     let point = qlog.durable_point(EntryIndex(10));
     assert_eq!(point.logs.len(), 5000);
     drop(qlog);
-    let (qlog, entries, cut) = reopen(&disk, options(DIR, 1 << 20), &point).unwrap();
+    let (qlog, entries, cut) = reopen(&sim, options(DIR, 1 << 20), &point).unwrap();
     assert_eq!((entries.len(), cut.bytes, qlog.stats().logs), (10, 0, 10_000));
     assert_eq!(qlog.durable_point(EntryIndex(20)).logs.len(), 10_000);
 }

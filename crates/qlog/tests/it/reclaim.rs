@@ -1,15 +1,15 @@
 //! Giving space back: what goes is recorded first, and a power cut at any place leaves a directory that opens.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use queen_io::sim::{Choice, Explorer, SimFault};
-use queen_io::{Disk, SimDisk};
+use queen_io::{RealDisk, SimDisk};
 use queen_qlog::{DurablePoint, OpenError, Options, Qlog, ReadError, ReadLimit, Rewrite};
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
 
-use crate::common::{ALL, DIR, Entry, Model, assert_entries, options, reopen, write};
+use crate::common::{
+    ALL, DIR, Entry, Model, Promise, assert_entries, commit, contents, open, options, reopen, write,
+};
 
 const A: u64 = 10_000;
 const B: u64 = 10_001;
@@ -31,18 +31,6 @@ fn settings() -> Options {
     options(DIR, 700)
 }
 
-fn handle(sim: &SimDisk) -> Arc<dyn Disk> {
-    Arc::new(sim.clone())
-}
-
-/// What was promised after how many calls.
-#[derive(Clone)]
-struct Promise {
-    calls: u64,
-    synced: EntryIndex,
-    durable: DurablePoint,
-}
-
 struct Run {
     sim: SimDisk,
     qlog: Qlog,
@@ -56,7 +44,7 @@ struct Run {
 impl Run {
     fn start(sim: SimDisk) -> Self {
         let durable = DurablePoint::default();
-        let (qlog, _, _) = reopen(&handle(&sim), settings(), &durable).unwrap();
+        let (qlog, _, _) = reopen(&sim, settings(), &durable).unwrap();
         let mut run =
             Self { sim, qlog, model: Model::default(), durable, promises: Vec::new(), filled: 0 };
         run.promise();
@@ -72,8 +60,7 @@ impl Run {
     }
 
     fn write(&mut self, targets: &[(u64, u64)], size: usize, extra: &[u64]) {
-        let group = [self.model.entry(targets, 1, size, extra)];
-        self.qlog.sync(&write(&self.qlog, &group).unwrap()).unwrap();
+        commit(&self.qlog, &[self.model.entry(targets, 1, size, extra)]);
         self.promise();
     }
 
@@ -225,20 +212,14 @@ fn assert_live(qlog: &Qlog, model: &Model) {
     }
 }
 
-fn bytes(sim: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
-    let files = sim.files().into_iter();
-    files.map(|(path, _)| (path.clone(), sim.contents(&path).unwrap())).collect()
-}
-
 fn check(image: &SimDisk, model: &Model, promise: &Promise) -> Result<Model, String> {
-    let opened = reopen(&handle(image), settings(), &promise.durable);
+    let opened = reopen(image, settings(), &promise.durable);
     let (qlog, entries, cut) = opened.map_err(|error| error.to_string())?;
     if cut.last < promise.synced {
         return Err(format!("{} of {}", cut.last, promise.synced));
     }
     assert_entries(model, promise.durable.index.next(), &entries);
-    let mut kept = model.clone();
-    kept.truncate(cut.last);
+    let kept = model.up_to(cut.last);
     assert_live(&qlog, &kept);
     let all = qlog.hashes_since(Micros(0), &mut |_, _, _, _, _| {});
     all.map_err(|error| error.to_string())?;
@@ -257,9 +238,9 @@ fn explore(run: &Run, seed: u64) -> Result<u64, String> {
         let wrong = |reason| format!("call {} {:?}: {reason}", image.call, image.choice);
         check(&image.disk, &run.model, promise).map_err(wrong)?;
         if images % 8 == 0 {
-            let before = bytes(&image.disk);
+            let before = contents(&image.disk);
             check(&image.disk, &run.model, promise).map_err(wrong)?;
-            if before != bytes(&image.disk) {
+            if before != contents(&image.disk) {
                 return Err(wrong("opening again changed something".to_owned()));
             }
         }
@@ -316,7 +297,7 @@ fn only_recorded_holes_are_accepted() {
     let refusal = |change: &dyn Fn(&SimDisk)| {
         let copy = run.sim.crash_now(&Choice::AllKept);
         change(&copy);
-        reopen(&handle(&copy), settings(), &run.durable).map(|_| ()).unwrap_err()
+        reopen(&copy, settings(), &run.durable).map(|_| ()).unwrap_err()
     };
     let error = refusal(&|sim| sim.remove(&path(first)));
     assert!(matches!(error, OpenError::FileMissing { .. }), "{error}");
@@ -336,8 +317,7 @@ fn only_recorded_holes_are_accepted() {
     assert!(matches!(error, OpenError::LogUnexpected { .. }), "{error}");
     // Without a store what is left cannot be applied.
     let copy = run.sim.crash_now(&Choice::AllKept);
-    let error =
-        reopen(&handle(&copy), settings(), &DurablePoint::default()).map(|_| ()).unwrap_err();
+    let error = reopen(&copy, settings(), &DurablePoint::default()).map(|_| ()).unwrap_err();
     assert!(matches!(error, OpenError::Reclaimed { .. }), "{error}");
 }
 
@@ -417,13 +397,11 @@ fn a_file_that_was_cut_is_not_rewritten_and_stops_nobody() {
 #[test]
 fn readers_go_on_while_files_change_under_them() {
     let temp = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(queen_io::RealDisk);
     let settings = Options { fd_cache: 2, ..options(temp.path().join("qlog"), 4000) };
-    let (qlog, _, _) = reopen(&disk, settings, &DurablePoint::default()).unwrap();
+    let qlog = open(&RealDisk, settings);
     let mut model = Model::default();
     for _ in 0..300 {
-        let group = [model.entry(&[(A, DEAD), (A, LIVE)], 1, 200, &[])];
-        qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+        commit(&qlog, &[model.entry(&[(A, DEAD), (A, LIVE)], 1, 200, &[])]);
     }
     while qlog.background().unwrap() {}
     let point = |qlog: &Qlog| {

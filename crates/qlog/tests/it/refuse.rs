@@ -1,7 +1,6 @@
 //! Every refusal, and every cut that is none.
 //!
 //! One directory is written once; each case damages a copy of it and opens that.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +15,8 @@ use queen_record::record::{EntryBody, EntryPart, decode, encode_entry_part};
 use queen_record::scan::{Scanner, Step};
 
 use crate::common::{
-    ALL, DIR, Model, Opening, assert_entries, assert_reads, options, reopen, write,
+    ALL, DIR, Model, Opening, assert_entries, assert_reads, commit, contents, edit, open, options,
+    reopen, write,
 };
 
 const A: u64 = 2;
@@ -35,12 +35,10 @@ struct Fixture {
 /// Twelve entries in two logs of several files; durable up to the tenth.
 fn fixture() -> Fixture {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let mut model = Model::default();
-    let (qlog, _, _) = reopen(&disk, settings(), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, settings());
     for _ in 0..12 {
-        let group = [model.entry(&[(A, 1), (B, 2)], 1, 60, &[])];
-        qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+        commit(&qlog, &[model.entry(&[(A, 1), (B, 2)], 1, 60, &[])]);
         while qlog.background().unwrap() {}
     }
     let durable = qlog.durable_point(EntryIndex(10));
@@ -53,9 +51,19 @@ impl Fixture {
         self.sim.crash_now(&Choice::AllKept)
     }
 
+    /// A copy in which `path` is the newest file of its log.
+    fn ending_with(&self, log: u64, path: &Path) -> SimDisk {
+        let sim = self.copy();
+        for (file, _) in self.sim.files() {
+            if is_log(&file, log) && file.as_path() > path {
+                remove(&sim, &file);
+            }
+        }
+        sim
+    }
+
     fn open(&self, sim: &SimDisk) -> Opening {
-        let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-        reopen(&disk, settings(), &self.durable)
+        reopen(sim, settings(), &self.durable)
     }
 
     fn refused(&self, sim: &SimDisk) -> OpenError {
@@ -85,15 +93,8 @@ fn is_log(path: &Path, log: u64) -> bool {
 }
 
 fn records(sim: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
-    let logs =
-        sim.files().into_iter().filter(|(path, _)| path.extension().is_some_and(|e| e == "qlog"));
-    logs.map(|(path, _)| (path.clone(), sim.contents(&path).unwrap())).collect()
-}
-
-fn edit(sim: &SimDisk, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
-    let mut bytes = sim.contents(path).unwrap();
-    change(&mut bytes);
-    sim.set_contents(path, &bytes);
+    let files = contents(sim).into_iter();
+    files.filter(|(path, _)| path.extension().is_some_and(|e| e == "qlog")).collect()
 }
 
 fn remove(sim: &SimDisk, path: &Path) {
@@ -128,12 +129,7 @@ fn trap_t1_a_bad_record_before_a_durable_one_is_refused() {
     for log in [A, B] {
         let (path, len) = fixture.durable_file(log);
         // The file that was active at the point must be active still for this rule.
-        let sim = fixture.copy();
-        for (file, _) in fixture.sim.files() {
-            if is_log(&file, log) && file > path {
-                remove(&sim, &file);
-            }
-        }
+        let sim = fixture.ending_with(log, &path);
         for at in HEADER_LEN..usize::try_from(len).unwrap() {
             let damaged = sim.crash_now(&Choice::AllKept);
             edit(&damaged, &path, |bytes| bytes[at] ^= 4);
@@ -147,12 +143,10 @@ fn trap_t1_a_bad_record_before_a_durable_one_is_refused() {
 #[test]
 fn trap_t1_without_recorded_lengths_the_search_decides() {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let mut model = Model::default();
-    let (qlog, _, _) = reopen(&disk, options(DIR, 1 << 20), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, options(DIR, 1 << 20));
     for _ in 0..4 {
-        let group = [model.entry(&[(10_000, 1)], 1, 60, &[])];
-        qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+        commit(&qlog, &[model.entry(&[(10_000, 1)], 1, 60, &[])]);
     }
     sim.settle();
     let path = file_path(10_000, 1);
@@ -161,9 +155,8 @@ fn trap_t1_without_recorded_lengths_the_search_decides() {
         let sim = sim.crash_now(&Choice::AllKept);
         // The length itself of entry 3's message is damaged: stepping over it leads nowhere.
         edit(&sim, &path, |bytes| bytes[starts[4] + 1] ^= 0x10);
-        let disk: Arc<dyn Disk> = Arc::new(sim);
         let point = DurablePoint { index: EntryIndex(durable), ..DurablePoint::default() };
-        let result = reopen(&disk, options(DIR, 1 << 20), &point);
+        let result = reopen(&sim, options(DIR, 1 << 20), &point);
         if refused {
             let error = result.map(|_| ()).unwrap_err().to_string();
             let fits =
@@ -182,12 +175,7 @@ fn trap_t2_one_short_log_is_refused() {
     for log in [A, B] {
         let (path, len) = fixture.durable_file(log);
         for cut in [1, 61, len - HEADER_LEN as u64] {
-            let sim = fixture.copy();
-            for (file, _) in fixture.sim.files() {
-                if is_log(&file, log) && file > path {
-                    remove(&sim, &file);
-                }
-            }
+            let sim = fixture.ending_with(log, &path);
             edit(&sim, &path, |bytes| bytes.truncate(usize::try_from(len - cut).unwrap()));
             let error = fixture.refused(&sim);
             assert!(matches!(error, OpenError::FileShort { .. }), "{error}");
@@ -229,8 +217,7 @@ fn trap_t3_a_missing_file_log_or_layout_is_refused() {
     // Before the first point the ids of shared logs still give a lost SHARDS away.
     let sim = fixture.copy();
     remove(&sim, &Path::new(DIR).join("SHARDS"));
-    let disk: Arc<dyn Disk> = Arc::new(sim);
-    let error = reopen(&disk, settings(), &DurablePoint::default()).map(|_| ()).unwrap_err();
+    let error = reopen(&sim, settings(), &DurablePoint::default()).map(|_| ()).unwrap_err();
     assert!(matches!(error, OpenError::LayoutMissing { .. }));
 }
 
@@ -239,7 +226,7 @@ fn an_extra_or_longer_file_is_refused() {
     let fixture = fixture();
     let mut point = fixture.durable.clone();
     let gone = point.logs[0].files.remove(0);
-    let disk: Arc<dyn Disk> = Arc::new(fixture.copy());
+    let disk = fixture.copy();
     let error = reopen(&disk, settings(), &point).map(|_| ()).unwrap_err();
     assert!(matches!(error, OpenError::FileUnexpected { .. }), "{error}");
     let sim = fixture.copy();
@@ -344,11 +331,9 @@ fn an_entry_counts_only_when_all_its_parts_are_there() {
                 assert_eq!(cut.last.0, seq.0 - 1, "log {log} cut at {at}");
                 assert_eq!(entries.len() as u64, seq.0 - 11);
                 assert!(cut.entries > 0 && cut.bytes > 0);
-                let mut kept = fixture.model.clone();
-                kept.truncate(cut.last);
+                let mut kept = fixture.model.up_to(cut.last);
                 assert_reads(&qlog, &kept);
-                let group = [kept.entry(&[(A, 1), (B, 2)], 2, 10, &[])];
-                qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+                commit(&qlog, &[kept.entry(&[(A, 1), (B, 2)], 2, 10, &[])]);
                 assert_reads(&qlog, &kept);
                 let (qlog, _, cut) = fixture.open(&sim).unwrap();
                 assert_eq!((cut.bytes, cut.last), (0, kept.last()));
@@ -362,12 +347,7 @@ fn an_entry_counts_only_when_all_its_parts_are_there() {
 fn trap_t7_a_cut_lowers_the_first_seq_of_an_empty_file() {
     let fixture = fixture();
     let (path, len) = fixture.durable_file(A);
-    let sim = fixture.copy();
-    for (file, _) in fixture.sim.files() {
-        if is_log(&file, A) && file > path {
-            remove(&sim, &file);
-        }
-    }
+    let sim = fixture.ending_with(A, &path);
     edit(&sim, &path, |bytes| bytes.truncate(usize::try_from(len).unwrap()));
     // A file made for entry 50, of which nothing but the header is left.
     let number = fixture.durable.log(LogId(A)).unwrap().files.last().unwrap().number + 1;
@@ -377,10 +357,8 @@ fn trap_t7_a_cut_lowers_the_first_seq_of_an_empty_file() {
     assert_eq!(cut.last, EntryIndex(10));
     let bytes = sim.contents(&file_path(A, number)).unwrap();
     assert_eq!(FileHeader::decode(&bytes).unwrap().first_seq, EntryIndex(11));
-    let mut kept = fixture.model.clone();
-    kept.truncate(EntryIndex(10));
-    let group = [kept.entry(&[(A, 1), (B, 2)], 2, 300, &[])];
-    qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+    let mut kept = fixture.model.up_to(EntryIndex(10));
+    commit(&qlog, &[kept.entry(&[(A, 1), (B, 2)], 2, 300, &[])]);
     assert_reads(&qlog, &kept);
 }
 
@@ -436,7 +414,7 @@ fn parts_that_disagree_are_refused() {
 fn logs_that_end_before_the_durable_index_are_refused() {
     let fixture = fixture();
     let point = DurablePoint { index: EntryIndex(40), ..DurablePoint::default() };
-    let disk: Arc<dyn Disk> = Arc::new(fixture.copy());
+    let disk = fixture.copy();
     let error = reopen(&disk, settings(), &point).map(|_| ()).unwrap_err();
     assert!(matches!(error, OpenError::LogsShort { .. }), "{error}");
     assert!(error.to_string().contains("acknowledged records are missing"));
@@ -447,8 +425,8 @@ fn a_rejected_entry_cuts_nothing() {
     let fixture = fixture();
     let sim = fixture.copy();
     let before = records(&sim);
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-    let (_, recovery) = queen_qlog::Qlog::open(disk, settings(), &fixture.durable).unwrap();
+    let (_, recovery) =
+        queen_qlog::Qlog::open(Arc::new(sim.clone()), settings(), &fixture.durable).unwrap();
     let error = recovery.for_each(&mut |_| Err("no".to_string())).unwrap_err();
     assert!(matches!(error, OpenError::Rejected { index: EntryIndex(11), .. }));
     assert!(before == records(&sim));
@@ -486,8 +464,7 @@ fn no_flipped_bit_is_ever_served() {
                 continue;
             };
             assert!(cut.last >= EntryIndex(10), "{} byte {at}", path.display());
-            let mut kept = fixture.model.clone();
-            kept.truncate(cut.last);
+            let kept = fixture.model.up_to(cut.last);
             let mut named = false;
             for (log, partition) in [(A, 1), (B, 2)] {
                 let log = LogId(log);
@@ -514,11 +491,10 @@ fn no_flipped_bit_is_ever_served() {
 #[test]
 fn trap_t5_a_point_ends_where_everything_is_synced() {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let mut model = Model::default();
-    let (qlog, _, _) = reopen(&disk, settings(), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, settings());
     let first = [model.entry(&[(A, 1), (B, 2)], 1, 60, &[])];
-    qlog.sync(&write(&qlog, &first).unwrap()).unwrap();
+    commit(&qlog, &first);
     let second = [model.entry(&[(A, 1), (B, 2)], 1, 60, &[])];
     let logs = write(&qlog, &second).unwrap();
     assert_eq!(qlog.durable_point(second[0].index).index, first[0].index);
@@ -526,7 +502,7 @@ fn trap_t5_a_point_ends_where_everything_is_synced() {
     qlog.sync(&logs[..1]).unwrap();
     let point = qlog.durable_point(second[0].index);
     assert_eq!(point.index, first[0].index);
-    let left: Arc<dyn Disk> = Arc::new(sim.crash_now(&Choice::AllLost));
+    let left = sim.crash_now(&Choice::AllLost);
     let (_, entries, cut) = reopen(&left, settings(), &point).unwrap();
     assert_eq!((entries.len(), cut.last), (0, first[0].index));
     qlog.sync(&logs).unwrap();
@@ -538,8 +514,7 @@ fn trap_t10_a_disk_that_fills_within_a_record_poisons_and_the_next_start_cuts() 
     use queen_io::sim::SimFault;
     for fault in [SimFault::Enospc, SimFault::ShortWrite] {
         let Fixture { sim, mut model, durable } = fixture();
-        let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-        let (qlog, _, _) = reopen(&disk, settings(), &durable).unwrap();
+        let (qlog, _, _) = reopen(&sim, settings(), &durable).unwrap();
         let kept = model.last();
         let group = [model.entry(&[(A, 1), (B, 2)], 1, 600, &[])];
         sim.fail_call(sim.calls() + 1, fault);
@@ -547,11 +522,10 @@ fn trap_t10_a_disk_that_fills_within_a_record_poisons_and_the_next_start_cuts() 
         assert!(written.is_err(), "{fault:?}");
         assert!(qlog.is_poisoned() && qlog.sync(&[]).is_err());
         for choice in [Choice::AllKept, Choice::AllLost] {
-            let left: Arc<dyn Disk> = Arc::new(sim.crash_now(&choice));
+            let left = sim.crash_now(&choice);
             let (qlog, _, cut) = reopen(&left, settings(), &durable).unwrap();
             assert_eq!(cut.last, kept, "{fault:?} {choice:?}");
-            let mut rest = model.clone();
-            rest.truncate(kept);
+            let rest = model.up_to(kept);
             assert_reads(&qlog, &rest);
         }
     }

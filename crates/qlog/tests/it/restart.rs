@@ -1,27 +1,20 @@
 //! A process that ends while the system stays up leaves more than a power cut does: names and bytes that can be read
 //! and that no sync has made durable, or ever will. What a restart builds on them must survive the next power cut.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
-use std::sync::Arc;
-
+use queen_io::SimDisk;
 use queen_io::sim::{Choice, SimFault};
-use queen_io::{Disk, SimDisk};
 use queen_qlog::{DurablePoint, Options};
 use queen_record::ids::LogId;
 
-use crate::common::{DIR, Model, options, reopen, write};
+use crate::common::{DIR, Model, commit, open, options, reopen, write};
 
 fn settings() -> Options {
     options(DIR, 400)
 }
 
-fn handle(sim: &SimDisk) -> Arc<dyn Disk> {
-    Arc::new(sim.clone())
-}
-
 /// Writes six groups; ends at the first failure. Each reopening must find all that was synced before.
 fn work(sim: &SimDisk, model: &mut Model) {
-    let Ok((qlog, _, _)) = reopen(&handle(sim), settings(), &DurablePoint::default()) else {
+    let Ok((qlog, _, _)) = reopen(sim, settings(), &DurablePoint::default()) else {
         return;
     };
     for _ in 0..6 {
@@ -44,14 +37,12 @@ fn a_restart_behind_a_failed_call_makes_durable_what_it_found() {
             sim.fail_call(call, fault);
             let mut model = Model::default();
             work(&sim, &mut model);
-            let (qlog, _, cut) =
-                reopen(&handle(&sim), settings(), &DurablePoint::default()).unwrap();
+            let (qlog, _, cut) = reopen(&sim, settings(), &DurablePoint::default()).unwrap();
             model.truncate(cut.last);
             // Other logs than those whose files may be unsynced.
-            let group = [model.entry(&[(10_002, 3)], 1, 20, &[])];
-            qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+            commit(&qlog, &[model.entry(&[(10_002, 3)], 1, 20, &[])]);
             let left = sim.crash_now(&Choice::AllLost);
-            let opened = reopen(&handle(&left), settings(), &DurablePoint::default());
+            let opened = reopen(&left, settings(), &DurablePoint::default());
             let found = opened.map(|(_, _, cut)| cut.last).map_err(|error| error.to_string());
             assert_eq!(found, Ok(model.last()), "{fault:?} at call {call}");
         }
@@ -63,29 +54,27 @@ fn a_restart_behind_a_failed_call_makes_durable_what_it_found() {
 fn what_a_killed_recovery_cut_does_not_come_back() {
     let sim = SimDisk::new();
     let mut model = Model::default();
-    let (qlog, _, _) = reopen(&handle(&sim), settings(), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, settings());
     let first = [model.entry(&[(10_000, 1), (10_001, 2)], 1, 30, &[])];
-    qlog.sync(&write(&qlog, &first).unwrap()).unwrap();
+    commit(&qlog, &first);
     let durable = qlog.durable_point(first[0].index);
     let before = model.clone();
     let half = [model.entry(&[(10_000, 1), (10_001, 2)], 1, 30, &[])];
     write(&qlog, &half).unwrap();
     for kept in [Choice::Items(1), Choice::Items(2)] {
         let probe = sim.crash_now(&kept);
-        reopen(&handle(&probe), settings(), &durable).unwrap();
+        reopen(&probe, settings(), &durable).unwrap();
         for call in 1..=probe.calls() {
             for log in [10_000, 10_001] {
                 let left = sim.crash_now(&kept);
                 left.fail_call(call, SimFault::Eintr);
-                assert!(reopen(&handle(&left), settings(), &durable).is_err());
-                let (qlog, _, cut) = reopen(&handle(&left), settings(), &durable).unwrap();
-                let mut model = before.clone();
-                model.truncate(cut.last);
+                assert!(reopen(&left, settings(), &durable).is_err());
+                let (qlog, _, cut) = reopen(&left, settings(), &durable).unwrap();
+                let mut model = before.up_to(cut.last);
                 // The index of the entry that was cut, in one of its logs only.
-                let group = [model.entry(&[(log, log - 9_999)], 1, 5, &[])];
-                qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+                commit(&qlog, &[model.entry(&[(log, log - 9_999)], 1, 5, &[])]);
                 let left = left.crash_now(&Choice::AllLost);
-                let opened = reopen(&handle(&left), settings(), &durable);
+                let opened = reopen(&left, settings(), &durable);
                 let found = opened.map(|(_, _, cut)| cut.last).map_err(|error| error.to_string());
                 assert_eq!(found, Ok(model.last()), "{kept:?}, killed at call {call}");
             }
@@ -99,10 +88,9 @@ fn what_a_killed_recovery_cut_does_not_come_back() {
 fn zeros_that_a_failed_seal_cut_off_do_not_come_back() {
     let settings = Options { prealloc_min_syncs: 1, ..options(DIR, 4000) };
     let fill = |sim: &SimDisk, model: &mut Model| {
-        let (qlog, _, _) =
-            reopen(&handle(sim), settings.clone(), &DurablePoint::default()).unwrap();
+        let qlog = open(sim, settings.clone());
         for _ in 0..3 {
-            qlog.sync(&write(&qlog, &[model.entry(&[(10_000, 1)], 1, 60, &[])]).unwrap()).unwrap();
+            commit(&qlog, &[model.entry(&[(10_000, 1)], 1, 60, &[])]);
         }
         assert!(qlog.stats().prealloc_bytes > 0);
         qlog
@@ -118,16 +106,14 @@ fn zeros_that_a_failed_seal_cut_off_do_not_come_back() {
             let qlog = fill(&sim, &mut model);
             sim.fail_call(call, SimFault::Eio);
             assert!(qlog.seal_early(LogId(10_000), 1).is_err());
-            let (qlog, _, _) =
-                reopen(&handle(&sim), settings.clone(), &DurablePoint::default()).unwrap();
+            let qlog = open(&sim, settings.clone());
             if writes_first {
-                let group = [model.entry(&[(10_000, 1)], 1, 20, &[])];
-                qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+                commit(&qlog, &[model.entry(&[(10_000, 1)], 1, 20, &[])]);
             }
             // Call by call, the file was sealed already or is now.
             qlog.seal_early(LogId(10_000), 1).unwrap();
             let left = sim.crash_now(&Choice::AllLost);
-            let opened = reopen(&handle(&left), settings.clone(), &DurablePoint::default());
+            let opened = reopen(&left, settings.clone(), &DurablePoint::default());
             let found = opened.map(|(_, _, cut)| cut.last).map_err(|error| error.to_string());
             assert_eq!(found, Ok(model.last()), "call {call}, writes first: {writes_first}");
         }

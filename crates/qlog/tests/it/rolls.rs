@@ -1,14 +1,12 @@
 //! Durable points that are made while files roll.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use queen_io::{Disk, SimDisk};
-use queen_qlog::{DurablePoint, FileTail};
+use queen_io::SimDisk;
+use queen_qlog::FileTail;
 use queen_record::ids::{EntryIndex, LogId};
 
-use crate::common::{DIR, Model, options, reopen, write};
+use crate::common::{DIR, Model, commit, open, options};
 
 const LOG: u64 = 10_000;
 const ENTRIES: u64 = 3000;
@@ -18,8 +16,8 @@ const HEADER: u64 = 32;
 /// without any, and never that file without any.
 #[test]
 fn a_point_that_is_made_during_a_roll_names_what_it_is_of() {
-    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
-    let (qlog, ..) = reopen(&disk, options(DIR, 64), &DurablePoint::default()).unwrap();
+    let disk = SimDisk::new();
+    let qlog = open(&disk, options(DIR, 64));
     let is_over = AtomicBool::new(false);
     let points = std::thread::scope(|scope| {
         let looking = scope.spawn(|| {
@@ -32,7 +30,7 @@ fn a_point_that_is_made_during_a_roll_names_what_it_is_of() {
         let mut model = Model::default();
         for _ in 0..ENTRIES {
             let entry = model.entry(&[(LOG, 1)], 1, 40, &[]);
-            qlog.sync(&write(&qlog, &[entry]).unwrap()).unwrap();
+            commit(&qlog, &[entry]);
         }
         is_over.store(true, Ordering::Relaxed);
         looking.join().unwrap()

@@ -1,25 +1,21 @@
 //! The scrub reads every byte that was written, finds every flip, and goes on.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use queen_io::{Disk, SimDisk};
-use queen_qlog::{DurablePoint, Qlog, Scrub, Scrubbed};
+use queen_qlog::{Qlog, Scrub, Scrubbed};
 use queen_record::ids::EntryIndex;
 
-use crate::common::{DIR, Model, options, reopen, write};
+use crate::common::{DIR, Model, commit, open, options, reopen};
 
 /// Two logs of several small files.
 fn written() -> (SimDisk, Qlog) {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
     let mut model = Model::default();
     let settings = options(DIR, 256);
-    let (qlog, _, _) = reopen(&disk, settings, &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, settings);
     for _ in 0..12 {
-        let group = [model.entry(&[(10_000, 1), (20_000, 2)], 2, 60, &[])];
-        qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+        commit(&qlog, &[model.entry(&[(10_000, 1), (20_000, 2)], 2, 60, &[])]);
         while qlog.background().unwrap() {}
     }
     (sim, qlog)
@@ -112,6 +108,5 @@ fn an_active_file_with_damage_is_sealed_and_the_next_start_serves() {
     assert_eq!(qlog.stats().rolls, rolls + 1);
     let point = qlog.durable_point(EntryIndex(12));
     drop(qlog);
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-    reopen(&disk, options(DIR, 256), &point).unwrap();
+    reopen(&sim, options(DIR, 256), &point).unwrap();
 }

@@ -1,23 +1,19 @@
 //! The search for transactionId hashes in an active file: how often it reads, and what damage hides from it.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
-use std::sync::Arc;
-
-use queen_io::{Disk, SimDisk};
-use queen_qlog::{DurablePoint, Qlog, SeqRange};
+use queen_io::SimDisk;
+use queen_qlog::{Qlog, SeqRange};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId};
 
-use crate::common::{DIR, Model, options, reopen, write};
+use crate::common::{DIR, Model, commit, open, options};
 
 /// A log with so many records of one message each.
 fn filled(records: u64, bytes: usize) -> (SimDisk, Qlog) {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-    let (qlog, _, _) = reopen(&disk, options(DIR, 1 << 24), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, options(DIR, 1 << 24));
     let mut model = Model::default();
     let group: Vec<_> = (0..records).map(|_| model.entry(&[(10_000, 1)], 1, bytes, &[])).collect();
-    qlog.sync(&write(&qlog, &group).unwrap()).unwrap();
+    commit(&qlog, &group);
     (sim, qlog)
 }
 

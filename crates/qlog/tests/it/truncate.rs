@@ -1,24 +1,17 @@
 //! Truncation of a running node's logs: what is above goes everywhere, whatever files it lies in, and power cuts at any
 //! place leave a run without a hole.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
-use std::sync::Arc;
-
+use queen_io::SimDisk;
 use queen_io::sim::Explorer;
-use queen_io::{Disk, SimDisk};
-use queen_qlog::{DurablePoint, Options, Qlog};
+use queen_qlog::{DurablePoint, Qlog};
 use queen_record::ids::EntryIndex;
 
-use crate::common::{DIR, Model, assert_entries, assert_reads, options, reopen, write};
-
-fn settings() -> Options {
-    Options { prealloc_min_syncs: 1, prealloc_kb: 1, ..options(DIR, 700) }
-}
+use crate::common::run::settings;
+use crate::common::{Model, assert_entries, assert_reads, commit, open, reopen, write};
 
 /// Files of four logs rolled, made ahead and given side files, a point in the middle, and unsynced entries at the end.
 fn filled(sim: &SimDisk) -> (Qlog, Model, DurablePoint) {
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-    let (qlog, _, _) = reopen(&disk, settings(), &DurablePoint::default()).unwrap();
+    let qlog = open(sim, settings());
     let mut model = Model::default();
     let mut durable = DurablePoint::default();
     for round in 0..14 {
@@ -72,14 +65,12 @@ fn what_is_above_goes_and_the_rest_can_be_read_and_followed() {
         assert!(qlog.synced_index() <= last);
         let more = others(&mut model);
         for group in more.chunks(3) {
-            let logs = write(&qlog, group).unwrap();
-            qlog.sync(&logs).unwrap();
+            commit(&qlog, group);
             while qlog.background().unwrap() {}
         }
         assert_reads(&qlog, &model);
         drop(qlog);
-        let disk: Arc<dyn Disk> = Arc::new(sim);
-        let (qlog, entries, cut) = reopen(&disk, settings(), &durable).unwrap();
+        let (qlog, entries, cut) = reopen(&sim, settings(), &durable).unwrap();
         assert_eq!((cut.last, cut.bytes), (model.last(), 0), "truncated behind {last}");
         assert_entries(&model, durable.index.next(), &entries);
         assert_reads(&qlog, &model);
@@ -110,8 +101,7 @@ fn a_point_behind_a_truncation_names_what_is_there() {
     let point = qlog.durable_point(last);
     assert_eq!(point.index, last);
     drop(qlog);
-    let disk: Arc<dyn Disk> = Arc::new(sim);
-    let (qlog, entries, _) = reopen(&disk, settings(), &point).unwrap();
+    let (qlog, entries, _) = reopen(&sim, settings(), &point).unwrap();
     assert!(entries.is_empty());
     assert_reads(&qlog, &model);
 }
@@ -134,18 +124,15 @@ fn a_power_cut_of_a_truncation_leaves_no_hole() {
         let last = EntryIndex(durable.index.0 + keep);
         qlog.truncate_after(last).unwrap();
         let truncated_calls = sim.calls();
-        let mut new = old.clone();
-        new.truncate(last);
-        let logs = write(&qlog, &others(&mut new)).unwrap();
-        qlog.sync(&logs).unwrap();
+        let mut new = old.up_to(last);
+        commit(&qlog, &others(&mut new));
         let synced_calls = sim.calls();
         drop(qlog);
         let mut images = 0;
         for image in Explorer::new(&sim, keep).filter(|image| image.call >= filled_calls) {
             images += 1;
             let note = format!("keep {keep}, call {} {:?}", image.call, image.choice);
-            let disk: Arc<dyn Disk> = Arc::new(image.disk.clone());
-            let (qlog, entries, cut) = reopen(&disk, settings(), &durable)
+            let (qlog, entries, cut) = reopen(&image.disk, settings(), &durable)
                 .unwrap_or_else(|error| unreachable!("{note}: refused: {error}"));
             let (model, least) = match image.call {
                 call if call >= synced_calls => (&new, new.last()),
@@ -154,8 +141,7 @@ fn a_power_cut_of_a_truncation_leaves_no_hole() {
             };
             assert!(cut.last >= least, "{note}: {} of {least}", cut.last);
             assert_entries(model, durable.index.next(), &entries);
-            let mut kept = model.clone();
-            kept.truncate(cut.last);
+            let kept = model.up_to(cut.last);
             assert_eq!(kept.last(), cut.last, "{note}");
             if images % 8 == 0 {
                 assert_reads(&qlog, &kept);
@@ -168,13 +154,11 @@ fn a_power_cut_of_a_truncation_leaves_no_hole() {
 #[test]
 fn an_empty_file_of_an_earlier_truncation_takes_a_lower_entry() {
     let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim);
-    let (qlog, _, _) = reopen(&disk, settings(), &DurablePoint::default()).unwrap();
+    let qlog = open(&sim, settings());
     let mut model = Model::default();
     let both = [(10_000, 1), (10_001, 2)];
     let write_one = |model: &mut Model, targets: &[(u64, u64)]| {
-        let logs = write(&qlog, &[model.entry(targets, 1, 300, &[])]).unwrap();
-        qlog.sync(&logs).unwrap();
+        commit(&qlog, &[model.entry(targets, 1, 300, &[])]);
     };
     for targets in [&both[..], &both, &both[1..], &both[1..], &both] {
         write_one(&mut model, targets);
@@ -189,7 +173,7 @@ fn an_empty_file_of_an_earlier_truncation_takes_a_lower_entry() {
     }
     while qlog.background().unwrap() {}
     assert_reads(&qlog, &model);
-    let (qlog, entries, _) = reopen(&disk, settings(), &DurablePoint::default()).unwrap();
+    let (qlog, entries, _) = reopen(&sim, settings(), &DurablePoint::default()).unwrap();
     assert_entries(&model, EntryIndex(1), &entries);
     assert_reads(&qlog, &model);
 }

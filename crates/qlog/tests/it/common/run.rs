@@ -1,9 +1,7 @@
 //! Logs that are written to, and the entries that they are to give back.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use queen_io::{Disk, SimDisk};
+use queen_io::SimDisk;
 use queen_qlog::{DurablePoint, EntryReader, Options, Qlog, ReadError, StoredEntry, StoredMessage};
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset};
 
@@ -13,10 +11,6 @@ pub(crate) const ALL: usize = usize::MAX;
 
 pub(crate) fn settings() -> Options {
     Options { prealloc_min_syncs: 1, prealloc_kb: 1, ..options(DIR, 700) }
-}
-
-pub(crate) fn handle(sim: &SimDisk) -> Arc<dyn Disk> {
-    Arc::new(sim.clone())
 }
 
 /// The entry as it is to be read.
@@ -57,7 +51,7 @@ impl Run {
     pub(crate) fn new() -> Self {
         let sim = SimDisk::new();
         let durable = DurablePoint::default();
-        let (qlog, _, _) = reopen(&handle(&sim), settings(), &durable).unwrap();
+        let (qlog, _, _) = reopen(&sim, settings(), &durable).unwrap();
         Self { sim, qlog, model: Model::default(), wanted: Vec::new(), durable }
     }
 
