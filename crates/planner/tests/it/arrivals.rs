@@ -1,21 +1,15 @@
 //! What the engine keeps of the partitions that got messages.
-#![allow(clippy::unwrap_used, reason = "a test may fail loudly")]
 
-use queen_model::{Append, AppendPayload, Effect, Entry, PartitionCreate, QueueOptions};
+use queen_model::{Append, AppendPayload, Effect, PartitionCreate, QueueOptions};
 use queen_planner::consume::Engine;
 use queen_planner::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::State;
 
+use crate::support::apply_effects;
+
 const T: Tenant = Tenant::DEFAULT;
 const QUEUE: &str = "q";
-
-fn apply(state: &mut State, effects: Vec<Effect>) {
-    let now = Micros(state.last_now().0 + 1);
-    let (pid_base, kv_version_base) = (state.next_partition(), state.kv_version_next());
-    let entry = Entry { now, pid_base, kv_version_base, commands: Vec::new(), effects };
-    state.apply(state.applied().next(), 1, &entry).unwrap();
-}
 
 /// Makes a partition with a message.
 fn arrive(state: &mut State, engine: &mut Engine) {
@@ -36,7 +30,7 @@ fn arrive(state: &mut State, engine: &mut Engine) {
         hashes: vec![TxHash([4; 16])],
         payload: AppendPayload::Elsewhere { retained: 9 },
     };
-    apply(state, vec![Effect::PartitionCreate(make), Effect::Append(append)]);
+    apply_effects(state, vec![Effect::PartitionCreate(make), Effect::Append(append)]);
     engine.appended(state, id);
 }
 
@@ -47,7 +41,10 @@ fn partitions_that_came_and_went_leave_nothing() {
     let (id, options) = (Uuid([2; 16]), QueueOptions::configured());
     let made = Micros(1);
     let queue = QUEUE.to_owned();
-    apply(&mut state, vec![Effect::QueueUpsert { tenant: T, queue, id, options, created: made }]);
+    apply_effects(
+        &mut state,
+        vec![Effect::QueueUpsert { tenant: T, queue, id, options, created: made }],
+    );
     let group = engine.group(T, QUEUE, "g");
     for looks in [false, true] {
         for n in 0..3000 {
@@ -56,7 +53,7 @@ fn partitions_that_came_and_went_leave_nothing() {
                 assert!(engine.load(&state, &overlay, group).ready > 0);
             }
             let id = PartitionId(state.next_partition().0 - 1);
-            apply(&mut state, vec![Effect::PartitionDelete { id }]);
+            apply_effects(&mut state, vec![Effect::PartitionDelete { id }]);
             let kept = engine.stats().arrivals;
             assert!(kept <= 100, "{kept} after {n}, with a group that looks: {looks}");
         }

@@ -1,11 +1,12 @@
 //! Declarations of ephemeral queues, over what is in flight.
-#![allow(clippy::unwrap_used, reason = "a test may fail loudly")]
 
 use queen_model::{Entry, EphemeralOptions, FullPolicy, Refusal};
 use queen_planner::draft::{Draft, Stamp};
 use queen_planner::ephemeral::{EphemeralOverlay, declare};
-use queen_record::ids::{EntryIndex, Micros, Tenant};
+use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
+
+use crate::support::apply;
 
 const TENANT: Tenant = Tenant::DEFAULT;
 
@@ -38,12 +39,6 @@ fn plan(
     (said, entry)
 }
 
-fn apply(state: &mut State, overlay: &mut EphemeralOverlay, entry: &Entry) {
-    let index = EntryIndex(state.applied().0 + 1);
-    state.apply(index, 1, entry).unwrap();
-    overlay.retire(index.0);
-}
-
 #[test]
 fn each_sees_what_the_ones_before_it_leave_and_apply_takes_them() {
     let (mut state, mut overlay) = (State::new(), EphemeralOverlay::default());
@@ -51,7 +46,7 @@ fn each_sees_what_the_ones_before_it_leave_and_apply_takes_them() {
     let wanted = [("q", None), ("q", one), ("q", None), ("q", None), ("q", two), ("r", one)];
     let (said, entry) = plan(&state, &mut overlay, &wanted);
     assert_eq!(said, [Ok(false), Ok(false), Ok(true), Ok(false), Ok(false), Ok(false)]);
-    apply(&mut state, &mut overlay, &entry.unwrap());
+    overlay.retire(apply(&mut state, &entry.unwrap()));
     assert_eq!(state.ephemeral(TENANT, "q"), two.as_ref());
     assert_eq!(state.ephemerals().count(), 2);
 
@@ -59,7 +54,7 @@ fn each_sees_what_the_ones_before_it_leave_and_apply_takes_them() {
     assert_eq!((said, entry), (vec![Ok(true)], None), "nothing is written for what is so already");
     let (said, entry) = plan(&state, &mut overlay, &[("q", None), ("q", None)]);
     assert_eq!(said, [Ok(true), Ok(false)]);
-    apply(&mut state, &mut overlay, &entry.unwrap());
+    overlay.retire(apply(&mut state, &entry.unwrap()));
     assert_eq!(state.ephemeral(TENANT, "q"), None);
 }
 
@@ -71,6 +66,6 @@ fn a_name_that_no_row_can_have_is_refused() {
     let (said, entry) = plan(&state, &mut overlay, &wanted);
     let refused = Refusal::NameTooLong { bytes: 496, max: 495 };
     assert_eq!(said, [Ok(false), Err(refused), Ok(false)]);
-    apply(&mut state, &mut overlay, &entry.unwrap());
+    overlay.retire(apply(&mut state, &entry.unwrap()));
     assert_eq!(state.ephemerals().count(), 1);
 }

@@ -1,5 +1,4 @@
 //! What operations on keys come to: every row of the table of conditions, order within a call, pages over what is in flight.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use bytes::Bytes;
 use queen_model::{Effect, Entry};
@@ -7,8 +6,10 @@ use queen_planner::draft::{Draft, Stamp};
 use queen_planner::kv::{
     self, Expiry, KvAction, KvLost, KvOp, KvOverlay, KvRefused, KvResult, Number,
 };
-use queen_record::ids::{EntryIndex, Micros, Tenant};
+use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
+
+use crate::support::apply;
 
 const TENANT: Tenant = Tenant::DEFAULT;
 const SECOND: i64 = 1_000_000;
@@ -53,13 +54,7 @@ impl World {
 
     fn apply(&mut self) {
         for entry in std::mem::take(&mut self.pending) {
-            let index = EntryIndex(self.state.applied().0 + 1);
-            // As it comes back from the log.
-            let mut bytes = Vec::new();
-            entry.encode(&mut bytes);
-            let entry = Entry::decode(&bytes).unwrap();
-            self.state.apply(index, 1, &entry).unwrap();
-            self.overlay.retire(index.0);
+            self.overlay.retire(apply(&mut self.state, &entry));
         }
     }
 }

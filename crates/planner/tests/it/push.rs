@@ -1,5 +1,4 @@
 //! Planning a push: ids that ascend with offsets, limits, queues born from use.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use bytes::Bytes;
 use queen_model::{Append, AppendPayload, Effect, Entry, Refusal};
@@ -8,13 +7,14 @@ use queen_planner::filter::DuplicateFilter;
 use queen_planner::limits::Limits;
 use queen_planner::overlay::Overlay;
 use queen_planner::push::{
-    IdOrder, IdsOf, PushContext, PushFacts, PushPart, PushPartItem, PushPlan, PushVerdict,
-    tick_max, tick_of,
+    IdOrder, IdsOf, PushContext, PushFacts, PushPart, PushPlan, PushVerdict, tick_max, tick_of,
 };
-use queen_record::frame::{FrameRef, Frames};
+use queen_record::frame::Frames;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::State;
+
+use crate::support::frame;
 
 const NOW: Micros = Micros(1_800_000_000_000_000);
 
@@ -27,31 +27,10 @@ fn part(items: &[(u16, Option<&str>)]) -> PushPart {
 fn part_at(ahead_ms: u64, items: &[(u16, Option<&str>)]) -> PushPart {
     let millis = u64::try_from(NOW.0 / 1000).unwrap() + ahead_ms;
     let mut frames = Vec::new();
-    let items = items
-        .iter()
-        .map(|(sub, text)| {
-            let id = Uuid::v7(millis, *sub, 7);
-            let own = id.to_string();
-            let transaction_id = text.unwrap_or(&own);
-            let frame = FrameRef {
-                flags: 0,
-                id,
-                trace: None,
-                transaction_id,
-                producer_sub: None,
-                data: b"{}",
-                encrypted: false,
-            };
-            frame.encode(&mut frames).unwrap();
-            PushPartItem {
-                hash: tx_hash(transaction_id),
-                id,
-                end: u32::try_from(frames.len()).unwrap(),
-                own_text: text.is_none(),
-                leader: None,
-            }
-        })
-        .collect();
+    let item = |&(sub, text): &(u16, Option<&str>)| {
+        frame(Uuid::v7(millis, sub, 7), text, b"{}", &mut frames)
+    };
+    let items = items.iter().map(item).collect();
     PushPart {
         tenant: Tenant::DEFAULT,
         queue: "a.b".into(),

@@ -1,5 +1,4 @@
 //! Retention against a naive model: pushes, cursors, seeks, groups and restarts in any order, some in one plan.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use std::collections::BTreeMap;
 
@@ -8,8 +7,9 @@ use queen_model::{
     Append, AppendPayload, Effect, Entry, GroupUpsert, PartitionCreate, QueueOptions,
     SubscriptionMode,
 };
+use queen_planner::catalog::Catalog;
 use queen_planner::consume::{
-    ClaimRequest, Delivered, Engine, LeaseTerms, Place, QUEUE_MODE, Start, Taken,
+    ClaimFrom, ClaimRequest, Delivered, Engine, LeaseTerms, Place, QUEUE_MODE, Start, Taken,
 };
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::overlay::{Overlay, QueueView, Registration, Subscription, Tip};
@@ -17,8 +17,10 @@ use queen_planner::retention::{
     Boundary, Dropped, Expiry, Judged, Proposal, RetentionContext, RetentionTerms,
 };
 use queen_record::hash::queue_id;
-use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::State;
+
+use crate::support::{apply, apply_effects};
 
 const T: Tenant = Tenant::DEFAULT;
 const QUEUE: &str = "q";
@@ -303,11 +305,7 @@ impl World {
             Op::Register { from } => self.register(draft, from, plan),
             Op::DeleteGroup(group) => {
                 let name = GROUPS[group];
-                let mut catalog = queen_planner::catalog::Catalog {
-                    state: &self.state,
-                    overlay: &mut self.overlay,
-                    plan,
-                };
+                let mut catalog = Catalog { state: &self.state, overlay: &mut self.overlay, plan };
                 if catalog.delete_group(draft, (T, QUEUE), name, true).is_some() {
                     self.engine.drop_group(plan, T, &[QUEUE.to_owned()], name);
                     self.model.wanted.retain(|(_, of), _| *of != group);
@@ -361,12 +359,12 @@ impl World {
             return;
         };
         let first = match claim.from {
-            queen_planner::consume::ClaimFrom::Offset(offset) => offset.0,
-            queen_planner::consume::ClaimFrom::Time(time) => {
+            ClaimFrom::Offset(offset) => offset.0,
+            ClaimFrom::Time(time) => {
                 let mut made = self.model.made(partition).iter();
                 made.find(|made| made.created >= time).unwrap().base.max(claim.start.0)
             }
-            queen_planner::consume::ClaimFrom::Newest { .. } => unreachable!("none conflates"),
+            ClaimFrom::Newest { .. } => unreachable!("none conflates"),
         };
         assert!(first >= start && claim.start.0 == start);
         if let Some(wanted) = wanted {
@@ -465,12 +463,9 @@ impl World {
     }
 
     fn apply(&mut self, entry: &Entry) {
-        let index = EntryIndex(self.state.applied().0 + 1);
-        let mut bytes = Vec::new();
-        entry.encode(&mut bytes);
-        self.state.apply(index, 1, &Entry::decode(&bytes).unwrap()).unwrap();
-        self.engine.applied(index.0);
-        self.overlay.retire(index.0);
+        let index = apply(&mut self.state, entry);
+        self.engine.applied(index);
+        self.overlay.retire(index);
         for effect in &entry.effects {
             if let Effect::Append(append) = effect {
                 self.engine.appended(&self.state, append.id);
@@ -512,14 +507,7 @@ fn a_message_for_one_group_is_held_by_that_group_only() {
     world.plan(&[seek(0, 1), seek(1, 1)], &options, false);
     let address =
         queen_model::DeliveryEffect::Address { id, offset: Offset(1), group: GROUPS[0].to_owned() };
-    let entry = Entry {
-        now: Micros(world.now.0 + 1),
-        pid_base: world.state.next_partition(),
-        kv_version_base: 1,
-        commands: Vec::new(),
-        effects: vec![Effect::Delivery(address)],
-    };
-    world.state.apply(world.state.applied().next(), 1, &entry).unwrap();
+    apply_effects(&mut world.state, vec![Effect::Delivery(address)]);
     let first_held = |World { state, overlay, .. }: &World| {
         queen_planner::retention::holds(state, overlay, None, (state.queue(T, QUEUE).unwrap(), id))
             .wanted

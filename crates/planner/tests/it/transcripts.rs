@@ -2,12 +2,7 @@
 //!
 //! A story is a list of commands with what the planner says to each; `README.md` there explains its words.
 //! `UPDATE_EXPECT=1` writes what the planner says into the files: read the difference before it is kept.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test may fail loudly"
-)]
+#![allow(clippy::expect_used, reason = "a test may fail loudly")]
 
 #[macro_use]
 mod options;

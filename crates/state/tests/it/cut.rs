@@ -1,5 +1,4 @@
 //! A checkpoint taken while apply goes on holds exactly the rows of its entry, and loads back to the same state.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,14 +6,14 @@ use std::ops::Bound;
 use bytes::Bytes;
 use proptest::prelude::*;
 use queen_model::{
-    Append, AppendPayload, CommandSpan, CursorSet, DlqInsert, Effect, Entry, EphemeralOptions,
-    EphemeralSet, Flag, FullPolicy, GroupUpsert, KvPut, Lease, PartitionCreate, QueueOptions,
-    Released, SubscriptionMode, TimerSet, Watermark,
+    Append, AppendPayload, CursorSet, DlqInsert, Effect, EphemeralOptions, EphemeralSet, Flag,
+    FullPolicy, GroupUpsert, KvPut, Lease, PartitionCreate, QueueOptions, Released,
+    SubscriptionMode, TimerSet, Watermark,
 };
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::{Keyspace, KvTotals, RowPlace, State, StoredRow, stored_again};
 
-const T: Tenant = Tenant::DEFAULT;
+use crate::support::{T, try_apply};
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -269,26 +268,6 @@ fn load(stored: &Stored) -> State {
     state
 }
 
-fn apply(state: &mut State, effect: Effect, now: Micros) {
-    let entry = Entry {
-        now,
-        pid_base: state.next_partition(),
-        kv_version_base: state.kv_version_next(),
-        commands: vec![CommandSpan {
-            request: Uuid([1; 16]),
-            first_effect: 0,
-            effect_count: 1,
-            outcome: None,
-        }],
-        effects: vec![effect],
-    };
-    // Through the bytes, as a replay would take it.
-    let mut bytes = Vec::new();
-    entry.encode(&mut bytes);
-    let entry = Entry::decode(&bytes).unwrap();
-    state.apply(state.applied().next(), 1, &entry).unwrap();
-}
-
 /// Keys are found by name, by namespace and by expiry, and counted.
 fn check_keys(state: &State) {
     let spaces: Vec<(String, u64)> =
@@ -306,7 +285,7 @@ fn check_keys(state: &State) {
             expiring.extend(row.expires().map(|at| (at, row.version())));
         }
     }
-    assert_eq!(state.kv_totals(Tenant::DEFAULT), KvTotals { rows, bytes });
+    assert_eq!(state.kv_totals(T), KvTotals { rows, bytes });
     expiring.sort_unstable();
     let found = state.kv_expired(Micros(i64::MAX - 1));
     let mut found: Vec<_> =
@@ -336,7 +315,7 @@ fn check_timers(state: &State) {
         .map(|(_, queue, timer)| (timer.due, queue.to_owned(), timer.key.to_owned()))
         .collect();
     assert_eq!(state.first_timer(), found.first().map(|(due, ..)| *due));
-    assert_eq!(state.timer_totals(Tenant::DEFAULT).rows, found.len() as u64);
+    assert_eq!(state.timer_totals(T).rows, found.len() as u64);
     all.sort();
     found.sort();
     assert_eq!(all, found);
@@ -426,7 +405,7 @@ proptest! {
                 (Op::Pull(max), Some((rows, _))) => rows.extend(state.next_of_cut(*max)),
                 (op, _) => {
                     if let Some(effect) = effect(&state, op, now) {
-                        apply(&mut state, effect, now);
+                        try_apply(&mut state, effect, now).unwrap();
                     }
                 }
             }
@@ -452,8 +431,8 @@ proptest! {
         for op in ops.iter().rev() {
             now = Micros(now.0 + 10);
             if let Some(effect) = effect(&state, op, now) {
-                apply(&mut state, effect.clone(), now);
-                apply(&mut loaded, effect, now);
+                try_apply(&mut state, effect.clone(), now).unwrap();
+                try_apply(&mut loaded, effect, now).unwrap();
             }
         }
         prop_assert_eq!(loaded.digest(), state.digest());
@@ -482,7 +461,7 @@ proptest! {
                 }
                 op => {
                     if let Some(effect) = effect(&state, op, now) {
-                        apply(&mut state, effect, now);
+                        try_apply(&mut state, effect, now).unwrap();
                     }
                 }
             }
@@ -512,7 +491,7 @@ fn dirty_bytes_are_about_what_a_cut_hands_out() {
             created: now,
             updated: now,
         };
-        apply(&mut state, Effect::KvPut(put), now);
+        try_apply(&mut state, Effect::KvPut(put), now).unwrap();
     }
     let told = state.dirty_bytes();
     state.begin_cut(&[]);

@@ -1,14 +1,12 @@
 //! Marks against a list of appends: they only rise, and the counters are those of what is left.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use proptest::prelude::*;
-use queen_model::{
-    Append, AppendPayload, CommandSpan, Effect, Entry, PartitionCreate, QueueOptions, Watermark,
-};
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
+use queen_model::{Append, AppendPayload, Effect, Watermark};
+use queen_record::ids::{Micros, Offset, PartitionId, TxHash};
 use queen_state::State;
 
-const T: Tenant = Tenant::DEFAULT;
+use crate::support::{T, apply, try_apply, with_partitions};
+
 const ID: PartitionId = PartitionId(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -24,33 +22,6 @@ struct Made {
     end: u64,
     created: Micros,
     retained: u32,
-}
-
-fn apply(state: &mut State, effects: Vec<Effect>) -> Result<(), String> {
-    let count = u32::try_from(effects.len()).unwrap();
-    let span =
-        CommandSpan { request: Uuid([1; 16]), first_effect: 0, effect_count: count, outcome: None };
-    let entry = Entry {
-        now: Micros(state.last_now().0 + 10),
-        pid_base: state.next_partition(),
-        kv_version_base: 1,
-        commands: vec![span],
-        effects,
-    };
-    let index = state.applied().next();
-    state.apply(index, 1, &entry).map_err(|error| error.to_string())
-}
-
-fn state() -> State {
-    let mut state = State::new();
-    let (queue, created) = ("q".to_owned(), Micros(1));
-    let options = QueueOptions::configured();
-    let id = Uuid([2; 16]);
-    let upsert = Effect::QueueUpsert { tenant: T, queue: queue.clone(), id, options, created };
-    let (uuid, partition) = (Uuid([3; 16]), "p".to_owned());
-    let create = PartitionCreate { id: ID, uuid, tenant: T, queue, partition, created };
-    apply(&mut state, vec![upsert, Effect::PartitionCreate(create)]).unwrap();
-    state
 }
 
 fn append(state: &State, count: u8) -> (Effect, Made) {
@@ -107,12 +78,12 @@ proptest! {
             0..60,
         ),
     ) {
-        let (mut state, mut all, mut log, mut txns) = (state(), Vec::<Made>::new(), 0, 0);
+        let (mut state, mut all, mut log, mut txns) = (with_partitions(1), Vec::<Made>::new(), 0, 0);
         for op in ops {
             match op {
                 Op::Append(count) => {
                     let (effect, made) = append(&state, count);
-                    apply(&mut state, vec![effect]).unwrap();
+                    apply(&mut state, effect);
                     all.push(made);
                 }
                 Op::Remove(more, rows) => {
@@ -125,12 +96,12 @@ proptest! {
                     let start_of = |at: usize| all.get(at).map_or(end, |made: &Made| made.base);
                     let oldest = all.get(log).map(|made| made.created);
                     let effect = marks(start_of(log), start_of(txns), oldest, freed);
-                    apply(&mut state, vec![effect]).unwrap();
+                    apply(&mut state, effect);
                 }
             }
             check(&state, &all, log, txns);
             // Nothing moves a mark back, and nothing is freed twice.
-            apply(&mut state, vec![marks(0, 0, Some(Micros(3)), 50)]).unwrap();
+            apply(&mut state, marks(0, 0, Some(Micros(3)), 50));
             check(&state, &all, log, txns);
         }
     }
@@ -138,31 +109,31 @@ proptest! {
 
 #[test]
 fn a_mark_behind_the_end_stops_the_node() {
-    let mut state = state();
+    let mut state = with_partitions(1);
     let (effect, _) = append(&state, 3);
-    apply(&mut state, vec![effect]).unwrap();
-    assert!(apply(&mut state, vec![marks(4, 0, None, 0)]).is_err());
+    apply(&mut state, effect);
+    assert!(try_apply(&mut state, marks(4, 0, None, 0), Micros(100)).is_err());
 }
 
 #[test]
 fn a_layout_that_does_not_say_what_is_freed_leaves_no_counter_negative_or_stuck() {
-    let mut state = state();
+    let mut state = with_partitions(1);
     for count in [1, 2, 3] {
         let (effect, _) = append(&state, count);
-        apply(&mut state, vec![effect]).unwrap();
+        apply(&mut state, effect);
     }
     let row = |state: &State| state.partition(ID).unwrap().clone();
     let newest = row(&state).last_created;
-    apply(&mut state, vec![marks(5, 5, None, 0)]).unwrap();
+    apply(&mut state, marks(5, 5, None, 0));
     assert_eq!(row(&state).marks.unwrap().oldest, Some(newest), "only the newest is left");
-    apply(&mut state, vec![marks(6, 9, None, 0)]).unwrap();
+    apply(&mut state, marks(6, 9, None, 0));
     assert_eq!((row(&state).retained_bytes, row(&state).retained_count()), (0, 0));
     assert_eq!(row(&state).txns_start(), Offset(6), "it never passes the log's start");
     let (effect, made) = append(&state, 1);
-    apply(&mut state, vec![effect]).unwrap();
+    apply(&mut state, effect);
     assert_eq!(row(&state).marks.unwrap().oldest, Some(made.created));
     assert_eq!(row(&state).retained_bytes, i64::from(made.retained));
-    apply(&mut state, vec![Effect::PartitionDelete { id: ID }]).unwrap();
+    apply(&mut state, Effect::PartitionDelete { id: ID });
     assert_eq!(state.reclaimable(ID), None);
     assert_eq!(state.queue(T, "q").unwrap().retained_bytes, 0);
 }

@@ -1,18 +1,15 @@
 //! What queries keep, against a plain map: over resets, removed partitions, sweeps and loads.
-#![allow(clippy::unwrap_used, reason = "a test may fail loudly")]
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use queen_model::{
-    CommandSpan, Effect, Entry, PartitionCreate, QuerySet, QueryStatePut, QueueOptions,
-};
-use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
+use queen_model::{Effect, QuerySet, QueryStatePut};
+use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::{Keyspace, State};
 
-const T: Tenant = Tenant::DEFAULT;
+use crate::support::{T, apply, with_partitions};
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -37,42 +34,6 @@ fn op() -> impl Strategy<Value = Op> {
 
 fn id(query: u8) -> Uuid {
     Uuid([query + 1; 16])
-}
-
-fn apply(state: &mut State, effect: Effect) {
-    let entry = Entry {
-        now: Micros(state.last_now().0 + 1),
-        pid_base: state.next_partition(),
-        kv_version_base: state.kv_version_next(),
-        commands: vec![CommandSpan {
-            request: Uuid([1; 16]),
-            first_effect: 0,
-            effect_count: 1,
-            outcome: None,
-        }],
-        effects: vec![effect],
-    };
-    state.apply(state.applied().next(), 1, &entry).unwrap();
-}
-
-/// A state with a queue of four partitions.
-fn start() -> State {
-    let mut state = State::new();
-    let (tenant, queue, created) = (T, "q".to_owned(), Micros(1));
-    let options = QueueOptions::implicit("q");
-    apply(&mut state, Effect::QueueUpsert { tenant, queue, id: id(9), options, created });
-    for partition in 1..5 {
-        let create = PartitionCreate {
-            id: PartitionId(partition),
-            uuid: id(10),
-            tenant,
-            queue: "q".to_owned(),
-            partition: format!("p{partition}"),
-            created,
-        };
-        apply(&mut state, Effect::PartitionCreate(create));
-    }
-    state
 }
 
 /// What a restart makes of it.
@@ -115,7 +76,7 @@ fn check(state: &State, kept: &Kept) {
 proptest! {
     #[test]
     fn a_query_has_what_it_kept_since_its_last_reset(ops in prop::collection::vec(op(), 1..120)) {
-        let (mut state, mut kept) = (start(), Kept::new());
+        let (mut state, mut kept) = (with_partitions(4), Kept::new());
         for op in ops {
             match op {
                 Op::Register(query, reset) => {

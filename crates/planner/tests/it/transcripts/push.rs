@@ -6,12 +6,12 @@ use queen_planner::overlay::Original;
 use queen_planner::push::{
     HashQuestion, IdsOf, PushContext, PushFacts, PushPart, PushPartItem, PushPlan, PushVerdict,
 };
-use queen_record::frame::FrameRef;
-use queen_record::ids::{PartitionId, TxHash, Uuid};
+use queen_record::ids::{PartitionId, Uuid};
 
 use super::names::{START, time};
 use super::script::{Words, expand};
 use super::world::{Says, TENANT, Waiting, World, split};
+use crate::support::frame;
 
 /// A part and how a story calls its items.
 pub(crate) struct Prepared {
@@ -173,24 +173,11 @@ impl World {
         let sub = u16::try_from(self.ids & 0xfff).unwrap();
         // Unlike any id that a plan mints.
         let id = Uuid::v7(millis, sub, self.ids | 1 << 32);
-        let own = id.to_string();
-        let is_own = text == "-";
-        let transaction_id = if is_own { &own } else { text };
-        let shown = if is_own { "(no id)" } else { text };
-        let data = format!("{{\"of\":\"{}\"}}", if is_own { "nobody" } else { text });
-        let frame = FrameRef {
-            flags: 0,
-            id,
-            trace: None,
-            transaction_id,
-            producer_sub: None,
-            data: data.as_bytes(),
-            encrypted: false,
-        };
-        frame.encode(frames).unwrap();
-        let hash: TxHash = self.names.note(transaction_id, shown);
-        let end = u32::try_from(frames.len()).unwrap();
-        (PushPartItem { hash, id, end, own_text: is_own, leader: None }, shown.to_owned())
+        let text = (text != "-").then_some(text);
+        let (own, shown) = (id.to_string(), text.unwrap_or("(no id)"));
+        self.names.note(text.unwrap_or(&own), shown);
+        let data = format!("{{\"of\":\"{}\"}}", text.unwrap_or("nobody"));
+        (frame(id, text, data.as_bytes(), frames), shown.to_owned())
     }
 }
 

@@ -80,20 +80,6 @@ impl World {
             Effect::DlqDelete { queue, id, .. } => {
                 format!("dead letter {} of {queue} is gone", self.names.of('D', *id))
             }
-            Effect::KvPut(put) => format!("key {} is written", put.key),
-            Effect::KvDelete { key, .. } => format!("key {key} is removed"),
-            Effect::TimerSet(timer) => format!("timer {} is set", timer.key),
-            Effect::TimerDelete { key, .. } => format!("timer {key} is gone"),
-            Effect::QuerySet(query) => format!("query {} is registered", query.name),
-            Effect::QueryStatePut(put) => format!("a query keeps {}", put.key),
-            Effect::QueryStateDelete { key, .. } => format!("a query drops {key}"),
-            Effect::CatalogueSet { version } => {
-                format!("catalogue {version} is written from here on")
-            }
-            Effect::EphemeralSet(set) => format!("ephemeral queue {} is declared", set.queue),
-            Effect::EphemeralDelete { queue, .. } => {
-                format!("ephemeral queue {queue} is declared no more")
-            }
             Effect::DeleteChunk { limit } => format!("at most {limit} rows are swept"),
             Effect::PartitionDelete { id } => format!("{} is gone", self.partition(*id)),
             Effect::Watermark(marks) => {
@@ -105,13 +91,7 @@ impl World {
                     "{partition} starts at {log_start} with {oldest}, hashes at {txns_start}; {freed} bytes go"
                 )
             }
-            Effect::Noop
-            | Effect::Delivery(_)
-            | Effect::FlagSet { .. }
-            | Effect::Link(_)
-            | Effect::LocksExtend { .. } => {
-                panic!("nobody plans {effect:?}")
-            }
+            _ => unreachable!("`Seen::effect` has refused {effect:?}"),
         }
     }
 

@@ -235,10 +235,7 @@ impl World {
     fn apply(&mut self, entry: &Entry) {
         let index = EntryIndex(self.plan());
         self.state.apply(index, 1, entry).unwrap_or_else(|error| panic!("P2: {error}"));
-        let mut bytes = Vec::new();
-        entry.encode(&mut bytes);
-        let read = Entry::decode(&bytes).unwrap();
-        self.follower.apply(index, 1, &read).unwrap();
+        crate::support::apply(&mut self.follower, entry);
         assert_eq!(self.follower.digest(), self.state.digest(), "another node has other rows");
         self.applied = index.0;
         self.engine.applied(index.0);
@@ -309,24 +306,8 @@ impl World {
                     self.route_of(*id)
                 }
                 Effect::DeleteChunk { .. } => Route::System,
-                Effect::KvPut(_)
-                | Effect::KvDelete { .. }
-                | Effect::TimerSet(_)
-                | Effect::TimerDelete { .. }
-                | Effect::QuerySet(_)
-                | Effect::QueryStatePut(_)
-                | Effect::QueryStateDelete { .. }
-                | Effect::CatalogueSet { .. }
-                | Effect::EphemeralSet(_)
-                | Effect::EphemeralDelete { .. } => Route::Anywhere,
                 Effect::Watermark(marks) => self.route_of(marks.id),
-                Effect::Noop
-                | Effect::Delivery(_)
-                | Effect::FlagSet { .. }
-                | Effect::Link(_)
-                | Effect::LocksExtend { .. } => {
-                    panic!("nobody plans {effect:?}")
-                }
+                _ => unreachable!("`Seen::effect` has refused {effect:?}"),
             };
             assert_eq!(*route, wanted, "the log of {effect:?}");
         }
