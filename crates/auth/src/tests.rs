@@ -50,10 +50,12 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
+fn bearer(token: &str) -> HeaderMap {
+    HeaderMap::from_iter([(AUTHORIZATION, format!("Bearer {token}").parse().unwrap())])
+}
+
 fn judge(authenticator: &Authenticator, token: &str) -> Result<Arc<Principal>, Rejected> {
-    let mut headers = HeaderMap::new();
-    headers.insert(AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
-    block_on(authenticator.authenticate(&headers, UNIX_EPOCH + Duration::from_secs(NOW_S)))
+    block_on(authenticator.authenticate(&bearer(token), UNIX_EPOCH + Duration::from_secs(NOW_S)))
 }
 
 #[test]
@@ -64,11 +66,9 @@ fn superseded_items_work() {
     let options = AuthOptions { algorithm: Accepted::One(Algorithm::Hs256), ..options() };
     let claims = json!({"sub": "a", "exp": NOW_S});
     let token = crate::sign(Algorithm::Hs256, SECRET.as_bytes(), None, &claims).unwrap();
-    let headers =
-        HeaderMap::from_iter([(AUTHORIZATION, format!("Bearer {token}").parse().unwrap())]);
     let (authenticator, now) =
         (Authenticator::new(options).unwrap().0, UNIX_EPOCH + Duration::from_secs(NOW_S));
-    let Identity { sub, roles } = block_on(authenticator.identify(&headers, now)).unwrap();
+    let Identity { sub, roles } = block_on(authenticator.identify(&bearer(&token), now)).unwrap();
     assert_eq!((sub.as_deref(), roles), (Some("a"), Roles::default()));
 }
 

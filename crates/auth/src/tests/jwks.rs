@@ -15,6 +15,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use super::{OTHER_RSA_PRIVATE, RSA_PRIVATE, RSA_PUBLIC, bearer, ed, rsa};
+
 const HOUR: Duration = Duration::from_hours(1);
 
 /// What the provider answers.
@@ -89,13 +91,13 @@ impl Provider {
     }
 
     fn options(&self) -> JwksOptions {
-        JwksOptions {
-            url: format!("http://{}/keys", self.address),
-            refresh: HOUR,
-            timeout: Duration::from_secs(30),
-            unknown_key_pause: Duration::ZERO,
-        }
+        keys_at(format!("http://{}/keys", self.address))
     }
+}
+
+pub(super) fn keys_at(url: String) -> JwksOptions {
+    let (timeout, unknown_key_pause) = (Duration::from_secs(30), Duration::ZERO);
+    JwksOptions { url, refresh: HOUR, timeout, unknown_key_pause }
 }
 
 /// An authenticator whose task runs.
@@ -114,18 +116,9 @@ fn start(jwks: JwksOptions, public_key: Option<&str>) -> Arc<Authenticator> {
 
 fn private(name: &str) -> (EncodingKey, Algorithm) {
     match name {
-        "ed" => {
-            let pem = include_bytes!("../../tests/keys/ed.pem");
-            (EncodingKey::from_ed_pem(pem).unwrap(), Algorithm::EdDSA)
-        }
-        "a" => {
-            let pem = include_bytes!("../../tests/keys/rsa-a.pem");
-            (EncodingKey::from_rsa_pem(pem).unwrap(), Algorithm::RS256)
-        }
-        _ => {
-            let pem = include_bytes!("../../tests/keys/rsa-b.pem");
-            (EncodingKey::from_rsa_pem(pem).unwrap(), Algorithm::RS256)
-        }
+        "ed" => (ed(), Algorithm::EdDSA),
+        "a" => (rsa(RSA_PRIVATE), Algorithm::RS256),
+        _ => (rsa(OTHER_RSA_PRIVATE), Algorithm::RS256),
     }
 }
 
@@ -145,10 +138,7 @@ fn keys(names: &[&str]) -> Answer {
 fn request(name: &str, id: Option<&str>) -> HeaderMap {
     let (key, algorithm) = private(name);
     let header = Header { kid: id.map(str::to_owned), ..Header::new(algorithm) };
-    let token = encode(&header, &json!({"sub": name}), &key).unwrap();
-    let mut headers = HeaderMap::new();
-    headers.insert(AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
-    headers
+    bearer(&encode(&header, &json!({"sub": name}), &key).unwrap())
 }
 
 /// Keys that cannot be loaded count as an unknown key.
@@ -323,12 +313,7 @@ async fn a_provider_may_come_later_than_the_node() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);
-    let options = JwksOptions {
-        url: format!("http://{address}/keys"),
-        refresh: HOUR,
-        timeout: Duration::from_secs(30),
-        unknown_key_pause: Duration::ZERO,
-    };
+    let options = keys_at(format!("http://{address}/keys"));
     let authenticator = start(options, None);
     check(&authenticator, "a", Some("a"), Err(Denied::KeyId)).await;
     check(&authenticator, "a", None, Err(Denied::KeyId)).await;
@@ -340,8 +325,7 @@ async fn a_provider_may_come_later_than_the_node() {
 #[tokio::test]
 async fn the_key_of_the_settings_stands_beside_the_published_ones() {
     let provider = Provider::start(keys(&["b", "ed"])).await;
-    let own = include_str!("../../tests/keys/rsa-a.pub.pem");
-    let authenticator = start(provider.options(), Some(own));
+    let authenticator = start(provider.options(), Some(RSA_PUBLIC));
     check(&authenticator, "a", None, Ok(())).await;
     check(&authenticator, "a", Some("not published"), Ok(())).await;
     check(&authenticator, "b", Some("b"), Ok(())).await;

@@ -2,18 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::header::HeaderMap;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use queen_auth::{
-    Accepted, AuthOptions, Authenticator, Denied, JwksOptions, Principal, Rejected, Role,
-    RoleNames, discovery_url,
+    Accepted, AuthOptions, Authenticator, Denied, Principal, Rejected, Role, RoleNames,
+    discovery_url,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
+
+use super::bearer;
+use super::jwks::keys_at;
 
 /// Serves a discovery document and a JWKS.
 struct Issuer {
@@ -71,12 +74,7 @@ impl Issuer {
     fn authenticator(&self, audience: &str, claim: &str, role_names: RoleNames) -> Authenticator {
         let options = AuthOptions {
             algorithm: Accepted::Auto,
-            jwks: Some(JwksOptions {
-                url: discovery_url(&self.url).unwrap(),
-                refresh: Duration::from_hours(1),
-                timeout: Duration::from_secs(30),
-                unknown_key_pause: Duration::ZERO,
-            }),
+            jwks: Some(keys_at(discovery_url(&self.url).unwrap())),
             issuer: Some(self.url.clone()),
             audience: Some(audience.to_owned()),
             roles_claim: claim.to_owned(),
@@ -102,8 +100,7 @@ impl Issuer {
             x5c: Some(vec!["MIIC".to_owned()]),
             ..Header::new(algorithm)
         };
-        let token = format!("Bearer {}", encode(&header, &claims, &key(algorithm)).unwrap());
-        let headers = HeaderMap::from_iter([(AUTHORIZATION, token.parse().unwrap())]);
+        let headers = bearer(&encode(&header, &claims, &key(algorithm)).unwrap());
         authenticator.authenticate(&headers, SystemTime::now()).await
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use queen_doctor::{StoreKind, Target};
 use queen_io::sim::{Choice, Explorer, SimFault};
-use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk, Space};
+use queen_io::{Disk, OpenMode, SimDisk, Space};
 use queen_record::header::HEADER_LEN;
 use queen_record::ids::Micros;
 use queen_record::layout::Shards;
@@ -38,16 +38,18 @@ fn job(shards: Shards, lanes: Option<u32>, segment_bytes: u64) -> Job {
     Job { from, to: TO.into(), shards, lanes, segment_bytes }
 }
 
-fn run_on(disk: &Arc<dyn Disk>, job: &Job) -> Result<Report, RelayoutError> {
-    let open_store = |dir: &Path| {
-        let store = DiskStore::open(disk.clone(), dir)?;
-        Ok(Box::new(store) as Box<dyn Checkpoint>)
-    };
-    relayout(disk, &open_store, job, &Progress::new())
+fn run(disk: &SimDisk, job: &Job) -> Result<Report, RelayoutError> {
+    run_with(disk, job, || {})
 }
 
-fn run(disk: &SimDisk, job: &Job) -> Result<Report, RelayoutError> {
-    run_on(&(Arc::new(disk.clone()) as Arc<dyn Disk>), job)
+/// Calls `meanwhile` before the new store is opened.
+fn run_with(disk: &SimDisk, job: &Job, meanwhile: impl Fn()) -> Result<Report, RelayoutError> {
+    let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+    let open_store = |dir: &Path| {
+        meanwhile();
+        Ok(Box::new(DiskStore::open(disk.clone(), dir)?) as Box<dyn Checkpoint>)
+    };
+    relayout(&disk, &open_store, job, &Progress::new())
 }
 
 /// The files below a directory, by their paths in it.
@@ -378,13 +380,13 @@ fn too_little_room_is_said_before_anything_is_written() {
     let job = job(Shards::Count(2), None, 1024);
     let disk = disk_of(&directory);
     let before = disk.fingerprint();
-    let small: Arc<dyn Disk> = Arc::new(Small { disk: disk.clone(), available: 4096 });
-    let error = run_on(&small, &job).unwrap_err();
+    disk.set_space(Space { used: 0, available: 4096, files_percent: 0 });
+    let error = run(&disk, &job).unwrap_err();
     assert!(matches!(error, RelayoutError::NoRoom { available: 4096, .. }), "{error}");
     assert!(error.to_string().contains("/new needs "), "{error}");
     assert_eq!((disk.fingerprint(), disk.calls()), (before, 0));
-    let large: Arc<dyn Disk> = Arc::new(Small { disk: disk.clone(), available: 4 << 20 });
-    run_on(&large, &job).unwrap();
+    disk.set_space(Space { used: 0, available: 4 << 20, files_percent: 0 });
+    run(&disk, &job).unwrap();
     let RelayoutError::NoRoom { needed, .. } = error else { return };
     let taken: usize = files(&disk, TO).values().map(Vec::len).sum();
     assert!(needed >= taken as u64, "{needed} said, {taken} taken");
@@ -395,13 +397,9 @@ fn too_little_room_is_said_before_anything_is_written() {
 fn a_node_that_was_started_meanwhile_is_noticed() {
     let directory = make::plain(Shards::None, SEED).unwrap();
     let disk = disk_of(&directory);
-    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let open_store = |dir: &Path| {
-        disk.open(&Path::new(DATA).join("queen.lock"), OpenMode::Truncate).unwrap();
-        Ok(Box::new(DiskStore::open(shared.clone(), dir)?) as Box<dyn Checkpoint>)
-    };
+    let lock = || drop(disk.open(&Path::new(DATA).join("queen.lock"), OpenMode::Truncate).unwrap());
     let job = job(Shards::Count(2), None, 1024);
-    let error = relayout(&shared, &open_store, &job, &Progress::new()).unwrap_err();
+    let error = run_with(&disk, &job, lock).unwrap_err();
     assert!(matches!(error, RelayoutError::Started { .. }), "{error}");
     assert!(files(&disk, TO).is_empty() && files(&disk, PARTIAL).is_empty());
 }
@@ -423,14 +421,10 @@ fn what_came_out_wrong_gets_no_name() {
         let first = if path.extension().is_some_and(|end| end == "qlog") { 32 } else { 0 };
         for at in (first..bytes.len()).step_by(41) {
             let disk = disk_of(&directory);
-            let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-            let open_store = |dir: &Path| {
-                let mut bad = bytes.clone();
-                bad[at] ^= 1;
-                disk.set_contents(&Path::new(PARTIAL).join(&path), &bad);
-                Ok(Box::new(DiskStore::open(shared.clone(), dir)?) as Box<dyn Checkpoint>)
-            };
-            let error = relayout(&shared, &open_store, &job, &Progress::new()).unwrap_err();
+            let mut bad = bytes.clone();
+            bad[at] ^= 1;
+            let damage = || disk.set_contents(&Path::new(PARTIAL).join(&path), &bad);
+            let error = run_with(&disk, &job, damage).unwrap_err();
             let place = format!("{} byte {at}: {error}", path.display());
             assert!(matches!(error, RelayoutError::Differs { .. }), "{place}");
             assert!(files(&disk, TO).is_empty(), "{place}");
@@ -440,43 +434,4 @@ fn what_came_out_wrong_gets_no_name() {
         }
     }
     assert!(flips > 50, "{flips}");
-}
-
-/// A disk with an end.
-struct Small {
-    disk: SimDisk,
-    available: u64,
-}
-
-impl Disk for Small {
-    fn open(&self, path: &Path, mode: OpenMode) -> std::io::Result<Arc<dyn DiskFile>> {
-        self.disk.open(path, mode)
-    }
-    fn create_dir(&self, path: &Path) -> std::io::Result<()> {
-        self.disk.create_dir(path)
-    }
-    fn list(&self, path: &Path) -> std::io::Result<Vec<DirEntry>> {
-        self.disk.list(path)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> std::io::Result<()> {
-        self.disk.rename(from, to)
-    }
-    fn link(&self, from: &Path, to: &Path) -> std::io::Result<()> {
-        self.disk.link(from, to)
-    }
-    fn remove_file(&self, path: &Path) -> std::io::Result<()> {
-        self.disk.remove_file(path)
-    }
-    fn remove_dir(&self, path: &Path) -> std::io::Result<()> {
-        self.disk.remove_dir(path)
-    }
-    fn sync_dir(&self, path: &Path) -> std::io::Result<()> {
-        self.disk.sync_dir(path)
-    }
-    fn exists(&self, path: &Path) -> std::io::Result<bool> {
-        self.disk.exists(path)
-    }
-    fn space(&self, _: &Path) -> std::io::Result<Option<Space>> {
-        Ok(Some(Space { used: 0, available: self.available, files_percent: 0 }))
-    }
 }

@@ -10,7 +10,6 @@ use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use queen_io::{Disk, SimDisk};
 use queen_qlog::{DurablePoint, Options, Qlog};
-use queen_record::ids::{PartitionId, QueueId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -20,29 +19,16 @@ use super::super::link::{Listen, Network};
 use super::super::member::Cluster;
 use super::super::network::{MAGIC, OLD_BUILD_REFUSAL, read_frame};
 use super::super::replicator::ClusterReplicator;
-use super::super::routes::Owners;
 use super::super::runtime::Tasks;
 use super::super::snapshot::{Snapshot, SnapshotSource};
 use super::super::start::{ClusterOptions, ClusterParts, start_here};
+use super::super::store::tests::Nobody;
 use super::super::types::Member;
 use super::super::wire::put_blob;
 use super::*;
 
 const TOKEN: &str = "the token";
 const DISK: DiskId = DiskId(7);
-
-/// Nobody owns anything, and there are no copies.
-struct Nobody;
-
-impl Owners for Nobody {
-    fn queue_of(&self, _: PartitionId) -> Option<QueueId> {
-        None
-    }
-
-    fn applied(&self) -> EntryIndex {
-        EntryIndex(0)
-    }
-}
 
 impl SnapshotSource for Nobody {
     fn open(&self) -> BoxFuture<'_, Result<Snapshot, String>> {

@@ -17,10 +17,11 @@ use super::super::snapshot::receive::Intake;
 use super::super::snapshot::swap::Pending;
 use super::super::types::{Done, StoredMembership};
 use super::super::wire::Wire;
+use super::super::wire::tests::bytes_of;
 use super::*;
 
 /// Nobody owns anything: the suite's entries change nothing.
-struct Nobody;
+pub(crate) struct Nobody;
 
 impl Owners for Nobody {
     fn queue_of(&self, _: PartitionId) -> Option<QueueId> {
@@ -99,11 +100,7 @@ impl openraft::RaftSnapshotBuilder<Types> for Built {
 
 /// A log over the files of a directory, as a start opens it.
 fn open(dir: &std::path::Path) -> Store {
-    open_with(dir, |reason| panic!("{reason}"))
-}
-
-fn open_with(dir: &std::path::Path, failed: impl Fn(String) + Send + Sync + 'static) -> Store {
-    open_on(Arc::new(RealDisk), dir, failed)
+    open_on(Arc::new(RealDisk), dir, |reason| panic!("{reason}"))
 }
 
 pub(crate) fn open_on(
@@ -206,7 +203,7 @@ async fn a_restart_finds_what_was_flushed() {
 async fn what_was_carried_out_is_never_removed() {
     let dir = TempDir::new().unwrap();
     let told = Arc::new(Mutex::new(Vec::new()));
-    let mut store = open_with(dir.path(), {
+    let mut store = open_on(Arc::new(RealDisk), dir.path(), {
         let told = told.clone();
         move |reason| told.lock().push(reason)
     });
@@ -310,21 +307,15 @@ async fn a_snapshot_that_is_none_leaves_nothing() {
     ] {
         let (here, mut there) = tokio::io::duplex(16 << 20);
         let mut link: Box<dyn crate::Link> = Box::new(here);
-        let mut asked = Vec::new();
-        vote.put(&mut asked);
         for (kind, bytes) in [
-            (kind::SNAPSHOT_HEAD, {
-                let mut out = Vec::new();
-                head.put(&mut out);
-                out
-            }),
+            (kind::SNAPSHOT_HEAD, bytes_of(&head)),
             (kind::SNAPSHOT_PIECE, archive),
             (kind::SNAPSHOT_END, Vec::new()),
         ] {
             let sent = frame(kind, |out| out.extend_from_slice(&bytes));
             there.write_all(&sent).await.unwrap();
         }
-        assert!(intake.take(&mut link, asked.into()).await.is_err());
+        assert!(intake.take(&mut link, bytes_of(&vote).into()).await.is_err());
         let left = std::fs::read_dir(dir.join("snapshots")).unwrap().count();
         assert_eq!((left, dir.join("snapshot.pending").exists()), (0, false));
         assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 1);
@@ -341,8 +332,7 @@ fn the_head_of_a_snapshot_reads_back_and_its_pieces_do_not() {
         membership: StoredMembership::new(Some(log_id(1, 0)), membership),
         bytes: 70_000,
     };
-    let mut bytes = Vec::new();
-    head.put(&mut bytes);
+    let bytes = bytes_of(&head);
     assert_eq!(Head::decode(Bytes::copy_from_slice(&bytes)), Ok(head));
     for end in 0..bytes.len() {
         assert!(Head::decode(Bytes::copy_from_slice(&bytes[..end])).is_err(), "{end} bytes");

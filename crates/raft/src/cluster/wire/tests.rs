@@ -67,7 +67,7 @@ fn request() -> AppendEntriesRequest<Types> {
     }
 }
 
-fn bytes_of(value: &impl Wire) -> Vec<u8> {
+pub(crate) fn bytes_of(value: &impl Wire) -> Vec<u8> {
     let mut out = Vec::new();
     value.put(&mut out);
     out

@@ -45,11 +45,6 @@ fn member(vote: Option<VoteJson>) -> SimDisk {
     disk.copy()
 }
 
-fn load(disk: &SimDisk) -> Option<EntryIndex> {
-    let disk: Arc<dyn Disk> = Arc::new(disk.copy());
-    load_staged(&disk, Path::new(DATA), 2).unwrap()
-}
-
 /// Loads on this very disk.
 fn load_here(disk: SimDisk) -> (Arc<SimDisk>, Option<EntryIndex>) {
     let disk = Arc::new(disk);
@@ -110,5 +105,5 @@ fn a_marker_without_its_snapshot_refuses_and_nothing_staged_is_nothing() {
     let refused = load_staged(&shared, Path::new(DATA), 2).unwrap_err().to_string();
     assert!(refused.contains("snapshot.pending"), "{refused}");
     disk.remove(&at(PENDING));
-    assert_eq!(load(&disk), None);
+    assert_eq!(load_here(disk.copy()).1, None);
 }
