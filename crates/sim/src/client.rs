@@ -5,32 +5,26 @@
 pub mod keys;
 mod retention;
 
-use std::time::Duration;
-
 use queen_broker::api::{
-    Ack, AckStatus, Acks, GroupAck, KvOp, KvOutcome, LeaseExtension, PopRequest, PopTarget,
-    PushBatch, PushItem, QueueChange, Subscribe,
+    Ack, AckStatus, Acks, GroupAck, KvOp, KvOutcome, LeaseExtension, PopRequest, QueueChange,
 };
-use queen_broker::cipher::Sealing;
 use queen_broker::cycle::{
     AckDoneItem, Command, DeleteGroupCommand, DeleteQueueCommand, PartAnswer, PopGranted,
     PreparedTransaction, PushCommand, SeekCommand, TransactionOutcome,
 };
-use queen_broker::prepare::{Prepared, prepare};
+use queen_broker::prepare::Prepared;
 use queen_model::OptionChanges;
 use queen_planner::consume::Place as SeekPlace;
 use queen_planner::push::PushVerdict;
 use queen_qlog::ReadLimit;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
-use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::channel;
 
+use crate::calls::{self, Answer, ready};
 use crate::history::{Part, Place, Stored, What};
 use crate::node::SimNode;
 use crate::oracle::messages_of;
-
-type Answer<T> = Receiver<Result<T, queen_broker::api::CallError>>;
 
 /// How the error of a wrong answer begins; every other error is a node that stopped.
 pub const WRONG: &str = "wrong answer: ";
@@ -127,21 +121,8 @@ impl Client {
     }
 
     fn pop_with(&mut self, node: &mut SimNode, queue: &str, group: &str, batch: u32, commit: bool) {
-        let request = PopRequest {
-            tenant: Tenant::DEFAULT,
-            target: PopTarget::Queue(queue.to_owned()),
-            group: group.to_owned(),
-            batch: Some(batch),
-            partitions: Some(2),
-            autopilot: false,
-            wait: false,
-            timeout: Duration::ZERO,
-            lease_seconds: None,
-            commit_on_delivery: commit,
-            subscribe: Subscribe::All,
-            conflation: None,
-            frames: false,
-        };
+        let request =
+            PopRequest { commit_on_delivery: commit, ..calls::pop(queue, group, batch, 2) };
         let (reply, answer) = channel();
         let token = node.token();
         node.send(Command::Consume(token, request.into(), reply));
@@ -241,10 +222,8 @@ impl Client {
         let Some(held) = self.held.first() else { return };
         let (reply, answer) = channel();
         let lease = held.lease.map(|lease| lease.to_string()).unwrap_or_default();
-        node.send(Command::ExtendLease(
-            LeaseExtension::new(Tenant::DEFAULT, lease, seconds),
-            reply,
-        ));
+        let extension = LeaseExtension::new(Tenant::DEFAULT, lease, seconds);
+        node.send(Command::ExtendLease(extension, reply));
         self.waiting.push(Waiting::Extend(answer));
     }
 
@@ -265,10 +244,8 @@ impl Client {
         node.history.end_queue(applied, queue);
         self.held.retain(|held| held.place.queue != queue);
         let (reply, answer) = channel();
-        node.send(Command::DeleteQueue(DeleteQueueCommand(
-            (Tenant::DEFAULT, queue.to_owned()),
-            reply,
-        )));
+        let name = (Tenant::DEFAULT, queue.to_owned());
+        node.send(Command::DeleteQueue(DeleteQueueCommand(name, reply)));
         self.waiting.push(Waiting::DeleteQueue(queue.to_owned(), answer));
     }
 
@@ -477,31 +454,18 @@ impl Client {
 
 /// Items made ready to be planned.
 fn framed(node: &SimNode, items: &[Item]) -> Result<Prepared, String> {
-    let refs: Vec<PushItem<'_>> = items
-        .iter()
-        .map(|item| PushItem {
-            queue: &item.queue,
-            partition: &item.partition,
-            transaction_id: Some(&item.transaction_id),
-            payload: &item.payload,
-            producer_sub: None,
-            trace_id: None,
-        })
-        .collect();
-    prepare(Tenant::DEFAULT, PushBatch::Items(&refs), node.ids(), 1, Sealing::PLAIN)
-        .map_err(|refused| refused.to_string())
+    let messages = items.iter().map(|item| {
+        calls::message(&item.queue, &item.partition, &item.transaction_id, &item.payload)
+    });
+    calls::framed(node.ids(), messages)
 }
 
 /// Verdicts on the messages of a claim.
 fn ack_items(held: &Held, statuses: &[AckStatus]) -> Vec<Ack> {
     let item = |((_, transaction_id), status): (&(u64, String), &AckStatus)| {
-        Ack::new(
-            transaction_id.clone(),
-            Some(held.place.partition),
-            held.lease.map(|lease| String::from_utf8_lossy(&lease.text()).into_owned()),
-            *status,
-        )
-        .with_error(Some("the script says so".to_owned()))
+        let lease = held.lease.map(|lease| lease.to_string());
+        Ack::new(transaction_id.clone(), Some(held.place.partition), lease, *status)
+            .with_error(Some("the script says so".to_owned()))
     };
     held.messages.iter().zip(statuses).map(item).collect()
 }
@@ -560,12 +524,4 @@ fn note(node: &mut SimNode, what: What) -> Result<(), String> {
     let index = node.applied();
     node.history.add(index, what);
     Ok(())
-}
-
-fn ready<T>(mut answer: Answer<T>) -> Result<T, String> {
-    match answer.try_recv() {
-        Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(error)) => Err(format!("a call failed: {error}")),
-        Err(error) => Err(format!("a call was not answered: {error}")),
-    }
 }

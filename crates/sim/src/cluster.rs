@@ -167,9 +167,7 @@ async fn simulate(plan: &Plan) -> Report {
     let mut rng = Rng::new(plan.seed);
     let (watchers, sizes) = set_up(plan, &mut rng);
     let world = World::new(watchers, sizes, plan.nodes, rng.draw(), &plan.dropped);
-    for node in world.nodes() {
-        world.begin(node);
-    }
+    world.begin_all();
     let clients = begin_clients(&world, &mut rng);
     let until = Instant::now() + Duration::from_secs(plan.seconds);
     match Nemesis::new(world.clone(), rng.draw(), &plan.faults) {

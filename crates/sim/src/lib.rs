@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod age;
+mod calls;
 pub mod client;
 pub mod cluster;
 pub mod crash;

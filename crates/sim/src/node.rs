@@ -11,7 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use queen_archive::Pack;
 use queen_broker::backup;
 use queen_broker::cipher::Vault;
-use queen_broker::cycle::{Command, Cycle, CycleLimits, hash_window_s};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, Reply, hash_window_s};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
 use queen_broker::prepare::MintIds;
@@ -26,7 +26,9 @@ use queen_record::ids::{EntryIndex, LogId, Micros, Uuid};
 use queen_record::layout::Shards;
 use queen_state::{State, StoredRow};
 use queen_store::{Change, Checkpoint, DiskStore};
+use tokio::sync::oneshot::channel;
 
+use crate::calls::ready;
 use crate::history::History;
 use crate::rng::Rng;
 
@@ -35,11 +37,11 @@ pub const DATA: &str = "/data";
 /// When the first node starts, µs.
 pub const EPOCH: i64 = 1_700_000_000_000_000;
 /// Walks after which retention must have come to rest.
-const WALKS_MAX: usize = 64;
+pub(crate) const WALKS_MAX: usize = 64;
 /// Time between two walks, µs: what was not done in one step is looked at again.
-const AGAIN_US: i64 = 50_000;
+pub(crate) const AGAIN_US: i64 = 50_000;
 /// Time between two rounds, µs.
-const ROUND_US: i64 = 1_000;
+pub(crate) const ROUND_US: i64 = 1_000;
 
 /// How the logs of a node are laid out.
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +104,13 @@ pub fn open(disk: &SimDisk, setup: &Setup) -> Result<Bare, String> {
 }
 
 /// Ids that ascend from the start of the node.
-struct SimIds(AtomicU64);
+pub(crate) struct SimIds(AtomicU64);
+
+impl SimIds {
+    pub(crate) fn starting_at(now_us: i64) -> Self {
+        Self(AtomicU64::new(u64::try_from(now_us / 1000).unwrap_or(0) << 12))
+    }
+}
 
 impl MintIds for SimIds {
     fn mint(&self, count: usize) -> Vec<Uuid> {
@@ -179,6 +187,36 @@ fn limits() -> CycleLimits {
         proposals_max: 3,
         ..CycleLimits::default()
     }
+}
+
+/// The machine of a node that starts at `now_us` over an opened directory.
+pub(crate) fn machine(
+    opened: Opened,
+    limits: CycleLimits,
+    now_us: i64,
+    replicator: Box<dyn Replicator>,
+) -> Result<Machine, String> {
+    let Opened { state, qlog, .. } = opened;
+    let since = Micros(now_us).plus_seconds(-hash_window_s(&state, limits.hash_window_min_s));
+    let filter = recover::warm_filter(&qlog, since).map_err(|error| error.to_string())?;
+    let cycle = Cycle::new(&state, filter, limits);
+    let reader = Reader::new(qlog, Arc::new(Vault::without_key()));
+    Ok(Machine::new(Arc::new(RwLock::new(state)), reader, cycle, replicator))
+}
+
+/// One walk of retention over all partitions; the command, if it proposes something.
+pub(crate) fn walk(
+    scanner: &mut Scanner,
+    machine: &Machine,
+    now: Micros,
+) -> Result<Option<Command>, String> {
+    let visits = scanner.walk(&machine.state().read(), now, usize::MAX);
+    let mut proposals = Vec::new();
+    for visit in visits {
+        let found = scanner.look(machine.reader().qlog(), &visit, now);
+        proposals.extend(found.map_err(|error| error.to_string())?);
+    }
+    Ok((!proposals.is_empty()).then(|| Command::Retention(proposals)))
 }
 
 /// Where a node's time and chance begin.
@@ -263,30 +301,23 @@ impl SimNode {
         start: Start,
         history: History,
     ) -> Result<Self, String> {
-        let Bare { store, opened: Opened { state, qlog, .. } } = bare;
-        let limits = limits();
-        let window_s = hash_window_s(&state, limits.hash_window_min_s);
-        let since = Micros(start.now).plus_seconds(-window_s);
-        let filter = recover::warm_filter(&qlog, since).map_err(|error| error.to_string())?;
-        let cycle = Cycle::new(&state, filter, limits);
+        let Bare { store, opened } = bare;
         let sent = Arc::new(Mutex::new(Sent::default()));
-        let inner = LocalReplicator::new(qlog.clone(), state.applied());
-        let reader = Reader::new(qlog, Arc::new(Vault::without_key()));
+        let inner = LocalReplicator::new(opened.qlog.clone(), opened.state.applied());
         let replicator = Noting { inner, disk: disk.clone(), sent: sent.clone() };
-        let state = Arc::new(RwLock::new(state));
-        let reclaimer = reclaimer(reader.qlog(), &state);
-        let tick = u64::try_from(start.now / 1000).unwrap_or(0) << 12;
+        let machine = machine(opened, limits(), start.now, Box::new(replicator))?;
+        let reclaimer = reclaimer(machine.reader().qlog(), machine.state());
         Ok(Self {
             disk: disk.clone(),
             history,
-            machine: Machine::new(state, reader, cycle, Box::new(replicator)),
+            machine,
             store,
             cutting: None,
             reclaimer,
             sent,
             now: start.now,
             rng: Rng::new(start.seed),
-            ids: SimIds(AtomicU64::new(tick)),
+            ids: SimIds::starting_at(start.now),
             inputs: Vec::new(),
             tokens: 0,
         })
@@ -377,6 +408,17 @@ impl SimNode {
         Ok(())
     }
 
+    /// Sends a command, settles, and returns its answer.
+    pub(crate) fn ask<T>(
+        &mut self,
+        command: impl FnOnce(Reply<T>) -> Command,
+    ) -> Result<T, String> {
+        let (reply, answer) = channel();
+        self.send(command(reply));
+        self.settle()?;
+        ready(answer)
+    }
+
     /// One step of background work; whether there was one.
     ///
     /// # Errors
@@ -410,17 +452,10 @@ impl SimNode {
         };
         let mut scanner = Scanner::new(options);
         for _ in 0..WALKS_MAX {
-            let now = Micros(self.now);
-            let visits = scanner.walk(&self.machine.state().read(), now, usize::MAX);
-            let mut proposals = Vec::new();
-            for visit in visits {
-                let found = scanner.look(self.qlog(), &visit, now);
-                proposals.extend(found.map_err(|error| error.to_string())?);
-            }
-            if proposals.is_empty() {
+            let Some(command) = walk(&mut scanner, &self.machine, Micros(self.now))? else {
                 return Ok(());
-            }
-            self.send(Command::Retention(proposals));
+            };
+            self.send(command);
             self.settle()?;
             self.now += AGAIN_US;
         }
@@ -450,6 +485,12 @@ impl SimNode {
         let point = cutting.write(&mut self.machine.state().write(), &mut self.store, qlog)?;
         self.history.durable.push((self.disk.calls(), point.index.0));
         Ok(())
+    }
+
+    /// A checkpoint with nothing between its cut and its write.
+    pub(crate) fn checkpoint(&mut self) -> Result<(), String> {
+        self.begin_checkpoint();
+        self.write_checkpoint()
     }
 
     /// Writes a checkpoint and stages a backup of it, as the checkpoint thread does.

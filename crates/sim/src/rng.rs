@@ -24,6 +24,11 @@ impl Rng {
         self.draw().checked_rem(bound).unwrap_or(0)
     }
 
+    /// One of the items; `None` when there is none.
+    pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
+        items.get(usize::try_from(self.below(items.len() as u64)).ok()?)
+    }
+
     /// That many bytes that no compressor can shorten.
     pub fn bytes(&mut self, len: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(len + 8);

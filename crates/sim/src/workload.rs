@@ -62,8 +62,7 @@ pub fn after_recovery(node: &mut SimNode, seed: u64) -> Result<(), String> {
     script.repeat_some(node)?;
     let queue = ["mail", "orders", "t3"];
     for (step, name) in queue.into_iter().enumerate() {
-        let item = script.item(name, 40 + step * 200);
-        script.push(node, vec![item])?;
+        script.push_new(node, &[(name, 40 + step * 200)])?;
     }
     let items = queue.map(|name| script.item(name, 90)).to_vec();
     script.push(node, items)?;
@@ -73,17 +72,13 @@ pub fn after_recovery(node: &mut SimNode, seed: u64) -> Result<(), String> {
     script.client.settle(node)?;
     while node.background()? {}
     node.begin_checkpoint();
-    let item = script.item("orders", 700);
-    script.push(node, vec![item])?;
+    script.push_new(node, &[("orders", 700)])?;
     node.write_checkpoint()?;
     node.reclaim()?;
-    let item = script.item("mail", 30);
-    script.push(node, vec![item])?;
-    node.begin_checkpoint();
-    node.write_checkpoint()?;
+    script.push_new(node, &[("mail", 30)])?;
+    node.checkpoint()?;
     node.reclaim()?;
-    let item = script.item("t7", 30);
-    script.push(node, vec![item])
+    script.push_new(node, &[("t7", 30)])
 }
 
 struct Script {
@@ -146,14 +141,19 @@ impl Script {
         self.client.settle(node)
     }
 
+    /// Pushes one new message for each queue and length.
+    fn push_new(&mut self, node: &mut SimNode, messages: &[(&str, usize)]) -> Result<(), String> {
+        let items = messages.iter().map(|(queue, len)| self.item(queue, *len)).collect();
+        self.push(node, items)
+    }
+
     /// Pushes up to three stored messages again: each must be answered with its first offset.
     fn repeat_some(&mut self, node: &mut SimNode) -> Result<(), String> {
         let known = node.history.repeatable(node.applied());
         let before = self.client.duplicates;
         let mut sent = 0;
         for _ in 0..known.len().min(3) {
-            let at = usize::try_from(self.rng.below(known.len() as u64)).unwrap_or(0);
-            let Some((partition, offset)) = known.get(at) else { continue };
+            let Some((partition, offset)) = self.rng.pick(&known) else { continue };
             let Some(part) = node.history.parts.get(partition) else { continue };
             let at = usize::try_from(offset.0).unwrap_or(usize::MAX);
             let Some(stored) = part.messages.get(at) else { continue };
@@ -197,24 +197,21 @@ impl Script {
             self.client.delete_queue(node, queue);
         }
         self.client.settle(node)?;
-        Self::checkpoint(node)?;
+        node.checkpoint()?;
         node.advance_us(6_000_000);
         while node.background()? {}
         node.reclaim()?;
-        let item = self.item("orders", 300);
-        self.push(node, vec![item])?;
+        self.push_new(node, &[("orders", 300)])?;
         let taken = node.applied();
         let pack = node.stage_backup()?;
         let mut meanwhile = Total::default();
         meanwhile.add(&node.reclaim()?);
-        let items = vec![self.item("mail", 900), self.item("orders", 800), self.item("new", 9)];
-        self.push(node, items)?;
+        self.push_new(node, &[("mail", 900), ("orders", 800), ("new", 9)])?;
         while node.background()? {}
-        Self::checkpoint(node)?;
+        node.checkpoint()?;
         meanwhile.add(&node.reclaim()?);
         self.during_backup = meanwhile;
-        let item = self.item("orders", 20);
-        self.push(node, vec![item])?;
+        self.push_new(node, &[("orders", 20)])?;
         let archive = node.pack_backup(&pack)?;
         let disk = new_disk();
         let mut place = Place::new(&disk, Path::new(DATA));
@@ -231,12 +228,6 @@ impl Script {
         check(&bare, &node.history, all).map_err(|error| format!("the backup is wrong: {error}"))
     }
 
-    /// A checkpoint with nothing in between.
-    fn checkpoint(node: &mut SimNode) -> Result<(), String> {
-        node.begin_checkpoint();
-        node.write_checkpoint()
-    }
-
     /// Queues go for good, come back before or after their logs went, and share files with others: files are sealed early,
     /// removed and rewritten, whole logs go.
     fn give_back(&mut self, node: &mut SimNode) -> Result<(), String> {
@@ -245,9 +236,8 @@ impl Script {
         }
         self.client.settle(node)?;
         // Live messages behind dead ones in one file.
-        let item = self.item("mail", 40);
-        self.push(node, vec![item])?;
-        Self::checkpoint(node)?;
+        self.push_new(node, &[("mail", 40)])?;
+        node.checkpoint()?;
         node.advance_us(6_000_000);
         while node.background()? {}
         let mut done = node.reclaim()?;
@@ -272,7 +262,7 @@ impl Script {
             }
         }
         total.add(&done);
-        Self::checkpoint(node)?;
+        node.checkpoint()?;
         self.reclaimed = total;
         Ok(())
     }
@@ -282,16 +272,13 @@ impl Script {
         let patch = OptionChanges::default().lease_time(30).retry_limit(1);
         self.client.configure(node, "orders", patch);
         self.client.settle(node)?;
-        let item = self.item("orders", 20);
-        self.push(node, vec![item])?;
-        let items = vec![self.item("orders", 33), self.item("mail", 50)];
-        self.push(node, items)?;
+        self.push_new(node, &[("orders", 20)])?;
+        self.push_new(node, &[("orders", 33), ("mail", 50)])?;
         let items = (0..10).map(|at| self.item(&format!("t{at}"), 16)).collect();
         self.push(node, items)?;
         let items = (0..3).map(|_| self.text("orders", 900)).collect();
         self.push(node, items)?;
-        let item = self.item("mail", 1300);
-        self.push(node, vec![item])?;
+        self.push_new(node, &[("mail", 1300)])?;
         while node.background()? {}
         Ok(())
     }
@@ -321,16 +308,14 @@ impl Script {
     /// A checkpoint whose rows are taken and written while entries go on.
     fn checkpoint_between(&mut self, node: &mut SimNode) -> Result<(), String> {
         node.begin_checkpoint();
-        let items = vec![self.item("orders", 60), self.item("t2", 44)];
-        self.push(node, items)?;
+        self.push_new(node, &[("orders", 60), ("t2", 44)])?;
         node.pull_rows(5);
         self.client.pop(node, "t2", "g1", 4);
         self.client.settle(node)?;
         self.client.ack(node, &[AckStatus::Completed]);
         self.client.settle(node)?;
         node.pull_rows(3);
-        let item = self.item("t4", 600);
-        self.push(node, vec![item])?;
+        self.push_new(node, &[("t4", 600)])?;
         node.write_checkpoint()
     }
 
@@ -439,8 +424,7 @@ impl Script {
         self.client.settle(node)?;
         self.client.delete_queue(node, "mail");
         self.client.settle(node)?;
-        let items = vec![self.item("mail", 80), self.item("t5", 10)];
-        self.push(node, items)?;
+        self.push_new(node, &[("mail", 80), ("t5", 10)])?;
         self.client.pop(node, "mail", "g1", 1);
         self.client.pop(node, "orders", "g3", 2);
         self.client.settle(node)?;

@@ -3,20 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use parking_lot::RwLock;
-use queen_broker::api::{
-    CallError, PopRequest, PopTarget, PushBatch, PushItem, QueueChange, Subscribe,
-};
-use queen_broker::cipher::{Sealing, Vault};
-use queen_broker::cycle::{
-    Command, Cycle, CycleLimits, DeleteQueueCommand, PushCommand, hash_window_s,
-};
-use queen_broker::lookup::Reader;
+use queen_broker::api::{PopRequest, QueueChange};
+use queen_broker::cycle::{Command, CycleLimits, DeleteQueueCommand, PushCommand, Reply};
 use queen_broker::machine::Machine;
-use queen_broker::prepare::{MintIds, prepare};
+use queen_broker::prepare::Prepared;
 use queen_broker::recover::{self, Kind};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_io::{Disk, ManualClock, RealDisk};
@@ -26,27 +17,22 @@ use queen_qlog::{Qlog, ReadLimit, Stats};
 use queen_raft::LocalReplicator;
 use queen_reclaim::{Reclaimer, StateView};
 use queen_record::hash::queue_id;
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_record::layout::Shards;
 use queen_state::State;
 use queen_store::{LmdbOptions, LmdbStore};
-use tokio::sync::oneshot::{Receiver, channel};
+use tokio::sync::oneshot::channel;
 
 use super::model::Model;
 use super::traffic::Life;
+use crate::calls::{self, ready};
 use crate::history::Digest;
-use crate::node::Cutting;
+use crate::node::{AGAIN_US, Cutting, ROUND_US, SimIds, WALKS_MAX, machine, walk};
 use crate::oracle::messages_of;
 use crate::rng::Rng;
 
 /// When the first node starts, µs.
 pub(super) const EPOCH: i64 = crate::node::EPOCH;
-/// Time between two rounds, µs.
-const ROUND_US: i64 = 1_000;
-/// Time between two walks of retention in one step, µs.
-const AGAIN_US: i64 = 50_000;
-/// Walks after which retention must have come to rest.
-const WALKS_MAX: usize = 64;
 /// Passes of reclaim in one step: what one plans, the next carries out, and what that uncovers goes with the one after.
 const PASSES: usize = 4;
 /// Partitions without messages are removed after three days.
@@ -63,16 +49,6 @@ pub(super) struct Item {
     pub(super) payload: Vec<u8>,
 }
 
-struct Ids(AtomicU64);
-
-impl MintIds for Ids {
-    fn mint(&self, count: usize) -> Vec<Uuid> {
-        let first = self.0.fetch_add(count as u64, Ordering::Relaxed);
-        let id = |tick: u64| Uuid::v7(tick >> 12, u16::try_from(tick & 0xfff).unwrap_or(0), tick);
-        (first..first + count as u64).map(id).collect()
-    }
-}
-
 /// The node.
 pub(super) struct Aging {
     dir: PathBuf,
@@ -83,7 +59,7 @@ pub(super) struct Aging {
     clock: Arc<ManualClock>,
     now: i64,
     rng: Rng,
-    ids: Ids,
+    ids: SimIds,
     inputs: Vec<Command>,
     tokens: u64,
     reclaimed: [u64; 4],
@@ -116,38 +92,29 @@ impl Aging {
             ..queen_qlog::Options::new(dir.join("qlog"))
         };
         let opened = recover::open(&disk, dir, &qlog, &mut store, Kind::Local).map_err(text)?;
-        let window_s = hash_window_s(&opened.state, limits().hash_window_min_s);
-        let since = Micros(now).plus_seconds(-window_s);
-        let filter = recover::warm_filter(&opened.qlog, since).map_err(text)?;
-        let cycle = Cycle::new(&opened.state, filter, limits());
         let replicator = LocalReplicator::new(opened.qlog.clone(), opened.state.applied());
-        let reader = Reader::new(opened.qlog, Arc::new(Vault::without_key()));
-        let state = Arc::new(RwLock::new(opened.state));
+        let qlog = opened.qlog.clone();
+        let machine = machine(opened, limits(), now, Box::new(replicator))?;
         let clock = Arc::new(ManualClock::new(now));
-        let view = StateView::new(state.clone(), reader.qlog().layout());
-        let reclaimer = Reclaimer::new(
-            reader.qlog().clone(),
-            Box::new(view),
-            clock.clone(),
-            queen_reclaim::Options::new(segment_bytes),
-        );
+        let view = Box::new(StateView::new(machine.state().clone(), qlog.layout()));
+        let options = queen_reclaim::Options::new(segment_bytes);
+        let reclaimer = Reclaimer::new(qlog, view, clock.clone(), options);
         let scanner = Scanner::new(ScannerOptions {
             interval_us: 0,
             partitions_per_s: 1_000_000_000,
             appends_max: 1000,
             terms: limits().retention_terms(),
         });
-        let tick = u64::try_from(now / 1000).unwrap_or(0) << 12;
         Ok(Self {
             dir: dir.to_owned(),
-            machine: Machine::new(state, reader, cycle, Box::new(replicator)),
+            machine,
             store,
             reclaimer,
             scanner,
             clock,
             now,
             rng: Rng::new(u64::try_from(now).unwrap_or(0)),
-            ids: Ids(AtomicU64::new(tick)),
+            ids: SimIds::starting_at(now),
             inputs: Vec::new(),
             tokens: 0,
             reclaimed: [0; 4],
@@ -211,53 +178,31 @@ impl Aging {
         Ok(())
     }
 
-    fn ask<T>(
-        &mut self,
-        input: Command,
-        answer: Receiver<Result<T, CallError>>,
-    ) -> Result<T, String> {
-        self.inputs.push(input);
+    fn ask<T>(&mut self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, String> {
+        let (reply, answer) = channel();
+        self.inputs.push(command(reply));
         self.settle()?;
-        let mut answer = answer;
-        match answer.try_recv() {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(format!("a call failed: {error}")),
-            Err(error) => Err(format!("a call was not answered: {error}")),
-        }
+        ready(answer)
     }
 
     pub(super) fn configure(&mut self, queue: &str, patch: OptionChanges) -> Result<(), String> {
-        let (reply, answer) = channel();
         let request = QueueChange::new(Tenant::DEFAULT, queue.to_owned(), patch);
-        self.ask(Command::ConfigureQueue(request, reply), answer).map(drop)
+        self.ask(|reply| Command::ConfigureQueue(request, reply)).map(drop)
     }
 
     pub(super) fn delete_queue(&mut self, queue: &str) -> Result<(), String> {
-        let (reply, answer) = channel();
         let name = (Tenant::DEFAULT, queue.to_owned());
-        self.ask(Command::DeleteQueue(DeleteQueueCommand(name, reply)), answer).map(drop)
+        self.ask(|reply| Command::DeleteQueue(DeleteQueueCommand(name, reply))).map(drop)
     }
 
     /// Pushes, and tells the model.
     pub(super) fn push(&mut self, items: &[Item], model: &mut Model) -> Result<(), String> {
-        let refs: Vec<PushItem<'_>> = items
-            .iter()
-            .map(|item| PushItem {
-                queue: item.queue,
-                partition: &item.partition,
-                transaction_id: Some(&item.transaction_id),
-                payload: &item.payload,
-                producer_sub: None,
-                trace_id: None,
-            })
-            .collect();
-        let batch = PushBatch::Items(&refs);
-        let prepared =
-            prepare(Tenant::DEFAULT, batch, &self.ids, 1, Sealing::PLAIN).map_err(text)?;
-        let (reply, answer) = channel();
-        let answers =
-            self.ask(Command::Push(PushCommand { parts: prepared.parts, reply }), answer)?;
-        for (item, (part, at)) in items.iter().zip(&prepared.places) {
+        let messages = items.iter().map(|item| {
+            calls::message(item.queue, &item.partition, &item.transaction_id, &item.payload)
+        });
+        let Prepared { parts, places } = calls::framed(&self.ids, messages)?;
+        let answers = self.ask(|reply| Command::Push(PushCommand { parts, reply }))?;
+        for (item, (part, at)) in items.iter().zip(&places) {
             let verdicts = answers.get(*part as usize).ok_or("a part has no answer")?;
             let verdicts = verdicts.as_ref().map_err(text)?;
             let Some(PushVerdict::Queued { offset, .. }) = verdicts.get(*at as usize) else {
@@ -283,24 +228,10 @@ impl Aging {
         model: &mut Model,
     ) -> Result<(), String> {
         self.tokens += 1;
-        let request = PopRequest {
-            tenant: Tenant::DEFAULT,
-            target: PopTarget::Queue(queue.to_owned()),
-            group: group.to_owned(),
-            batch: Some(batch),
-            partitions: Some(64),
-            autopilot: false,
-            wait: false,
-            timeout: Duration::ZERO,
-            lease_seconds: None,
-            commit_on_delivery: true,
-            subscribe: Subscribe::All,
-            conflation: None,
-            frames: false,
-        };
-        let (reply, answer) = channel();
+        let request =
+            PopRequest { commit_on_delivery: true, ..calls::pop(queue, group, batch, 64) };
         let token = self.tokens;
-        let granted = self.ask(Command::Consume(token, request.into(), reply), answer)?;
+        let granted = self.ask(|reply| Command::Consume(token, request.into(), reply))?;
         for claim in granted.claims {
             let end = claim.first.0 + claim.count as u64;
             for (offset, found) in messages_of(&claim.records)? {
@@ -344,17 +275,10 @@ impl Aging {
 
     fn retain(&mut self) -> Result<(), String> {
         for _ in 0..WALKS_MAX {
-            let now = Micros(self.now);
-            let visits = self.scanner.walk(&self.machine.state().read(), now, usize::MAX);
-            let mut proposals = Vec::new();
-            for visit in visits {
-                let found = self.scanner.look(self.machine.reader().qlog(), &visit, now);
-                proposals.extend(found.map_err(text)?);
-            }
-            if proposals.is_empty() {
+            let Some(command) = walk(&mut self.scanner, &self.machine, Micros(self.now))? else {
                 return Ok(());
-            }
-            self.inputs.push(Command::Retention(proposals));
+            };
+            self.inputs.push(command);
             self.settle()?;
             self.now += AGAIN_US;
         }

@@ -154,27 +154,10 @@ fn explore(
     let list: Vec<Damage> = list.into_iter().step_by(options.every.get()).collect();
     let next = AtomicUsize::new(0);
     let works: Vec<Work> = (0..THREADS).map(|_| Work::default()).collect();
-    let total = Mutex::new(Counts::default());
-    let failed = Mutex::new(None);
     std::thread::scope(|scope| {
-        let working: Vec<_> = works
-            .iter()
-            .map(|work| {
-                let (next, list, total, failed) = (&next, &list, &total, &failed);
-                scope.spawn(move || match judge_some(name, directory, list, next, work) {
-                    Ok(found) => {
-                        if let Ok(mut total) = total.lock() {
-                            total.merge(found);
-                        }
-                    }
-                    Err(reason) => {
-                        if let Ok(mut failed) = failed.lock() {
-                            *failed = Some(reason);
-                        }
-                    }
-                })
-            })
-            .collect();
+        let (next, list) = (&next, &list);
+        let start = |work| scope.spawn(move || judge_some(name, directory, list, next, work));
+        let working: Vec<_> = works.iter().map(start).collect();
         let (started, mut told) = (Instant::now(), 0);
         while working.iter().any(|thread| !thread.is_finished()) {
             std::thread::park_timeout(Duration::from_millis(50));
@@ -187,12 +170,12 @@ fn explore(
                 told = tenths;
             }
         }
-    });
-    if let Ok(Some(reason)) = failed.into_inner() {
-        return Err(format!("{name}: {reason}"));
-    }
-    counts.merge(total.into_inner().unwrap_or_default());
-    Ok(())
+        for thread in working {
+            let found = thread.join().unwrap_or_else(|_| Err("a thread panicked".to_owned()));
+            counts.merge(found.map_err(|reason| format!("{name}: {reason}"))?);
+        }
+        Ok(())
+    })
 }
 
 #[expect(clippy::exit, reason = "a thread that hangs cannot be asked to end")]

@@ -8,14 +8,12 @@ mod stream;
 use std::time::Duration;
 
 use queen_broker::api::{
-    Ack, AckStatus, Acks, CallError, GroupAck, KvOp, KvOutcome, KvResult, PopRequest, PopTarget,
-    PushBatch, PushItem, RequestId, Subscribe, TimerAction, TimerOp,
+    Ack, AckStatus, Acks, CallError, GroupAck, KvOp, KvOutcome, KvResult, PopRequest, RequestId,
 };
-use queen_broker::cipher::Sealing;
 use queen_broker::cycle::{
     Command, KvCommand, PopGranted, PreparedTransaction, PushCommand, Reply, TransactionOutcome,
 };
-use queen_broker::prepare::{Prepared, prepare};
+use queen_broker::prepare::Prepared;
 use queen_planner::push::PushVerdict;
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use tokio::sync::oneshot;
@@ -24,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::judge::{Delivery, Judge, output_of};
 use super::node::LiveNode;
 use super::world::World;
+use crate::calls;
 use crate::client::keys;
 use crate::oracle::messages_of;
 use crate::rng::Rng;
@@ -38,14 +37,6 @@ pub(crate) const LEASE_SECONDS: i32 = 2;
 const PUSH_MAX: u64 = 4;
 /// Tries of one push.
 const TRIES_MAX: u64 = 8;
-
-/// What came of a call.
-pub(crate) enum Outcome<T> {
-    /// It was answered.
-    Done(T),
-    /// It was not carried out, or nobody knows.
-    Unknown,
-}
 
 /// What a client works on.
 #[derive(Clone, Debug)]
@@ -103,16 +94,16 @@ impl Client {
         sleep(Duration::from_millis(ms)).await;
     }
 
-    /// Asks whoever leads.
-    async fn call<T: Send, C: Into<Command>>(
+    /// Asks whoever leads. `None` if the call was not carried out, or nobody knows.
+    async fn call<T: Send>(
         &self,
         what: &'static str,
-        input: impl FnOnce(&LiveNode, Reply<T>) -> Result<C, String> + Send,
-    ) -> Outcome<T> {
+        input: impl FnOnce(&LiveNode, Reply<T>) -> Result<Command, String> + Send,
+    ) -> Option<T> {
         self.judge().count("operations");
         let Some(node) = self.world.leader() else {
             sleep(Duration::from_millis(20)).await;
-            return Outcome::Unknown;
+            return None;
         };
         // The way there.
         sleep(Duration::from_millis(1)).await;
@@ -121,23 +112,23 @@ impl Client {
             Ok(input) => input,
             Err(reason) => {
                 self.judge().violated(format!("{what} is refused: {reason}"));
-                return Outcome::Unknown;
+                return None;
             }
         };
         node.send(input);
         match timeout(CALL_MAX, answer).await {
             Ok(Ok(Ok(done))) => {
                 self.judge().count("answered");
-                Outcome::Done(done)
+                Some(done)
             }
             // No answer; or whoever leads cannot know it, or not yet.
             Ok(
                 Err(_) | Ok(Err(CallError::LeadLost | CallError::Forgotten | CallError::UnderWay)),
             )
-            | Err(_) => Outcome::Unknown,
+            | Err(_) => None,
             Ok(Ok(Err(error))) => {
                 self.judge().violated(format!("{what} of client {} failed: {error}", self.number));
-                Outcome::Unknown
+                None
             }
         }
     }
@@ -148,18 +139,23 @@ impl Client {
         Repeated { id: Uuid(id), began: Instant::now(), is_unsure: false }
     }
 
-    /// Sends operations on keys under the id of a call.
-    async fn keys(
-        &self,
+    /// Asks again under the same id, after pauses of up to `pause_ms`, until the outcome is known.
+    async fn repeat<T: Send>(
+        &mut self,
         what: &'static str,
-        ops: Vec<KvOp>,
-        request: RequestId,
-    ) -> Outcome<KvOutcome> {
-        let made = |_: &LiveNode, reply| {
-            let (tenant, request) = (Tenant::DEFAULT, Some(request));
-            Ok(Command::Kv(KvCommand { tenant, ops, request, reply }))
-        };
-        self.call(what, made).await
+        call: &mut Repeated,
+        pause_ms: u64,
+        command: impl Fn(&LiveNode, RequestId, Reply<T>) -> Result<Command, String> + Send + Sync,
+    ) -> Option<T> {
+        for _ in 0..TRIES_MAX {
+            let request = call.request();
+            if let Some(done) = self.call(what, |node, reply| command(node, request, reply)).await {
+                return Some(done);
+            }
+            call.is_unsure = true;
+            sleep(Duration::from_millis(50 + self.rng.below(pause_ms))).await;
+        }
+        None
     }
 
     /// Adds one to a key again and again until the run ends.
@@ -173,23 +169,19 @@ impl Client {
     async fn add_one(&mut self, key: &str) {
         let mut call = self.repeated();
         self.judge().sum_begins();
-        for _ in 0..TRIES_MAX {
-            let ops = vec![keys::incr(key)];
-            if let Outcome::Done(outcome) = self.keys("a sum", ops, call.request()).await {
-                let value = match &outcome {
-                    KvOutcome::Done(results) => results.first(),
-                    KvOutcome::Refused(_) => None,
-                };
-                let Some(KvResult::Judged { done: Ok(()), value: Some(value), .. }) = value else {
-                    return self.judge().violated(format!("a sum came to {outcome:?}"));
-                };
-                let value = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-                self.judge().summed(value.unwrap_or(0), call.is_unsure);
-                return;
-            }
-            call.is_unsure = true;
-            sleep(Duration::from_millis(50 + self.rng.below(400))).await;
-        }
+        let ops = [keys::incr(key)];
+        let Some(outcome) = self.repeat("a sum", &mut call, 400, on_keys(&ops)).await else {
+            return;
+        };
+        let value = match &outcome {
+            KvOutcome::Done(results) => results.first(),
+            KvOutcome::Refused(_) => None,
+        };
+        let Some(KvResult::Judged { done: Ok(()), value: Some(value), .. }) = value else {
+            return self.judge().violated(format!("a sum came to {outcome:?}"));
+        };
+        let value = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+        self.judge().summed(value.unwrap_or(0), call.is_unsure);
     }
 
     /// Pushes to random partitions of a queue until the run ends, some of it again.
@@ -199,8 +191,7 @@ impl Client {
             self.pause().await;
             let again = self.rng.below(8) == 0 && !known.is_empty();
             let items = if again {
-                let at = usize::try_from(self.rng.below(known.len() as u64)).unwrap_or(0);
-                known.get(at).cloned().unwrap_or_default()
+                self.rng.pick(&known).cloned().unwrap_or_default()
             } else {
                 self.new_items()
             };
@@ -243,7 +234,7 @@ impl Client {
             places = found;
             Ok(Command::Push(PushCommand { parts, reply }))
         };
-        let Outcome::Done(answers) = self.call("a push", made).await else { return false };
+        let Some(answers) = self.call("a push", made).await else { return false };
         for ((lane, id, _), (part, at)) in items.iter().zip(&places) {
             let verdict = match answers.get(*part as usize) {
                 Some(Ok(verdicts)) => verdicts.get(*at as usize),
@@ -293,12 +284,16 @@ impl Client {
         }
     }
 
-    /// Pops and acknowledges until nothing more comes; whether it came to that.
-    pub(crate) async fn drain(&mut self, queue: &str, group: &str) -> bool {
+    /// Repeats a step, which says how many claims it took, until nothing more comes; whether it came to that.
+    async fn until_empty(
+        &mut self,
+        steps_max: u32,
+        step: impl AsyncFn(&mut Self) -> Option<usize>,
+    ) -> bool {
         let (mut empty, patience) = (0, self.patience());
-        for _ in 0..2_000 {
-            match self.pop(queue, group, 50, 4).await {
-                Some(claims) if claims.is_empty() => {
+        for _ in 0..steps_max {
+            match step(self).await {
+                Some(0) => {
                     empty += 1;
                     // What somebody died with comes back when its lease has run out.
                     if empty > patience {
@@ -306,16 +301,23 @@ impl Client {
                     }
                     sleep(Duration::from_secs(1)).await;
                 }
-                Some(claims) => {
-                    empty = 0;
-                    for held in claims {
-                        self.acknowledge(group, &held, held.messages.len()).await;
-                    }
-                }
+                Some(_) => empty = 0,
                 None => sleep(Duration::from_millis(100)).await,
             }
         }
         false
+    }
+
+    /// Pops and acknowledges until nothing more comes; whether it came to that.
+    pub(crate) async fn drain(&mut self, queue: &str, group: &str) -> bool {
+        let step = async |client: &mut Self| {
+            let claims = client.pop(queue, group, 50, 4).await?;
+            for held in &claims {
+                client.acknowledge(group, held, held.messages.len()).await;
+            }
+            Some(claims.len())
+        };
+        self.until_empty(2_000, step).await
     }
 
     /// Seconds after which a lease has run out, by whatever clock.
@@ -338,21 +340,7 @@ impl Client {
 
     /// As `drain`, through the pipeline.
     pub(crate) async fn drain_pipeline(&mut self, from: &str, to: &str, group: &str) -> bool {
-        let (mut empty, patience) = (0, self.patience());
-        for _ in 0..4_000 {
-            match self.step(from, to, group).await {
-                Some(0) => {
-                    empty += 1;
-                    if empty > patience {
-                        return true;
-                    }
-                    sleep(Duration::from_secs(1)).await;
-                }
-                Some(_) => empty = 0,
-                None => sleep(Duration::from_millis(100)).await,
-            }
-        }
-        false
+        self.until_empty(4_000, async |client| client.step(from, to, group).await).await
     }
 
     /// One step of it: how many claims it took.
@@ -378,8 +366,15 @@ impl Client {
             self.judge().push_begins(&lane, id, payload);
             self.judge().push_begins(&later, id, payload);
         }
-        let timers: Vec<TimerOp> =
-            outputs.iter().map(|output| timer(&later, output, self.rng.below(1_500_000))).collect();
+        let mut timers = Vec::new();
+        for (partition, id, payload) in &outputs {
+            let delay_us = i64::try_from(self.rng.below(1_500_000)).unwrap_or(0);
+            timers.push(calls::timer(
+                id,
+                delay_us,
+                calls::message(self.later, partition, id, payload),
+            ));
+        }
         let mut acks = Vec::new();
         for held in claims {
             self.judge().settles(group, held.partition);
@@ -387,21 +382,16 @@ impl Client {
             acks.extend(items.map(|item| GroupAck::new(group.to_owned(), item)));
         }
         let mut call = self.repeated();
-        for _ in 0..TRIES_MAX {
-            let (request, acks, timers) = (Some(call.request()), acks.clone(), timers.clone());
-            let made = |node: &LiveNode, reply| {
-                let Prepared { parts, .. } = prepared(node, to, &outputs)?;
-                let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, parts);
-                transaction.acks = acks;
-                transaction.timers = timers;
-                transaction.request = request;
-                Ok(Command::Commit(Box::new(transaction), reply))
-            };
-            if let Outcome::Done(outcome) = self.call("a transaction", made).await {
-                return self.transacted(&lane, group, claims, &outputs, outcome);
-            }
-            call.is_unsure = true;
-            sleep(Duration::from_millis(50 + self.rng.below(200))).await;
+        let made = |node: &LiveNode, request, reply| {
+            let Prepared { parts, .. } = prepared(node, to, &outputs)?;
+            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, parts);
+            transaction.acks.clone_from(&acks);
+            transaction.timers.clone_from(&timers);
+            transaction.request = Some(request);
+            Ok(Command::Commit(Box::new(transaction), reply))
+        };
+        if let Some(outcome) = self.repeat("a transaction", &mut call, 200, made).await {
+            self.transacted(&lane, group, claims, &outputs, outcome);
         }
     }
 
@@ -439,27 +429,14 @@ impl Client {
         self.made += 1;
         let token = (self.number << 32) + self.made;
         let began_us = self.world.watchers.trace.now_us();
-        let request = PopRequest {
-            tenant: Tenant::DEFAULT,
-            target: PopTarget::Queue(queue.to_owned()),
-            group: group.to_owned(),
-            batch: u32::try_from(batch).ok(),
-            partitions: Some(partitions),
-            autopilot: false,
-            wait: false,
-            timeout: Duration::ZERO,
-            lease_seconds: Some(LEASE_SECONDS),
-            commit_on_delivery: false,
-            subscribe: Subscribe::All,
-            conflation: None,
-            frames: false,
-        };
+        let request =
+            leased_pop(queue, group, u32::try_from(batch).unwrap_or(u32::MAX), partitions);
         let mut by = (0, 0);
         let made = |node: &LiveNode, reply| {
             by = (node.node, node.tenure());
             Ok(Command::Consume(token, request.into(), reply))
         };
-        let Outcome::Done(granted) = self.call("a pop", made).await else { return None };
+        let granted = self.call("a pop", made).await?;
         self.judge().count("pops");
         Some(self.take(group, granted, began_us, by))
     }
@@ -511,7 +488,7 @@ impl Client {
             let (tenant, group) = (Tenant::DEFAULT, group.to_owned());
             Ok(Command::Acknowledge(Acks::new(tenant, group, items), reply))
         };
-        let Outcome::Done(answers) = self.call("an ack", made).await else { return false };
+        let Some(answers) = self.call("an ack", made).await else { return false };
         let is_done = answers.len() == count && answers.iter().all(Result::is_ok);
         if is_done {
             self.judge().count("acks");
@@ -527,52 +504,33 @@ impl Client {
     }
 }
 
-/// A timer that pushes a message again, so many microseconds from now.
-fn timer(
-    (queue, partition): &(String, String),
-    (_, id, payload): &(String, String, Vec<u8>),
-    delay_us: u64,
-) -> TimerOp {
-    let action = TimerAction::Set {
-        delay_us: i64::try_from(delay_us).unwrap_or(0),
-        partition: partition.clone(),
-        payload: payload.clone().into(),
-        encrypted: false,
-        is_raw: false,
-        transaction_id: id.clone(),
-        producer_sub: None,
-    };
-    TimerOp { queue: queue.clone(), key: id.clone(), action }
-}
-
 fn prepared(
     node: &LiveNode,
     queue: &str,
     items: &[(String, String, Vec<u8>)],
 ) -> Result<Prepared, String> {
-    let refs: Vec<PushItem<'_>> = items
-        .iter()
-        .map(|(lane, id, payload)| PushItem {
-            queue,
-            partition: lane,
-            transaction_id: Some(id),
-            payload,
-            producer_sub: None,
-            trace_id: None,
-        })
-        .collect();
-    prepare(Tenant::DEFAULT, PushBatch::Items(&refs), &node.ids, 1, Sealing::PLAIN)
-        .map_err(|refused| refused.to_string())
+    let messages = items.iter().map(|(lane, id, payload)| calls::message(queue, lane, id, payload));
+    calls::framed(&node.ids, messages)
+}
+
+fn leased_pop(queue: &str, group: &str, batch: u32, partitions: u32) -> PopRequest {
+    PopRequest { lease_seconds: Some(LEASE_SECONDS), ..calls::pop(queue, group, batch, partitions) }
+}
+
+/// The command for operations on keys, for [`Client::repeat`].
+fn on_keys(
+    ops: &[KvOp],
+) -> impl Fn(&LiveNode, RequestId, Reply<KvOutcome>) -> Result<Command, String> {
+    move |_, request, reply| {
+        let (tenant, ops, request) = (Tenant::DEFAULT, ops.to_vec(), Some(request));
+        Ok(Command::Kv(KvCommand { tenant, ops, request, reply }))
+    }
 }
 
 fn ack_items(held: &Held, count: usize) -> Vec<Ack> {
     let item = |(_, transaction_id): &(u64, String)| {
-        Ack::new(
-            transaction_id.clone(),
-            Some(held.partition),
-            held.lease.map(|lease| String::from_utf8_lossy(&lease.text()).into_owned()),
-            AckStatus::Completed,
-        )
+        let lease = held.lease.map(|lease| lease.to_string());
+        Ack::new(transaction_id.clone(), Some(held.partition), lease, AckStatus::Completed)
     };
     held.messages.iter().take(count).map(item).collect()
 }

@@ -91,7 +91,7 @@ impl Pair {
         link.options.pipeline = 1 << self.rng.below(7);
         self.standby.link(&link, None);
         for cluster in [&self.primary, &self.standby] {
-            cluster.nodes().into_iter().for_each(|node| cluster.begin(node));
+            cluster.begin_all();
         }
         self.wait_until_held().await?;
         self.switch_under_faults(plan).await?;
@@ -208,9 +208,7 @@ impl Pair {
             self.standby.wipe(*node);
         }
         self.standby.link(&Linking::to(&self.primary, &self.history), Some(first));
-        for node in &nodes {
-            self.standby.begin(*node);
-        }
+        self.standby.begin_all();
         if let Some(power) = self.standby.power(first) {
             power.cut_behind(self.rng.below(400));
         }

@@ -7,9 +7,9 @@ use queen_io::sim::SimFault;
 use queen_raft::Change;
 use tokio::time::{Instant, sleep};
 
-use super::Faults;
 use super::node::member_of;
 use super::world::{End, World};
+use super::{Faults, live};
 use crate::rng::Rng;
 
 /// A class of faults.
@@ -40,61 +40,32 @@ enum Fault {
     Firewall,
 }
 
-impl Fault {
-    const ALL: [Self; 23] = [
-        Self::Kill,
-        Self::KillAll,
-        Self::Power,
-        Self::PowerInCall,
-        Self::PowerAll,
-        Self::BehindThenPower,
-        Self::CutPair,
-        Self::CutNode,
-        Self::CutLeader,
-        Self::OneWay,
-        Self::DeafLeader,
-        Self::RejectLeader,
-        Self::SlowLink,
-        Self::SlowDisk,
-        Self::Pause,
-        Self::Clock,
-        Self::DiskError,
-        Self::DiskFull,
-        Self::Transfer,
-        Self::Member,
-        Self::GivenUp,
-        Self::HungDisk,
-        Self::Firewall,
-    ];
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Kill => "fault kill",
-            Self::KillAll => "fault kill all",
-            Self::Power => "fault power",
-            Self::PowerInCall => "fault power in a call",
-            Self::PowerAll => "fault power all",
-            Self::BehindThenPower => "fault behind, then power",
-            Self::CutPair => "fault cut pair",
-            Self::CutNode => "fault cut node",
-            Self::CutLeader => "fault cut leader",
-            Self::OneWay => "fault cut one way",
-            Self::DeafLeader => "fault deaf leader",
-            Self::RejectLeader => "fault leader looks dead",
-            Self::SlowLink => "fault slow link",
-            Self::SlowDisk => "fault slow disk",
-            Self::Pause => "fault pause",
-            Self::Clock => "fault clock",
-            Self::DiskError => "fault disk error",
-            Self::DiskFull => "fault disk full",
-            Self::Transfer => "fault transfer",
-            Self::Member => "fault member replaced",
-            Self::GivenUp => "fault change given up",
-            Self::HungDisk => "fault hung disk",
-            Self::Firewall => "fault cannot connect one way",
-        }
-    }
-}
+/// Every class, with the name under which it is counted. A seed draws them in this order.
+const CLASSES: [(Fault, &str); 23] = [
+    (Fault::Kill, "fault kill"),
+    (Fault::KillAll, "fault kill all"),
+    (Fault::Power, "fault power"),
+    (Fault::PowerInCall, "fault power in a call"),
+    (Fault::PowerAll, "fault power all"),
+    (Fault::BehindThenPower, "fault behind, then power"),
+    (Fault::CutPair, "fault cut pair"),
+    (Fault::CutNode, "fault cut node"),
+    (Fault::CutLeader, "fault cut leader"),
+    (Fault::OneWay, "fault cut one way"),
+    (Fault::DeafLeader, "fault deaf leader"),
+    (Fault::RejectLeader, "fault leader looks dead"),
+    (Fault::SlowLink, "fault slow link"),
+    (Fault::SlowDisk, "fault slow disk"),
+    (Fault::Pause, "fault pause"),
+    (Fault::Clock, "fault clock"),
+    (Fault::DiskError, "fault disk error"),
+    (Fault::DiskFull, "fault disk full"),
+    (Fault::Transfer, "fault transfer"),
+    (Fault::Member, "fault member replaced"),
+    (Fault::GivenUp, "fault change given up"),
+    (Fault::HungDisk, "fault hung disk"),
+    (Fault::Firewall, "fault cannot connect one way"),
+];
 
 /// How long a change of the membership may take.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
@@ -151,7 +122,7 @@ pub(crate) async fn admit(world: &World, node: u64, until: Instant) -> bool {
 
 /// The names of all classes, as they are counted.
 pub(crate) fn classes() -> impl Iterator<Item = &'static str> {
-    Fault::ALL.into_iter().map(Fault::name)
+    CLASSES.into_iter().map(|(_, name)| name)
 }
 
 /// Brings the faults.
@@ -159,7 +130,7 @@ pub(crate) struct Nemesis {
     world: World,
     rng: Rng,
     /// Classes of this run.
-    classes: Vec<Fault>,
+    classes: Vec<(Fault, &'static str)>,
     /// Rest between two faults, at most.
     rest_ms: u64,
 }
@@ -168,15 +139,15 @@ impl Nemesis {
     /// Faults of these classes; `None` without any.
     pub(crate) fn new(world: World, seed: u64, faults: &Faults) -> Option<Self> {
         let mut rng = Rng::new(seed);
-        let mut drawn: Vec<Fault> = Fault::ALL.into_iter().filter(|_| rng.below(2) == 0).collect();
+        let mut drawn: Vec<_> = CLASSES.into_iter().filter(|_| rng.below(2) == 0).collect();
         if drawn.is_empty() {
-            drawn.push(Fault::Power);
+            drawn.extend(CLASSES.into_iter().find(|(fault, _)| *fault == Fault::Power));
         }
         let classes = match faults {
             Faults::None => return None,
             Faults::Drawn => drawn,
             Faults::Only(word) => {
-                Fault::ALL.into_iter().filter(|fault| fault.name().contains(&**word)).collect()
+                CLASSES.into_iter().filter(|(_, name)| name.contains(&**word)).collect()
             }
         };
         let rest_ms = 1000 + rng.below(4000);
@@ -188,9 +159,8 @@ impl Nemesis {
         // Most runs begin with a cluster that serves.
         sleep(Duration::from_millis(self.rng.below(4000))).await;
         while Instant::now() < until {
-            let at = self.rng.below(self.classes.len() as u64);
-            if let Some(fault) = self.classes.get(usize::try_from(at).unwrap_or(0)).copied() {
-                self.world.watchers.judge.count(fault.name());
+            if let Some(&(fault, name)) = self.rng.pick(&self.classes) {
+                self.world.watchers.judge.count(name);
                 self.world.watchers.trace.note(format_args!("fault {fault:?}"));
                 self.bring(fault).await;
             }
@@ -420,18 +390,12 @@ impl Nemesis {
     }
 
     fn any(&mut self) -> u64 {
-        let nodes = self.world.nodes();
-        let at = self.rng.below(nodes.len() as u64);
-        nodes.get(usize::try_from(at).unwrap_or(0)).copied().unwrap_or(1)
+        self.rng.pick(&self.world.nodes()).copied().unwrap_or(1)
     }
 
     fn leader_or_any(&mut self) -> u64 {
-        let leader = self
-            .world
-            .nodes()
-            .into_iter()
-            .find(|node| self.world.node(*node).is_some_and(|node| node.leads()));
-        leader.unwrap_or_else(|| self.any())
+        let leader = live(&self.world).into_iter().find(|node| node.leads());
+        leader.map_or_else(|| self.any(), |node| node.node)
     }
 
     /// Both ways between a node and all others.

@@ -25,9 +25,7 @@ const REGIONS: Delays = Delays { latency_ms: 99, connect_ms: 120, ..Delays::LOCA
 
 fn start(seed: u64, delays: Delays, election: Duration) -> World {
     let world = stopped(seed, delays, election);
-    for node in world.nodes() {
-        world.begin(node);
-    }
+    world.begin_all();
     world
 }
 
@@ -324,7 +322,7 @@ async fn the_replacement_of_a_founder_does_not_elect_itself_while_it_catches_up(
     let mut world = stopped(16, Delays { bytes_per_ms: 500, ..ZONES }, SECOND);
     (world.sizes.segment_bytes, world.sizes.purge_hold) = (1 << 20, 60 * SECOND);
     world.found_alone(1);
-    world.nodes().into_iter().for_each(|node| world.begin(node));
+    world.begin_all();
     assert!(within(5 * SECOND, || world.node(1).is_some_and(|node| node.leads())).await);
     latency(&world.node(1).unwrap(), 2000).await;
     for node in [2, 3] {

@@ -47,11 +47,10 @@ fn catalogues(world: &World) -> Vec<u32> {
     live(world).iter().map(|node| node.state.read().catalogue()).collect()
 }
 
-async fn upgrade(seed: u64) {
-    let (world, mut rng) = world(seed);
-    for node in world.nodes() {
-        world.begin(node);
-    }
+#[tokio::test(start_paused = true)]
+async fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is() {
+    let (world, mut rng) = world(1);
+    world.begin_all();
     let clients = begin_clients(&world, &mut rng);
     assert!(within(LIMIT, || world.leader().is_some()).await);
     // Two of three: what is written stays what the third one reads, whoever leads, and they may go back.
@@ -87,11 +86,4 @@ async fn upgrade(seed: u64) {
         violations.into_iter().partition(|text| text.contains("reads effect catalogue"));
     assert_eq!((refused.is_empty(), others), (false, Vec::new()));
     assert!(world.watchers.judge.pushes(LATER).1 > 50);
-}
-
-#[test]
-fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is() {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(upgrade(1));
 }

@@ -184,8 +184,8 @@ impl World {
 
     fn any_own(&self) -> Option<Arc<LiveNode>> {
         let nodes = self.nodes();
-        let drawn = self.inner.lock().rng.below(nodes.len() as u64);
-        self.node(*nodes.get(usize::try_from(drawn).unwrap_or(0))?)
+        let drawn = *self.inner.lock().rng.pick(&nodes)?;
+        self.node(drawn)
     }
 
     /// The node that a call reaches: a random one hands it on to the one that it knows to lead.
@@ -285,6 +285,11 @@ impl World {
     pub(crate) fn power(&self, node: u64) -> Option<Arc<Power>> {
         let inner = self.inner.lock();
         inner.seats.get(&node)?.now.as_ref().map(|running| running.power.clone())
+    }
+
+    /// Begins every node that does not run.
+    pub(crate) fn begin_all(&self) {
+        self.nodes().into_iter().for_each(|node| self.begin(node));
     }
 
     /// Begins a node that does not run, and keeps it going until somebody ends it: one that stops by itself is begun again.
@@ -475,10 +480,7 @@ impl World {
         match inner.rng.below(3) {
             0 => Choice::AllLost,
             1 => Choice::Scattered(seed),
-            _ => {
-                let at = usize::try_from(inner.rng.below(choices.len() as u64)).unwrap_or(0);
-                choices.get(at).cloned().unwrap_or(Choice::AllLost)
-            }
+            _ => inner.rng.pick(&choices).cloned().unwrap_or(Choice::AllLost),
         }
     }
 }

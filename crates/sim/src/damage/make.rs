@@ -170,10 +170,15 @@ impl Script {
         self.client.settle(node)
     }
 
+    /// Pushes one new message for each queue and length.
+    fn push_new(&mut self, node: &mut SimNode, messages: &[(&str, usize)]) -> Result<(), String> {
+        let items = messages.iter().map(|(queue, len)| self.item(queue, *len)).collect();
+        self.push(node, items)
+    }
+
     fn checkpoint(node: &mut SimNode) -> Result<(), String> {
         while node.background()? {}
-        node.begin_checkpoint();
-        node.write_checkpoint()
+        node.checkpoint()
     }
 
     /// A sealed file of the first log, a compressed record, an entry over both.
@@ -181,40 +186,33 @@ impl Script {
         let patch = OptionChanges::default().lease_time(30);
         self.client.configure(node, "orders", patch);
         self.client.settle(node)?;
-        let items = vec![self.item("orders", 20), self.item("mail", 30), self.item("orders", 9)];
-        self.push(node, items)?;
+        self.push_new(node, &[("orders", 20), ("mail", 30), ("orders", 9)])?;
         let mut text = self.item("orders", 0);
         text.payload = b"{\"n\":12345678}".repeat(60);
         self.push(node, vec![text])?;
-        let items = vec![self.item("orders", 400), self.item("mail", 250)];
-        self.push(node, items)?;
+        self.push_new(node, &[("orders", 400), ("mail", 250)])?;
         Self::checkpoint(node)
     }
 
     /// The second sealed file, a cursor, a lease, a dead letter.
     fn second(&mut self, node: &mut SimNode) -> Result<(), String> {
         for len in [300, 40, 380] {
-            let items = vec![self.item("orders", len / 4), self.item("mail", len)];
-            self.push(node, items)?;
+            self.push_new(node, &[("orders", len / 4), ("mail", len)])?;
         }
         self.client.pop(node, "orders", "g1", 2);
         self.client.settle(node)?;
         self.client.ack(node, &[AckStatus::Completed, AckStatus::DeadLetter]);
         self.client.settle(node)?;
-        let items = vec![self.item("mail", 60)];
-        self.push(node, items)?;
+        self.push_new(node, &[("mail", 60)])?;
         Self::checkpoint(node)
     }
 
     /// Entries that only the logs hold.
     fn above(&mut self, node: &mut SimNode) -> Result<(), String> {
-        let item = self.item("orders", 25);
-        self.push(node, vec![item])?;
-        let items = vec![self.item("mail", 45), self.item("orders", 30)];
-        self.push(node, items)?;
+        self.push_new(node, &[("orders", 25)])?;
+        self.push_new(node, &[("mail", 45), ("orders", 30)])?;
         self.client.pop(node, "mail", "g1", 1);
         self.client.settle(node)?;
-        let item = self.item("orders", 50);
-        self.push(node, vec![item])
+        self.push_new(node, &[("orders", 50)])
     }
 }

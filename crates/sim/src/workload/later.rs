@@ -7,43 +7,19 @@ use queen_broker::cycle::{
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;
-use tokio::sync::oneshot::{Receiver, channel};
 
 use super::Script;
+use crate::calls::{message, timer};
 use crate::node::SimNode;
 
-type Answered<T> = Receiver<Result<T, queen_broker::api::CallError>>;
-
-/// The answer to what was settled.
-fn answer<T>(mut answered: Answered<T>) -> Result<T, String> {
-    match answered.try_recv() {
-        Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(error) => Err(format!("no answer: {error}")),
-    }
-}
-
-fn set(queue: &str, key: &str, payload: &'static [u8]) -> TimerOp {
-    let action = TimerAction::Set {
-        delay_us: 86_400_000_000,
-        partition: "p0".to_owned(),
-        payload: Bytes::from_static(payload),
-        encrypted: false,
-        is_raw: false,
-        transaction_id: format!("later-{key}"),
-        producer_sub: None,
-    };
-    TimerOp { queue: queue.to_owned(), key: key.to_owned(), action }
+fn set(queue: &str, key: &str, payload: &[u8]) -> TimerOp {
+    timer(key, 86_400_000_000, message(queue, "p0", &format!("later-{key}"), payload))
 }
 
 impl Script {
     /// Timers are set, moved and taken back; a query is registered, keeps things, and begins anew, also in a checkpoint's way.
     pub(super) fn later(node: &mut SimNode) -> Result<(), String> {
-        let cancel = |key: &str| TimerOp {
-            queue: "orders".to_owned(),
-            key: key.to_owned(),
-            action: TimerAction::Cancel,
-        };
+        let cancel = |key| TimerOp { action: TimerAction::Cancel, ..set("orders", key, b"") };
         let calls = [
             vec![
                 set("orders", "a", b"1"),
@@ -53,10 +29,8 @@ impl Script {
             vec![set("orders", "a", b"[4]"), cancel("b")],
         ];
         for ops in calls {
-            let (tenant, request, (reply, done)) = (Tenant::DEFAULT, None, channel());
-            node.send(Command::Timers(TimersCommand { tenant, ops, request, reply }));
-            node.settle()?;
-            answer(done)?;
+            let (tenant, request) = (Tenant::DEFAULT, None);
+            node.ask(|reply| Command::Timers(TimersCommand { tenant, ops, request, reply }))?;
         }
         let partition = node.with_state(|state: &State| {
             let queue = state.queue(Tenant::DEFAULT, "orders")?;
@@ -95,10 +69,10 @@ impl Script {
             config_hash: hash.to_owned(),
             reset,
         };
-        let (tenant, (reply, done)) = (Tenant::DEFAULT, channel());
-        node.send(Command::Register(RegisterCommand { tenant, registration, reply }));
-        node.settle()?;
-        match answer(done)? {
+        let tenant = Tenant::DEFAULT;
+        match node
+            .ask(|reply| Command::Register(RegisterCommand { tenant, registration, reply }))?
+        {
             Registered::Fresh(id) | Registered::Reset(id) => Ok(id),
             other => Err(format!("a registration came to {other:?}")),
         }
@@ -109,13 +83,10 @@ impl Script {
         (query, partition): (Uuid, PartitionId),
         ops: Vec<StateOp>,
     ) -> Result<(), String> {
-        let (reply, done) = channel();
         let cycle = Some(QueryCycle { query, partition, settle: None, ops });
         let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
         transaction.cycle = cycle;
-        node.send(Command::Commit(Box::new(transaction), reply));
-        node.settle()?;
-        match answer(done)? {
+        match node.ask(|reply| Command::Commit(Box::new(transaction), reply))? {
             TransactionOutcome::Committed { .. } => Ok(()),
             other => Err(format!("a cycle came to {other:?}")),
         }

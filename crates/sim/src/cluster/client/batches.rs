@@ -1,14 +1,11 @@
 //! Batches that write some of a few keys and read the others, all or nothing.
 
-use std::time::Duration;
-
 use queen_broker::api::{KvOp, KvOutcome, KvRead, KvResult};
 use queen_record::ids::Tenant;
 use queen_state::State;
-use tokio::time::sleep;
 
 use super::super::judge::Seen;
-use super::{Client, Outcome, TRIES_MAX};
+use super::{Client, on_keys};
 use crate::client::keys;
 use crate::history::NAMESPACE;
 
@@ -54,19 +51,12 @@ impl Client {
         }
         let now_us = self.world.watchers.trace.now_us();
         self.judge().batches(|batches| batches.begins(&name, writes, now_us));
-        for _ in 0..TRIES_MAX {
-            match self.keys("a batch", ops.clone(), call.request()).await {
-                Outcome::Done(KvOutcome::Done(results)) => {
-                    return self.answered(&name, &ops, &results);
-                }
-                Outcome::Done(KvOutcome::Refused(refused)) => {
-                    let wrong = format!("J14 batch {name} is refused: {refused:?}");
-                    return self.judge().violated(wrong);
-                }
-                Outcome::Unknown => {}
+        match self.repeat("a batch", &mut call, 400, on_keys(&ops)).await {
+            Some(KvOutcome::Done(results)) => self.answered(&name, &ops, &results),
+            Some(KvOutcome::Refused(refused)) => {
+                self.judge().violated(format!("J14 batch {name} is refused: {refused:?}"));
             }
-            call.is_unsure = true;
-            sleep(Duration::from_millis(50 + self.rng.below(400))).await;
+            None => {}
         }
     }
 

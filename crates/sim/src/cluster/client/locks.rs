@@ -5,7 +5,7 @@ use std::time::Duration;
 use queen_broker::api::{KvOp, KvOutcome, KvResult};
 use tokio::time::sleep;
 
-use super::{Client, Outcome, TRIES_MAX};
+use super::{Client, on_keys};
 use crate::client::keys;
 
 /// The locks: the two slots of a semaphore.
@@ -83,22 +83,15 @@ impl Client {
     /// Sends operations of which the first tells the version.
     async fn judged(&mut self, what: &'static str, ops: Vec<KvOp>) -> Judged {
         let mut call = self.repeated();
-        for _ in 0..TRIES_MAX {
-            match self.keys(what, ops.clone(), call.request()).await {
-                Outcome::Done(KvOutcome::Done(results)) => {
-                    let Some(KvResult::Judged { done: Ok(()), version, .. }) = results.first()
-                    else {
-                        self.judge().violated(format!("J15 {what} was answered {results:?}"));
-                        return Judged::Unknown;
-                    };
-                    return Judged::Done(*version);
-                }
-                Outcome::Done(KvOutcome::Refused(_)) => return Judged::Lost,
-                Outcome::Unknown => {}
-            }
-            call.is_unsure = true;
-            sleep(Duration::from_millis(50 + self.rng.below(200))).await;
-        }
-        Judged::Unknown
+        let results = match self.repeat(what, &mut call, 200, on_keys(&ops)).await {
+            Some(KvOutcome::Done(results)) => results,
+            Some(KvOutcome::Refused(_)) => return Judged::Lost,
+            None => return Judged::Unknown,
+        };
+        let Some(KvResult::Judged { done: Ok(()), version, .. }) = results.first() else {
+            self.judge().violated(format!("J15 {what} was answered {results:?}"));
+            return Judged::Unknown;
+        };
+        Judged::Done(*version)
     }
 }

@@ -11,14 +11,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{Ack, AckStatus, Acks, PopRequest, PopTarget, QueueChange, Subscribe};
+use queen_broker::api::{Ack, AckStatus, Acks, QueueChange};
 use queen_broker::cycle::{Command, PreparedTransaction, ReplayedLetter, TransactionOutcome};
 use queen_model::{DELIVERY_VERSION, DlqInsert, OptionChanges};
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, Held, LiveNode, Outcome, ack_items, prepared};
+use super::{Client, Held, LiveNode, ack_items, leased_pop, prepared};
 use crate::oracle::messages_of;
 
 const TENANT: Tenant = Tenant::DEFAULT;
@@ -119,7 +119,7 @@ impl Client {
         let request = QueueChange::new(TENANT, QUEUE.to_owned(), changes);
         let command = |_: &LiveNode, reply| Ok(Command::ConfigureQueue(request, reply));
         self.on_leader(State::catalogue) >= Some(DELIVERY_VERSION)
-            && matches!(self.call("a configure", command).await, Outcome::Done(_))
+            && self.call("a configure", command).await.is_some()
     }
 
     async fn work(&mut self, ledger: &mut Ledger) {
@@ -224,11 +224,11 @@ impl Client {
             Ok(Command::Commit(Box::new(transaction), reply))
         };
         match self.call("a replay", command).await {
-            Outcome::Done(TransactionOutcome::Committed { .. }) => {
+            Some(TransactionOutcome::Committed { .. }) => {
                 self.judge().count("group replays");
             }
-            Outcome::Done(TransactionOutcome::LetterGone) | Outcome::Unknown => {}
-            Outcome::Done(refused) => {
+            Some(TransactionOutcome::LetterGone) | None => {}
+            Some(refused) => {
                 self.judge().violated(format!("R4 a replay was refused: {refused:?}"));
             }
         }
@@ -238,26 +238,12 @@ impl Client {
     async fn pop_jobs(&mut self, group: &str) -> Option<(Vec<Held>, Micros)> {
         self.made += 1;
         let (token, mut state) = ((self.number << 32) + self.made, None);
-        let request = PopRequest {
-            tenant: TENANT,
-            target: PopTarget::Queue(QUEUE.to_owned()),
-            group: group.to_owned(),
-            batch: Some(4),
-            partitions: Some(2),
-            autopilot: false,
-            wait: false,
-            timeout: Duration::ZERO,
-            lease_seconds: Some(2),
-            commit_on_delivery: false,
-            subscribe: Subscribe::All,
-            conflation: None,
-            frames: false,
-        };
+        let request = leased_pop(QUEUE, group, 4, 2);
         let command = |node: &LiveNode, reply| {
             state = Some(node.state.clone());
             Ok(Command::Consume(token, request.into(), reply))
         };
-        let Outcome::Done(granted) = self.call("a pop", command).await else {
+        let Some(granted) = self.call("a pop", command).await else {
             // Without a leader nothing was sent.
             return state.is_none().then(Default::default);
         };
@@ -284,7 +270,7 @@ impl Client {
         let command = |_: &LiveNode, reply| {
             Ok(Command::Acknowledge(Acks::new(TENANT, group.to_owned(), items), reply))
         };
-        let Outcome::Done(results) = self.call("an ack", command).await else { return false };
+        let Some(results) = self.call("an ack", command).await else { return false };
         results.iter().all(|result| result.as_ref().is_ok_and(|done| !done.dead_lettered))
     }
 }

@@ -1,17 +1,15 @@
 //! A stream processor that counts: what it keeps and what it has consumed change in one step, or its count is wrong.
 
 use std::ops::Bound;
-use std::time::Duration;
 
 use bytes::Bytes;
 use queen_broker::api::{BatchSettle, BatchStep, QueryCycle, Registered, Registration, StateOp};
 use queen_broker::cycle::{Command, PreparedTransaction, RegisterCommand, TransactionOutcome};
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;
-use tokio::time::sleep;
 
 use super::super::node::LiveNode;
-use super::{Client, Held, Outcome, TRIES_MAX};
+use super::{Client, Held};
 
 /// The query's name.
 const NAME: &str = "totals";
@@ -41,21 +39,7 @@ impl Client {
 
     /// As `drain`, with what is left counted.
     pub(crate) async fn drain_counts(&mut self, queue: &str, group: &str) -> bool {
-        let (mut empty, patience) = (0, self.patience());
-        for _ in 0..4_000 {
-            match self.count_some(queue, group).await {
-                Some(0) => {
-                    empty += 1;
-                    if empty > patience {
-                        return true;
-                    }
-                    sleep(Duration::from_secs(1)).await;
-                }
-                Some(_) => empty = 0,
-                None => sleep(Duration::from_millis(100)).await,
-            }
-        }
-        false
+        self.until_empty(4_000, async |client| client.count_some(queue, group).await).await
     }
 
     /// One step of it: how many claims it took.
@@ -80,13 +64,12 @@ impl Client {
             let tenant = Tenant::DEFAULT;
             Ok(Command::Register(RegisterCommand { tenant, registration, reply }))
         };
-        match self.call("a registration", made).await {
-            Outcome::Done(Registered::Fresh(id) | Registered::Known(id)) => Some(id),
-            Outcome::Done(other) => {
+        match self.call("a registration", made).await? {
+            Registered::Fresh(id) | Registered::Known(id) => Some(id),
+            other => {
                 self.judge().violated(format!("a registration came to {other:?}"));
                 None
             }
-            Outcome::Unknown => None,
         }
     }
 
@@ -106,29 +89,24 @@ impl Client {
         let mut call = self.repeated();
         // As it is when the batch is held: nobody else may change it.
         let Some(before) = self.read_count(query, partition).await else { return };
-        for _ in 0..TRIES_MAX {
-            let request = Some(call.request());
-            let made = |_: &LiveNode, reply| {
-                let value = Bytes::from((before + count).to_string());
-                let ops = vec![StateOp::Put { key: COUNT.to_owned(), value }];
-                let step = BatchStep::Whole;
-                let settle = Some(BatchSettle { group: group.to_owned(), lease, step });
-                let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
-                transaction.cycle = Some(QueryCycle { query, partition, settle, ops });
-                transaction.request = request;
-                Ok(Command::Commit(Box::new(transaction), reply))
-            };
-            match self.call("a cycle", made).await {
-                Outcome::Done(TransactionOutcome::Committed { .. }) => {
-                    self.judge().count("cycles");
-                    return self.acknowledged(group, held, held.messages.len());
-                }
-                // A lease that ran out while nobody led.
-                Outcome::Done(_) => return self.judge().count("cycles refused"),
-                Outcome::Unknown => {}
+        let made = |_: &LiveNode, request, reply| {
+            let value = Bytes::from((before + count).to_string());
+            let ops = vec![StateOp::Put { key: COUNT.to_owned(), value }];
+            let step = BatchStep::Whole;
+            let settle = Some(BatchSettle { group: group.to_owned(), lease, step });
+            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
+            transaction.cycle = Some(QueryCycle { query, partition, settle, ops });
+            transaction.request = Some(request);
+            Ok(Command::Commit(Box::new(transaction), reply))
+        };
+        match self.repeat("a cycle", &mut call, 200, made).await {
+            Some(TransactionOutcome::Committed { .. }) => {
+                self.judge().count("cycles");
+                self.acknowledged(group, held, held.messages.len());
             }
-            call.is_unsure = true;
-            sleep(Duration::from_millis(50 + self.rng.below(200))).await;
+            // A lease that ran out while nobody led.
+            Some(_) => self.judge().count("cycles refused"),
+            None => {}
         }
     }
 }

@@ -67,7 +67,7 @@ impl Pair {
         }
         let (old, new) =
             (Load::on(&self.standby, &mut self.rng), Load::on(&self.primary, &mut self.rng));
-        self.standby.nodes().into_iter().for_each(|node| self.standby.begin(node));
+        self.standby.begin_all();
         let mut allowed = 0;
         if is_cut_off {
             self.expect(old.is_served().await, "a source that reaches nobody waits without bound")?;
@@ -80,7 +80,7 @@ impl Pair {
 
         self.cut_apart();
         self.power_off_source();
-        self.standby.nodes().into_iter().for_each(|node| self.standby.begin(node));
+        self.standby.begin_all();
         sleep(HEAR_MAX).await;
         self.expect(self.is_fenced().await, "the fence is lost in a restart")?;
         self.expect(old.answered() == allowed, "both clusters confirmed writes")?;

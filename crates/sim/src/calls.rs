@@ -1,0 +1,75 @@
+//! The requests that every simulated client makes, and the reading of their answers.
+
+use std::time::Duration;
+
+use queen_broker::api::{
+    CallError, PopRequest, PopTarget, PushBatch, PushItem, Subscribe, TimerAction, TimerOp,
+};
+use queen_broker::cipher::Sealing;
+use queen_broker::prepare::{MintIds, Prepared, prepare};
+use queen_record::ids::Tenant;
+use tokio::sync::oneshot::Receiver;
+
+pub(crate) type Answer<T> = Receiver<Result<T, CallError>>;
+
+/// The answer to a call that must have been answered.
+pub(crate) fn ready<T>(mut answer: Answer<T>) -> Result<T, String> {
+    match answer.try_recv() {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(error)) => Err(format!("a call failed: {error}")),
+        Err(error) => Err(format!("a call was not answered: {error}")),
+    }
+}
+
+/// A pop that does not wait, and leases for as long as the queue says.
+pub(crate) fn pop(queue: &str, group: &str, batch: u32, partitions: u32) -> PopRequest {
+    PopRequest {
+        tenant: Tenant::DEFAULT,
+        target: PopTarget::Queue(queue.to_owned()),
+        group: group.to_owned(),
+        batch: Some(batch),
+        partitions: Some(partitions),
+        autopilot: false,
+        wait: false,
+        timeout: Duration::ZERO,
+        lease_seconds: None,
+        commit_on_delivery: false,
+        subscribe: Subscribe::All,
+        conflation: None,
+        frames: false,
+    }
+}
+
+pub(crate) fn message<'a>(
+    queue: &'a str,
+    partition: &'a str,
+    id: &'a str,
+    payload: &'a [u8],
+) -> PushItem<'a> {
+    let transaction_id = Some(id);
+    PushItem { queue, partition, transaction_id, payload, producer_sub: None, trace_id: None }
+}
+
+/// Frames messages for a push.
+pub(crate) fn framed<'a>(
+    ids: &dyn MintIds,
+    messages: impl Iterator<Item = PushItem<'a>>,
+) -> Result<Prepared, String> {
+    let items: Vec<_> = messages.collect();
+    prepare(Tenant::DEFAULT, PushBatch::Items(&items), ids, 1, Sealing::PLAIN)
+        .map_err(|refused| refused.to_string())
+}
+
+/// Sets a timer that pushes this message.
+pub(crate) fn timer(key: &str, delay_us: i64, message: PushItem<'_>) -> TimerOp {
+    let action = TimerAction::Set {
+        delay_us,
+        partition: message.partition.to_owned(),
+        payload: message.payload.to_vec().into(),
+        encrypted: false,
+        is_raw: false,
+        transaction_id: message.transaction_id.unwrap_or(key).to_owned(),
+        producer_sub: None,
+    };
+    TimerOp { queue: message.queue.to_owned(), key: key.to_owned(), action }
+}
