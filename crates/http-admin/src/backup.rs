@@ -6,7 +6,7 @@ use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
 use queen_api::{Api, Backup};
 use queen_http_core::answer::AnswerBody;
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, Handled};
 use queen_http_core::routes;
 use queen_http_core::wire::ErrorResponse;
 
@@ -27,7 +27,7 @@ routes! {
         (status = 409, body = ErrorResponse, description = "`backup_running`: another backup is in progress"),
     ),
 )]
-async fn take<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn take<A: Api>(call: &Call<'_, A>) -> Handled {
     let Backup { index, bytes, pieces } = match call.groups()? {
         [api] => api.backup().await?,
         groups => merged::take(groups).await?,

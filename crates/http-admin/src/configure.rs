@@ -4,7 +4,7 @@ pub(super) mod advice;
 
 use queen_api::{Api, QueueChange};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Fields, Object, Raw, Text, skip};
 use queen_http_core::warning::{warn, with_suggestion};
 use queen_http_core::wire::{self, Id, Null};
@@ -43,7 +43,7 @@ routes! {
     request_body = ConfigureRequest,
     responses((status = 200, body = ConfigureResponse<'static>, description = "The queue's options after the change")),
 )]
-async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let Request { queue, changes, replace, named } = request(body)?;
     let sets_delay = matches!(changes.get("retryDelay"), Patch::Set(_));
     let mut request = QueueChange::new(call.tenant, queue.clone(), changes);

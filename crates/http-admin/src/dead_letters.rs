@@ -8,17 +8,24 @@ use queen_api::{
     ReplayTo, escaped_len,
 };
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Lenient, Text};
-use queen_http_core::routes;
 use queen_http_core::shared::{Pagination, count, partition_ref, wide};
 use queen_http_core::warning::clamp;
 use queen_http_core::wire::{self, Digits, ErrorResponse, Id, Payload, TimeMicros};
+use queen_http_core::{parameters, routes};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
+
+parameters!(pub(crate) FilterParameters {
+    "consumerGroup": String = "Filter by consumer group",
+    "partition": String = "Filter by partition",
+    "from": String = "Only failures at or after this time",
+    "to": String = "Only failures before this time",
+});
 
 routes! {
     list().await {
@@ -31,10 +38,7 @@ routes! {
             path: "/api/v1/messages/{partition}/{transactionId}/retry",
         }],
     }
-    purge().await {
-        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
-    }
-    delete_of_message(partition, transactionId).await {
+    purge().await, delete_of_message(partition, transactionId).await {
         access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
     }
 }
@@ -47,16 +51,13 @@ routes! {
     get, path = "/api/v1/dlq", tag = "dead letters", operation_id = "DeadLetters",
     params(
         ("queue" = Option<String>, Query, description = "Filter by queue"),
-        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
-        ("partition" = Option<String>, Query, description = "Filter by partition"),
-        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
-        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        FilterParameters,
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
         ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
     responses((status = 200, body = DeadLettersResponse<'static>, description = "One page of results")),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let query = page_query(call)?;
     let (limit, offset) = (query.limit, query.offset);
     let page = call.api()?.dead_letters(query).await?;
@@ -169,7 +170,7 @@ async fn replay<A: Api>(
     partition: Option<&str>,
     transaction_id: Option<String>,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Handled {
     let letter = match partition.zip(transaction_id) {
         Some((partition, transaction_id)) => partition_ref(partition)
             .map(|partition| LetterRef::Message { partition, transaction_id }),
@@ -207,7 +208,7 @@ pub(crate) struct ReplayGone {
     error: &'static str,
 }
 
-fn render_replay(replay: &Replay) -> Result<Answer, ApiError> {
+fn render_replay(replay: &Replay) -> Handled {
     let (is_moved, answer) = match &replay.end {
         ReplayEnd::Moved(answer) => (true, answer),
         ReplayEnd::Duplicate(answer) => (false, answer),
@@ -315,10 +316,7 @@ impl ReplayRequest<'_> {
     delete, path = "/api/v1/dlq", tag = "dead letters", operation_id = "PurgeLetters",
     params(
         ("queue" = Option<String>, Query, description = "Queue name. Required"),
-        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
-        ("partition" = Option<String>, Query, description = "Filter by partition"),
-        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
-        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        FilterParameters,
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
         ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
@@ -327,7 +325,7 @@ impl ReplayRequest<'_> {
         (status = 400, body = ErrorResponse, description = "`queue` is missing, or a filter is empty"),
     ),
 )]
-async fn purge<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn purge<A: Api>(call: &Call<'_, A>) -> Handled {
     let mut filter = page_query(call)?;
     let refused = |error: &str, message: &str| {
         wire::with_status(StatusCode::BAD_REQUEST, &PurgeRefused { success: false, error, message })
@@ -399,7 +397,7 @@ async fn delete_of_message<A: Api>(
     call: &Call<'_, A>,
     partition: &str,
     transaction_id: String,
-) -> Result<Answer, ApiError> {
+) -> Handled {
     let missing = || ApiError::unsuccessful_missing("Message not found");
     let of = partition_ref(partition).ok_or_else(missing)?;
     let id = transaction_id.clone();

@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use queen_api::{Api, Seek, SeekTo};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::SubscribeDefault;
 use queen_http_core::query::Query;
 use queen_http_core::read::{self, Fields, Name, Object, Raw, Text};
@@ -43,11 +43,7 @@ routes! {
     params(("deleteMetadata" = Option<bool>, Query, description = "Set to `false` to keep the subscription")),
     responses((status = 200, body = DeleteGroupResponse, description = "The group was deleted, or did not exist")),
 )]
-async fn delete<A: Api>(
-    call: &Call<'_, A>,
-    group: String,
-    queue: Option<String>,
-) -> Result<Answer, ApiError> {
+async fn delete<A: Api>(call: &Call<'_, A>, group: String, queue: Option<String>) -> Handled {
     let metadata = call.query.boolean("deleteMetadata")?.unwrap_or(true);
     let (name, on) = (group.clone(), queue.clone());
     let done = call.api()?.delete_group(call.tenant, name, on, metadata, call.deadline()).await?;
@@ -81,11 +77,7 @@ pub(crate) struct DeleteGroupResponse {
     request_body = PositionRequest<'static>,
     responses((status = 200, body = SubscriptionResponse, description = "The subscription was changed")),
 )]
-async fn resubscribe<A: Api>(
-    call: &Call<'_, A>,
-    group: String,
-    body: &[u8],
-) -> Result<Answer, ApiError> {
+async fn resubscribe<A: Api>(call: &Call<'_, A>, group: String, body: &[u8]) -> Handled {
     let wanted = read::body::<Object<PositionRequest<'_>>>(body)?.0;
     for (name, field) in [("toEnd", wanted.to_end), ("timestamp", wanted.timestamp)] {
         refuse_field(name, field)?;
@@ -145,7 +137,7 @@ async fn seek<A: Api>(
     queue: String,
     partition: Option<String>,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Handled {
     let (to, text) = seek_to(&call.query, body)?;
     let seek = Seek {
         tenant: call.tenant,

@@ -13,7 +13,7 @@ use hyper::StatusCode;
 use hyper::header::{HeaderValue, RETRY_AFTER};
 use queen_api::{Api, ClusterRole, LinkChange, LinkError, LinkStatus};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::wire::{self, ErrorResponse};
 use queen_http_core::{routes, warning};
 use queen_record::ids::Tenant;
@@ -22,6 +22,8 @@ use serde::Serialize;
 use token::PromoteClusterRequest;
 pub use view::LinkResponse;
 use view::{LinkFailure, LinkView, Outcome};
+
+use crate::members::ChangeTimeout;
 
 const STATUS_TIMEOUT_MS: i64 = 5_000;
 const CHANGE_TIMEOUT_MS: i64 = 30_000;
@@ -34,19 +36,7 @@ routes! {
     status().await {
         access: Admin, scope: Node, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
     }
-    promote(body).await {
-        access: Admin, scope: Node, effect: Destroys, retry: Never, locality: ThisNode, load: Light,
-    }
-    demote().await {
-        access: Admin, scope: Node, effect: Destroys, retry: Never, locality: ThisNode, load: Light,
-    }
-    fence().await {
-        access: Admin, scope: Node, effect: Destroys, retry: Never, locality: ThisNode, load: Light,
-    }
-    unfence().await {
-        access: Admin, scope: Node, effect: Destroys, retry: Never, locality: ThisNode, load: Light,
-    }
-    forget().await {
+    promote(body).await, demote().await, fence().await, unfence().await, forget().await {
         access: Admin, scope: Node, effect: Destroys, retry: Never, locality: ThisNode, load: Light,
     }
 }
@@ -70,7 +60,7 @@ routes! {
         (status = 504, body = ErrorResponse, description = "`timeout`: the leader did not respond in time"),
     ),
 )]
-async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn status<A: Api>(call: &Call<'_, A>) -> Handled {
     let groups = groups(call)?;
     let limit = limit(call, STATUS_TIMEOUT_MS)?;
     let of_leader = call.query.boolean("leader")?.unwrap_or(false);
@@ -96,7 +86,7 @@ async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
 /// ```
 #[utoipa::path(
     post, path = "/api/v1/system/link/promote", tag = "cluster", operation_id = "PromoteCluster",
-    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    params(ChangeTimeout),
     request_body = Option<PromoteClusterRequest>,
     responses(
         (status = 200, body = LinkResponse, description = "The leader accepts writes, and this node has applied the promotion"),
@@ -107,7 +97,7 @@ async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
         (status = 504, body = ErrorResponse, description = "`timeout`: the promotion may still complete"),
     ),
 )]
-async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let groups = groups(call)?;
     let limit = limit(call, CHANGE_TIMEOUT_MS)?;
     let tokens = token::read(body, groups.len())?;
@@ -124,7 +114,7 @@ async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiE
 /// promoted one. Any node takes the request, and repeating it returns the same token. A fenced cluster is already demoted.
 #[utoipa::path(
     post, path = "/api/v1/system/link/demote", tag = "cluster", operation_id = "DemoteCluster",
-    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    params(ChangeTimeout),
     responses(
         (status = 200, body = LinkResponse, description = "The status, with `token`"),
         (status = 409, body = ErrorResponse, description = "`no_standby`: no standby reported in the last 10 seconds; `already_standby`; or `upgrading`"),
@@ -133,7 +123,7 @@ async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiE
         (status = 504, body = ErrorResponse, description = "`timeout`: the demotion may still complete"),
     ),
 )]
-async fn demote<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn demote<A: Api>(call: &Call<'_, A>) -> Handled {
     let groups = groups(call)?;
     let limit = limit(call, CHANGE_TIMEOUT_MS)?;
     if groups.len() > 1 {
@@ -159,7 +149,7 @@ async fn demote<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
 /// promoted standby. Any node takes the request. It changes nothing on a standby, or on a cluster that is demoted or fenced.
 #[utoipa::path(
     post, path = "/api/v1/system/link/fence", tag = "cluster", operation_id = "FenceCluster",
-    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    params(ChangeTimeout),
     responses(
         (status = 200, body = LinkResponse, description = "The cluster accepts no writes"),
         (status = 409, body = ErrorResponse, description = "`not_standby`: the node is not part of a cluster; or `upgrading`"),
@@ -167,7 +157,7 @@ async fn demote<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
         (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
     ),
 )]
-async fn fence<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn fence<A: Api>(call: &Call<'_, A>) -> Handled {
     respond(change(call, &LinkChange::Fence).await?)
 }
 
@@ -177,7 +167,7 @@ async fn fence<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
 /// it has are not copied. Any node takes the request, and repeating it changes nothing.
 #[utoipa::path(
     post, path = "/api/v1/system/link/unfence", tag = "cluster", operation_id = "UnfenceCluster",
-    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    params(ChangeTimeout),
     responses(
         (status = 200, body = LinkResponse, description = "The cluster accepts writes"),
         (status = 409, body = ErrorResponse, description = "`already_standby`, `not_standby` or `upgrading`"),
@@ -185,7 +175,7 @@ async fn fence<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
         (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
     ),
 )]
-async fn unfence<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn unfence<A: Api>(call: &Call<'_, A>) -> Handled {
     respond(change(call, &LinkChange::Unfence).await?)
 }
 
@@ -194,10 +184,7 @@ async fn unfence<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
 /// The source no longer reports the standby or keeps its log for it. A standby that still runs is listed again with its next report.
 #[utoipa::path(
     post, path = "/api/v1/system/link/forget", tag = "cluster", operation_id = "ForgetStandby",
-    params(
-        ("name" = String, Query, description = "The standby's name in `readers`"),
-        ("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000"),
-    ),
+    params(("name" = String, Query, description = "The standby's name in `readers`"), ChangeTimeout),
     responses(
         (status = 200, body = LinkResponse, description = "The status"),
         (status = 400, body = ErrorResponse, description = "`name` is missing"),
@@ -206,7 +193,7 @@ async fn unfence<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
         (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
     ),
 )]
-async fn forget<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn forget<A: Api>(call: &Call<'_, A>) -> Handled {
     let name = call.query.filled("name")?;
     let name = name.ok_or_else(|| {
         ApiError::bad_request("name is required: see `readers` in the link's status")
@@ -277,7 +264,7 @@ struct Failed {
     groups: Option<LinkResponse>,
 }
 
-fn respond(outcomes: Vec<Outcome>) -> Result<Answer, ApiError> {
+fn respond(outcomes: Vec<Outcome>) -> Handled {
     let Some(first) = outcomes.iter().find_map(|outcome| outcome.as_ref().err()).cloned() else {
         return wire::ok(&LinkResponse::of(outcomes));
     };

@@ -10,14 +10,13 @@ use hyper::StatusCode;
 use queen_api::{Api, Member, Members, MembersChange, MembersError};
 use queen_groups::raft_address;
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::query::Query;
-use queen_http_core::read::{self, Fields, List, Object, Text, unknown};
-use queen_http_core::routes;
+use queen_http_core::read::{self, List, Object, Text};
 use queen_http_core::wire::{self, ErrorResponse};
+use queen_http_core::{fields, parameters, routes};
 use serde::Serialize;
-use serde::de::MapAccess;
-use utoipa::ToSchema;
+use utoipa::{IntoResponses, ToSchema};
 
 /// Members of one call at most.
 const IDS_MAX: usize = 64;
@@ -26,24 +25,44 @@ const HOST_BYTES_MAX: usize = 255;
 const CHANGE_DEFAULT: i64 = 30_000;
 const CHANGE_MAX: i64 = 120_000;
 
+parameters!(pub(crate) ChangeTimeout {
+    "timeoutMs": i64 = "Timeout in milliseconds, 1 to 120000. Default: 30000",
+});
+
+/// How a change of the membership can fail.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "it only describes the responses")]
+enum ChangeFailure {
+    #[response(status = 400, description = "`bad_request`: invalid request")]
+    Invalid(ErrorResponse),
+    #[response(
+        status = 403,
+        description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"
+    )]
+    Forbidden(ErrorResponse),
+    #[response(
+        status = 409,
+        description = "The change conflicts with the current membership. `code` gives the reason"
+    )]
+    Conflict(ErrorResponse),
+    #[response(status = 501, description = "`unsupported`: the node is not part of a cluster")]
+    Unsupported(ErrorResponse),
+    #[response(status = 503, description = "`no_leader`, `leader_unreachable` or `retry`")]
+    Unavailable(ErrorResponse),
+    #[response(status = 504, description = "`timeout`: the change may still take effect")]
+    Timeout(ErrorResponse),
+}
+
 routes! {
     view().await {
         access: Admin, scope: Operator, effect: Reads, retry: Safe, locality: LeaderIfAny, load: Light,
         errors: ErrorFormat::Membership, groups: Groups::All(FanOut::MemberList),
     }
-    add(body).await {
+    add(body).await, promote(body).await {
         access: Admin, scope: Operator, effect: Configures, retry: Never, locality: Leader, load: Light,
         errors: ErrorFormat::Membership, groups: Groups::All(FanOut::MemberChange), timeout: Some(limit),
     }
-    promote(body).await {
-        access: Admin, scope: Operator, effect: Configures, retry: Never, locality: Leader, load: Light,
-        errors: ErrorFormat::Membership, groups: Groups::All(FanOut::MemberChange), timeout: Some(limit),
-    }
-    set(body).await {
-        access: Admin, scope: Operator, effect: Destroys, retry: Never, locality: Leader, load: Light,
-        errors: ErrorFormat::Membership, groups: Groups::All(FanOut::MemberChange), timeout: Some(limit),
-    }
-    remove(id).await {
+    set(body).await, remove(id).await {
         access: Admin, scope: Operator, effect: Destroys, retry: Never, locality: Leader, load: Light,
         errors: ErrorFormat::Membership, groups: Groups::All(FanOut::MemberChange), timeout: Some(limit),
     }
@@ -79,7 +98,7 @@ routes! {
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
-async fn view<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn view<A: Api>(call: &Call<'_, A>) -> Handled {
     let members = known(call)?;
     let response = MembershipResponse { engine: "raft", membership: membership(&members) };
     call.respond(&response).await
@@ -112,19 +131,11 @@ pub(super) fn known<A: Api>(call: &Call<'_, A>) -> Result<Members, ApiError> {
 /// ```
 #[utoipa::path(
     post, path = "/api/v1/system/raft/membership/learners", tag = "cluster", operation_id = "AddLearner",
-    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    params(ChangeTimeout),
     request_body = MembershipRequest<'static>,
-    responses(
-        (status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"),
-        (status = 400, body = ErrorResponse, description = "`bad_request`: invalid request"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
-        (status = 409, body = ErrorResponse, description = "The change conflicts with the current membership. `code` gives the reason"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
-        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still take effect"),
-    ),
+    responses((status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"), ChangeFailure),
 )]
-async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let body: MembershipRequest<'_> = read(body)?;
     let node = body.id.ok_or_else(|| bad("\"id\" is required: the ID of the node to add"))?;
     let raft = address("raft", body.raft)?;
@@ -147,22 +158,11 @@ async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError
 /// ```
 #[utoipa::path(
     post, path = "/api/v1/system/raft/membership/promote", tag = "cluster", operation_id = "Promote",
-    params(
-        ("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000"),
-        ("force" = Option<bool>, Query, description = "Same as `force` in the body"),
-    ),
+    params(ChangeTimeout, ("force" = Option<bool>, Query, description = "Same as `force` in the body")),
     request_body = MembershipRequest<'static>,
-    responses(
-        (status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"),
-        (status = 400, body = ErrorResponse, description = "`bad_request`: invalid request"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
-        (status = 409, body = ErrorResponse, description = "The change conflicts with the current membership. `code` gives the reason"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
-        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still take effect"),
-    ),
+    responses((status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"), ChangeFailure),
 )]
-async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let body: MembershipRequest<'_> = read(body)?;
     let mut nodes = numbers("ids", body.ids)?;
     if let Some(id) = body.id {
@@ -181,22 +181,11 @@ async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiE
 /// not null): send the voters that the error message lists.
 #[utoipa::path(
     put, path = "/api/v1/system/raft/membership/voters", tag = "cluster", operation_id = "SetVoters",
-    params(
-        ("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000"),
-        ("force" = Option<bool>, Query, description = "Same as `force` in the body"),
-    ),
+    params(ChangeTimeout, ("force" = Option<bool>, Query, description = "Same as `force` in the body")),
     request_body = MembershipRequest<'static>,
-    responses(
-        (status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"),
-        (status = 400, body = ErrorResponse, description = "`bad_request`: invalid request"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
-        (status = 409, body = ErrorResponse, description = "The change conflicts with the current membership. `code` gives the reason"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
-        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still take effect"),
-    ),
+    responses((status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"), ChangeFailure),
 )]
-async fn set<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn set<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let body: MembershipRequest<'_> = read(body)?;
     if body.voters.is_none() {
         return Err(bad("\"voters\" is required: the IDs of all nodes that should vote"));
@@ -209,18 +198,10 @@ async fn set<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError
 /// Remove a voter or learner.
 #[utoipa::path(
     delete, path = "/api/v1/system/raft/membership/members/{id}", tag = "cluster", operation_id = "RemoveMember",
-    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
-    responses(
-        (status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"),
-        (status = 400, body = ErrorResponse, description = "`bad_request`: invalid request"),
-        (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
-        (status = 409, body = ErrorResponse, description = "The change conflicts with the current membership. `code` gives the reason"),
-        (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
-        (status = 503, body = ErrorResponse, description = "`no_leader`, `leader_unreachable` or `retry`"),
-        (status = 504, body = ErrorResponse, description = "`timeout`: the change may still take effect"),
-    ),
+    params(ChangeTimeout),
+    responses((status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"), ChangeFailure),
 )]
-async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Result<Answer, ApiError> {
+async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Handled {
     let node = id.parse().map_err(|_| {
         bad(format!(
             "invalid member ID {}: use a positive integer",
@@ -239,7 +220,7 @@ async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Result<Answer, ApiError
 /// ```
 #[utoipa::path(
     post, path = "/api/v1/system/raft/transfer-leader", tag = "cluster", operation_id = "TransferLeader",
-    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    params(ChangeTimeout),
     request_body = MembershipRequest<'static>,
     responses(
         (status = 200, body = MembershipChanged<'static>, description = "The node is the leader"),
@@ -250,7 +231,7 @@ async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Result<Answer, ApiError
         (status = 504, body = ErrorResponse, description = "`timeout`: the transfer may still complete"),
     ),
 )]
-async fn transfer<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn transfer<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let to = read(body)?.id.ok_or_else(|| bad("\"id\" is required: the ID of the next leader"))?;
     call.node()?.transfer_leadership(number(to)?, limit(&call.query)?).await.map_err(refused)?;
     let members = known(call)?;
@@ -260,7 +241,7 @@ async fn transfer<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, Api
     wire::ok(&MembershipChanged { ok: true, membership: membership(&members) })
 }
 
-async fn change<A: Api>(call: &Call<'_, A>, change: MembersChange) -> Result<Answer, ApiError> {
+async fn change<A: Api>(call: &Call<'_, A>, change: MembersChange) -> Handled {
     let limit = limit(&call.query)?;
     call.node()?.change_members(change, limit).await.map_err(refused)?;
     let members = known(call)?;
@@ -281,7 +262,7 @@ pub(crate) struct MembershipChanged<'a> {
 /// A member whose state differs from the majority stops itself. Members that run different versions are not compared.
 #[utoipa::path(
     post, path = "/api/v1/system/raft/digest", tag = "cluster", operation_id = "CompareMembers",
-    params(("timeoutMs" = Option<i64>, Query, description = "Timeout in milliseconds, 1 to 120000. Default: 30000")),
+    params(ChangeTimeout),
     responses(
         (status = 200, body = DigestResponse, description = "Each member's digest at the log entry `index`"),
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
@@ -290,7 +271,7 @@ pub(crate) struct MembershipChanged<'a> {
         (status = 504, body = ErrorResponse, description = "`timeout`: the leader did not compute its digest in time"),
     ),
 )]
-async fn compare<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn compare<A: Api>(call: &Call<'_, A>) -> Handled {
     let limit = limit(&call.query)?;
     let compared = call.node()?.compare_members(limit).await.map_err(refused)?;
     wire::ok(&DigestResponse {
@@ -399,22 +380,14 @@ pub(crate) struct MembershipRequest<'a> {
     force: Option<bool>,
 }
 
-impl<'de> Fields<'de> for MembershipRequest<'de> {
-    const NAME: &'static str = "an object";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "id" | "nodeId" => self.id = map.next_value()?,
-            "raft" => self.raft = map.next_value()?,
-            "http" => self.http = map.next_value()?,
-            "ids" => self.ids = map.next_value()?,
-            "voters" => self.voters = map.next_value()?,
-            "force" => self.force = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
+fields!(MembershipRequest<'de>, "an object", {
+    "id" | "nodeId" => id,
+    "raft" => raft,
+    "http" => http,
+    "ids" => ids,
+    "voters" => voters,
+    "force" => force,
+});
 
 /// The membership as the leader knows it, or as a node without one remembers it.
 fn membership(members: &Members) -> Membership<'_> {

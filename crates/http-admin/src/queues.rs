@@ -4,7 +4,7 @@ use std::ops::Not;
 
 use queen_api::{Api, PartitionSummary, QueueSummary};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::shared::{self, PartitionCounts, QueueCounts, counts_gross, counts_net};
 use queen_http_core::wire::{self, ErrorResponse, Id, TimeMicros};
 use queen_http_core::{routes, truncation};
@@ -33,7 +33,7 @@ routes! {
     params(("stats" = Option<String>, Query, description = "Set to `lanes` to return only names and sizes")),
     responses((status = 200, body = QueuesResponse<'static>, description = "All queues, newest first")),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let is_lanes = call.query.text("stats")?.as_deref() == Some("lanes");
     let queues = call.api()?.queues(call.tenant, !is_lanes).await?;
     let bytes = 64 + queues.len() * if is_lanes { 160 } else { 1024 };
@@ -154,7 +154,7 @@ pub(crate) struct Segments {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
+async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let limit = truncation::limit(call, call.options.partitions_max)?;
     let found = call.api()?.queue_with_totals(call.tenant, queue, limit).await?;
     let Some((detail, _)) = found else { return Err(ApiError::not_found("Queue not found")) };
@@ -246,7 +246,7 @@ pub(crate) struct CursorTotals {
     delete, path = "/api/v1/resources/queues/{queue}", tag = "queues", operation_id = "DeleteQueue",
     responses((status = 200, body = DeleteQueueResponse<'static>, description = "The queue was deleted, or did not exist")),
 )]
-async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
+async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let existed = call.api()?.delete_queue(call.tenant, queue.clone(), call.deadline()).await?;
     wire::ok(&DeleteQueueResponse {
         deleted: existed,

@@ -5,7 +5,7 @@ use std::thread::available_parallelism;
 
 use queen_api::{Api, Member, Members};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::wire::{self, ErrorResponse, Null};
 use serde::Serialize;
@@ -21,15 +21,7 @@ const STATUS: &str = "/api/v1/raft/status";
 const LIVENESS: &str = "/api/v1/raft/liveness";
 
 routes! {
-    status() {
-        access: ReadOnly, scope: Tenant, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
-        groups: Groups::Named,
-    }
-    members().await {
-        access: ReadOnly, scope: Tenant, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
-        groups: Groups::Named,
-    }
-    liveness().await {
+    status(), members().await, liveness().await {
         access: ReadOnly, scope: Tenant, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
         groups: Groups::Named,
     }
@@ -46,7 +38,7 @@ routes! {
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
-fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn status<A: Api>(call: &Call<'_, A>) -> Handled {
     let members = known(call)?;
     wire::ok(&RaftStatusResponse {
         member_status: block(call, &members),
@@ -77,7 +69,7 @@ pub(crate) struct RaftStatusResponse<'a> {
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
-async fn members<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn members<A: Api>(call: &Call<'_, A>) -> Handled {
     let members = known(call)?;
     let own = serde_json::to_value(block(call, &members)).and_then(serde_json::from_value);
     let mut blocks = BTreeMap::from([(members.node, own?)]);
@@ -129,7 +121,7 @@ pub(crate) struct RaftMembersResponse<'a> {
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
-async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn liveness<A: Api>(call: &Call<'_, A>) -> Handled {
     let members = known(call)?;
     if call.query.boolean("askLeader")? == Some(true)
         && let Some(view) = leader_liveness(call, &members).await

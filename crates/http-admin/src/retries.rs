@@ -2,7 +2,7 @@
 
 use queen_api::Api;
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::Handled;
 use queen_http_core::queue_options::{Options, RetryOptions};
 use queen_http_core::routes;
 use queen_http_core::wire::{self, Decimal};
@@ -92,7 +92,7 @@ routes! {
     get, path = "/api/v1/resources/stuck-partitions", tag = "queues", operation_id = "StuckPartitions",
     responses((status = 200, body = StuckResponse<'static>, description = "Up to 1,000 partitions. Every affected queue and group gets one row before any gets a second")),
 )]
-fn stuck<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn stuck<A: Api>(call: &Call<'_, A>) -> Handled {
     let stuck = call.api()?.stuck_partitions(call.tenant, STUCK_MAX);
     wire::ok(&StuckResponse {
         partitions: stuck

@@ -4,13 +4,12 @@ use std::ops::Not;
 
 use queen_api::Api;
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
-use queen_http_core::read::{self, Fields, Object, unknown};
-use queen_http_core::routes;
+use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::read::{self, Object};
 use queen_http_core::wire::{self, ErrorResponse, Null};
+use queen_http_core::{fields, routes};
 use queen_model::{Flag, Flags};
 use serde::Serialize;
-use serde::de::MapAccess;
 use utoipa::ToSchema;
 
 routes! {
@@ -37,7 +36,7 @@ routes! {
     get, path = "/api/v1/system/kv-timers", tag = "administration", operation_id = "Switches",
     responses((status = 200, body = SwitchesResponse, description = "The switches, including every change committed before the request")),
 )]
-fn kv_timers<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn kv_timers<A: Api>(call: &Call<'_, A>) -> Handled {
     shown(call.api()?.flags())
 }
 
@@ -58,7 +57,7 @@ fn kv_timers<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
         (status = 400, body = ErrorResponse, description = "No switch is specified, or a value is not a boolean"),
     ),
 )]
-async fn set_kv_timers<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn set_kv_timers<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let asked = read::body::<Object<SwitchesRequest>>(body)?.0;
     let given = [
         (Flag::Kv, asked.kv),
@@ -78,7 +77,7 @@ async fn set_kv_timers<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer
     get, path = "/api/v1/system/ephemeral", tag = "administration", operation_id = "EphemeralSwitch",
     responses((status = 200, body = EphemeralSwitch, description = "The switch, including every change committed before the request")),
 )]
-fn ephemeral<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn ephemeral<A: Api>(call: &Call<'_, A>) -> Handled {
     let is_on = call.api()?.flags().is_on(Flag::Ephemeral);
     wire::ok(&EphemeralSwitch { ephemeral_enabled: is_on, mirrored: false })
 }
@@ -103,7 +102,7 @@ pub(crate) struct EphemeralSwitch {
         (status = 400, body = ErrorResponse, description = "`enabled` is missing or is not a boolean"),
     ),
 )]
-async fn set_ephemeral<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn set_ephemeral<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let Some(is_on) = read::body::<Object<SwitchesRequest>>(body)?.0.enabled else {
         return Err(ApiError::bad_request("\"enabled\" is required: set it to true or false"));
     };
@@ -111,7 +110,7 @@ async fn set_ephemeral<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer
     wire::ok(&EphemeralSwitch { ephemeral_enabled: flags.is_on(Flag::Ephemeral), mirrored: true })
 }
 
-fn shown(flags: Flags) -> Result<Answer, ApiError> {
+fn shown(flags: Flags) -> Handled {
     // Of tenants with grants of their own there are none.
     wire::ok(&SwitchesResponse {
         kv_enabled: flags.is_on(Flag::Kv),
@@ -145,19 +144,10 @@ pub(crate) struct SwitchesRequest {
     enabled: Option<bool>,
 }
 
-impl<'de> Fields<'de> for SwitchesRequest {
-    const NAME: &'static str = "an object of switches";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        let slot = match name {
-            "kv" => &mut self.kv,
-            "timersSchedule" => &mut self.schedule,
-            "timersFire" => &mut self.fire,
-            "enabled" => &mut self.enabled,
-            _ => return unknown(name, map),
-        };
-        // Here `null` is no absence: it may have been meant as either.
-        *slot = Some(map.next_value()?);
-        Ok(())
-    }
-}
+// Here `null` is no absence: it may have been meant as either.
+fields!(SwitchesRequest, "an object of switches", {
+    "kv" => kv as Some,
+    "timersSchedule" => schedule as Some,
+    "timersFire" => fire as Some,
+    "enabled" => enabled as Some,
+});

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::body::BodyBudget;
 use crate::budget::{AnswerBudget, FREE_BYTES, MIRROR_BYTES_MAX, Room, Taker};
-use crate::error::{Answer, ApiError};
+use crate::error::{ApiError, Handled};
 use crate::guard::Guard;
 use crate::json::Json;
 use crate::options::AppOptions;
@@ -123,13 +123,13 @@ impl<A> Call<'_, A> {
     }
 
     /// A 200 response, counted against the response budget at its real size.
-    pub async fn respond(&self, body: &(impl Serialize + Sync)) -> Result<Answer, ApiError> {
+    pub async fn respond(&self, body: &(impl Serialize + Sync)) -> Handled {
         let json = Json::of(body)?;
         Ok(crate::error::ok_in(self.room(json.as_slice().len() as u64).await?, json))
     }
 
     /// Like [`Call::respond`], for a result that can no longer be refused.
-    pub async fn respond_done(&self, body: &(impl Serialize + Sync)) -> Result<Answer, ApiError> {
+    pub async fn respond_done(&self, body: &(impl Serialize + Sync)) -> Handled {
         let json = Json::of(body)?;
         Ok(crate::error::ok_in(self.room_for_done(json.as_slice().len() as u64).await, json))
     }

@@ -26,6 +26,9 @@ const STANDBY: &str = "standby";
 /// Every answer.
 pub type Answer = Response<AnswerBody>;
 
+/// What a handler returns.
+pub type Handled = Result<Answer, ApiError>;
+
 /// How the body of a failure is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Shape {

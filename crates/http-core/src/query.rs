@@ -93,6 +93,27 @@ fn decode(raw: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(text.into_owned()))
 }
 
+/// Declares optional query parameters that several routes share, for `params` of `#[utoipa::path]`.
+#[macro_export]
+macro_rules! parameters {
+    ($visibility:vis $set:ident { $($name:literal: $type:ty = $description:literal,)+ }) => {
+        $visibility struct $set;
+
+        impl utoipa::IntoParams for $set {
+            fn into_params(
+                _: impl Fn() -> Option<utoipa::openapi::path::ParameterIn>,
+            ) -> Vec<utoipa::openapi::path::Parameter> {
+                vec![$(utoipa::openapi::path::ParameterBuilder::new()
+                    .name($name)
+                    .parameter_in(utoipa::openapi::path::ParameterIn::Query)
+                    .description(Some($description))
+                    .schema(Some(<$type as utoipa::PartialSchema>::schema()))
+                    .build()),+]
+            }
+        }
+    };
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

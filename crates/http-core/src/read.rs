@@ -259,6 +259,38 @@ pub trait Fields<'de>: Default {
     }
 }
 
+/// Implements [`Fields`] from a table of JSON names and the members that take their values. Other names are [`unknown`].
+///
+/// `as Some` reads the member's inner type, so that `null` is not absence. A `[required]` member must not stay `None`.
+#[macro_export]
+macro_rules! fields {
+    (@required $value:expr, $key:literal) => {
+        if $value.is_none() {
+            return Err(serde::de::Error::missing_field($key));
+        }
+    };
+    ($type:ty, $name:literal, {
+        $($key:literal $(| $alias:literal)* => $member:ident $(as $wrap:ident)? $([$rule:ident])?,)+
+    }) => {
+        impl<'de> $crate::read::Fields<'de> for $type {
+            const NAME: &'static str = $name;
+
+            fn field<A: serde::de::MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
+                match name {
+                    $($key $(| $alias)* => self.$member = $($wrap)?(map.next_value()?),)+
+                    _ => $crate::read::unknown(name, map)?,
+                }
+                Ok(())
+            }
+
+            fn check<E: serde::de::Error>(&self) -> Result<(), E> {
+                $($($crate::fields!(@$rule self.$member, $key);)?)+
+                Ok(())
+            }
+        }
+    };
+}
+
 /// Passes over the value of an unknown field, with a warning unless it is `null`. A destructive route refuses it.
 pub fn unknown<'de, A: MapAccess<'de>>(name: &str, map: &mut A) -> Result<(), A::Error> {
     if map.next_value::<Raw<'de>>()?.0 == "null" {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use crate::call::Call;
-use crate::error::{Answer, ApiError};
+use crate::error::{ApiError, Handled};
 pub use rules::Rules;
 pub use table::{Endpoint, Serve, Server, Table};
 #[doc(hidden)]
@@ -44,8 +44,7 @@ pub struct Matched {
 }
 
 /// A route's handler.
-pub type Handler<A> =
-    for<'a> fn(&'a Call<'a, A>, Arguments<'a>) -> BoxFuture<'a, Result<Answer, ApiError>>;
+pub type Handler<A> = for<'a> fn(&'a Call<'a, A>, Arguments<'a>) -> BoxFuture<'a, Handled>;
 
 /// The source of a handler's arguments.
 #[derive(Clone, Copy)]
@@ -113,10 +112,10 @@ impl<'a> Argument<'a> for &'a [u8] {
 /// }
 /// ```
 ///
-/// The first six fields are required. Any other field of [`Rules`] may follow.
+/// The first six fields are required. Any other field of [`Rules`] may follow. Calls that are separated by commas share the rules.
 #[macro_export]
 macro_rules! routes {
-    ($($name:ident($($argument:ident),*) $(.$wait:tt)? {
+    ($($($name:ident($($argument:ident),*) $(.$wait:tt)?),+ {
         access: $access:ident, scope: $scope:ident, effect: $effect:ident, retry: $retry:ident,
         locality: $locality:ident, load: $load:ident, $($field:ident: $value:expr,)*
     })+) => {
@@ -129,17 +128,17 @@ macro_rules! routes {
                 );
                 let rules = Rules { $($field: $value,)* ..required };
                 // utoipa-axum finds the description under the handler's name, and routes to the value of that name.
-                let $name = table.next_endpoint();
-                table.add(utoipa_axum::routes!($name), &[$(stringify!($argument)),*], &rules);
+                $(let $name = table.next_endpoint();
+                table.add(utoipa_axum::routes!($name), &[$(stringify!($argument)),*], &rules);)+
             })+
         }
 
         pub(crate) fn handlers<A: queen_api::Api>(list: &mut Vec<$crate::route::Handler<A>>) {
-            $(list.push(|call, _arguments| {
+            $($(list.push(|call, _arguments| {
                 Box::pin(async move {
                     $name(call $(, $crate::route::Argument::extract(_arguments, stringify!($argument))?)*) $(.$wait)?
                 })
-            });)+
+            });)+)+
         }
     };
 }

@@ -7,19 +7,19 @@ use utoipa::openapi::{Object, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
 use crate::budget::Room;
-use crate::error::{self, Answer, ApiError};
+use crate::error::{self, Handled};
 use crate::json::Json;
 
-pub fn ok(body: &impl Serialize) -> Result<Answer, ApiError> {
+pub fn ok(body: &impl Serialize) -> Handled {
     with_status(StatusCode::OK, body)
 }
 
-pub fn with_status(status: StatusCode, body: &impl Serialize) -> Result<Answer, ApiError> {
+pub fn with_status(status: StatusCode, body: &impl Serialize) -> Handled {
     Ok(error::json(status, Json::of(body)?))
 }
 
 /// A 200 response whose part of the response budget is reserved already.
-pub fn ok_in(room: Option<Room>, body: &impl Serialize) -> Result<Answer, ApiError> {
+pub fn ok_in(room: Option<Room>, body: &impl Serialize) -> Handled {
     Ok(error::ok_in(room, Json::of(body)?))
 }
 

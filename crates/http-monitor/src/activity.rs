@@ -6,7 +6,7 @@ use std::fmt::Write;
 use queen_access::KafkaGroup;
 use queen_api::{Api, LagReason, Limited, PartitionLag, PartitionLagQuery};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::Handled;
 use queen_http_core::wire::{ErrorResponse, TimeMicros};
 use queen_http_core::{routes, truncation};
 use queen_record::ids::Micros;
@@ -16,10 +16,7 @@ use utoipa::ToSchema;
 const LIMIT_DEFAULT: usize = 100;
 
 routes! {
-    groups().await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
-    }
-    partition_lag().await {
+    groups().await, partition_lag().await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
     }
 }
@@ -33,7 +30,7 @@ routes! {
     get, path = "/api/v1/resources/consumer-activity", tag = "consumer groups", operation_id = "ConsumerActivity",
     responses((status = 200, body = ActivityResponse<'static>, description = "One row for each group and queue")),
 )]
-async fn groups<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn groups<A: Api>(call: &Call<'_, A>) -> Handled {
     let api = call.api()?;
     let activity = api.consumer_activity(call.tenant).await?;
     let has_members = |group: &str| {
@@ -95,7 +92,7 @@ pub(crate) struct ActivityRow<'a> {
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
-async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let query = PartitionLagQuery {
         tenant: call.tenant,

@@ -12,15 +12,15 @@ use queen_api::Api;
 use queen_history::queues::QueueRow;
 use queen_history::{Count, Gauge, Level, Row};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
-use queen_http_core::routes;
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::truncation::Gaps;
 use queen_http_core::wire::{Decimal, ErrorResponse, Null, TimeSeconds};
+use queen_http_core::{parameters, routes};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::analytics::queues::QueueDelivery;
-use crate::history::{self, Period, Range, Told};
+use crate::history::{self, Period, Range, RangeParameters, Told};
 use crate::status::{LoopLag, Worker, loop_lag, merged, sum, workers};
 
 /// What rows of nodes are asked for.
@@ -33,11 +33,13 @@ async fn told<A: Api>(call: &Call<'_, A>, range: Range) -> Result<(Vec<Told>, Ga
     Ok((told, gaps))
 }
 
+parameters!(NodeParameters {
+    "hostname": String = "Filter by node host name",
+    "workerId": i64 = "Filter by worker. Each node has one worker, with ID 0",
+});
+
 routes! {
-    system().await {
-        access: ReadOnly, scope: Operator, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    worker().await {
+    system().await, worker().await {
         access: ReadOnly, scope: Operator, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
     }
 }
@@ -49,18 +51,13 @@ routes! {
 /// or longer, respectively. Values that this version does not measure are `null`.
 #[utoipa::path(
     get, path = "/api/v1/analytics/system-metrics", tag = "analytics", operation_id = "SystemMetrics",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-        ("hostname" = Option<String>, Query, description = "Filter by node host name"),
-        ("workerId" = Option<i64>, Query, description = "Filter by worker. Each node has one worker, with ID 0"),
-    ),
+    params(RangeParameters, NodeParameters),
     responses(
         (status = 200, body = SystemMetricsResponse<'static>, description = "A time series for each node"),
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
-async fn system<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn system<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let (told, gaps) = told(call, range).await?;
     let points = told.iter().map(|told| told.rows.len()).sum();
@@ -214,18 +211,13 @@ pub(crate) struct LevelSummary {
 /// or longer, respectively. Values that this version does not measure are `null`.
 #[utoipa::path(
     get, path = "/api/v1/analytics/worker-metrics", tag = "analytics", operation_id = "WorkerMetrics",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-        ("hostname" = Option<String>, Query, description = "Filter by node host name"),
-        ("workerId" = Option<i64>, Query, description = "Filter by worker. Each node has one worker, with ID 0"),
-    ),
+    params(RangeParameters, NodeParameters),
     responses(
         (status = 200, body = WorkerMetricsResponse<'static>, description = "The time series, newest first"),
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
-async fn worker<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn worker<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     // Both ask the other nodes.
     let (told, steps) = tokio::join!(told(call, range), queues::steps(call, range));

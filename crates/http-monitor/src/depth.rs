@@ -5,7 +5,7 @@ use std::ops::Not;
 
 use queen_api::{Api, Backlog};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::shared::{self, count};
 use queen_http_core::wire::{self, ErrorResponse, Id};
 use queen_http_core::{routes, truncation};
@@ -16,10 +16,7 @@ const BUSY_DEFAULT: usize = 610;
 const BUSY_MAX: usize = 5000;
 
 routes! {
-    depth(queue).await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    busy().await {
+    depth(queue).await, busy().await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
     }
 }
@@ -39,7 +36,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
+async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let group = call.query.filled("group")?.map(Cow::into_owned);
     let most = truncation::limit(call, call.options.partitions_max)?;
     let found = call.api()?.depth(call.tenant, queue.clone(), group.clone(), most).await?;
@@ -121,7 +118,7 @@ pub(crate) struct BacklogCounts {
     ),
     responses((status = 200, body = BusyResponse<'static>, description = "Partitions, ordered by pending messages, highest first")),
 )]
-async fn busy<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn busy<A: Api>(call: &Call<'_, A>) -> Handled {
     let queue = call.query.filled("queue")?.map(Cow::into_owned);
     let limit = call.query.integer("limit")?.map_or(BUSY_DEFAULT, count);
     let limit = queen_http_core::warning::clamp("limit", limit, 1, BUSY_MAX);

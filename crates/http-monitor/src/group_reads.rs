@@ -6,7 +6,7 @@ use std::ops::Not;
 use queen_access::KafkaGroup;
 use queen_api::{Api, GroupSummary, LAGGING_DEFAULT, Limited};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::wire::{self, Decimal, ErrorResponse, Id, Null, TimeMicros};
 use queen_http_core::{routes, shared, truncation};
 use queen_model::SubscriptionMode;
@@ -23,13 +23,7 @@ fn kind(kafka: Option<&KafkaGroup>) -> &'static str {
 }
 
 routes! {
-    list().await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    detail(group).await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    lagging().await {
+    list().await, detail(group).await, lagging().await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
     }
 }
@@ -45,7 +39,7 @@ routes! {
     get, path = "/api/v1/consumer-groups", tag = "consumer groups", operation_id = "Groups",
     responses((status = 200, body = Vec<GroupRow<'static>>, description = "One row per group and queue")),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let groups = call.api()?.groups(call.tenant).await?;
     let bytes = 2 + groups.len() * 608;
     let room = call.room(shared::wide(bytes)).await?;
@@ -140,7 +134,7 @@ pub(crate) enum GroupState {
         (status = 404, body = ErrorResponse, description = "The group does not exist"),
     ),
 )]
-async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Result<Answer, ApiError> {
+async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Handled {
     let kind = kind(call.api()?.kafka_group(call.tenant, &group).as_ref());
     let queues = call.api()?.group_limited(call.tenant, group, call.options.partitions_max).await?;
     if queues.is_empty() {
@@ -205,7 +199,7 @@ pub(crate) struct GroupCursor<'a> {
     ),
     responses((status = 200, body = Vec<LaggingRow<'static>>, description = "The cursors, oldest backlog first. A truncated list starts with one row for each lagging group and queue, and has the header `Queen-Truncated: true`")),
 )]
-async fn lagging<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn lagging<A: Api>(call: &Call<'_, A>) -> Handled {
     let seconds = call.query.integer("minLagSeconds")?.unwrap_or(LAG_SECONDS_DEFAULT).max(0);
     let limit = truncation::limit(call, LAGGING_DEFAULT)?;
     let Limited { value: rows, truncated } =

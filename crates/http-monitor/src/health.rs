@@ -6,7 +6,7 @@ use queen_groups::Placement;
 use queen_http_admin::link::{self, LinkResponse};
 use queen_http_admin::members::millis;
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::Handled;
 use queen_http_core::{routes, wire};
 use queen_model::KINDS_VERSION;
 use serde::Serialize;
@@ -37,7 +37,7 @@ routes! {
         (status = 503, body = HealthResponse<'static>, description = "The node is not ready. `reason` gives the cause"),
     ),
 )]
-fn health<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn health<A: Api>(call: &Call<'_, A>) -> Handled {
     let health = call.gate.health();
     let placement = call.gate.placement();
     let apis = call.gate.all().ok().filter(|_| placement.is_some()).unwrap_or_default();

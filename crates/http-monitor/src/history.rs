@@ -9,11 +9,11 @@ use queen_api::{Api, Member};
 use queen_history::queues::QueueRow;
 use queen_history::{DiskUsage, Row};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::NodeHistory;
 use queen_http_core::truncation::Gaps;
 use queen_http_core::wire::{ErrorResponse, TimeMicros};
-use queen_http_core::{routes, time};
+use queen_http_core::{parameters, routes, time};
 use queen_record::ids::Micros;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -168,6 +168,11 @@ async fn own<A>(call: &Call<'_, A>, range: Range) -> Result<Told, ApiError> {
     Ok(Told { server, port, rows: rows.unwrap_or_default() })
 }
 
+parameters!(pub(crate) RangeParameters {
+    "from": String = "Start of the time range. Default: one hour before `to`",
+    "to": String = "End of the time range. Default: now",
+});
+
 routes! {
     rows().await {
         access: ReadOnly, scope: Operator, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
@@ -182,16 +187,13 @@ routes! {
 /// Nodes use this route to collect history from each other.
 #[utoipa::path(
     get, path = "/api/v1/raft/history", tag = "analytics", operation_id = "NodeHistory",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-    ),
+    params(RangeParameters),
     responses(
         (status = 200, body = NodeHistoryResponse, description = "Rows in an internal format that only a node of the same build can read"),
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
-async fn rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn rows<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let Told { server, port, rows } = own(call, range).await?;
     let response = NodeHistoryResponse {
@@ -244,13 +246,10 @@ async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, A
 /// Nodes use this route to collect history from each other.
 #[utoipa::path(
     get, path = "/api/v1/raft/history/queues", tag = "analytics", operation_id = "QueueHistory",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-    ),
+    params(RangeParameters),
     responses((status = 200, body = QueueHistoryResponse, description = "The first minute and the per-queue counters of each interval. The format differs between versions")),
 )]
-async fn queue_rows<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn queue_rows<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let QueuesTold { server, steps, truncated } = own_queues(call, range).await?;
     let values = |(queue, row): (String, QueueRow)| (queue, row.values());

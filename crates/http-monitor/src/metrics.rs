@@ -13,7 +13,7 @@ use hyper::StatusCode;
 use queen_api::Api;
 use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, Handled};
 use queen_http_core::{routes, wire};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -22,10 +22,7 @@ use crate::health::{self, NodeState};
 use queues::Series;
 
 routes! {
-    json() {
-        access: ReadOnly, scope: Node, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
-    }
-    prometheus().await {
+    json(), prometheus().await {
         access: ReadOnly, scope: Node, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
     }
     status() {
@@ -41,7 +38,7 @@ routes! {
     get, path = "/metrics", tag = "monitoring", operation_id = "Metrics",
     responses((status = 200, body = MetricsResponse, description = "The counters")),
 )]
-fn json<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn json<A: Api>(call: &Call<'_, A>) -> Handled {
     let stats = &call.options.stats;
     wire::ok(&MetricsResponse {
         uptime: stats.uptime().as_secs(),
@@ -100,7 +97,7 @@ pub(crate) struct ProcessCpu {
     get, path = "/metrics/prometheus", tag = "monitoring", operation_id = "Prometheus",
     responses((status = 200, content_type = "text/plain", description = "Metrics in the Prometheus text format")),
 )]
-async fn prometheus<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
     let mut text = (call.options.prometheus)();
     let mut series = Series::default();
     let served = call.options.stats.queues.last();
@@ -175,7 +172,7 @@ async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration) {
     get, path = "/status", tag = "monitoring", operation_id = "Status",
     responses((status = 200, body = ProcessStatus, description = "The process is running")),
 )]
-fn status<A>(_: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn status<A>(_: &Call<'_, A>) -> Handled {
     wire::ok(&ProcessStatus { status: "ok", engine: "raft" })
 }
 
@@ -193,7 +190,7 @@ pub(crate) struct ProcessStatus {
     request_body = Option<serde_json::Value>,
     responses((status = 200, body = RefreshResponse, description = "Success")),
 )]
-fn refresh<A>(_: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn refresh<A>(_: &Call<'_, A>) -> Handled {
     wire::ok(&RefreshResponse { success: true, refreshed: false, engine: "raft" })
 }
 

@@ -2,7 +2,7 @@
 
 use queen_api::{Api, Label, Spread};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::Handled;
 use queen_http_core::routes;
 use queen_http_core::shared::{self, TotalCounts};
 use queen_http_core::wire::{self, TimeMillis};
@@ -10,13 +10,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 routes! {
-    overview().await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    namespaces().await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    tasks().await {
+    overview().await, namespaces().await, tasks().await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
     }
 }
@@ -26,7 +20,7 @@ routes! {
     get, path = "/api/v1/resources/overview", tag = "monitoring", operation_id = "Overview",
     responses((status = 200, body = OverviewResponse, description = "The totals")),
 )]
-async fn overview<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn overview<A: Api>(call: &Call<'_, A>) -> Handled {
     let view = call.api()?.overview(call.tenant).await?;
     let counts = &view.counts;
     wire::ok(&OverviewResponse {
@@ -78,7 +72,7 @@ pub(crate) struct LagSpread {
     get, path = "/api/v1/resources/namespaces", tag = "queues", operation_id = "Namespaces",
     responses((status = 200, body = NamespacesResponse<'static>, description = "The totals")),
 )]
-async fn namespaces<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn namespaces<A: Api>(call: &Call<'_, A>) -> Handled {
     let rows = call.api()?.labels(call.tenant, Label::Namespace).await?;
     let room = call.room(shared::wide(64 + rows.len() * 128)).await?;
     let response = NamespacesResponse {
@@ -107,7 +101,7 @@ pub(crate) struct NamespaceRow<'a> {
     get, path = "/api/v1/resources/tasks", tag = "queues", operation_id = "Tasks",
     responses((status = 200, body = TasksResponse<'static>, description = "The totals")),
 )]
-async fn tasks<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn tasks<A: Api>(call: &Call<'_, A>) -> Handled {
     let rows = call.api()?.labels(call.tenant, Label::Task).await?;
     let room = call.room(shared::wide(64 + rows.len() * 128)).await?;
     let response = TasksResponse {

@@ -7,7 +7,7 @@ use queen_api::{Api, Counts, DeadLetterQuery, QueueSummary};
 use queen_history::{Count, Gauge, Row};
 use queen_http_admin::queues::{self, PartitionRow};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::queue_options::Options;
 use queen_http_core::routes;
 use queen_http_core::shared::{QueueCounts, TotalCounts, counts_net, wide};
@@ -17,7 +17,7 @@ use queen_record::ids::Micros;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::history::{self, Period, Range, Told};
+use crate::history::{self, Period, Range, RangeParameters, Told};
 
 /// Dead letters that are looked at for their reasons, the newest ones.
 const LETTERS_MAX: usize = 1000;
@@ -62,8 +62,7 @@ routes! {
 #[utoipa::path(
     get, path = "/api/v1/status", tag = "monitoring", operation_id = "StatusOverview",
     params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
+        RangeParameters,
         ("queue" = Option<String>, Query, description = "Filter by queue"),
         ("namespace" = Option<String>, Query, description = "Filter by namespace"),
         ("task" = Option<String>, Query, description = "Filter by task"),
@@ -73,7 +72,7 @@ routes! {
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
-async fn status<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn status<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let filters = ["queue", "namespace", "task"].map(|name| call.query.filled(name));
     let [queue, namespace, task] = filters;
@@ -411,7 +410,7 @@ pub(crate) struct Worker<'a> {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
+async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let is_listed = call.query.boolean("includePartitions")?.unwrap_or(true);
     let limit = if is_listed { truncation::limit(call, call.options.partitions_max)? } else { 0 };
     let found = call.api()?.queue_with_totals(call.tenant, queue, limit).await?;
@@ -474,13 +473,10 @@ pub(crate) struct QueueStatusTotals {
 /// Get message counts as a time series.
 #[utoipa::path(
     get, path = "/api/v1/status/analytics", tag = "analytics", operation_id = "StatusAnalytics",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-    ),
+    params(RangeParameters),
     responses((status = 200, body = StatusAnalyticsResponse, description = "A series with one point, the current counts")),
 )]
-async fn analytics<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn analytics<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let view = call.api()?.overview(call.tenant).await?;
     wire::ok(&StatusAnalyticsResponse {

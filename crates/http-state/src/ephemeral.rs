@@ -11,7 +11,7 @@ use queen_api::ephemeral::{Delivered, Depth, EphemeralPush, Outcome, Pop, QueueF
 use queen_api::offload::offload;
 use queen_api::{Api, QUEUE_MODE, escaped_len};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::query::Query;
 use queen_http_core::read::{Object, Text, body as read_body};
 use queen_http_core::routes;
@@ -19,7 +19,7 @@ use queen_http_core::shared::{PARTITION_DEFAULT, wide};
 use queen_http_core::wire::{self, ErrorResponse, Payload};
 use queen_model::{EphemeralOptions, FullPolicy};
 use serde::Serialize;
-use utoipa::ToSchema;
+use utoipa::{IntoResponses, ToSchema};
 
 use self::read::{EphemeralAckRequest, EphemeralPushRequest, EphemeralQueueRequest, check_name};
 
@@ -46,6 +46,19 @@ fn group(name: Option<&str>) -> Result<&str, ApiError> {
     Ok(name)
 }
 
+/// How any request about one ephemeral queue can fail.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "it only describes the responses")]
+enum QueueFailure {
+    #[response(status = 400, description = "`ephemeral_bad_request`: invalid request")]
+    Invalid(ErrorResponse),
+    #[response(
+        status = 503,
+        description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"
+    )]
+    Unavailable(ErrorResponse),
+}
+
 routes! {
     push(body) {
         access: WriteOnly, scope: Granted, effect: Changes, retry: Never, locality: Leader, load: Stores,
@@ -63,19 +76,11 @@ routes! {
         access: ReadWrite, scope: Granted, effect: Configures, retry: Safe, locality: Leader, load: Light,
         errors: ErrorFormat::Ephemeral,
     }
-    reset(body) {
+    reset(body), delete(queue).await {
         access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
         errors: ErrorFormat::Ephemeral,
     }
-    delete(queue).await {
-        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
-        errors: ErrorFormat::Ephemeral,
-    }
-    queues().await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: Light,
-        errors: ErrorFormat::Ephemeral,
-    }
-    depth(queue).await {
+    queues().await, depth(queue).await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: Light,
         errors: ErrorFormat::Ephemeral,
     }
@@ -95,12 +100,11 @@ routes! {
     request_body = EphemeralPushRequest<'static>,
     responses(
         (status = 201, body = EphemeralPushed, description = "The messages were added"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
         (status = 429, body = ErrorResponse, description = "`queue_full`: the queue's size limit is reached. `rate_limited`: the limit on messages per second is exceeded"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
+        QueueFailure,
     ),
 )]
-fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
+fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     let read = offload(body.len(), || EphemeralPushRequest::read(body))?;
     let queue = queue(read.queue.as_ref())?;
     let partition = read.partition.as_ref().map_or(PARTITION_DEFAULT, |name| &*name.0);
@@ -137,13 +141,9 @@ pub(crate) struct EphemeralPushed {
         ("autoAck" = Option<bool>, Query, description = "Complete messages on delivery, so that no ack is needed"),
         ("commitOnDelivery" = Option<bool>, Query, description = "Alias of `autoAck`"),
     ),
-    responses(
-        (status = 200, body = EphemeralPopped<'static>, description = "The messages. The list can be empty"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
-    ),
+    responses((status = 200, body = EphemeralPopped<'static>, description = "The messages. The list can be empty"), QueueFailure),
 )]
-async fn pop<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn pop<A: Api>(call: &Call<'_, A>) -> Handled {
     let query = &call.query;
     let name = |name| Ok::<_, ApiError>(query.text(name)?.map(Cow::into_owned));
     let queue = name("queue")?.unwrap_or_default();
@@ -204,7 +204,7 @@ fn receipt<A: Api>(
 }
 
 /// The answer that there is nothing.
-fn nothing(query: &Query<'_>) -> Result<Answer, ApiError> {
+fn nothing(query: &Query<'_>) -> Handled {
     wire::ok(&popped(&query.text("queue")?.unwrap_or_default(), &[]))
 }
 
@@ -247,13 +247,9 @@ pub(crate) struct EphemeralMessage<'a> {
 #[utoipa::path(
     post, path = "/api/v1/ephemeral/ack", tag = "ephemeral queues", operation_id = "EphemeralAck",
     request_body = EphemeralAckRequest<'static>,
-    responses(
-        (status = 200, body = EphemeralAcked<'static>, description = "The outcome of each ack, in request order"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
-    ),
+    responses((status = 200, body = EphemeralAcked<'static>, description = "The outcome of each ack, in request order"), QueueFailure),
 )]
-async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let read = offload(body.len(), || EphemeralAckRequest::read(body))?;
     let queue = queue(read.queue.as_ref())?;
     let group = group(read.group.as_ref().map(|name| &*name.0))?;
@@ -317,13 +313,9 @@ pub(crate) enum AckOutcome {
 #[utoipa::path(
     post, path = "/api/v1/ephemeral/configure", tag = "ephemeral queues", operation_id = "EphemeralConfigure",
     request_body = EphemeralQueueRequest<'static>,
-    responses(
-        (status = 201, body = EphemeralConfigured<'static>, description = "The queue with all of its options"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
-    ),
+    responses((status = 201, body = EphemeralConfigured<'static>, description = "The queue with all of its options"), QueueFailure),
 )]
-async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let named = read_body::<Object<EphemeralQueueRequest<'_>>>(body)?.0;
     let queue = queue(named.queue.as_ref())?;
     let (tenant, name, given) = (call.tenant, queue.to_owned(), named.given());
@@ -391,13 +383,9 @@ pub(crate) struct WindowBuffer {
 #[utoipa::path(
     post, path = "/api/v1/ephemeral/reset", tag = "ephemeral queues", operation_id = "EphemeralReset",
     request_body = EphemeralQueueRequest<'static>,
-    responses(
-        (status = 200, body = EphemeralReset<'static>, description = "The number of dropped messages"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
-    ),
+    responses((status = 200, body = EphemeralReset<'static>, description = "The number of dropped messages"), QueueFailure),
 )]
-fn reset<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+fn reset<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let named = read_body::<Object<EphemeralQueueRequest<'_>>>(body)?.0;
     let queue = queue(named.queue.as_ref())?;
     let dropped = call.api()?.ephemeral_reset(call.tenant, queue)?;
@@ -415,13 +403,9 @@ pub(crate) struct EphemeralReset<'a> {
 /// Deletes the messages and the configuration.
 #[utoipa::path(
     delete, path = "/api/v1/ephemeral/queue/{queue}", tag = "ephemeral queues", operation_id = "EphemeralDelete",
-    responses(
-        (status = 200, body = EphemeralDeleted, description = "Whether the queue existed, and whether it was declared with `configure`"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
-    ),
+    responses((status = 200, body = EphemeralDeleted, description = "Whether the queue existed, and whether it was declared with `configure`"), QueueFailure),
 )]
-async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
+async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     check_name("queue", &queue)?;
     let (tenant, name) = (call.tenant, queue.clone());
     let removed = call.api()?.ephemeral_delete(tenant, name, call.deadline()).await?;
@@ -443,7 +427,7 @@ pub(crate) struct EphemeralDeleted {
         (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
-async fn queues<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn queues<A: Api>(call: &Call<'_, A>) -> Handled {
     let list = call.api()?.ephemeral_queues(call.tenant).await?;
     let row_len = |row: &QueueFigures| 2 * ROW_JSON_MAX + escaped_len(&*row.queue);
     let bytes = ROW_JSON_MAX + list.queues.iter().map(row_len).sum::<u64>();
@@ -512,12 +496,11 @@ fn tier(is_declared: bool) -> Tier {
     params(("group" = Option<String>, Query, description = "Consumer group. Default: count all messages in the queue")),
     responses(
         (status = 200, body = EphemeralDepth<'static>, description = "The non-empty partitions, and every group that has popped from the queue"),
-        (status = 400, body = ErrorResponse, description = "`ephemeral_bad_request`: invalid request"),
         (status = 404, body = ErrorResponse, description = "`ephemeral_queue_not_found`: the queue does not exist"),
-        (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
+        QueueFailure,
     ),
 )]
-async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Result<Answer, ApiError> {
+async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     check_name("queue", &queue)?;
     let group = call.query.filled("group")?.map(Cow::into_owned);
     let found = call.api()?.ephemeral_depth(call.tenant, queue.clone(), group.clone()).await?;

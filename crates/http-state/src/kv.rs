@@ -11,7 +11,7 @@ use std::time::Instant;
 use hyper::header::{ETAG, HeaderValue};
 use queen_api::{Api, KvAction, KvOp, KvOutcome, KvResult};
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
@@ -61,7 +61,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "Invalid operation. `reason` identifies the problem"),
     ),
 )]
-async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let KvOps { ops, names } = read::call(body, call.options.kv)?;
     if ops.is_empty() {
         return wire::ok(&KvResults { results: Vec::new() });
@@ -118,12 +118,9 @@ pub(crate) struct KvResults<'a> {
         (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
-async fn get<A: Api>(
-    call: &Call<'_, A>,
-    namespace: String,
-    key: String,
-) -> Result<Answer, ApiError> {
-    let op = of_path(call, namespace, KvAction::Get { key })?;
+async fn get<A: Api>(call: &Call<'_, A>, namespace: String, key: String) -> Handled {
+    check_path(call, &namespace, &key)?;
+    let op = KvOp { namespace, action: KvAction::Get { key }, is_required: false };
     let (result, mut answer) = one(call, op, "get").await?;
     if let KvResult::Got(Some(row)) = result
         && let Ok(tag) = HeaderValue::try_from(format!("\"{}\"", row.version))
@@ -144,12 +141,7 @@ async fn get<A: Api>(
         (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
-async fn put<A: Api>(
-    call: &Call<'_, A>,
-    namespace: String,
-    key: String,
-    body: &[u8],
-) -> Result<Answer, ApiError> {
+async fn put<A: Api>(call: &Call<'_, A>, namespace: String, key: String, body: &[u8]) -> Handled {
     check_path(call, &namespace, &key)?;
     let op = read::put_of_path(namespace, key, body, call.options.kv)?;
     Ok(one(call, op, "put").await?.1)
@@ -169,20 +161,10 @@ async fn delete<A: Api>(
     namespace: String,
     key: String,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Handled {
     check_path(call, &namespace, &key)?;
     let op = read::delete_of_path(namespace, key, body)?;
     Ok(one(call, op, "delete").await?.1)
-}
-
-fn of_path<A: Api>(
-    call: &Call<'_, A>,
-    namespace: String,
-    action: KvAction,
-) -> Result<KvOp, ApiError> {
-    let op = KvOp { namespace, action, is_required: false };
-    check_path(call, &op.namespace, op.key())?;
-    Ok(op)
 }
 
 /// A condition in a query string would be a fence that nobody sees fall.

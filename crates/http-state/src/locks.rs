@@ -12,7 +12,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use queen_api::{Api, Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvResult, RequestId};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::json::Json;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{ErrorResponse, Payload, TimeOffset};
@@ -54,7 +54,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "Invalid operation. `reason` identifies the problem"),
     ),
 )]
-async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let ops = read::call(body)?;
     if !ops.is_empty() {
         call.count_keys(ops.iter().any(|op| !matches!(op.action, LockAction::Get)))?;

@@ -37,38 +37,23 @@ pub(crate) struct KvCondition {
     required: Option<bool>,
 }
 
-#[derive(ToSchema)]
-pub(crate) struct KvOperations<'a> {
-    operations: Vec<KvOperation<'a>>,
+/// A body that is an array of operations, or an object that has one.
+macro_rules! operations {
+    ($request:ident, $wrapped:ident, $operation:ident) => {
+        #[derive(ToSchema)]
+        pub(crate) struct $wrapped<'a> {
+            operations: Vec<$operation<'a>>,
+        }
+
+        #[derive(ToSchema)]
+        #[serde(untagged)]
+        pub(crate) enum $request<'a> {
+            List(Vec<$operation<'a>>),
+            Wrapped($wrapped<'a>),
+        }
+    };
 }
 
-#[derive(ToSchema)]
-#[serde(untagged)]
-pub(crate) enum KvRequest<'a> {
-    List(Vec<KvOperation<'a>>),
-    Wrapped(KvOperations<'a>),
-}
-
-#[derive(ToSchema)]
-pub(crate) struct TimerOperations<'a> {
-    operations: Vec<TimerOperation<'a>>,
-}
-
-#[derive(ToSchema)]
-#[serde(untagged)]
-pub(crate) enum TimerRequest<'a> {
-    List(Vec<TimerOperation<'a>>),
-    Wrapped(TimerOperations<'a>),
-}
-
-#[derive(ToSchema)]
-pub(crate) struct LockOperations<'a> {
-    operations: Vec<LockOperation<'a>>,
-}
-
-#[derive(ToSchema)]
-#[serde(untagged)]
-pub(crate) enum LockRequest<'a> {
-    List(Vec<LockOperation<'a>>),
-    Wrapped(LockOperations<'a>),
-}
+operations!(KvRequest, KvOperations, KvOperation);
+operations!(TimerRequest, TimerOperations, TimerOperation);
+operations!(LockRequest, LockOperations, LockOperation);

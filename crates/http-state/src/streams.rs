@@ -13,7 +13,7 @@ use queen_api::{
     Registered, RollbackReason, escaped_len,
 };
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{self, Digits, ErrorResponse, Id, Payload, TimeMicros};
@@ -52,7 +52,7 @@ routes! {
         (status = 409, body = QueryConflict, description = "The query is already registered with a different `config_hash`"),
     ),
 )]
-async fn register<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn register<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let query = read::registration(body)?;
     let (name, hash) = (query.name.clone(), query.config_hash.clone());
     let done = call.api()?.register(call.tenant, query, call.deadline()).await?;
@@ -108,7 +108,7 @@ pub(crate) struct RegisterResponse {
         (status = 404, body = ErrorResponse, description = "The query or partition does not exist"),
     ),
 )]
-async fn state<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn state<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let Asked { of, keys, prefix, ripe_until } = read::question(body)?;
     let missing = || ApiError::not_found("not found");
     let (query, partition) = of.ok_or_else(missing)?;
@@ -165,7 +165,7 @@ pub(crate) struct StateRow<'a> {
         (status = 404, body = ErrorResponse, description = "The query or partition does not exist"),
     ),
 )]
-async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
+async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     let given = offload(body.len(), || CycleRequest::read(body))?;
     let mut items = given.outputs()?;
     for item in &mut items {

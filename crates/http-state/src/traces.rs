@@ -6,16 +6,15 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::{Api, PartitionRef, Trace, TracePage, TraceQuery, TracesOf};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::item::filled;
 use queen_http_core::json::Json;
-use queen_http_core::read::{self, Fields, List, Name, Object, Raw, Text, unknown};
-use queen_http_core::routes;
+use queen_http_core::read::{self, List, Name, Object, Raw, Text};
 use queen_http_core::shared::{Pagination, pagination, partition_ref, wide};
 use queen_http_core::wire::{self, ErrorResponse, Id, Null, Payload, TimeMicros};
+use queen_http_core::{fields, parameters, routes};
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use serde::Serialize;
-use serde::de::MapAccess;
 use utoipa::ToSchema;
 
 const PAGE_TRACES: i64 = 200;
@@ -28,17 +27,16 @@ const NAMES_MAX: usize = 64;
 /// Bytes of a trace's element at most, its fields aside.
 const ELEMENT_JSON_MAX: u64 = 640;
 
+parameters!(PageParameters {
+    "limit": i64 = "Page size, 1 to 1000. Default: 200",
+    "offset": i64 = "Number of traces to skip",
+});
+
 routes! {
     post(body).await {
         access: ReadWrite, scope: Granted, effect: Changes, retry: Never, locality: Leader, load: Stores,
     }
-    of_message(partition, transactionId).await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    of_name(name).await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    names().await {
+    of_message(partition, transactionId).await, of_name(name).await, names().await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
     }
 }
@@ -56,7 +54,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The partition does not exist"),
     ),
 )]
-async fn post<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn post<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     if body.len() > TRACE_BYTES_MAX {
         let text =
             format!("the trace is {} bytes long: the limit is {TRACE_BYTES_MAX}", body.len());
@@ -96,17 +94,14 @@ pub(crate) struct TraceCreated {
 /// `partition` in the path is the partition ID.
 #[utoipa::path(
     get, path = "/api/v1/traces/{partition}/{*transactionId}", tag = "traces", operation_id = "Traces",
-    params(
-        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 200"),
-        ("offset" = Option<i64>, Query, description = "Number of traces to skip"),
-    ),
+    params(PageParameters),
     responses((status = 200, body = TracesResponse<'static>, description = "The traces, newest first")),
 )]
 async fn of_message<A: Api>(
     call: &Call<'_, A>,
     partition: &str,
     transaction_id: String,
-) -> Result<Answer, ApiError> {
+) -> Handled {
     let of = match partition_ref(partition) {
         Some(PartitionRef::Number(partition)) => Some(partition),
         Some(uuid) => call.api()?.traced(call.tenant, uuid).await?.map(|(partition, ..)| partition),
@@ -118,13 +113,10 @@ async fn of_message<A: Api>(
 /// List traces by name.
 #[utoipa::path(
     get, path = "/api/v1/traces/by-name/{*name}", tag = "traces", operation_id = "NamedTraces",
-    params(
-        ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 200"),
-        ("offset" = Option<i64>, Query, description = "Number of traces to skip"),
-    ),
+    params(PageParameters),
     responses((status = 200, body = TracesResponse<'static>, description = "The traces, newest first")),
 )]
-async fn of_name<A: Api>(call: &Call<'_, A>, name: String) -> Result<Answer, ApiError> {
+async fn of_name<A: Api>(call: &Call<'_, A>, name: String) -> Handled {
     page(call, Some(TracesOf::Name(name))).await
 }
 
@@ -136,7 +128,7 @@ fn window<A>(call: &Call<'_, A>, default: i64) -> Result<(usize, usize), ApiErro
     Ok((usize::try_from(limit).unwrap_or(1), usize::try_from(offset).unwrap_or(usize::MAX)))
 }
 
-async fn page<A: Api>(call: &Call<'_, A>, of: Option<TracesOf>) -> Result<Answer, ApiError> {
+async fn page<A: Api>(call: &Call<'_, A>, of: Option<TracesOf>) -> Handled {
     let (limit, offset) = window(call, PAGE_TRACES)?;
     let page = match of {
         Some(of) => {
@@ -184,7 +176,7 @@ pub(crate) struct TracesResponse<'a> {
     ),
     responses((status = 200, body = TraceNamesResponse<'static>, description = "The names, in byte order")),
 )]
-async fn names<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn names<A: Api>(call: &Call<'_, A>) -> Handled {
     let (limit, offset) = window(call, PAGE_NAMES)?;
     let names = call.api()?.trace_names(call.tenant, offset, limit).await?;
     let response = TraceNamesResponse {
@@ -249,27 +241,19 @@ pub(crate) struct TraceRequest<'a> {
     partition: Option<Text<'a>>,
 }
 
-impl<'de> Fields<'de> for TraceRequest<'de> {
-    const NAME: &'static str = "a trace object with \"transactionId\" and \"partitionId\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "transactionId" | "transaction_id" => self.transaction_id = map.next_value()?,
-            "partitionId" | "partition_id" => self.partition_id = map.next_value()?,
-            "data" => self.data = Some(map.next_value()?),
-            "consumerGroup" | "consumer_group" => self.group = map.next_value()?,
-            "traceNames" | "trace_names" => self.names = map.next_value()?,
-            "eventType" | "event_type" => self.event = map.next_value()?,
-            "traceId" | "trace_id" => self.trace_id = map.next_value()?,
-            "messageId" | "message_id" => self.message_id = map.next_value()?,
-            "worker" | "worker_id" => self.worker = map.next_value()?,
-            "queue_name" => self.queue = map.next_value()?,
-            "partition_name" => self.partition = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
+fields!(TraceRequest<'de>, "a trace object with \"transactionId\" and \"partitionId\"", {
+    "transactionId" | "transaction_id" => transaction_id,
+    "partitionId" | "partition_id" => partition_id,
+    "data" => data as Some,
+    "consumerGroup" | "consumer_group" => group,
+    "traceNames" | "trace_names" => names,
+    "eventType" | "event_type" => event,
+    "traceId" | "trace_id" => trace_id,
+    "messageId" | "message_id" => message_id,
+    "worker" | "worker_id" => worker,
+    "queue_name" => queue,
+    "partition_name" => partition,
+});
 
 impl TraceRequest<'_> {
     fn partition(&self) -> Option<PartitionRef> {

@@ -19,7 +19,7 @@ use queen_http_core::attempt::{self, Attempt};
 use queen_http_core::body::{self, BodyBudget, BodyLimit, gzip};
 use queen_http_core::budget::{AnswerBudget, Taker};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{Answer, ApiError, Handled};
 use queen_http_core::guard::{self, Guard, LoadLimits};
 use queen_http_core::options::AppOptions;
 use queen_http_core::peers::Peers;
@@ -165,7 +165,7 @@ impl<A: Api> App<A> {
         body: &mut axum::body::Body,
         (matched, caller): (&Matched, &Caller),
         link: Link,
-    ) -> Result<Answer, ApiError> {
+    ) -> Handled {
         let is_poll = matched.route.rules.long_poll.is_some();
         let is_overflow = parts.extensions.get::<Overflowed>().is_some();
         let _parked = is_poll.then(|| self.guard.park(parts, is_overflow));
@@ -191,7 +191,7 @@ impl<A: Api> App<A> {
         (body, is_gzip): (B, bool),
         taker: &Arc<Taker>,
         stopping: impl Future<Output = ()> + Send,
-    ) -> Result<Answer, ApiError>
+    ) -> Handled
     where
         B: Body<Data = Bytes> + Send,
         B::Error: Display,
@@ -328,7 +328,7 @@ impl<A: Api> App<A> {
         (mut leader, wait): (Option<String>, Duration),
         admitted: Admitted,
         mut stopping: Pin<&mut impl Future<Output = ()>>,
-    ) -> Result<Answer, ApiError> {
+    ) -> Handled {
         let Carried { parts, matched, group, body, caller, taker } = carried;
         let (route, rules) = (matched.route, &matched.route.rules);
         let Admitted { is_write, has_room: mut is_admitted, room: mut admission } = admitted;

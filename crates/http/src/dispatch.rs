@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_api::{Api, CallError, WriteHold};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::without_bom;
 use queen_http_core::route::{Arguments, Handler, Matched, Rules};
 use tokio::time::{Instant, sleep};
@@ -27,12 +27,7 @@ impl<A: Api> Handlers<A> {
     }
 
     /// Runs a request, and holds it while the cluster refuses writes only for a moment.
-    pub(crate) async fn run(
-        &self,
-        call: &Call<'_, A>,
-        matched: &Matched,
-        body: Bytes,
-    ) -> Result<Answer, ApiError> {
+    pub(crate) async fn run(&self, call: &Call<'_, A>, matched: &Matched, body: Bytes) -> Handled {
         let (body, route) = (without_bom(body)?, matched.route);
         parameters::check(route, &call.query, &body)?;
         let handler = self.0.get(route.handler).ok_or_else(ApiError::panicked)?;
@@ -52,7 +47,7 @@ async fn hold<A: Api>(
     (handler, arguments): (Handler<A>, Arguments<'_>),
     began: Instant,
     mut refusal: ApiError,
-) -> Result<Answer, ApiError> {
+) -> Handled {
     let (api, refused) = (call.gate.group(call.group)?, Instant::now());
     // The client may have tried the standby before this long poll, and would not try it again within the same call.
     if let Some(poll) = arguments.matched.route.rules.long_poll

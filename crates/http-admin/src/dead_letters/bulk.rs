@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use queen_api::{Api, BulkReplay, DeadLetterQuery};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::shared::count;
 use queen_http_core::warning::{clamp, quoted, warn};
@@ -11,7 +11,7 @@ use queen_http_core::wire::{self, TimeMicros};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{empty_filter, page_query};
+use super::{FilterParameters, empty_filter, page_query};
 
 /// Dead letters that one request replays.
 const REPLAY_MAX: usize = 10_000;
@@ -29,10 +29,7 @@ routes! {
     post, path = "/api/v1/dlq/replay", tag = "dead letters", operation_id = "ReplayLetters",
     params(
         ("queue" = Option<String>, Query, description = "Queue name. Required"),
-        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
-        ("partition" = Option<String>, Query, description = "Filter by partition"),
-        ("from" = Option<String>, Query, description = "Only failures at or after this time"),
-        ("to" = Option<String>, Query, description = "Only failures before this time"),
+        FilterParameters,
         ("max" = Option<i64>, Query, description = "Maximum number of dead letters to replay. Default and maximum: 10000"),
         ("failedGroupOnly" = Option<bool>, Query, description = "Deliver each copy only to the group in which it failed"),
         ("dryRun" = Option<bool>, Query, description = "Count the matches without replaying them"),
@@ -42,7 +39,7 @@ routes! {
         (status = 409, body = BulkReplayResponse, description = "The replay stopped at a dead letter that cannot be replayed"),
     ),
 )]
-async fn replay<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn replay<A: Api>(call: &Call<'_, A>) -> Handled {
     if let Some(name) = empty_filter(call) {
         return Err(ApiError::bad_request(format!("{name} must not be empty")));
     }

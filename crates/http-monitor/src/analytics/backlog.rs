@@ -2,7 +2,7 @@
 
 use queen_api::Api;
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::Handled;
 use queen_http_core::routes;
 use queen_http_core::wire::{self, TimeSeconds};
 use serde::Serialize;
@@ -24,7 +24,7 @@ routes! {
     params(("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = BacklogResponse, description = "One sample per minute, oldest first")),
 )]
-fn series<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn series<A: Api>(call: &Call<'_, A>) -> Handled {
     let queue = call.query.filled("queue")?;
     let samples = call.options.stats.backlog.series(call.tenant, queue.as_deref());
     let sample =

@@ -5,7 +5,7 @@ use std::ops::Not;
 
 use queen_api::{Api, DeadLetter, DeadLetterQuery};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{self, Decimal, ErrorResponse, TimeMicros};
@@ -23,10 +23,7 @@ const QUEUES: i64 = 20;
 const QUEUES_MAX: i64 = 200;
 
 routes! {
-    signatures().await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    liveness().await {
+    signatures().await, liveness().await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
     }
 }
@@ -45,7 +42,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
-async fn signatures<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn signatures<A: Api>(call: &Call<'_, A>) -> Handled {
     let queue = call.query.filled("queue")?;
     let queue = queue.ok_or_else(|| ApiError::bare_bad_request("queue is required"))?.into_owned();
     let limit = call.query.integer("limit")?.unwrap_or(LETTERS);
@@ -218,7 +215,7 @@ fn is_date(text: &str) -> bool {
     ),
     responses((status = 200, body = PartitionLivenessResponse<'static>, description = "Queues, ordered by partition count, highest first")),
 )]
-async fn liveness<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn liveness<A: Api>(call: &Call<'_, A>) -> Handled {
     let [queue, namespace, task] =
         ["queue", "namespace", "task"].map(|name| call.query.filled(name));
     let (queue, namespace, task) = (queue?, namespace?, task?);

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use queen_api::Api;
 use queen_history::queues::{QueueCount, QueueRow};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
-use queen_http_core::routes;
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::truncation::{self, Gaps};
 use queen_http_core::wire::{Decimal, ErrorResponse, Null, TimeSeconds};
+use queen_http_core::{parameters, routes};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::analytics::workload::{GroupBy, Labels};
-use crate::history::{self, Period, QueueStep, QueuesTold, Range};
+use crate::history::{self, Period, QueueStep, QueuesTold, Range, RangeParameters};
 
 /// The steps of all nodes as one, without the queues that are not asked for.
 pub(super) async fn steps<A: Api>(
@@ -66,17 +66,15 @@ pub(super) fn parked(row: &QueueRow) -> u64 {
     row.count(QueueCount::Parked) / row.count(QueueCount::Samples).max(1)
 }
 
+parameters!(pub(crate) GroupingParameters {
+    "queue": String = "Filter by queue",
+    "groupBy": String = "Group by `namespace`, `task` or `queue`",
+    "namespace": String = "Filter by namespace. An empty value selects queues without a namespace",
+    "task": String = "Filter by task. An empty value selects queues without a task",
+});
+
 routes! {
-    operations().await {
-        access: ReadOnly, scope: Tenant, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    lags().await {
-        access: ReadOnly, scope: Tenant, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    parked_by_node().await {
-        access: ReadOnly, scope: Tenant, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-    }
-    retention().await {
+    operations().await, lags().await, parked_by_node().await, retention().await {
         access: ReadOnly, scope: Tenant, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
     }
 }
@@ -84,14 +82,10 @@ routes! {
 /// Get operation counts by queue.
 #[utoipa::path(
     get, path = "/api/v1/analytics/queue-ops", tag = "analytics", operation_id = "QueueOperations",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-        ("queue" = Option<String>, Query, description = "Filter by queue"),
-    ),
+    params(RangeParameters, ("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = QueueOperationsResponse<'static>, description = "One row per queue and interval, oldest first")),
 )]
-async fn operations<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn operations<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let (steps, gaps) = steps(call, range).await?;
     let (mut series, mut queues) = (Vec::new(), BTreeSet::new());
@@ -185,14 +179,10 @@ pub(crate) struct OperationCounts {
 /// Delivery lag is the time between the push of a message and its delivery.
 #[utoipa::path(
     get, path = "/api/v1/analytics/queue-lag", tag = "analytics", operation_id = "QueueLags",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-        ("queue" = Option<String>, Query, description = "Filter by queue"),
-    ),
+    params(RangeParameters, ("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = Vec<QueueLagSample<'static>>, description = "One row per queue and interval with deliveries, newest first. A truncated list has the header `Queen-Truncated: true`")),
 )]
-async fn lags<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn lags<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let (steps, gaps) = steps(call, range).await?;
     let mut series = Vec::new();
@@ -223,14 +213,10 @@ pub(crate) struct QueueLagSample<'a> {
 /// Count waiting pops by node.
 #[utoipa::path(
     get, path = "/api/v1/analytics/queue-parked-replicas", tag = "analytics", operation_id = "QueueParked",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-        ("queue" = Option<String>, Query, description = "Filter by queue"),
-    ),
+    params(RangeParameters, ("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = ParkedResponse<'static>, description = "The intervals in which at least one pop was waiting")),
 )]
-async fn parked_by_node<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn parked_by_node<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let (told, gaps) = told(call, range).await?;
     let mut series = Vec::new();
@@ -289,20 +275,13 @@ pub(crate) struct Replica<'a> {
 /// Count removed messages by cause.
 #[utoipa::path(
     get, path = "/api/v1/analytics/retention", tag = "analytics", operation_id = "Removals",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-        ("queue" = Option<String>, Query, description = "Filter by queue"),
-        ("groupBy" = Option<String>, Query, description = "Group by `namespace`, `task` or `queue`"),
-        ("namespace" = Option<String>, Query, description = "Filter by namespace. An empty value selects queues without a namespace"),
-        ("task" = Option<String>, Query, description = "Filter by task. An empty value selects queues without a task"),
-    ),
+    params(RangeParameters, GroupingParameters),
     responses(
         (status = 200, body = RetentionResponse<'static>, description = "The counts. `rows` is present only with `groupBy`"),
         (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
-async fn retention<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn retention<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let group_by = GroupBy::asked(call)?;
     let labels = Labels::of(call, false).await?;

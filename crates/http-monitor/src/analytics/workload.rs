@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use queen_api::{Api, QueueSummary};
 use queen_history::queues::{QueueCount, QueueRow};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::truncation::Gaps;
 use queen_http_core::wire::{ErrorResponse, TimeSeconds};
@@ -14,8 +14,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::queues::{counts, lag, parked, steps};
-use crate::analytics::queues::{DeliveryLag, OperationCounts};
-use crate::history::{self, Period, QueueStep, Range};
+use crate::analytics::queues::{DeliveryLag, GroupingParameters, OperationCounts};
+use crate::history::{self, Period, QueueStep, Range, RangeParameters};
 
 /// What queues are put together by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,20 +93,13 @@ routes! {
 /// Get traffic, backlog and storage by namespace, task or queue.
 #[utoipa::path(
     get, path = "/api/v1/analytics/workload", tag = "analytics", operation_id = "Workload",
-    params(
-        ("from" = Option<String>, Query, description = "Start of the time range. Default: one hour before `to`"),
-        ("to" = Option<String>, Query, description = "End of the time range. Default: now"),
-        ("queue" = Option<String>, Query, description = "Filter by queue"),
-        ("groupBy" = Option<String>, Query, description = "Group by `namespace`, `task` or `queue`"),
-        ("namespace" = Option<String>, Query, description = "Filter by namespace. An empty value selects queues without a namespace"),
-        ("task" = Option<String>, Query, description = "Filter by task. An empty value selects queues without a task"),
-    ),
+    params(RangeParameters, GroupingParameters),
     responses(
         (status = 200, body = WorkloadResponse<'static>, description = "`window` has totals for the time range, `series` has one value per entry of `buckets`, and `now` has current values"),
         (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
-async fn workload<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn workload<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
     let group_by = GroupBy::asked(call)?.unwrap_or(GroupBy::Namespace);
     let labels = Labels::of(call, true).await?;

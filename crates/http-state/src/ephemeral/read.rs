@@ -2,6 +2,7 @@
 
 use queen_api::ephemeral::{GivenOptions, Verdict};
 use queen_http_core::error::ApiError;
+use queen_http_core::fields;
 use queen_http_core::read::{self, Fields, Integer, List, Object, Raw, Text};
 use queen_http_core::shared::ITEMS_MAX;
 use queen_model::FullPolicy;
@@ -53,23 +54,11 @@ impl<'a> EphemeralPushRequest<'a> {
     }
 }
 
-impl<'de> Fields<'de> for EphemeralPushRequest<'de> {
-    const NAME: &'static str = "an object with \"queue\" and \"messages\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "queue" => self.queue = map.next_value()?,
-            "partition" => self.partition = map.next_value()?,
-            "messages" => self.messages = map.next_value()?,
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
-
-    fn check<E: Error>(&self) -> Result<(), E> {
-        if self.messages.is_none() { Err(E::missing_field("messages")) } else { Ok(()) }
-    }
-}
+fields!(EphemeralPushRequest<'de>, "an object with \"queue\" and \"messages\"", {
+    "queue" => queue,
+    "partition" => partition,
+    "messages" => messages [required],
+});
 
 // A message: its payload. `null` is one, so it is not read as an option.
 #[derive(Debug, Default, ToSchema)]
@@ -78,21 +67,9 @@ pub(crate) struct EphemeralItem<'a> {
     payload: Option<Raw<'a>>,
 }
 
-impl<'de> Fields<'de> for EphemeralItem<'de> {
-    const NAME: &'static str = "a message with \"payload\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "payload" => self.payload = Some(map.next_value()?),
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
-
-    fn check<E: Error>(&self) -> Result<(), E> {
-        if self.payload.is_none() { Err(E::missing_field("payload")) } else { Ok(()) }
-    }
-}
+fields!(EphemeralItem<'de>, "a message with \"payload\"", {
+    "payload" => payload as Some [required],
+});
 
 // Acknowledgments.
 #[derive(Debug, Default, ToSchema)]
@@ -126,23 +103,11 @@ impl<'a> EphemeralAckRequest<'a> {
     }
 }
 
-impl<'de> Fields<'de> for EphemeralAckRequest<'de> {
-    const NAME: &'static str = "an object with \"queue\" and \"acks\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "queue" => self.queue = map.next_value()?,
-            "group" => self.group = map.next_value()?,
-            "acks" => self.items = map.next_value()?,
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
-
-    fn check<E: Error>(&self) -> Result<(), E> {
-        if self.items.is_none() { Err(E::missing_field("acks")) } else { Ok(()) }
-    }
-}
+fields!(EphemeralAckRequest<'de>, "an object with \"queue\" and \"acks\"", {
+    "queue" => queue,
+    "group" => group,
+    "acks" => items [required],
+});
 
 /// `status` is `completed` (the default), `failed` or `retry`.
 #[derive(Debug, Default, ToSchema)]
@@ -198,18 +163,10 @@ impl EphemeralQueueRequest<'_> {
     }
 }
 
-impl<'de> Fields<'de> for EphemeralQueueRequest<'de> {
-    const NAME: &'static str = "an object with \"queue\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "queue" => self.queue = map.next_value()?,
-            "options" => self.options = map.next_value()?,
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
+fields!(EphemeralQueueRequest<'de>, "an object with \"queue\"", {
+    "queue" => queue,
+    "options" => options,
+});
 
 #[derive(Debug, Default)]
 struct Options(GivenOptions);

@@ -2,7 +2,7 @@
 
 use queen_api::{Api, KvQuery};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Integer, Lenient, Text};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
@@ -16,11 +16,7 @@ const ROWS: i64 = 100;
 const ROWS_MAX: i64 = 1000;
 
 routes! {
-    namespaces().await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
-        errors: ErrorFormat::Kv, switch: Some(Flag::Kv),
-    }
-    list(body).await {
+    namespaces().await, list(body).await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
         errors: ErrorFormat::Kv, switch: Some(Flag::Kv),
     }
@@ -36,7 +32,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "The request has a query string"),
     ),
 )]
-async fn namespaces<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn namespaces<A: Api>(call: &Call<'_, A>) -> Handled {
     check_query(call)?;
     call.count_keys(false)?;
     let found = call.api()?.kv_namespaces(call.tenant).await?;
@@ -71,7 +67,7 @@ pub(crate) struct KvNamespaceRow<'a> {
         (status = 400, body = ErrorResponse, description = "The namespace is invalid, or the request has a query string"),
     ),
 )]
-async fn list<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn list<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     check_query(call)?;
     let asked = read::body::<Lenient<KvListRequest<'_>>>(body)?.0;
     let namespace = asked.namespace.map(|text| text.0.into_owned()).unwrap_or_default();

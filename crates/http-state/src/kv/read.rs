@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use queen_api::{Expiry, KvAction, KvOp, Number};
 use queen_http_core::error::ApiError;
+use queen_http_core::fields;
 use queen_http_core::options::KvLimits;
 use queen_http_core::read::{self, Fields, List, Object, Raw, Text, integer};
 use serde::de::MapAccess;
@@ -139,17 +140,9 @@ struct Top<'a> {
     operations: Option<Ops<'a>>,
 }
 
-impl<'de> Fields<'de> for Top<'de> {
-    const NAME: &'static str = "an array of operations, or an object with \"operations\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "operations" => self.operations = Some(map.next_value()?),
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
+fields!(Top<'de>, "an array of operations, or an object with \"operations\"", {
+    "operations" => operations as Some,
+});
 
 /// The fields of an operation depend on `op`:
 ///
@@ -571,67 +564,47 @@ mod tests {
             r#"{{"op":"put","ns":"n","key":"k","forever":true,"value":"{}"}}"#,
             "v".repeat(65_535)
         );
-        for (op, status, reason) in [
-            ("1", 400, "kv_bad_request"),
-            ("{}", 400, "kv_unknown_op"),
-            (r#"{"op":"Put"}"#, 400, "kv_unknown_op"),
-            (r#"{"op":"get","ns":"n","key":"k","tenant":"t"}"#, 400, "kv_tenant_not_an_input"),
-            (r#"{"op":"getPrefix","ns":"n"}"#, 400, "kv_prefix_required"),
-            (r#"{"op":"getPrefix","ns":"n","prefix":""}"#, 400, "kv_prefix_required"),
-            (r#"{"op":"getPrefix","ns":"n","prefix":"p","limit":1.5}"#, 400, "kv_bad_request"),
-            (r#"{"op":"get","ns":"NOT A NAMESPACE","key":"k"}"#, 400, "kv_bad_namespace"),
-            (r#"{"op":"get","key":"k"}"#, 400, "kv_bad_namespace"),
-            (r#"{"op":"get","ns":"n"}"#, 400, "kv_bad_key"),
-            (r#"{"op":"get","ns":"n","key":"a\u0000"}"#, 400, "kv_bad_key"),
-            (&long, 413, "kv_key_too_large"),
-            (r#"{"op":"getMany","ns":"n","keys":"k"}"#, 400, "kv_bad_request"),
-            (r#"{"op":"getMany","ns":"n","keys":[""]}"#, 400, "kv_bad_key"),
-            (r#"{"op":"put","ns":"n","key":"k","value":1}"#, 400, "kv_expiry_not_specified"),
+        let on_key = |op: &str, rest: &str| format!(r#"{{"op":"{op}","ns":"n","key":"k",{rest}}}"#);
+        for (op, reason) in [
+            ("1", "kv_bad_request"),
+            ("{}", "kv_unknown_op"),
+            (r#"{"op":"Put"}"#, "kv_unknown_op"),
+            (&on_key("get", r#""tenant":"t""#), "kv_tenant_not_an_input"),
+            (r#"{"op":"getPrefix","ns":"n"}"#, "kv_prefix_required"),
+            (r#"{"op":"getPrefix","ns":"n","prefix":""}"#, "kv_prefix_required"),
+            (r#"{"op":"getPrefix","ns":"n","prefix":"p","limit":1.5}"#, "kv_bad_request"),
+            (r#"{"op":"get","ns":"NOT A NAMESPACE","key":"k"}"#, "kv_bad_namespace"),
+            (r#"{"op":"get","key":"k"}"#, "kv_bad_namespace"),
+            (r#"{"op":"get","ns":"n"}"#, "kv_bad_key"),
+            (r#"{"op":"get","ns":"n","key":"a\u0000"}"#, "kv_bad_key"),
+            (&long, "kv_key_too_large"),
+            (r#"{"op":"getMany","ns":"n","keys":"k"}"#, "kv_bad_request"),
+            (r#"{"op":"getMany","ns":"n","keys":[""]}"#, "kv_bad_key"),
+            (&on_key("put", r#""value":1"#), "kv_expiry_not_specified"),
             (
-                r#"{"op":"put","ns":"n","key":"k","value":1,"ttlSeconds":1,"forever":true}"#,
-                400,
+                &on_key("put", r#""value":1,"ttlSeconds":1,"forever":true"#),
                 "kv_expiry_not_specified",
             ),
-            (
-                r#"{"op":"put","ns":"n","key":"k","value":1,"forever":false}"#,
-                400,
-                "kv_expiry_not_specified",
-            ),
-            (r#"{"op":"put","ns":"n","key":"k","value":1,"ttlSeconds":0}"#, 400, "kv_bad_ttl"),
-            (r#"{"op":"put","ns":"n","key":"k","value":1,"ttlSeconds":1.5}"#, 400, "kv_bad_ttl"),
-            (r#"{"op":"put","ns":"n","key":"k","value":1,"ttlSeconds":1e300}"#, 400, "kv_bad_ttl"),
-            (r#"{"op":"put","ns":"n","key":"k","forever":true}"#, 400, "kv_bad_request"),
-            (&large, 413, "kv_value_too_large"),
-            (
-                r#"{"op":"put","ns":"n","key":"k","forever":true,"value":1,"expect":null}"#,
-                400,
-                "kv_bad_expect",
-            ),
-            (r#"{"op":"delete","ns":"n","key":"k","expect":-1}"#, 400, "kv_bad_expect"),
-            (r#"{"op":"check","ns":"n","key":"k"}"#, 400, "kv_bad_expect"),
-            (
-                r#"{"op":"putIfAbsent","ns":"n","key":"k","forever":true,"value":1,"expect":2}"#,
-                400,
-                "kv_bad_expect",
-            ),
-            (
-                r#"{"op":"incr","ns":"n","key":"k","forever":true,"delta":1,"expect":0}"#,
-                400,
-                "kv_bad_request",
-            ),
-            (
-                r#"{"op":"incr","ns":"n","key":"k","forever":true,"delta":"1"}"#,
-                400,
-                "kv_bad_request",
-            ),
-            (r#"{"op":"incr","ns":"n","key":"k","forever":true}"#, 400, "kv_bad_request"),
-            (r#"{"op":"get","ns":"n","key":"k","required":1}"#, 400, "kv_bad_request"),
+            (&on_key("put", r#""value":1,"forever":false"#), "kv_expiry_not_specified"),
+            (&on_key("put", r#""value":1,"ttlSeconds":0"#), "kv_bad_ttl"),
+            (&on_key("put", r#""value":1,"ttlSeconds":1.5"#), "kv_bad_ttl"),
+            (&on_key("put", r#""value":1,"ttlSeconds":1e300"#), "kv_bad_ttl"),
+            (&on_key("put", r#""forever":true"#), "kv_bad_request"),
+            (&large, "kv_value_too_large"),
+            (&on_key("put", r#""forever":true,"value":1,"expect":null"#), "kv_bad_expect"),
+            (&on_key("delete", r#""expect":-1"#), "kv_bad_expect"),
+            (r#"{"op":"check","ns":"n","key":"k"}"#, "kv_bad_expect"),
+            (&on_key("putIfAbsent", r#""forever":true,"value":1,"expect":2"#), "kv_bad_expect"),
+            (&on_key("incr", r#""forever":true,"delta":1,"expect":0"#), "kv_bad_request"),
+            (&on_key("incr", r#""forever":true,"delta":"1""#), "kv_bad_request"),
+            (&on_key("incr", r#""forever":true"#), "kv_bad_request"),
+            (&on_key("get", r#""required":1"#), "kv_bad_request"),
             (
                 r#"{"op":"check","ns":"n","key":"k","expect":1},{"op":"delete","ns":"n","key":"k"}"#,
-                400,
                 "kv_duplicate_key_in_call",
             ),
         ] {
+            let status = if reason.ends_with("_too_large") { 413 } else { 400 };
             let found = read(&format!("[{op}]")).map(|read| read.ops);
             assert_eq!(found, Err((status, reason.to_owned())), "{op}");
         }

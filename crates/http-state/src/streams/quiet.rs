@@ -2,7 +2,7 @@
 
 use queen_api::{Api, OVERDUE_AFTER_MS, QuietClaim, QuietStatus, StatePartitionsQuery};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Integer, Lenient, List, Raw, Text};
 use queen_http_core::routes;
 use queen_http_core::shared::{count, partition_id};
@@ -24,10 +24,7 @@ routes! {
         access: ReadWrite, scope: Granted, effect: Changes, retry: Never, locality: Leader, load: Light,
         leases: true,
     }
-    partitions(body).await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: Light,
-    }
-    queries().await {
+    partitions(body).await, queries().await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: Light,
     }
 }
@@ -47,7 +44,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The query does not exist"),
     ),
 )]
-async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<ClaimRequest<'_>>>(body)?.0;
     let ids = body.partitions.filter(|ids| !ids.is_too_long && !ids.items.is_empty());
     let ids = ids.and_then(|ids| {
@@ -133,7 +130,7 @@ pub(crate) enum ClaimStatus {
         (status = 404, body = ErrorResponse, description = "The query does not exist"),
     ),
 )]
-async fn partitions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn partitions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<StatePartitionsRequest<'_>>>(body)?.0;
     let after = body
         .after
@@ -190,7 +187,7 @@ pub(crate) struct StatePartitionRow<'a> {
     get, path = "/streams/v1/queries", tag = "streams", operation_id = "Queries",
     responses((status = 200, body = QueriesResponse<'static>, description = "The queries. Only a state value with a `windowEnd` can be overdue. `exact` is false above 200,000 rows")),
 )]
-async fn queries<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn queries<A: Api>(call: &Call<'_, A>) -> Handled {
     let queries = call.api()?.stream_queries(call.tenant, window_end).await?;
     wire::ok(&QueriesResponse {
         queries: queries

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use queen_api::{BatchSettle, BatchStep, CallError, PushItem, QueryCycle, Registration, StateOp};
 use queen_http_core::error::ApiError;
+use queen_http_core::fields;
 use queen_http_core::item::{self, PushRequestItem, filled};
 use queen_http_core::read::{self, Fields, Integer, Lenient, List, Object, Raw, Text, skip};
 use queen_http_core::shared::{self, ITEMS_MAX, partition_id};
@@ -165,23 +166,15 @@ pub(crate) struct CycleRequest<'a> {
     release: Option<bool>,
 }
 
-impl<'de> Fields<'de> for CycleRequest<'de> {
-    const NAME: &'static str = "an object with \"query_id\" and \"partition_id\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "query_id" => self.query = map.next_value()?,
-            "partition_id" => self.partition = map.next_value()?,
-            "consumer_group" => self.group = map.next_value()?,
-            "state_ops" => self.ops = map.next_value()?,
-            "push_items" => self.outputs = map.next_value()?,
-            "ack" => self.ack = map.next_value()?,
-            "release_lease" => self.release = map.next_value()?,
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
+fields!(CycleRequest<'de>, "an object with \"query_id\" and \"partition_id\"", {
+    "query_id" => query,
+    "partition_id" => partition,
+    "consumer_group" => group,
+    "state_ops" => ops,
+    "push_items" => outputs,
+    "ack" => ack,
+    "release_lease" => release,
+});
 
 impl<'a> CycleRequest<'a> {
     pub(super) fn read(body: &'a [u8]) -> Result<Self, ApiError> {
@@ -253,19 +246,11 @@ pub(crate) struct StateOperation<'a> {
     value: Option<Raw<'a>>,
 }
 
-impl<'de> Fields<'de> for StateOperation<'de> {
-    const NAME: &'static str = "a state operation";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "type" => self.kind = map.next_value()?,
-            "key" => self.key = map.next_value()?,
-            "value" => self.value = Some(map.next_value()?),
-            _ => read::unknown(name, map)?,
-        }
-        Ok(())
-    }
-}
+fields!(StateOperation<'de>, "a state operation", {
+    "type" => kind,
+    "key" => key,
+    "value" => value as Some,
+});
 
 impl StateOperation<'_> {
     fn checked(&self) -> Result<StateOp, ApiError> {

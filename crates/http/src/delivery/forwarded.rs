@@ -14,7 +14,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, StatusCode};
 use queen_api::Api;
 use queen_http_core::attempt::{self, Attempt, DELIVERY};
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::peers::Peers;
 use queen_http_core::receipt::{Receipt, attach};
 use queen_http_core::tenancy;
@@ -171,7 +171,7 @@ impl<A: Api> App<A> {
     }
 
     /// On the leader: handles a notice, which has the token of the client that left.
-    pub(crate) async fn take_notice(&self, parts: &Parts) -> Result<Answer, ApiError> {
+    pub(crate) async fn take_notice(&self, parts: &Parts) -> Handled {
         authorize(self, parts, route_named("PopQueue")).await?;
         let found = id_of(&parts.headers).and_then(|id| {
             self.deliveries.recent.lock().unwrap_or_else(PoisonError::into_inner).meet(id, None)

@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use hyper::header::{HeaderValue, RETRY_AFTER};
 use queen_api::Api;
 use queen_groups::{Placement, tenant_named};
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::query::Query;
 use queen_http_core::route::rules::{FanOut, Locality};
 use queen_http_core::tenancy::GROUP_HEADER;
@@ -42,7 +42,7 @@ impl<A: Api> App<A> {
         &self,
         (placement, kind): (&Placement, FanOut),
         request: Carried<'_>,
-    ) -> Result<Answer, ApiError> {
+    ) -> Handled {
         let groups = 0..placement.count();
         let mut parts = Vec::new();
         if request.matched.route.rules.is_change() {
@@ -99,7 +99,7 @@ impl<A: Api> App<A> {
         })
     }
 
-    async fn run_in(&self, request: &Carried<'_>, group: usize) -> Result<Answer, ApiError> {
+    async fn run_in(&self, request: &Carried<'_>, group: usize) -> Handled {
         let mut parts = request.parts.clone();
         parts.headers.insert(GROUP_HEADER, group.into());
         let route = request.matched.route;

@@ -3,13 +3,13 @@
 use queen_api::offload::offload;
 use queen_api::{Ack, AckAnswer, AckDone, AckStatus, Acks, Api, escaped_len};
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::json::Json;
-use queen_http_core::read::{self, Fields, List, Object, Raw, Text, unknown};
-use queen_http_core::routes;
+use queen_http_core::read::{self, Fields, List, Object, Raw, Text};
 use queen_http_core::shared::{self, ITEMS_MAX, partition_id, wide};
 use queen_http_core::warning::{quoted, warn};
 use queen_http_core::wire::PartitionNumber;
+use queen_http_core::{fields, routes};
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
 
@@ -55,7 +55,7 @@ routes! {
     request_body = AckRequest<'static>,
     responses((status = 200, body = AckResponse, description = "The result of each ack in request order, or counts")),
 )]
-async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     run(call, body, None).await
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn run<A: Api>(
     call: &Call<'_, A>,
     body: &[u8],
     pop_group: Option<&str>,
-) -> Result<Answer, ApiError> {
+) -> Handled {
     call.count(|stats| &stats.ack_requests, 1);
     let Request { group, items, wants_counts } = offload(body.len(), || request(body))?;
     if items.is_empty() {
@@ -268,27 +268,15 @@ pub(crate) struct Acknowledgment<'a> {
     pub(super) delay: Option<Delay>,
 }
 
-impl<'de> Fields<'de> for Acknowledgment<'de> {
-    const NAME: &'static str = "an acknowledgment";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "transactionId" => self.transaction_id = map.next_value()?,
-            "partitionId" => self.partition_id = map.next_value()?,
-            "leaseId" => self.lease = map.next_value()?,
-            "status" => self.status = map.next_value()?,
-            "consumerGroup" => self.group = map.next_value()?,
-            "delayMs" => self.delay = map.next_value()?,
-            "error" => self.error = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-
-    fn check<E: Error>(&self) -> Result<(), E> {
-        if self.transaction_id.is_none() { Err(E::missing_field("transactionId")) } else { Ok(()) }
-    }
-}
+fields!(Acknowledgment<'de>, "an acknowledgment", {
+    "transactionId" => transaction_id [required],
+    "partitionId" => partition_id,
+    "leaseId" => lease,
+    "status" => status,
+    "consumerGroup" => group,
+    "delayMs" => delay,
+    "error" => error,
+});
 
 impl Acknowledgment<'_> {
     pub(super) fn into_item(self) -> Ack {

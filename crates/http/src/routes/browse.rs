@@ -7,7 +7,7 @@ use queen_api::{
     Api, DamagedMessages, Limited, MessageQuery, MessageRow, MessageStatus, escaped_len,
 };
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::shared::{self, MessageState, Mode, Pagination, count, wide};
 use queen_http_core::wire::{self, Id, Payload, TimeMicros, TimeMillis};
@@ -45,7 +45,7 @@ routes! {
     ),
     responses((status = 200, body = MessagesResponse<'static>, description = "One page of results")),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let query = &call.query;
     let owned = |name| query.filled(name).map(|text| text.map(Cow::into_owned));
     let limit = query.integer("limit")?.map_or(LIMIT_DEFAULT, count);

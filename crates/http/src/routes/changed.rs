@@ -2,7 +2,7 @@
 
 use queen_api::{Api, CHANGED_LIMIT_MAX, ChangedError, ChangedPage, ChangedQuery, escaped_len};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Integer, Lenient, Text};
 use queen_http_core::shared::{Entries, UNKNOWN_QUEUE, count, entries};
 use queen_http_core::wire::{self, Id, TimeMicros};
@@ -28,7 +28,7 @@ routes! {
     request_body = ChangedRequest<'static>,
     responses((status = 200, body = ChangedResponse<'static>, description = "One page for each entry in the request")),
 )]
-async fn changed<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn changed<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<ChangedRequest<'_>>>(body)?.0;
     let entries = entries(body.entries)?;
     let queries =

@@ -9,7 +9,7 @@ use queen_api::{
     OffsetFound, OffsetQuery, escaped_len,
 };
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Integer, Lenient, Name, Raw, Text};
 use queen_http_core::shared::{Entries, Place, UNKNOWN_QUEUE, entries, message_json_len, wide};
 use queen_http_core::wire::{self, Payload, TimeMicros};
@@ -45,7 +45,7 @@ routes! {
     request_body = FetchBody<'static>,
     responses((status = 200, body = FetchResponse<'static>, description = "One result for each entry in the request")),
 )]
-async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let mut request = request(call.tenant, body)?;
     if !call.may_wait {
         request.wait = Duration::ZERO;
@@ -159,7 +159,7 @@ const LATEST: Micros = Micros(i64::MAX - 1);
     request_body = OffsetsRequest<'static>,
     responses((status = 200, body = OffsetsResponse<'static>, description = "One result for each entry in the request")),
 )]
-async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<Answer, ApiError> {
+async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<OffsetsRequest<'_>>>(body)?.0;
     let entries = entries(body.entries)?;
     let queries =

@@ -2,7 +2,7 @@
 
 use queen_api::{Api, LeaseExtension};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::Handled;
 use queen_http_core::read::{self, Lenient};
 use queen_http_core::routes;
 use queen_http_core::wire::{self, TimeMillis};
@@ -25,11 +25,7 @@ routes! {
     request_body = Option<ExtendRequest>,
     responses((status = 200, body = ExtendResponse, description = "The new expiry time. `success` is false if the lease is expired, fully acknowledged or unknown")),
 )]
-async fn extend<A: Api>(
-    call: &Call<'_, A>,
-    lease: String,
-    body: &[u8],
-) -> Result<Answer, ApiError> {
+async fn extend<A: Api>(call: &Call<'_, A>, lease: String, body: &[u8]) -> Handled {
     let seconds = if read::is_empty(body) {
         SECONDS_DEFAULT
     } else {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use queen_api::{Api, ConsumeMode, MessageDetail, QUEUE_MODE};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::queue_options::Options;
 use queen_http_core::routes;
 use queen_http_core::shared::{self, MessageState, Mode, partition_ref};
@@ -28,11 +28,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The message does not exist"),
     ),
 )]
-async fn detail<A: Api>(
-    call: &Call<'_, A>,
-    partition: &str,
-    transaction_id: String,
-) -> Result<Answer, ApiError> {
+async fn detail<A: Api>(call: &Call<'_, A>, partition: &str, transaction_id: String) -> Handled {
     let missing = || ApiError::not_found("Message not found");
     let partition = partition_ref(partition).ok_or_else(missing)?;
     let found = call.api()?.message(call.tenant, partition, transaction_id).await?;

@@ -10,7 +10,7 @@ use futures_util::future::maybe_done;
 use http_body_util::BodyExt;
 use queen_api::{Api, PopRequest, PopTarget, QUEUE_MODE};
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
 use queen_http_core::receipt;
 use queen_http_core::receipt::Receipt;
@@ -102,11 +102,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "Invalid ack or parameter"),
     ),
 )]
-async fn ack_and_pop<A: Api>(
-    call: &Call<'_, A>,
-    queue: String,
-    body: &[u8],
-) -> Result<Answer, ApiError> {
+async fn ack_and_pop<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
     let request = request(call, queue)?;
     let group = request.group.clone();
     then_pop(call, ack::run(call, body, Some(&group)), request).await
@@ -132,11 +128,7 @@ async fn ack_and_pop<A: Api>(
         (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
     ),
 )]
-async fn transaction_and_pop<A: Api>(
-    call: &Call<'_, A>,
-    queue: String,
-    body: &Bytes,
-) -> Result<Answer, ApiError> {
+async fn transaction_and_pop<A: Api>(call: &Call<'_, A>, queue: String, body: &Bytes) -> Handled {
     let request = request(call, queue)?;
     let group = request.group.clone();
     then_pop(call, transaction::run(call, body, Some(&group)), request)
@@ -182,9 +174,9 @@ pub(super) fn check_group<'a>(
 
 async fn then_pop<A: Api>(
     call: &Call<'_, A>,
-    write: impl Future<Output = Result<Answer, ApiError>>,
+    write: impl Future<Output = Handled>,
     request: PopRequest,
-) -> Result<Answer, ApiError> {
+) -> Handled {
     let mut pop = pin!(maybe_done(pop_as_consumer(call, request.clone())));
     let (mut write, mut is_pop_started) = (pin!(write), false);
     // The pop is polled once, which submits it behind the write. If it is dropped unfinished, its lease is returned.
@@ -227,10 +219,7 @@ async fn then_pop<A: Api>(
 }
 
 /// Pops, unless that would create the queue or subscribe the group: here, a new name is a mistake.
-async fn pop_as_consumer<A: Api>(
-    call: &Call<'_, A>,
-    request: PopRequest,
-) -> Result<Answer, ApiError> {
+async fn pop_as_consumer<A: Api>(call: &Call<'_, A>, request: PopRequest) -> Handled {
     if call.api()?.is_consumer(&request)? {
         return pop::deliver(call, request).await;
     }

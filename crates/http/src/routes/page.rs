@@ -8,7 +8,7 @@ use hyper::header::{
 use hyper::{Response, StatusCode};
 use queen_http_core::answer::AnswerBody;
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::wire::ErrorResponse;
 
@@ -32,7 +32,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The file does not exist"),
     ),
 )]
-fn file<A>(call: &Call<'_, A>, file: Option<&str>) -> Result<Answer, ApiError> {
+fn file<A>(call: &Call<'_, A>, file: Option<&str>) -> Handled {
     let path = &file.map_or_else(|| "/".to_owned(), |file| format!("/assets/{file}"));
     let file = queen_dash::file(path).ok_or_else(|| ApiError::no_such_route(path))?;
     let mut answer = if is_known(call.headers, &file.etag) {
@@ -66,7 +66,7 @@ fn is_known(headers: &HeaderMap, etag: &str) -> bool {
     responses((status = 200, body = serde_json::Value, description = "An OpenAPI 3.1 document")),
 )]
 #[expect(clippy::unnecessary_wraps, reason = "all handlers have this result")]
-fn openapi<A>(_: &Call<'_, A>) -> Result<Answer, ApiError> {
+fn openapi<A>(_: &Call<'_, A>) -> Handled {
     Ok(error::answer(StatusCode::OK, error::JSON, crate::openapi::text()))
 }
 

@@ -10,14 +10,14 @@ use queen_api::{
     QUEUE_MODE, Subscribe, escaped_len,
 };
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
 use queen_http_core::options::SubscribeDefault;
 use queen_http_core::query::{BadQuery, Query};
 use queen_http_core::route::rules::LongPoll;
 use queen_http_core::shared::{self, wide};
 use queen_http_core::wire::ErrorResponse;
-use queen_http_core::{receipt, routes, time, warning};
+use queen_http_core::{parameters, receipt, routes, time, warning};
 use queen_record::ids::{Micros, Uuid};
 
 use crate::binary::framed_answer;
@@ -31,6 +31,16 @@ const MESSAGE_BYTES: usize = 330;
 
 const LONG_POLL: LongPoll =
     LongPoll { empty: |_| Ok(error::no_content()), extra_wait: Duration::ZERO };
+
+parameters!(DeliveryParameters {
+    "commitOnDelivery": bool = "Complete messages on delivery, so that no ack is needed",
+    "autoAck": bool = "Older name of `commitOnDelivery`",
+    "subscriptionMode": String = "Start position for a new group: `new` or `latest`, `all` or `earliest`",
+    "subscriptionFrom": String = "Start position for a new group: a time, `earliest`, `latest` or `now`",
+    "conflation": bool = "Deliver only the newest message of each partition",
+    "autopilot": bool = "Let the broker choose `batch` and `partitions` if they are omitted",
+    "frames": bool = "Return stored records in the binary format `application/x-queen-pop`",
+});
 
 routes! {
     pop_queue(queue, partition).await {
@@ -65,13 +75,7 @@ routes! {
         ("wait" = Option<bool>, Query, description = "Long-poll until a message is available"),
         ("timeout" = Option<i64>, Query, description = "Long-poll timeout in milliseconds, 1 to 60000"),
         ("leaseSeconds" = Option<i64>, Query, description = "Lease duration in seconds. Default: the queue's `leaseTime`"),
-        ("commitOnDelivery" = Option<bool>, Query, description = "Complete messages on delivery, so that no ack is needed"),
-        ("autoAck" = Option<bool>, Query, description = "Older name of `commitOnDelivery`"),
-        ("subscriptionMode" = Option<String>, Query, description = "Start position for a new group: `new` or `latest`, `all` or `earliest`"),
-        ("subscriptionFrom" = Option<String>, Query, description = "Start position for a new group: a time, `earliest`, `latest` or `now`"),
-        ("conflation" = Option<bool>, Query, description = "Deliver only the newest message of each partition"),
-        ("autopilot" = Option<bool>, Query, description = "Let the broker choose `batch` and `partitions` if they are omitted"),
-        ("frames" = Option<bool>, Query, description = "Return stored records in the binary format `application/x-queen-pop`"),
+        DeliveryParameters,
     ),
     responses(
         (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the response reports the group's conflation policy"),
@@ -83,7 +87,7 @@ async fn pop_queue<A: Api>(
     call: &Call<'_, A>,
     queue: String,
     partition: Option<String>,
-) -> Result<Answer, ApiError> {
+) -> Handled {
     let target = match partition {
         Some(partition) => PopTarget::Partition { queue, partition },
         None => PopTarget::Queue(queue),
@@ -91,7 +95,7 @@ async fn pop_queue<A: Api>(
     pop(call, target).await
 }
 
-async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Result<Answer, ApiError> {
+async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Handled {
     let request = request(call, target).map_err(|error| {
         call.count(|stats| &stats.pop_requests, 1);
         ApiError::bad_pop(error.0)
@@ -99,10 +103,7 @@ async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Result<Answer, Ap
     deliver(call, request).await
 }
 
-pub(super) async fn deliver<A: Api>(
-    call: &Call<'_, A>,
-    request: PopRequest,
-) -> Result<Answer, ApiError> {
+pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, request: PopRequest) -> Handled {
     call.count(|stats| &stats.pop_requests, 1);
     let queue = match &request.target {
         PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } => queue.clone(),
@@ -208,13 +209,7 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
         ("wait" = Option<bool>, Query, description = "Accepted for compatibility with client libraries. This route does not long-poll"),
         ("timeout" = Option<i64>, Query, description = "Request timeout in milliseconds, up to 60000"),
         ("leaseSeconds" = Option<i64>, Query, description = "Lease duration in seconds. Default: 60"),
-        ("commitOnDelivery" = Option<bool>, Query, description = "Complete messages on delivery, so that no ack is needed"),
-        ("autoAck" = Option<bool>, Query, description = "Older name of `commitOnDelivery`"),
-        ("subscriptionMode" = Option<String>, Query, description = "Start position for a new group: `new` or `latest`, `all` or `earliest`"),
-        ("subscriptionFrom" = Option<String>, Query, description = "Start position for a new group: a time, `earliest`, `latest` or `now`"),
-        ("conflation" = Option<bool>, Query, description = "Deliver only the newest message of each partition"),
-        ("autopilot" = Option<bool>, Query, description = "Let the broker choose `batch` and `partitions` if they are omitted"),
-        ("frames" = Option<bool>, Query, description = "Return stored records in the binary format `application/x-queen-pop`"),
+        DeliveryParameters,
     ),
     responses(
         (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the response reports the group's conflation policy"),
@@ -222,7 +217,7 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
-async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Handled {
     let label = |name| {
         let text = call.query.filled(name).map_err(|error| ApiError::bad_pop(error.0))?;
         Ok::<_, ApiError>(text.map(std::borrow::Cow::into_owned))

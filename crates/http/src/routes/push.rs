@@ -10,14 +10,13 @@ use queen_api::{Api, PushAnswer, PushBatch, PushItem, PushStatus, escaped_len};
 use queen_history::queues::QueueCount;
 use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::item::PushRequestItem;
 use queen_http_core::json::Json;
-use queen_http_core::read::{self, Fields, List, Object, unknown};
-use queen_http_core::routes;
+use queen_http_core::read::{self, List, Object};
 use queen_http_core::shared::{ITEMS_MAX, wide};
+use queen_http_core::{fields, routes};
 use queen_record::frame::Frames;
-use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
 
 use crate::binary::{Binary, BinaryPush};
@@ -51,7 +50,7 @@ routes! {
     request_body(content((PushRequest<'static> = "application/json"), ("application/x-queen-push"))),
     responses((status = 201, body = PushResponse, description = "The result of each item in request order, or counts")),
 )]
-async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
+async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     call.count(|stats| &stats.push_requests, 1);
     if BinaryPush::is(body) {
         return binary(call, body).await;
@@ -61,7 +60,7 @@ async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiErr
 }
 
 /// Stores messages that came in a binary form.
-async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
+async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies);
     let push = BinaryPush::open(body, &mut limits)?;
     match offload(push.content_len(), || push.read(&mut limits))? {
@@ -90,11 +89,7 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiE
     }
 }
 
-async fn store<A: Api>(
-    call: &Call<'_, A>,
-    mut items: Vec<PushItem<'_>>,
-    counts: bool,
-) -> Result<Answer, ApiError> {
+async fn store<A: Api>(call: &Call<'_, A>, mut items: Vec<PushItem<'_>>, counts: bool) -> Handled {
     for item in &mut items {
         item.producer_sub = call.sub;
     }
@@ -228,21 +223,9 @@ impl<'a> PushRequest<'a> {
     }
 }
 
-impl<'de> Fields<'de> for PushRequest<'de> {
-    const NAME: &'static str = "an object with \"items\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        match name {
-            "items" => self.items = map.next_value()?,
-            _ => unknown(name, map)?,
-        }
-        Ok(())
-    }
-
-    fn check<E: Error>(&self) -> Result<(), E> {
-        if self.items.is_none() { Err(E::missing_field("items")) } else { Ok(()) }
-    }
-}
+fields!(PushRequest<'de>, "an object with \"items\"", {
+    "items" => items [required],
+});
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use queen_api::{Api, SearchCursor, SearchQuery};
 use queen_http_core::call::Call;
-use queen_http_core::error::{Answer, ApiError};
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::shared::count;
 use queen_http_core::wire::{ErrorResponse, Id, Payload, TimeMillis};
 use queen_http_core::{routes, warning};
@@ -45,7 +45,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn search<A: Api>(call: &Call<'_, A>) -> Result<Answer, ApiError> {
+async fn search<A: Api>(call: &Call<'_, A>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let limit = call.query.integer("limit")?.map_or(LIMIT_DEFAULT, count);
     let query = SearchQuery {

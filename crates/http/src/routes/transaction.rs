@@ -14,7 +14,7 @@ use queen_api::{
 use queen_history::queues::QueueCount;
 use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
@@ -65,7 +65,7 @@ routes! {
         (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
     ),
 )]
-async fn transaction<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Result<Answer, ApiError> {
+async fn transaction<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     run(call, body, None).await.map_err(ApiError::with_reason_as_code)
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn run<A: Api>(
     call: &Call<'_, A>,
     body: &Bytes,
     pop_group: Option<&str>,
-) -> Result<Answer, ApiError> {
+) -> Handled {
     call.count(|stats| &stats.transaction_requests, 1);
     if BinaryTransaction::is(body) {
         return framed::transaction(call, body, pop_group).await;

@@ -5,10 +5,10 @@ use std::fmt;
 
 use queen_api::{GroupAck, PositionSet, PushItem, Subscribe};
 use queen_http_core::error::ApiError;
-use queen_http_core::item;
 use queen_http_core::options::{KvLimits, SubscribeDefault};
 use queen_http_core::read::{self, Fields, Leading, List, Object, Raw, Text, unknown};
 use queen_http_core::shared::{self, ITEMS_MAX, PARTITION_DEFAULT};
+use queen_http_core::{fields, item};
 use queen_http_state::kv::read::KvOperation;
 use queen_http_state::kv::{self, KvOps};
 use queen_http_state::timers;
@@ -203,22 +203,13 @@ pub(crate) struct TransactionRequest<'a> {
     timers: Option<&'a RawValue>,
 }
 
-impl<'de> Fields<'de> for TransactionRequest<'de> {
-    const NAME: &'static str = "an object with \"operations\"";
-
-    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
-        let slot = match name {
-            "operations" => &mut self.operations,
-            "requiredLeases" => &mut self.required_leases,
-            "positions" => &mut self.positions,
-            "kv" => &mut self.kv,
-            "timers" => &mut self.timers,
-            _ => return unknown(name, map),
-        };
-        *slot = Some(map.next_value()?);
-        Ok(())
-    }
-}
+fields!(TransactionRequest<'de>, "an object with \"operations\"", {
+    "operations" => operations as Some,
+    "requiredLeases" => required_leases as Some,
+    "positions" => positions as Some,
+    "kv" => kv as Some,
+    "timers" => timers as Some,
+});
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Kind {

@@ -6,7 +6,7 @@ use queen_api::{
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, Answer, ApiError};
+use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::options::KvLimits;
 use queen_http_state::{kv, timers};
 use queen_record::frame::Frames;
@@ -24,7 +24,7 @@ pub(super) async fn transaction<A: Api>(
     call: &Call<'_, A>,
     body: &Bytes,
     pop_group: Option<&str>,
-) -> Result<Answer, ApiError> {
+) -> Handled {
     let id = call_id();
     let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies);
     let BinaryTransaction { head, groups, wants_counts } =
