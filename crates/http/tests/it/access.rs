@@ -3,25 +3,19 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use jsonwebtoken::{EncodingKey, Header, encode};
 use queen_auth::{AuthOptions, Authenticator, Level, Role};
 use queen_http::{AppOptions, Gate, ServeOptions};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
+use crate::auth::{auth_options, signed};
 use crate::fake::Fake;
 use crate::node::{Reply, app_options, listen, send};
-
-const SECRET: &str = "a secret of the tests, 32 bytes long or more";
 
 type Server = (SocketAddr, oneshot::Sender<()>);
 
 fn options() -> AuthOptions {
-    AuthOptions {
-        secret: Some(SECRET.to_owned()),
-        skip_paths: Vec::new(),
-        ..AuthOptions::default()
-    }
+    AuthOptions { skip_paths: Vec::new(), ..auth_options() }
 }
 
 /// The method and an example path of every route.
@@ -47,9 +41,7 @@ async fn app(auth: Option<AuthOptions>) -> Server {
 }
 
 fn token(role: Option<&str>) -> String {
-    let claims = json!({"sub": "s", "role": role, "exp": 4_000_000_000_u64});
-    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
-    encode(&Header::default(), &claims, &key).unwrap()
+    signed(&json!({"sub": "s", "role": role, "exp": 4_000_000_000_u64}))
 }
 
 async fn call(app: &Server, method: &str, path: &str, token: Option<&str>) -> Reply {

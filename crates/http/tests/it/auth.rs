@@ -6,7 +6,7 @@ use jsonwebtoken::{EncodingKey, Header, encode};
 use queen_http::{AppOptions, AuthOptions, Authenticator, ServeOptions};
 use queen_record::ids::Tenant;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 
 use crate::binary::{GROUP, PLAIN, hex};
 use crate::fake::Pushed;
@@ -29,10 +29,13 @@ async fn start(is_on: bool, tenancy_header: bool) -> Node {
     Node::start_with(app, ServeOptions::default()).await
 }
 
-pub(crate) fn bearer(claims: &Value) -> String {
+pub(crate) fn signed(claims: &Value) -> String {
     let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
-    let token = encode(&Header::default(), claims, &key).unwrap();
-    format!("Authorization: Bearer {token}\r\n")
+    encode(&Header::default(), claims, &key).unwrap()
+}
+
+pub(crate) fn bearer(claims: &Value) -> String {
+    format!("Authorization: Bearer {}\r\n", signed(claims))
 }
 
 async fn push(node: &Node, headers: &str) -> Reply {
@@ -117,7 +120,7 @@ async fn who_is_not_let_in_reaches_no_broker() {
         (&reader, 403, "Insufficient permissions"),
     ] {
         let reply = push(&node, headers).await;
-        assert_eq!((reply.status, reply.json()), (status, json!({"error": text})), "{headers}");
+        reply.assert_json(status, &json!({"error": text}));
         assert_eq!(reply.has_header("www-authenticate: bearer"), status == 401, "{reply:?}");
     }
     assert_eq!(pushed(&node), []);
@@ -129,9 +132,8 @@ async fn who_is_not_let_in_reaches_no_broker() {
 #[tokio::test]
 async fn a_stranger_is_refused_before_the_body_is_read() {
     let node = start(true, false).await;
-    let mut stream = node.connect().await;
     let head = "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: 1000\r\n\r\n";
-    stream.write_all(head.as_bytes()).await.unwrap();
+    let mut stream = node.open(head).await;
     let mut answer = [0; 12];
     stream.read_exact(&mut answer).await.unwrap();
     assert_eq!(&answer, b"HTTP/1.1 401");
@@ -141,9 +143,8 @@ async fn a_stranger_is_refused_before_the_body_is_read() {
 async fn a_refusal_that_leaves_the_body_unread_announces_the_close() {
     for (has_auth, path, status) in [(true, "push", 401), (false, "nowhere", 404)] {
         let node = start(has_auth, false).await;
-        let mut stream = node.connect().await;
         let head = format!("POST /api/v1/{path} HTTP/1.1\r\nHost: q\r\nContent-Length: 9\r\n\r\n");
-        stream.write_all(head.as_bytes()).await.unwrap();
+        let mut stream = node.open(head).await;
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
@@ -155,8 +156,7 @@ async fn a_refusal_that_leaves_the_body_unread_announces_the_close() {
 async fn a_token_longer_than_a_head_may_be_is_refused() {
     let node = start(true, false).await;
     let long = |bytes| format!("Authorization: Bearer a.{}.c\r\n", "b".repeat(bytes));
-    let reply = push(&node, &long(20_000)).await;
-    assert_eq!((reply.status, reply.json()), (401, json!({"error": "Bad token header"})));
+    push(&node, &long(20_000)).await.assert_json(401, &json!({"error": "Bad token header"}));
     assert_eq!(push(&node, &long(1 << 20)).await.status, 431);
     assert_eq!(pushed(&node), []);
 }
@@ -175,7 +175,7 @@ async fn the_tenant_is_the_headers_where_it_counts() {
         assert_eq!(tenants, [&*default, if is_on { tenant } else { &default }]);
         let reply = push(&node, "X-Queen-Tenant: acme\r\n").await;
         if is_on {
-            assert_eq!((reply.status, reply.json()), (400, malformed.clone()));
+            reply.assert_json(400, &malformed);
             assert_eq!(pushed(&node), []);
         } else {
             assert_eq!(reply.status, 201);

@@ -46,14 +46,12 @@ async fn a_backup_is_streamed_with_its_length_and_is_short_when_it_fails() {
 #[tokio::test]
 async fn a_second_one_is_refused_and_a_client_that_leaves_ends_it() {
     let node = Node::start().await;
-    let reply = node.post("/api/v1/backup", "").await;
-    assert_eq!((reply.status, &reply.json()["code"]), (409, &"backup_running".into()));
+    node.post("/api/v1/backup", "").await.assert_code(409, "backup_running");
     assert_eq!(node.get("/api/v1/backup").await.status, 405);
     let (sender, receiver) = mpsc::channel(1);
     node.fake.backups.lock().unwrap().push_back(receiver);
-    let mut stream = node.connect().await;
-    let head = b"POST /api/v1/backup HTTP/1.1\r\nHost: q\r\nContent-Length: 0\r\n\r\n";
-    tokio::io::AsyncWriteExt::write_all(&mut stream, head).await.unwrap();
+    let stream =
+        node.open(b"POST /api/v1/backup HTTP/1.1\r\nHost: q\r\nContent-Length: 0\r\n\r\n").await;
     sender.send(Ok(Bytes::from(vec![1; MIB / 4]))).await.unwrap();
     drop(stream);
     // Otherwise this waits for ever.

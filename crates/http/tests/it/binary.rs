@@ -62,9 +62,8 @@ async fn a_compressed_body_answered_with_counts() {
     let body = hex("51504231 03 20000000 28b52ffd 20 20 010100
         01000000 0600 6f7264657273 0300 632d31 01000000 07000000 7b226e223a317d");
     assert_eq!(body.len(), 50);
-    let reply = send(&node, "/api/v1/push", &body).await;
     let expected = json!({"count":1,"queued":1,"duplicate":0,"error":0});
-    assert_eq!((reply.status, reply.json()), (201, expected));
+    send(&node, "/api/v1/push", &body).await.assert_json(201, &expected);
     assert_eq!(*node.fake.pushed.lock().unwrap(), [pushed(None, r#"{"n":1}"#)]);
 }
 
@@ -80,10 +79,9 @@ async fn framed_groups_are_taken_over_as_they_came() {
     let id = Uuid(hex("019a0000000071028304 05060708090a").try_into().unwrap());
     let answer = PushAnswer { message_id: id, status: PushStatus::Queued(Offset(3)) };
     node.fake.pushes.lock().unwrap().push_back(Ok(vec![answer]));
-    let reply = send(&node, "/api/v1/push", &body).await;
     let expected = json!([{"index":0,"message_id":"019a0000-0000-7102-8304-05060708090a",
         "transaction_id":"t-1","queueName":"orders","status":"queued","offset":3}]);
-    assert_eq!((reply.status, reply.json()), (201, expected));
+    send(&node, "/api/v1/push", &body).await.assert_json(201, &expected);
     let packed = Bytes::copy_from_slice(&body[30..]);
     let frames = packed.slice(9..);
     let (queue, partition) = ("orders".to_owned(), "c-1".to_owned());
@@ -148,8 +146,7 @@ async fn a_framed_pop_is_the_published_example() {
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
     let request = "GET /api/v1/pop/queue/orders?frames=true&autopilot=true&consumerGroup=billing \
                    HTTP/1.1\r\nHost: queen\r\nConnection: close\r\n\r\n";
-    let mut stream = node.connect().await;
-    tokio::io::AsyncWriteExt::write_all(&mut stream, request.as_bytes()).await.unwrap();
+    let mut stream = node.open(request).await;
     let mut all = Vec::new();
     tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut all).await.unwrap();
     let at = all.windows(4).position(|four| four == b"\r\n\r\n").unwrap() + 4;
@@ -177,8 +174,7 @@ async fn bodies_that_break_off_anywhere_are_refused() {
     let framed = format!("51504231 08 01000000 {GROUP}");
     for whole in [hex(PLAIN), hex(&framed)] {
         for end in 4..whole.len() {
-            let reply = send(&node, "/api/v1/push", &whole[..end]).await;
-            assert_eq!((reply.status, &reply.json()["code"]), (400, &json!("bad_body")), "{end}");
+            send(&node, "/api/v1/push", &whole[..end]).await.assert_code(400, "bad_body");
         }
         let longer = [&whole[..], b"x"].concat();
         assert_eq!(send(&node, "/api/v1/push", &longer).await.status, 400);

@@ -2,12 +2,11 @@
 
 use std::fmt::Write;
 
-use bytes::Bytes;
-use queen_api::{Fetched, Message};
+use queen_api::Fetched;
 use queen_http::ServeOptions;
-use queen_record::ids::{Micros, Offset, Uuid};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::fake::message;
 use crate::node::{Node, Reply, app_options};
 
 /// More than a call may have.
@@ -100,27 +99,14 @@ async fn a_client_that_sends_all_of_a_large_question_sees_the_refusal() {
 #[tokio::test]
 async fn a_refused_client_may_go_on_sending() {
     let node = large_node().await;
-    let mut stream = node.connect().await;
     let head = "POST /api/v1/fetch HTTP/1.1\r\nHost: q\r\nContent-Length: 8388608\r\n\r\n";
-    stream.write_all(head.as_bytes()).await.unwrap();
+    let mut stream = node.open(head).await;
     // The answer is there before the first byte of the body has left.
     let mut answer = vec![0; 12];
     stream.read_exact(&mut answer).await.unwrap();
     assert_eq!(answer, b"HTTP/1.1 413");
     stream.write_all(&vec![b' '; 8 << 20]).await.unwrap();
     stream.read_to_end(&mut answer).await.unwrap();
-}
-
-fn message(bytes: usize) -> Message {
-    Message {
-        offset: Offset(0),
-        id: Uuid([1; 16]),
-        transaction_id: Bytes::from_static(b"t"),
-        trace_id: None,
-        producer_sub: None,
-        data: Bytes::from(vec![b'1'; bytes]),
-        created: Micros(0),
-    }
 }
 
 #[tokio::test]
@@ -130,15 +116,14 @@ async fn who_does_not_read_makes_way_for_who_does() {
 
     let node = Node::start().await;
     *node.fake.reads.fetched.lock().unwrap() =
-        vec![Fetched { messages: vec![message(BYTES)], ..Fetched::default() }];
+        vec![Fetched { messages: vec![message(0, "t", vec![b'1'; BYTES])], ..Fetched::default() }];
     let head = format!(
         "POST /api/v1/fetch HTTP/1.1\r\nHost: q\r\nContent-Length: {}\r\n\r\n",
         FETCH.len()
     );
     let mut silent = Vec::new();
     for _ in 0..3 {
-        let mut stream = node.connect().await;
-        stream.write_all(format!("{head}{FETCH}").as_bytes()).await.unwrap();
+        let mut stream = node.open(format!("{head}{FETCH}")).await;
         // Its answer is on the way: that much of the budget is taken.
         stream.read_exact(&mut [0; 16]).await.unwrap();
         silent.push(stream);

@@ -7,10 +7,8 @@ use queen_api::{
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use serde_json::json;
 
-use crate::fake::ID;
+use crate::fake::{ID, ID_TEXT};
 use crate::node::Node;
-
-const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
 
 #[tokio::test]
 async fn results_stand_in_the_order_of_the_operations() {
@@ -28,10 +26,8 @@ async fn results_stand_in_the_order_of_the_operations() {
     let reply = node.post("/api/v1/transaction", &body).await;
     assert_eq!(reply.status, 200, "{reply:?}");
     let answer = reply.json();
-    assert_eq!(
-        (&answer["success"], answer["transactionId"].as_str().unwrap().len()),
-        (&json!(true), 36)
-    );
+    assert_eq!(answer["success"], true);
+    assert_eq!(answer["transactionId"].as_str().unwrap().len(), 36);
     let push = |index: u64, id: &str, queue: &str| {
         json!({"index":index,"type":"push","success":true,"transactionId":id,"messageId":ID_TEXT,
             "queueName":queue})
@@ -96,8 +92,7 @@ async fn what_is_no_transaction_is_refused_and_what_lacks_a_part_is_rolled_back(
         (r#"{"kv":{}}"#, "bad_request"),
         (r#"{"timers":{}}"#, "bad_request"),
     ] {
-        let reply = node.post("/api/v1/transaction", body).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (400, &json!(code)), "{body}");
+        node.post("/api/v1/transaction", body).await.assert_code(400, code);
     }
     for (body, error, reason) in [
         (r#"{"kv":[{"op":"get","ns":"N"}]}"#, "kv_bad_request", "kv_bad_namespace"),
@@ -134,11 +129,8 @@ async fn what_is_no_transaction_is_refused_and_what_lacks_a_part_is_rolled_back(
         let reply = node.post("/api/v1/transaction", body).await;
         let answer = reply.json();
         assert_eq!((reply.status, &answer["success"]), (200, &json!(false)), "{body}");
-        assert_eq!(
-            (&answer["reason"], &answer["results"]),
-            (&json!("bad_request"), &json!([])),
-            "{body}"
-        );
+        assert_eq!(answer["reason"], "bad_request", "{body}");
+        assert_eq!(answer["results"], json!([]), "{body}");
     }
     assert!(node.fake.transactions.lock().unwrap().is_empty());
 }
@@ -193,11 +185,10 @@ async fn replays() {
     let reply = node.post("/api/v1/messages/7/t%2F1/retry", "{}").await;
     let refused = json!({"success":false,"error":"too long","reason":"name_too_long",
         "dlqRowRemoved":false});
-    assert_eq!((reply.status, reply.json()), (409, refused));
+    reply.assert_json(409, &refused);
     let gone = json!({"success":false,"result":"gone","error":"Message not found"});
     for path in [&*path, "/api/v1/dlq/nonsense/replay", "/api/v1/messages/x/t/retry"] {
-        let reply = node.post(path, "").await;
-        assert_eq!((reply.status, reply.json()), (404, gone.clone()), "{path}");
+        node.post(path, "").await.assert_json(404, &gone);
     }
     for body in [r#"{"queue":""}"#, r#"{"partition":""}"#] {
         let reply = node.post(&path, body).await;
@@ -216,7 +207,7 @@ async fn dead_letters_are_deleted_by_queue_or_by_message() {
     *node.fake.count.lock().unwrap() = 3;
     let reply = node.send("DELETE", "/api/v1/dlq?queue=q&consumerGroup=g", "").await;
     let expected = json!({"success":true,"queue":"q","consumerGroup":"g","deleted":3});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    reply.assert_json(200, &expected);
     let reply = node.send("DELETE", "/api/v1/dlq", "").await;
     assert_eq!((reply.status, &reply.json()["error"]), (400, &json!("queue is required")));
     assert!(reply.json()["message"].is_string());
@@ -226,12 +217,11 @@ async fn dead_letters_are_deleted_by_queue_or_by_message() {
     assert_eq!((reply.status, &reply.json()["error"]), (400, &error));
     let reply = node.send("DELETE", "/api/v1/messages/7/t", "").await;
     let expected = json!({"success":true,"partitionId":"7","transactionId":"t","deleted":3});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    reply.assert_json(200, &expected);
     *node.fake.count.lock().unwrap() = 0;
     for path in ["/api/v1/messages/7/t", "/api/v1/messages/none/t"] {
-        let reply = node.send("DELETE", path, "").await;
         let expected = json!({"success":false,"error":"Message not found"});
-        assert_eq!((reply.status, reply.json()), (404, expected), "{path}");
+        node.send("DELETE", path, "").await.assert_json(404, &expected);
     }
     let asked = node.fake.purges.lock().unwrap();
     assert_eq!(asked[0], LetterSelect::Queue { queue: "q".into(), group: Some("g".into()) });
@@ -246,7 +236,7 @@ async fn a_group_is_resubscribed_to_a_time() {
     let reply = node.post(path, r#"{"subscriptionTimestamp":"1970-01-01T00:00:01.5Z"}"#).await;
     let expected = json!({"success":true,"consumerGroup":"a b",
         "newTimestamp":"1970-01-01T00:00:01.5Z","rowsUpdated":2});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    reply.assert_json(200, &expected);
     let asked = node.fake.resubscribed.lock().unwrap().pop();
     assert_eq!(asked, Some(("a b".to_owned(), Micros(1_500_000))));
     for body in ["", "{}", r#"{"subscriptionTimestamp":5}"#, r#"{"subscriptionTimestamp":"soon"}"#]
@@ -281,9 +271,8 @@ async fn seeks() {
     assert_eq!(asked, Some(seek(Some("a/b"), SeekTo::Time(Micros(2_000_000)))));
     let text = "Must specify toEnd=true or a timestamp";
     for body in ["{}", r#"{"position":4}"#, r#"{"toEnd":false}"#] {
-        let reply = node.post(path, body).await;
         let expected = json!({"success":false,"error":text});
-        assert_eq!((reply.status, reply.json()), (400, expected), "{body}");
+        node.post(path, body).await.assert_json(400, &expected);
     }
     for body in
         [r#"{"timestamp":"soon"}"#, r#"{"timestamp":5}"#, r#"{"toEnd":true,"timestamp":"x"}"#]

@@ -19,8 +19,7 @@ async fn a_push_hands_payloads_on_as_they_are() {
     let node = Node::start().await;
     let body =
         r#"{"queue":"q/1","messages":[{"payload": { "b" : 1.0e2, "a":null }},{"payload":null}]}"#;
-    let reply = node.post("/api/v1/ephemeral/push", body).await;
-    assert_eq!((reply.status, reply.json()), (201, json!({"pushed":2})));
+    node.post("/api/v1/ephemeral/push", body).await.assert_json(201, &json!({"pushed":2}));
     let named = r#"{"queue":"q","partition":"room:7","messages":[{"payload":1}]}"#;
     node.post("/api/v1/ephemeral/push", named).await;
     let empty = node.post("/api/v1/ephemeral/push", r#"{"queue":"q","messages":[]}"#).await;
@@ -38,7 +37,7 @@ async fn a_push_hands_payloads_on_as_they_are() {
 async fn a_pop_asks_for_what_its_query_says_and_answers_messages_or_none() {
     let node = Node::start().await;
     let reply = node.get("/api/v1/ephemeral/pop?queue=q").await;
-    assert_eq!((reply.status, reply.json()), (200, json!({"queue":"q","messages":[]})));
+    reply.assert_json(200, &json!({"queue":"q","messages":[]}));
     let message = Delivered {
         epoch: 0xab,
         partition: "a\"b".into(),
@@ -48,10 +47,9 @@ async fn a_pop_asks_for_what_its_query_says_and_answers_messages_or_none() {
     };
     node.fake.ephemeral.messages.lock().unwrap().push(message);
     let path = "/api/v1/ephemeral/pop?queue=a%2Fb&partition=p&group=g&batch=99999&wait=true&timeout=999999&autoAck=true";
-    let reply = node.get(path).await;
     let expected = json!({"queue":"a/b","messages":[
         {"id":"e:ab:a\"b:7","partition":"a\"b","attempts":2,"payload":{"x":1}}]});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    node.get(path).await.assert_json(200, &expected);
     node.get("/api/v1/ephemeral/pop?queue=q&wait=true&commitOnDelivery=true&batch=0").await;
     let asked = node.fake.ephemeral.popped.lock().unwrap().clone();
     let shown: Vec<_> = asked
@@ -72,10 +70,9 @@ async fn acks_are_answered_one_by_one() {
     let node = Node::start().await;
     let body = r#"{"queue":"q","group":"g","acks":[{"id":"a"},{"id":"b","status":"failed","error":"x"},
         {"id":"c","status":"retry"},{"id":"\"","status":"completed"}]}"#;
-    let reply = node.post("/api/v1/ephemeral/ack", body).await;
     let expected = json!({"results":[{"id":"a","outcome":"acked"},{"id":"b","outcome":"redelivered"},
         {"id":"c","outcome":"stale"},{"id":"\"","outcome":"unknown"}]});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    node.post("/api/v1/ephemeral/ack", body).await.assert_json(200, &expected);
     let settled = node.fake.ephemeral.settled.lock().unwrap().remove(0);
     let verdicts: Vec<Verdict> = settled.2.iter().map(|(_, verdict)| *verdict).collect();
     assert_eq!((&*settled.0, &*settled.1), ("q", "g"));
@@ -94,7 +91,7 @@ async fn queues_are_declared_reset_and_removed() {
     let body = r#"{"queue":"q","options":{"ttlSeconds":60,"policy":"dropOldest"}}"#;
     let reply = node.post("/api/v1/ephemeral/configure", body).await;
     let expected = json!({"queue":"q","options":options(),"declared":true});
-    assert_eq!((reply.status, reply.json()), (201, expected));
+    reply.assert_json(201, &expected);
     let given = node.fake.ephemeral.configured.lock().unwrap()[0].1;
     let policy = Some(FullPolicy::DropOldest);
     assert_eq!(given, GivenOptions { ttl_s: Some(60), policy, ..GivenOptions::default() });
@@ -105,7 +102,7 @@ async fn queues_are_declared_reset_and_removed() {
     {
         let reply = node.send("DELETE", &format!("/api/v1/ephemeral/queue/{name}"), "").await;
         let expected = json!({"queue":name,"deleted":deleted,"declared":declared});
-        assert_eq!((reply.status, reply.json()), (200, expected));
+        reply.assert_json(200, &expected);
     }
 }
 
@@ -113,7 +110,7 @@ async fn queues_are_declared_reset_and_removed() {
 async fn only_a_depth_is_not_found() {
     let node = Node::start().await;
     let reply = node.get("/api/v1/ephemeral/queues/a%2Fb/depth").await;
-    assert_eq!((reply.status, &reply.json()["code"]), (404, &json!("ephemeral_queue_not_found")));
+    reply.assert_code(404, "ephemeral_queue_not_found");
     let (partition, group) = ("p".into(), "g".into());
     *node.fake.ephemeral.depth.lock().unwrap() = Some(Depth {
         is_declared: false,
@@ -125,11 +122,10 @@ async fn only_a_depth_is_not_found() {
         ],
         groups: vec![GroupDepth { group, pending: 3, skipped: 2 }],
     });
-    let reply = node.get("/api/v1/ephemeral/queues/q/depth?group=g").await;
     let expected = json!({"queue":"q","group":"g","tier":"implicit","pending":3,"partitionsPending":1,
         "bytes":40,"partitions":[{"partition":"p","pending":3,"bytes":30},{"partition":"r","pending":0,"bytes":10}],
         "groups":[{"group":"g","pending":3,"skipped":2}]});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    node.get("/api/v1/ephemeral/queues/q/depth?group=g").await.assert_json(200, &expected);
 
     let drops = Drops { bounds: 1, ttl: 2, retry: 3 };
     let row = QueueFigures {
@@ -143,10 +139,9 @@ async fn only_a_depth_is_not_found() {
         options: OPTIONS,
     };
     *node.fake.ephemeral.list.lock().unwrap() = EphemeralList { queues: vec![row], node_bytes: 99 };
-    let reply = node.get("/api/v1/ephemeral/queues").await;
     let expected = json!({"queues":[{"queue":"q","tier":"declared","depth":4,"bytes":5,"partitions":6,
         "groups":7,"drops":{"bounds":1,"ttl":2,"retry":3},"options":options()}],"count":1,"cellBytes":99});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    node.get("/api/v1/ephemeral/queues").await.assert_json(200, &expected);
 }
 
 #[tokio::test]
@@ -189,7 +184,7 @@ async fn bounds_have_their_codes() {
         node.fake.ephemeral.refusals.lock().unwrap().push_back(error);
         let body = r#"{"queue":"q","messages":[{"payload":1}]}"#;
         let reply = node.post("/api/v1/ephemeral/push", body).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (status, &json!(code)), "{reply:?}");
+        reply.assert_code(status, code);
         let header = retry_after.map(|seconds| format!("retry-after: {seconds}"));
         assert!(header.is_none_or(|line| reply.has_header(&line)), "{reply:?}");
     }

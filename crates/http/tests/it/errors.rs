@@ -29,7 +29,7 @@ async fn failures_of_the_broker() {
         let push = node.post("/api/v1/push", PUSH).await;
         let pop = node.get("/api/v1/pop/queue/q").await;
         for reply in [push, pop] {
-            assert_eq!((reply.status, &reply.json()["code"]), (status, &json!(code)), "{reply:?}");
+            reply.assert_code(status, code);
             assert!(reply.has_header("content-type: application/json"), "{reply:?}");
             assert_eq!(reply.body.contains("timeout"), status == 503, "{reply:?}");
             let header = retry_after.map(|seconds| format!("retry-after: {seconds}"));
@@ -92,7 +92,7 @@ async fn unknown_routes() {
         assert_eq!(reply.json(), expected);
     }
     let reply = node.get("/api/v1/push").await;
-    assert_eq!((reply.status, &reply.json()["code"]), (405, &json!("method_not_allowed")));
+    reply.assert_code(405, "method_not_allowed");
     assert!(reply.head.contains("\r\nallow: post\r\n"), "{}", reply.head);
 }
 
@@ -154,8 +154,7 @@ async fn configure_refuses_by_name() {
 async fn a_panic_is_a_500_and_the_connection_lives() {
     let node = Node::start().await;
     node.fake.pops.lock().unwrap().push_back(Pop::Panic);
-    let reply = node.get("/api/v1/pop/queue/q").await;
-    assert_eq!((reply.status, &reply.json()["code"]), (500, &json!("internal")));
+    node.get("/api/v1/pop/queue/q").await.assert_code(500, "internal");
     assert_eq!(node.get("/health").await.status, 200);
 }
 

@@ -11,8 +11,8 @@ use queen_api::{
     CallError, ClusterStats, CommitRequest, Compared, Configured, ConsumeRequest, CycleAnswer,
     CycleDone, DeadLetterQuery, DemotionToken, Extended, FramedGroup, GroupAck, GroupDeleted,
     Health, KvOp, KvOutcome, KvResult, LeaseExtension, LetterRef, LetterSelect, LinkChange,
-    LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Place, PopAnswer,
-    PopRequest, PositionSet, PushAnswer, PushBatch, PushStatus, QueryCycle, QueueChange,
+    LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Message, Place,
+    PopAnswer, PopRequest, PositionSet, PushAnswer, PushBatch, PushStatus, QueryCycle, QueueChange,
     QuietClaim, QuietClaimed, Registered, Registration, Replay, ReplayRequest, ReplayTo, RequestId,
     Seek, StuckPartitions, TimerOp, TimerResult, Trace, TransactionAnswer, WriteHold,
 };
@@ -28,6 +28,29 @@ use crate::fake_switches::FakeSwitches;
 pub(crate) const ID: Uuid = Uuid([
     1, 0xa0, 0xfc, 0xd5, 0x2c, 0xdf, 0x70, 0, 0xa9, 0xbb, 0x2f, 0x83, 0x2d, 0xf9, 0x6c, 0x36,
 ]);
+pub(crate) const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
+/// The time of scripted results.
+pub(crate) const AT: Micros = Micros(1_790_932_443_512_887);
+pub(crate) const AT_TEXT: &str = "2026-10-02T09:14:03.512887Z";
+
+pub(crate) type Called<T> = Result<T, CallError>;
+
+/// A message with [`ID`] that was pushed [`AT`] by nobody.
+pub(crate) fn message(
+    offset: u64,
+    transaction_id: &'static str,
+    data: impl Into<Bytes>,
+) -> Message {
+    Message {
+        offset: Offset(offset),
+        id: ID,
+        transaction_id: transaction_id.into(),
+        trace_id: None,
+        producer_sub: None,
+        data: data.into(),
+        created: AT,
+    }
+}
 
 /// What a pop does.
 pub(crate) enum Pop {
@@ -122,6 +145,16 @@ pub(crate) struct Fake {
     pub(crate) is_stopped: Mutex<bool>,
 }
 
+/// Implements methods that ignore their arguments and always return the same value.
+macro_rules! unscripted {
+    ($([$($async:ident)?] $name:ident($($argument:ty),*) -> $result:ty = $value:expr;)*) => {$(
+        $($async)? fn $name(&self, $(_: $argument),*) -> $result {
+            $value
+        }
+    )*};
+}
+pub(crate) use unscripted;
+
 #[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl Api for Fake {
     queen_api::forward_superseded!(Api);
@@ -136,7 +169,7 @@ impl Api for Fake {
             && matches!(&*self.place.lock().unwrap(), None | Some(Place::Here))
     }
 
-    async fn admit(&self, bytes: usize) -> Result<Admission, CallError> {
+    async fn admit(&self, bytes: usize) -> Called<Admission> {
         let is_late = {
             let mut admitted = self.admitted.lock().unwrap();
             admitted.push(bytes);
@@ -146,7 +179,7 @@ impl Api for Fake {
         refusals.lock().unwrap().pop_front().map_or(Ok(Admission::unlimited()), Err)
     }
 
-    async fn backup(&self) -> Result<Backup, CallError> {
+    async fn backup(&self) -> Called<Backup> {
         let pieces = self.backups.lock().unwrap().pop_front().ok_or(CallError::BackupRunning)?;
         let bytes = 1 << 20;
         Ok(Backup { index: 7, bytes, pieces })
@@ -158,7 +191,7 @@ impl Api for Fake {
         batch: PushBatch<'_>,
         request: RequestId,
         _: Duration,
-    ) -> Result<Vec<PushAnswer>, CallError> {
+    ) -> Called<Vec<PushAnswer>> {
         self.requests.lock().unwrap().push(request);
         let items = match batch {
             PushBatch::Items(items) => items,
@@ -189,7 +222,7 @@ impl Api for Fake {
         &self,
         transaction: CommitRequest<'_>,
         _: Duration,
-    ) -> Result<TransactionAnswer, CallError> {
+    ) -> Called<TransactionAnswer> {
         let (items, count) = match transaction.pushes {
             PushBatch::Items(items) => (items, items.len()),
             // Each group of these tests holds one message.
@@ -217,7 +250,7 @@ impl Api for Fake {
         self.ends.lock().unwrap().pop_front().unwrap_or(Ok(committed))
     }
 
-    async fn consume(&self, request: ConsumeRequest) -> Result<PopAnswer, CallError> {
+    async fn consume(&self, request: ConsumeRequest) -> Called<PopAnswer> {
         self.popped.lock().unwrap().push(request.pop);
         let scripted = self.pops.lock().unwrap().pop_front();
         match scripted {
@@ -237,7 +270,7 @@ impl Api for Fake {
         &self,
         Acks { group, items, .. }: Acks,
         _: Duration,
-    ) -> Result<Vec<AckAnswer>, CallError> {
+    ) -> Called<Vec<AckAnswer>> {
         let count = items.len();
         self.acked.lock().unwrap().push((group, items));
         if let Some(scripted) = self.acks.lock().unwrap().pop_front() {
@@ -252,7 +285,7 @@ impl Api for Fake {
         ops: Vec<KvOp>,
         request: RequestId,
         _: Duration,
-    ) -> Result<KvOutcome, CallError> {
+    ) -> Called<KvOutcome> {
         let none = vec![KvResult::Got(None); ops.len()];
         self.keys.lock().unwrap().push(ops);
         self.requests.lock().unwrap().push(request);
@@ -268,7 +301,7 @@ impl Api for Fake {
         ops: Vec<TimerOp>,
         _: RequestId,
         _: Duration,
-    ) -> Result<Vec<TimerResult>, CallError> {
+    ) -> Called<Vec<TimerResult>> {
         let none = vec![TimerResult::Absent; ops.len()];
         self.timers.lock().unwrap().push(ops);
         self.timer_ends.lock().unwrap().pop_front().unwrap_or(Ok(none))
@@ -279,7 +312,7 @@ impl Api for Fake {
         _: Tenant,
         registration: Registration,
         _: Duration,
-    ) -> Result<Registered, CallError> {
+    ) -> Called<Registered> {
         self.registrations.lock().unwrap().push(registration);
         Ok(self.registered.lock().unwrap().pop_front().unwrap_or(Registered::Fresh(ID)))
     }
@@ -291,7 +324,7 @@ impl Api for Fake {
         pushes: PushBatch<'_>,
         _: RequestId,
         _: Duration,
-    ) -> Result<CycleAnswer, CallError> {
+    ) -> Called<CycleAnswer> {
         let PushBatch::Items(items) = pushes else { panic!("a cycle pushes items") };
         let queued = |at| PushAnswer { message_id: ID, status: PushStatus::Queued(Offset(at)) };
         let count = u64::try_from(items.len()).unwrap();
@@ -302,7 +335,7 @@ impl Api for Fake {
         Ok(self.cycle_ends.lock().unwrap().pop_front().unwrap_or(committed))
     }
 
-    async fn trace(&self, trace: Trace, _: RequestId, _: Duration) -> Result<(), CallError> {
+    async fn trace(&self, trace: Trace, _: RequestId, _: Duration) -> Called<()> {
         self.traces.lock().unwrap().push(trace);
         Ok(())
     }
@@ -311,17 +344,13 @@ impl Api for Fake {
         &self,
         LeaseExtension { lease, seconds, .. }: LeaseExtension,
         _: Duration,
-    ) -> Result<Extended, CallError> {
+    ) -> Called<Extended> {
         self.extended.lock().unwrap().push((lease, seconds));
         let none = Extended { renewed: 0, expires: None };
         Ok(self.extends.lock().unwrap().pop_front().unwrap_or(none))
     }
 
-    async fn configure_queue(
-        &self,
-        request: QueueChange,
-        _: Duration,
-    ) -> Result<Configured, CallError> {
+    async fn configure_queue(&self, request: QueueChange, _: Duration) -> Called<Configured> {
         let mut options = self.options.lock().unwrap();
         *options = request.changes.apply(&options, request.replace, KINDS_VERSION)?;
         self.configured.lock().unwrap().push(request);
@@ -333,7 +362,7 @@ impl Api for Fake {
         Some(RetryPolicy::new(&options.base, options.retry, 0))
     }
 
-    async fn delete_queue(&self, _: Tenant, queue: String, _: Duration) -> Result<bool, CallError> {
+    async fn delete_queue(&self, _: Tenant, queue: String, _: Duration) -> Called<bool> {
         let existed = queue != "missing";
         self.deleted.lock().unwrap().push(queue);
         Ok(existed)
@@ -346,7 +375,7 @@ impl Api for Fake {
         queue: Option<String>,
         metadata: bool,
         _: Duration,
-    ) -> Result<GroupDeleted, CallError> {
+    ) -> Called<GroupDeleted> {
         let queues = queue.clone().into_iter().collect();
         self.groups.lock().unwrap().push((group, queue, metadata));
         Ok(GroupDeleted { partitions: 2, metadata, queues })
@@ -356,17 +385,12 @@ impl Api for Fake {
         &self,
         ReplayRequest { letter, to, .. }: ReplayRequest,
         _: Duration,
-    ) -> Result<Option<Replay>, CallError> {
+    ) -> Called<Option<Replay>> {
         self.replays.lock().unwrap().push((letter, to));
         Ok(self.replayed.lock().unwrap().pop_front())
     }
 
-    async fn delete_letters(
-        &self,
-        _: Tenant,
-        select: LetterSelect,
-        _: Duration,
-    ) -> Result<u64, CallError> {
+    async fn delete_letters(&self, _: Tenant, select: LetterSelect, _: Duration) -> Called<u64> {
         self.purges.lock().unwrap().push(select);
         Ok(*self.count.lock().unwrap())
     }
@@ -377,12 +401,12 @@ impl Api for Fake {
         group: String,
         time: Micros,
         _: Duration,
-    ) -> Result<u64, CallError> {
+    ) -> Called<u64> {
         self.resubscribed.lock().unwrap().push((group, time));
         Ok(*self.count.lock().unwrap())
     }
 
-    async fn seek(&self, seek: Seek, _: Duration) -> Result<Option<u64>, CallError> {
+    async fn seek(&self, seek: Seek, _: Duration) -> Called<Option<u64>> {
         self.seeks.lock().unwrap().push(seek);
         let count = *self.count.lock().unwrap();
         Ok((count > 0).then_some(count))
@@ -431,84 +455,34 @@ impl Api for Fake {
     }
 
     // No test scripts the following calls. They answer as an empty single node does.
-
-    fn cut_off(&self) -> Option<String> {
-        None
-    }
-
-    fn leader_address(&self) -> Option<String> {
-        None
+    unscripted! {
+        [] cut_off() -> Option<String> = None;
+        [] leader_address() -> Option<String> = None;
+        [] stuck_partitions(Option<Tenant>, usize) -> StuckPartitions = StuckPartitions::default();
+        [async] replay_matching(BulkReplay, Duration) -> Called<BulkReplayed> =
+            Ok(BulkReplayed { matched: 0, replayed: 0, remaining: 0, before: Micros(0), refusal: None });
+        [async] delete_listed_letters(DeadLetterQuery, Duration) -> Called<u64> = Ok(0);
+        [async] claim_quiet(QuietClaim, Duration) -> Called<Option<QuietClaimed>> = Ok(None);
+        [] memory_pressure() -> MemoryPressure = MemoryPressure::None;
+        [] cluster_stats() -> Option<ClusterStats> = None;
+        [] link_status() -> LinkStatus = LinkStatus::default();
+        [async] promote_cluster(Option<DemotionToken>, Duration) -> Result<(), LinkError> =
+            Err(LinkError::new("unsupported", "alone"));
+        [async] demote_cluster(Duration) -> Result<DemotionToken, LinkError> =
+            Err(LinkError::new("no_standby", "alone"));
+        [async] change_link(LinkChange, Duration) -> Result<(), LinkError> =
+            Err(LinkError::new("unsupported", "alone"));
+        [] write_hold(Duration) -> WriteHold = WriteHold::Refuse;
+        [] was_demoted_within(Duration) -> bool = false;
+        [async] transfer_leadership(u64, Duration) -> Result<(), MembersError> =
+            Err(MembersError { code: "unsupported", text: "alone".to_owned() });
     }
 
     fn leader_probed(&self, _: &str, _: Duration, _: Result<(), String>) {}
 
     fn give_back(&self, _: Uuid) {}
 
-    fn stuck_partitions(&self, _: Option<Tenant>, _: usize) -> StuckPartitions {
-        StuckPartitions::default()
-    }
-
-    async fn replay_matching(&self, _: BulkReplay, _: Duration) -> Result<BulkReplayed, CallError> {
-        Ok(BulkReplayed { matched: 0, replayed: 0, remaining: 0, before: Micros(0), refusal: None })
-    }
-
-    async fn delete_listed_letters(
-        &self,
-        _: DeadLetterQuery,
-        _: Duration,
-    ) -> Result<u64, CallError> {
-        Ok(0)
-    }
-
-    async fn claim_quiet(
-        &self,
-        _: QuietClaim,
-        _: Duration,
-    ) -> Result<Option<QuietClaimed>, CallError> {
-        Ok(None)
-    }
-
-    fn memory_pressure(&self) -> MemoryPressure {
-        MemoryPressure::None
-    }
-
-    fn cluster_stats(&self) -> Option<ClusterStats> {
-        None
-    }
-
-    fn link_status(&self) -> LinkStatus {
-        LinkStatus::default()
-    }
-
     async fn leader_link_status(&self, _: Duration) -> Result<LinkStatus, LinkError> {
         Ok(self.link_status())
-    }
-
-    async fn promote_cluster(
-        &self,
-        _: Option<DemotionToken>,
-        _: Duration,
-    ) -> Result<(), LinkError> {
-        Err(LinkError::new("unsupported", "alone"))
-    }
-
-    async fn demote_cluster(&self, _: Duration) -> Result<DemotionToken, LinkError> {
-        Err(LinkError::new("no_standby", "alone"))
-    }
-
-    async fn change_link(&self, _: LinkChange, _: Duration) -> Result<(), LinkError> {
-        Err(LinkError::new("unsupported", "alone"))
-    }
-
-    fn write_hold(&self, _: Duration) -> WriteHold {
-        WriteHold::Refuse
-    }
-
-    fn was_demoted_within(&self, _: Duration) -> bool {
-        false
-    }
-
-    async fn transfer_leadership(&self, _: u64, _: Duration) -> Result<(), MembersError> {
-        Err(MembersError { code: "unsupported", text: "alone".to_owned() })
     }
 }

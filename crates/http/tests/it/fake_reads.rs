@@ -15,7 +15,7 @@ use queen_api::{
 use queen_model::QueueOptions;
 use queen_record::ids::{Micros, PartitionId, Tenant};
 
-use crate::fake::Fake;
+use crate::fake::{Called, Fake, unscripted};
 
 /// Queues and partitions.
 pub(crate) type Places = Vec<(String, String)>;
@@ -66,7 +66,7 @@ pub(crate) struct FakeReads {
 impl Reads for Fake {
     queen_api::forward_superseded!(Reads);
 
-    async fn queues(&self, _: Tenant, counts: bool) -> Result<Vec<QueueSummary>, CallError> {
+    async fn queues(&self, _: Tenant, counts: bool) -> Called<Vec<QueueSummary>> {
         let mut queues = self.reads.queues.lock().unwrap().clone();
         if !counts {
             for queue in &mut queues {
@@ -84,45 +84,35 @@ impl Reads for Fake {
         vec![(Tenant::DEFAULT, "a\"b".to_owned(), 3)]
     }
 
-    async fn queue_tallies(&self) -> Result<Vec<QueueTally>, CallError> {
+    async fn queue_tallies(&self) -> Called<Vec<QueueTally>> {
         Ok(Vec::new())
     }
 
-    async fn liveness(&self, _: Tenant) -> Result<Vec<QueueLiveness>, CallError> {
+    async fn liveness(&self, _: Tenant) -> Called<Vec<QueueLiveness>> {
         Ok(self.reads.liveness.lock().unwrap().clone())
     }
 
-    async fn kv_namespaces(&self, _: Tenant) -> Result<Vec<KvNamespace>, CallError> {
+    async fn kv_namespaces(&self, _: Tenant) -> Called<Vec<KvNamespace>> {
         Ok(self.reads.namespaces.lock().unwrap().clone())
     }
 
-    async fn kv_page(&self, query: KvQuery) -> Result<KvPage, CallError> {
+    async fn kv_page(&self, query: KvQuery) -> Called<KvPage> {
         self.reads.key_queries.lock().unwrap().push(query);
         let none = KvPage { rows: Vec::new(), is_cut: false, bytes: 0 };
         Ok(self.reads.keys.lock().unwrap().clone().unwrap_or(none))
     }
 
-    async fn timer(
-        &self,
-        _: Tenant,
-        queue: String,
-        key: String,
-    ) -> Result<Option<TimerRow>, CallError> {
+    async fn timer(&self, _: Tenant, queue: String, key: String) -> Called<Option<TimerRow>> {
         self.reads.timer_queries.lock().unwrap().push((queue, key));
         Ok(self.reads.timers.lock().unwrap().rows.first().cloned())
     }
 
-    async fn timer_page(&self, query: TimerQuery) -> Result<TimerPage, CallError> {
+    async fn timer_page(&self, query: TimerQuery) -> Called<TimerPage> {
         self.reads.timer_queries.lock().unwrap().push((query.queue, format!("{:?}", query.after)));
         Ok(self.reads.timers.lock().unwrap().clone())
     }
 
-    async fn timer_count(
-        &self,
-        _: Tenant,
-        queue: String,
-        prefix: String,
-    ) -> Result<u64, CallError> {
+    async fn timer_count(&self, _: Tenant, queue: String, prefix: String) -> Called<u64> {
         self.reads.timer_queries.lock().unwrap().push((queue, prefix));
         Ok(7)
     }
@@ -132,13 +122,13 @@ impl Reads for Fake {
         _: Tenant,
         _: String,
         _: usize,
-    ) -> Result<Option<(QueueDetail, QueueTotals)>, CallError> {
+    ) -> Called<Option<(QueueDetail, QueueTotals)>> {
         let consumed = self.reads.groups.lock().unwrap().iter().map(|group| group.consumed).sum();
         let totals = QueueTotals { consumed, age_seconds: 0 };
         Ok(self.reads.queue.lock().unwrap().clone().map(|detail| (detail, totals)))
     }
 
-    async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage, CallError> {
+    async fn dead_letters(&self, query: DeadLetterQuery) -> Called<DeadLetterPage> {
         self.reads.letter_queries.lock().unwrap().push(query);
         Ok(self.reads.letters.lock().unwrap().clone())
     }
@@ -148,23 +138,17 @@ impl Reads for Fake {
         _: Tenant,
         partition: PartitionRef,
         transaction_id: String,
-    ) -> Result<Option<MessageDetail>, CallError> {
+    ) -> Called<Option<MessageDetail>> {
         self.reads.messages.lock().unwrap().push((partition, transaction_id));
         Ok(self.reads.message.lock().unwrap().clone())
     }
 
-    async fn messages_limited(
-        &self,
-        query: MessageQuery,
-    ) -> Result<Limited<MessagePage>, CallError> {
+    async fn messages_limited(&self, query: MessageQuery) -> Called<Limited<MessagePage>> {
         self.reads.page_queries.lock().unwrap().push(query);
         Ok(Limited::whole(self.reads.page.lock().unwrap().clone()))
     }
 
-    async fn query_state(
-        &self,
-        query: QueryStateQuery,
-    ) -> Result<Option<Vec<QueryStateRow>>, CallError> {
+    async fn query_state(&self, query: QueryStateQuery) -> Called<Option<Vec<QueryStateRow>>> {
         self.reads.state_queries.lock().unwrap().push(query);
         Ok(self.reads.state.lock().unwrap().clone())
     }
@@ -173,18 +157,18 @@ impl Reads for Fake {
         &self,
         _: Tenant,
         partition: PartitionRef,
-    ) -> Result<Option<(PartitionId, String, String)>, CallError> {
+    ) -> Called<Option<(PartitionId, String, String)>> {
         let PartitionRef::Number(partition) = partition else { return Ok(None) };
         let place = (partition, "in".to_owned(), "p".to_owned());
         Ok((partition != PartitionId(404)).then_some(place))
     }
 
-    async fn traces(&self, query: TraceQuery) -> Result<TracePage, CallError> {
+    async fn traces(&self, query: TraceQuery) -> Called<TracePage> {
         self.reads.trace_queries.lock().unwrap().push(query);
         Ok(self.reads.traces.lock().unwrap().clone())
     }
 
-    async fn trace_names(&self, _: Tenant, _: usize, _: usize) -> Result<TraceNames, CallError> {
+    async fn trace_names(&self, _: Tenant, _: usize, _: usize) -> Called<TraceNames> {
         Ok(self.reads.trace_names.lock().unwrap().clone())
     }
 
@@ -194,7 +178,7 @@ impl Reads for Fake {
         queue: String,
         group: Option<String>,
         _: usize,
-    ) -> Result<Option<QueueDepth>, CallError> {
+    ) -> Called<Option<QueueDepth>> {
         self.reads.depth_queries.lock().unwrap().push((queue, group));
         Ok(self.reads.depth.lock().unwrap().clone())
     }
@@ -204,20 +188,20 @@ impl Reads for Fake {
         _: Tenant,
         queue: Option<String>,
         limit: usize,
-    ) -> Result<BusyPartitions, CallError> {
+    ) -> Called<BusyPartitions> {
         self.reads.busy_queries.lock().unwrap().push((queue, limit));
         Ok(self.reads.busy.lock().unwrap().clone())
     }
 
-    async fn labels(&self, _: Tenant, _: Label) -> Result<Vec<LabelSummary>, CallError> {
+    async fn labels(&self, _: Tenant, _: Label) -> Called<Vec<LabelSummary>> {
         Ok(self.reads.labels.lock().unwrap().clone())
     }
 
-    async fn overview(&self, _: Tenant) -> Result<Overview, CallError> {
+    async fn overview(&self, _: Tenant) -> Called<Overview> {
         Ok(self.reads.overview.lock().unwrap().clone())
     }
 
-    async fn groups(&self, _: Tenant) -> Result<Vec<GroupSummary>, CallError> {
+    async fn groups(&self, _: Tenant) -> Called<Vec<GroupSummary>> {
         Ok(self.reads.groups.lock().unwrap().clone())
     }
 
@@ -226,7 +210,7 @@ impl Reads for Fake {
         _: Tenant,
         _: String,
         _: usize,
-    ) -> Result<Vec<Limited<GroupOnQueue>>, CallError> {
+    ) -> Called<Vec<Limited<GroupOnQueue>>> {
         Ok(self.reads.group.lock().unwrap().iter().cloned().map(Limited::whole).collect())
     }
 
@@ -235,7 +219,7 @@ impl Reads for Fake {
         _: Tenant,
         seconds_min: i64,
         _: usize,
-    ) -> Result<Limited<Vec<LaggingCursor>>, CallError> {
+    ) -> Called<Limited<Vec<LaggingCursor>>> {
         self.reads.lagging_queries.lock().unwrap().push(seconds_min);
         Ok(Limited::whole(self.reads.lagging.lock().unwrap().clone()))
     }
@@ -245,98 +229,52 @@ impl Reads for Fake {
         _: Tenant,
         group: String,
         partitions: Option<Places>,
-    ) -> Result<Vec<Position>, CallError> {
+    ) -> Called<Vec<Position>> {
         self.reads.position_queries.lock().unwrap().push((group, partitions));
         Ok(self.reads.positions.lock().unwrap().clone())
     }
 
-    async fn fetch(&self, request: FetchRequest) -> Result<Vec<Fetched>, CallError> {
+    async fn fetch(&self, request: FetchRequest) -> Called<Vec<Fetched>> {
         self.reads.fetches.lock().unwrap().push(request);
         Ok(self.reads.fetched.lock().unwrap().clone())
     }
 
-    async fn offsets(
-        &self,
-        _: Tenant,
-        queries: Vec<OffsetQuery>,
-    ) -> Result<Vec<OffsetFound>, CallError> {
+    async fn offsets(&self, _: Tenant, queries: Vec<OffsetQuery>) -> Called<Vec<OffsetFound>> {
         self.reads.offset_queries.lock().unwrap().extend(queries);
         Ok(self.reads.offsets.lock().unwrap().clone())
     }
 
-    async fn changed(&self, _: Tenant, queries: Vec<ChangedQuery>) -> Result<Changed, CallError> {
+    async fn changed(&self, _: Tenant, queries: Vec<ChangedQuery>) -> Called<Changed> {
         self.reads.changed_queries.lock().unwrap().extend(queries);
         let none = Changed { safe_time: Micros(0), pages: Vec::new() };
         Ok(self.reads.changed.lock().unwrap().clone().unwrap_or(none))
     }
 
-    async fn lag_report(&self) -> Result<LagReport, CallError> {
+    async fn lag_report(&self) -> Called<LagReport> {
         let groups = self.reads.groups.lock().unwrap().clone();
         let groups = groups.into_iter().map(|group| (Tenant::DEFAULT, group)).collect();
         Ok(LagReport { groups, ..LagReport::default() })
     }
 
     // No test scripts the following reads. They find nothing, except that every group consumes.
-
-    async fn state_partitions(
-        &self,
-        _: StatePartitionsQuery,
-    ) -> Result<Option<StatePartitions>, CallError> {
-        Ok(None)
-    }
-
-    async fn stream_queries(
-        &self,
-        _: Tenant,
-        _: WindowEnd,
-    ) -> Result<Vec<QuerySummary>, CallError> {
-        Ok(Vec::new())
-    }
-
-    async fn consumer_activity(&self, _: Tenant) -> Result<ConsumerActivity, CallError> {
-        Ok(ConsumerActivity::default())
-    }
-
-    async fn partition_lag(
-        &self,
-        _: PartitionLagQuery,
-    ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
-        Ok(Limited::whole(Vec::new()))
-    }
-
-    async fn search(&self, _: SearchQuery) -> Result<Option<SearchPage>, CallError> {
-        Ok(None)
-    }
-
-    async fn locate_letter(
-        &self,
-        _: Tenant,
-        _: LetterRef,
-    ) -> Result<Option<LetterOrigin>, CallError> {
-        Ok(None)
-    }
-
-    fn partition_names(&self, _: Tenant, _: PartitionId) -> Option<(String, String)> {
-        None
-    }
-
-    fn is_consumer(&self, _: Tenant, _: &str, _: &str) -> bool {
-        true
-    }
-
-    fn queue_options(&self, _: Tenant, _: &str) -> Option<QueueOptions> {
-        None
+    unscripted! {
+        [async] state_partitions(StatePartitionsQuery) -> Called<Option<StatePartitions>> =
+            Ok(None);
+        [async] stream_queries(Tenant, WindowEnd) -> Called<Vec<QuerySummary>> = Ok(Vec::new());
+        [async] consumer_activity(Tenant) -> Called<ConsumerActivity> =
+            Ok(ConsumerActivity::default());
+        [async] partition_lag(PartitionLagQuery) -> Called<Limited<Vec<PartitionLag>>> =
+            Ok(Limited::whole(Vec::new()));
+        [async] search(SearchQuery) -> Called<Option<SearchPage>> = Ok(None);
+        [async] locate_letter(Tenant, LetterRef) -> Called<Option<LetterOrigin>> = Ok(None);
+        [] partition_names(Tenant, PartitionId) -> Option<(String, String)> = None;
+        [] is_consumer(Tenant, &str, &str) -> bool = true;
+        [] queue_options(Tenant, &str) -> Option<QueueOptions> = None;
+        [] kafka_row(Tenant, &str) -> Option<KvRead> = None;
+        [] query_source(Tenant, &str) -> Option<String> = None;
     }
 
     fn numbered_bounds(&self, _: Tenant, _: &str, numbers: &[i32]) -> Vec<Bounds> {
         vec![Bounds::default(); numbers.len()]
-    }
-
-    fn kafka_row(&self, _: Tenant, _: &str) -> Option<KvRead> {
-        None
-    }
-
-    fn query_source(&self, _: Tenant, _: &str) -> Option<String> {
-        None
     }
 }

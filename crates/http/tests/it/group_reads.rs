@@ -4,15 +4,10 @@ use queen_api::{
     GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor, Position, SubscriptionView,
 };
 use queen_model::SubscriptionMode;
-use queen_record::ids::Micros;
 use serde_json::json;
 
-use crate::fake::ID;
+use crate::fake::{AT, AT_TEXT, ID, ID_TEXT};
 use crate::node::Node;
-
-const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
-const AT: Micros = Micros(1_790_932_443_512_887);
-const AT_TEXT: &str = "2026-10-02T09:14:03.512887Z";
 
 fn summary(group: &str, lag_seconds: u64, consumed: u64) -> GroupSummary {
     GroupSummary {
@@ -69,7 +64,7 @@ async fn the_group_list_is_a_bare_array() {
 async fn a_group_by_its_queues() {
     let node = Node::start().await;
     let reply = node.get("/api/v1/consumer-groups/g").await;
-    assert_eq!((reply.status, reply.json()), (404, json!({"error":"Consumer group not found"})));
+    reply.assert_json(404, &json!({"error":"Consumer group not found"}));
     let partition = GroupPartition {
         partition: "p".into(),
         lease: Some(ID),
@@ -89,10 +84,8 @@ async fn a_group_by_its_queues() {
     assert_eq!(answer["q\"1"]["partitions"][0], row);
     assert_eq!(answer["q\"1"]["partitions"][1]["workerId"], json!(null));
     assert_eq!(answer["q\"1"]["partitions"][1]["leaseActive"], json!(false));
-    assert_eq!(
-        (&answer["q\"1"]["conflation"], &answer["q\"1"]["kind"]),
-        (&json!(true), &json!("queen"))
-    );
+    assert_eq!(answer["q\"1"]["conflation"], true);
+    assert_eq!(answer["q\"1"]["kind"], "queen");
 }
 
 #[tokio::test]
@@ -165,16 +158,10 @@ async fn positions_with_and_without_entries() {
         r#"{"consumerGroup":"g","entries":["q"]}"#,
         &many,
     ] {
-        let reply = node.post(path, body).await;
-        assert_eq!(
-            (reply.status, &reply.json()["code"]),
-            (400, &json!("bad_request")),
-            "{body:.80}"
-        );
+        node.post(path, body).await.assert_code(400, "bad_request");
     }
     for body in ["[]", r#"{"consumerGroup":7}"#, r#"{"consumerGroup":"g""#] {
-        let reply = node.post(path, body).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (400, &json!("bad_body")), "{body}");
+        node.post(path, body).await.assert_code(400, "bad_body");
     }
     assert!(node.fake.reads.position_queries.lock().unwrap().is_empty());
 }

@@ -67,8 +67,7 @@ async fn a_declared_length_over_the_limit_is_refused_unread() {
 #[tokio::test]
 async fn chunks_without_end_are_cut_at_the_limit() {
     let node = Node::start().await;
-    let mut stream = node.connect().await;
-    stream.write_all(format!("{HEAD}Transfer-Encoding: chunked\r\n\r\n").as_bytes()).await.unwrap();
+    let mut stream = node.open(format!("{HEAD}Transfer-Encoding: chunked\r\n\r\n")).await;
     let chunk = format!("10000\r\n{}\r\n", " ".repeat(0x1_0000));
     let mut sent = 0;
     // The server stops reading at the limit: then the answer comes, or the socket is closed to writing.
@@ -116,8 +115,7 @@ async fn json_that_aims_at_the_parser() {
         format!("{{\"items\":[{}]}}", "{},".repeat(100_000).trim_end_matches(',')),
     ];
     for body in &refused {
-        let reply = node.post("/api/v1/push", body).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (400, &"bad_body".into()), "{body:.60}");
+        node.post("/api/v1/push", body).await.assert_code(400, "bad_body");
     }
     assert!(node.fake.pushed.lock().unwrap().is_empty());
     let number = "1".repeat(900_000);
@@ -152,7 +150,7 @@ async fn names_are_data() {
         assert_eq!(node.fake.deleted.lock().unwrap().pop().as_deref(), Some(name));
     }
     let reply = node.send("DELETE", "/api/v1/resources/queues/%FF%FE", "").await;
-    assert_eq!((reply.status, &reply.json()["code"]), (400, &"bad_request".into()));
+    reply.assert_code(400, "bad_request");
 }
 
 #[tokio::test]
@@ -161,8 +159,7 @@ async fn a_slow_head_and_a_silent_connection_end() {
     let serving = ServeOptions { head_timeout: quick, idle_timeout: quick, ..Default::default() };
     let node = Node::start_with(app_options(), serving).await;
     for sent in ["", "PRI * HT", "GET /health HT", "GET /health HTTP/1.1\r\nHost: q\r\n"] {
-        let mut stream = node.connect().await;
-        stream.write_all(sent.as_bytes()).await.unwrap();
+        let mut stream = node.open(sent).await;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await.ok();
         assert!(answer.is_empty(), "{sent:?} {answer:?}");
@@ -178,16 +175,15 @@ async fn a_slow_body_is_given_up() {
     options.body_timeout = Duration::from_millis(50);
     let node = Node::start_with(options, ServeOptions::default()).await;
     let reply = node.raw(format!("{HEAD}Content-Length: 37\r\n\r\n{{").as_bytes()).await;
-    assert_eq!((reply.status, &reply.json()["code"]), (408, &"timeout".into()));
+    reply.assert_code(408, "timeout");
 }
 
 #[tokio::test]
 async fn an_answer_does_not_wait_for_the_rest_of_the_next_request() {
     let node = Node::start().await;
     for next in ["\r\n", "GET /status HT"] {
-        let mut stream = node.connect().await;
         let sent = format!("GET /status HTTP/1.1\r\nHost: q\r\n\r\n{next}");
-        stream.write_all(sent.as_bytes()).await.unwrap();
+        let mut stream = node.open(sent).await;
         let mut first = [0; 15];
         stream.read_exact(&mut first).await.unwrap();
         assert_eq!(&first, b"HTTP/1.1 200 OK", "{next:?}");
@@ -249,7 +245,7 @@ async fn a_write_without_room_is_refused_before_its_body_is_read() {
         // Nothing of the body is sent: the answer does not wait for it.
         let head = format!("POST {path} HTTP/1.1\r\nHost: q\r\nContent-Length: 700000\r\n\r\n");
         let reply = node.raw(head.as_bytes()).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (429, &"overloaded".into()));
+        reply.assert_code(429, "overloaded");
         assert!(reply.has_header("retry-after: 2") && reply.has_header("connection: close"));
         // A large write asks for all of its room when its body is there.
         assert_eq!(node.fake.admitted.lock().unwrap().pop(), Some(256 << 10));

@@ -86,10 +86,9 @@ async fn a_lost_condition_that_is_required_refuses_the_call_with_200() {
     ends(&node, KvOutcome::Refused(refused));
     let body = r#"[{"op":"get","ns":"n","key":"k"},
         {"op":"putIfAbsent","ns":"n","key":"k","value":1,"forever":true,"required":true}]"#;
-    let reply = node.post("/api/v1/kv", body).await;
     let expected = json!({"ok":false,"reason":"kv_precondition","failedIndex":1,"kvReason":"exists",
         "version":77,"value":{"by":3}});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    node.post("/api/v1/kv", body).await.assert_json(200, &expected);
 }
 
 #[tokio::test]
@@ -139,11 +138,8 @@ async fn one_key_under_its_path() {
     ] {
         let reply = node.send(method, path, body).await;
         let found = reply.json();
-        assert_eq!(
-            (reply.status, &found["reason"]),
-            (status, &json!(reason)),
-            "{method} {path} {body}"
-        );
+        assert_eq!(reply.status, status, "{method} {path} {body}");
+        assert_eq!(found["reason"], json!(reason), "{method} {path} {body}");
         assert_eq!(found["error"], "kv_bad_request", "{found}");
     }
     let long = format!("/api/v1/kv/n/{}", "k".repeat(513));

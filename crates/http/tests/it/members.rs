@@ -159,10 +159,8 @@ async fn a_change_is_read_and_answered_with_what_is_then() {
         let reply = node.send(method, &format!("{PATH}{path}"), body).await;
         assert_eq!(reply.status, 200, "{method} {path} {body}: {reply:?}");
         let answer = reply.json();
-        assert_eq!(
-            (&answer["ok"], &answer["membership"]["voters"]),
-            (&json!(true), &json!([1, 2, 3]))
-        );
+        assert_eq!(answer["ok"], true);
+        assert_eq!(answer["membership"]["voters"], json!([1, 2, 3]));
         let asked = node.fake.changes.lock().unwrap().pop().unwrap();
         assert_eq!(asked, (change, Duration::from_millis(ms)), "{method} {path} {body}");
     }
@@ -342,7 +340,7 @@ async fn what_nobody_remembers_is_not_sent_again() {
     for answers_never in [false, true] {
         let path = "/api/v1/resources/queues/q";
         let (reply, next) = with_a_leader_that_is_lost(answers_never, "DELETE", path, "").await;
-        assert_eq!((reply.status, &reply.json()["code"]), (503, &json!("outcome_unknown")));
+        reply.assert_code(503, "outcome_unknown");
         assert!(next.fake.deleted.lock().unwrap().is_empty());
     }
 }
@@ -415,10 +413,9 @@ async fn every_member_tells_of_itself() {
     *asked.fake.place.lock().unwrap() = Some(Place::Nowhere);
 
     let shown = asked.get("/api/v1/raft/members").await.json();
-    assert_eq!(
-        (&shown["self"], &shown["leaderId"], &shown["voters"]),
-        (&json!(1), &json!(3), &json!([1, 2, 3]))
-    );
+    assert_eq!(shown["self"], 1);
+    assert_eq!(shown["leaderId"], 3);
+    assert_eq!(shown["voters"], json!([1, 2, 3]));
     let rows = shown["members"].as_array().unwrap();
     let of = |name: &str| rows.iter().map(|row| row[name].clone()).collect::<Vec<_>>();
     assert_eq!(of("nodeId"), [1, 2, 3, 4]);
@@ -430,10 +427,8 @@ async fn every_member_tells_of_itself() {
     assert_eq!(of("lagEntries"), [json!(334), json!(0), json!(0), Value::Null]);
     assert_eq!(of("heartbeatAgeMs"), [json!(2), json!(2001), json!(0), Value::Null]);
     assert_eq!(rows[3]["error"], format!("a different node is listening at {}", at(&stranger)));
-    assert_eq!(
-        (&rows[2]["log"], &rows[2]["durableIndex"]),
-        (&json!({"files":4,"bytes":4096}), &json!(900))
-    );
+    assert_eq!(rows[2]["log"], json!({"files":4,"bytes":4096}));
+    assert_eq!(rows[2]["durableIndex"], 900);
     assert!(rows.iter().all(|row| row.get("clusterId").is_none()));
 
     let status = leader.get("/api/v1/raft/status").await.json();
@@ -442,13 +437,8 @@ async fn every_member_tells_of_itself() {
     assert_eq!(asked.get("/api/v1/raft/status").await.json()["replication"], Value::Null);
 
     let shown = leader.get("/api/v1/raft/liveness").await.json();
-    let states: Vec<&str> = shown["members"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|row| row["state"].as_str().unwrap())
-        .collect();
-    assert_eq!(states, ["follower", "unreachable", "leader", "unreachable"]);
+    let states = shown["members"].as_array().unwrap().iter().map(|row| &row["state"]);
+    assert_eq!(states.collect::<Vec<_>>(), ["follower", "unreachable", "leader", "unreachable"]);
     assert_eq!((&shown["viewAgeMs"], &shown["viewLeaderId"]), (&json!(0), &json!(3)));
     let shown = asked.get("/api/v1/raft/liveness").await.json();
     assert_eq!((&shown["viewAgeMs"], &shown["viewLeaderId"]), (&json!(1234), &Value::Null));

@@ -71,6 +71,13 @@ impl Node {
         TcpStream::connect(self.address).await.unwrap()
     }
 
+    /// Sends the bytes on a new connection, and leaves it open.
+    pub(crate) async fn open(&self, bytes: impl AsRef<[u8]>) -> TcpStream {
+        let mut stream = self.connect().await;
+        stream.write_all(bytes.as_ref()).await.unwrap();
+        stream
+    }
+
     pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> Reply {
         send(self.address, method, path, "", body).await
     }
@@ -129,12 +136,14 @@ pub(crate) async fn raw(address: SocketAddr, bytes: &[u8]) -> Reply {
         all
     };
     let ((), all) = tokio::join!(write, read);
-    Reply::parse(&all)
+    Reply { request: format!("{:.400}", String::from_utf8_lossy(bytes)), ..Reply::parse(&all) }
 }
 
 /// An answer; status 0 when the connection ended without one.
 #[derive(Debug)]
 pub(crate) struct Reply {
+    /// The start of the request, for the message of a failed assertion.
+    request: String,
     pub(crate) status: u16,
     pub(crate) head: String,
     pub(crate) body: String,
@@ -145,7 +154,19 @@ impl Reply {
         let text = String::from_utf8_lossy(bytes).into_owned();
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
-        Self { status, head: head.to_ascii_lowercase(), body: body.to_owned() }
+        let (head, body) = (head.to_ascii_lowercase(), body.to_owned());
+        Self { request: String::new(), status, head, body }
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_json(&self, status: u16, body: &Value) {
+        assert_eq!((self.status, &self.json()), (status, body), "{}", self.request);
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_code(&self, status: u16, code: &str) {
+        let found = (self.status, self.json().get("code").cloned());
+        assert_eq!(found, (status, Some(code.into())), "{}", self.request);
     }
 
     pub(crate) fn has_header(&self, line: &str) -> bool {

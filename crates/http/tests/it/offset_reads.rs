@@ -2,37 +2,20 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use queen_api::{
     Bounds, Changed, ChangedError, ChangedPage, ChangedPartition, FetchEntry, FetchError, Fetched,
-    Message, OffsetFound,
+    OffsetFound,
 };
-use queen_record::ids::{Micros, Offset};
 use serde_json::json;
 
-use crate::fake::ID;
+use crate::fake::{AT, AT_TEXT, ID, ID_TEXT, message};
 use crate::node::Node;
-
-const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
-const AT: Micros = Micros(1_790_932_443_512_887);
-const AT_TEXT: &str = "2026-10-02T09:14:03.512887Z";
-
-fn message(offset: u64) -> Message {
-    Message {
-        offset: Offset(offset),
-        id: ID,
-        transaction_id: Bytes::from_static(b"t\""),
-        trace_id: None,
-        producer_sub: None,
-        data: Bytes::from_static(b"{\"n\": 1}"),
-        created: AT,
-    }
-}
 
 #[tokio::test]
 async fn fetch_answers_entry_by_entry() {
     let node = Node::start().await;
     let bounds = Bounds { log_start: 2, high_watermark: 9 };
+    let message = |offset| message(offset, "t\"", "{\"n\": 1}");
     let failed = |error| Fetched { error: Some(error), ..Fetched::default() };
     *node.fake.reads.fetched.lock().unwrap() = vec![
         Fetched { messages: vec![message(7), message(8)], bounds, error: None },
@@ -93,8 +76,7 @@ async fn fetch_refuses_what_it_cannot_read() {
         ),
     ];
     for (body, error) in bare {
-        let reply = node.post("/api/v1/fetch", &body).await;
-        assert_eq!((reply.status, reply.json()), (400, json!({"error":error})), "{body:.60}");
+        node.post("/api/v1/fetch", &body).await.assert_json(400, &json!({"error":error}));
     }
     let deep = format!(r#"{{"entries":{}{}}}"#, "[".repeat(50_000), "]".repeat(50_000));
     let coded = [
@@ -117,8 +99,7 @@ async fn fetch_refuses_what_it_cannot_read() {
         (&deep, "bad_body"),
     ];
     for (body, code) in coded {
-        let reply = node.post("/api/v1/fetch", body).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (400, &json!(code)), "{body:.80}");
+        node.post("/api/v1/fetch", body).await.assert_code(400, code);
     }
     assert!(node.fake.reads.fetches.lock().unwrap().is_empty());
     assert_eq!(node.get("/api/v1/fetch").await.status, 405);
@@ -156,8 +137,7 @@ async fn first_offsets_at_a_time() {
         r#"{"entries":[{"queue":"q","timestamp":[]}]}"#,
         r#"{"entries":[{"timestamp":1}]}"#,
     ] {
-        let reply = node.post("/api/v1/fetch/offsets", body).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (400, &json!("bad_request")), "{body}");
+        node.post("/api/v1/fetch/offsets", body).await.assert_code(400, "bad_request");
     }
 }
 
@@ -200,7 +180,7 @@ async fn changed_partitions() {
     assert_eq!((asked[1].since, asked[1].after.as_deref()), (None, None));
     let many = format!(r#"{{"entries":[{}]}}"#, vec![r#"{"queue":"q"}"#; 1025].join(","));
     let reply = node.post("/api/v1/partitions/changed", &many).await;
-    assert_eq!((reply.status, reply.json()), (400, json!({"error":"too many entries"})));
+    reply.assert_json(400, &json!({"error":"too many entries"}));
     assert_eq!(node.post("/api/v1/partitions/changed", r#"{"entries":[]}"#).await.status, 200);
     for (body, code) in [
         (r#"{"entries":[{"queue":"q","since":"yesterday"}]}"#, "bad_request"),
@@ -211,7 +191,6 @@ async fn changed_partitions() {
         (r#"{"entries":[{"since":null}]}"#, "bad_request"),
         ("{}", "bad_request"),
     ] {
-        let reply = node.post("/api/v1/partitions/changed", body).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (400, &json!(code)), "{body}");
+        node.post("/api/v1/partitions/changed", body).await.assert_code(400, code);
     }
 }

@@ -2,19 +2,16 @@
 
 use bytes::Bytes;
 use queen_api::{
-    Counts, DeadLetter, DeadLetterPage, Message, MessageDetail, MessageGroup, MessageStatus,
-    PartitionRef, PartitionSummary, QUEUE_MODE, QueueDetail, QueueSummary,
+    Counts, DeadLetter, DeadLetterPage, MessageDetail, MessageGroup, MessageStatus, PartitionRef,
+    PartitionSummary, QUEUE_MODE, QueueDetail, QueueSummary,
 };
 use queen_model::QueueOptions;
-use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_record::ids::{Micros, PartitionId};
 use serde_json::json;
 
-use crate::fake::ID;
+use crate::fake::{AT, AT_TEXT, ID, ID_TEXT, message};
 use crate::node::Node;
 
-const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
-const AT: Micros = Micros(1_790_932_443_512_887);
-const AT_TEXT: &str = "2026-10-02T09:14:03.512887Z";
 const COUNTS: Counts =
     Counts { total: 10, pending: 6, processing: 2, completed: 3, dead_letter: 1 };
 
@@ -60,7 +57,7 @@ async fn the_queue_list_shows_pending_without_what_is_leased() {
 async fn the_queue_detail_shows_pending_gross() {
     let node = Node::start().await;
     let reply = node.get("/api/v1/resources/queues/orders").await;
-    assert_eq!((reply.status, reply.json()), (404, json!({"error":"Queue not found"})));
+    reply.assert_json(404, &json!({"error":"Queue not found"}));
     let partition = PartitionSummary {
         uuid: ID,
         id: PartitionId(4),
@@ -128,21 +125,12 @@ async fn dead_letters() {
 async fn a_message_with_its_groups() {
     let node = Node::start().await;
     let path = "/api/v1/messages/4/t%2F1";
-    let reply = node.get(path).await;
-    assert_eq!((reply.status, reply.json()), (404, json!({"error":"Message not found"})));
+    node.get(path).await.assert_json(404, &json!({"error":"Message not found"}));
     assert_eq!(node.get("/api/v1/messages/four/t").await.status, 404);
     let calls = node.fake.reads.messages.lock().unwrap().clone();
     assert_eq!(calls, [(PartitionRef::Number(PartitionId(4)), "t/1".to_owned())]);
 
-    let message = Message {
-        offset: Offset(1),
-        id: ID,
-        transaction_id: Bytes::from_static(b"t/1"),
-        trace_id: None,
-        producer_sub: None,
-        data: Bytes::from_static(b"null"),
-        created: AT,
-    };
+    let message = message(1, "t/1", "null");
     let group =
         MessageGroup { name: QUEUE_MODE.into(), committed: 1, consumed: true, lease_expires: None };
     *node.fake.reads.message.lock().unwrap() = Some(MessageDetail {

@@ -8,10 +8,8 @@ use queen_api::{
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use serde_json::json;
 
-use crate::fake::ID;
+use crate::fake::{ID, ID_TEXT};
 use crate::node::Node;
-
-const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
 
 #[tokio::test]
 async fn a_registration_says_what_it_came_to() {
@@ -24,10 +22,9 @@ async fn a_registration_says_what_it_came_to() {
         (Registered::Reset(ID), false, true),
     ] {
         node.fake.registered.lock().unwrap().push_back(done);
-        let reply = node.post("/streams/v1/queries", body).await;
         let expected = json!({"success":true,"query_id":ID_TEXT,"name":"n","config_hash":"h",
             "fresh":fresh,"reset":reset});
-        assert_eq!((reply.status, reply.json()), (200, expected));
+        node.post("/streams/v1/queries", body).await.assert_json(200, &expected);
     }
     assert_eq!(node.fake.registrations.lock().unwrap()[0].sink, None);
     node.fake.registered.lock().unwrap().push_back(Registered::Differs(ID));
@@ -50,8 +47,7 @@ async fn state_is_shown_as_it_was_kept() {
     let body = format!(
         r#"{{"query_id":"{ID_TEXT}","partition_id":"7","keys":[],"key_prefix":"t","ripe_at_or_before":20}}"#
     );
-    let reply = node.post(path, &body).await;
-    assert_eq!((reply.status, reply.json()), (404, json!({"error":"not found"})));
+    node.post(path, &body).await.assert_json(404, &json!({"error":"not found"}));
     let row = |key: &str, value: &'static str| QueryStateRow {
         key: key.to_owned(),
         value: Bytes::from_static(value.as_bytes()),
@@ -89,7 +85,7 @@ async fn a_cycle_is_one_call_with_one_end() {
     let expected = json!({"success":true,"query_id":ID_TEXT,"partition_id":"7","queueName":"in",
         "state_ops_applied":2,"push_results":[push("t"), push(ID_TEXT)],
         "ack_result":{"success":true,"count":3,"lease_released":true,"dlq":false}});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    reply.assert_json(200, &expected);
     let asked = node.fake.cycles.lock().unwrap().pop().unwrap();
     let lease = Uuid::parse(ID_TEXT);
     let settle = BatchSettle { group: "__QUEUE_MODE__".to_owned(), lease, step: BatchStep::Whole };

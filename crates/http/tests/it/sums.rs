@@ -1,24 +1,20 @@
 //! What is left to do, sums over queues, and the message list.
 
-use bytes::Bytes;
 use queen_api::{
     Backlog, BusyPartition, BusyPartitions, ConsumeMode, Counts, DamagedMessages, LabelSummary,
     Message, MessagePage, MessageRow, MessageStatus, Overview, QueueDepth, Spread,
 };
-use queen_record::ids::{EntryIndex, Micros, Offset, TxHash};
+use queen_record::ids::{EntryIndex, Micros, TxHash};
 use serde_json::json;
 
-use crate::fake::ID;
+use crate::fake::{AT, ID, ID_TEXT, message};
 use crate::node::Node;
-
-const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
-const AT: Micros = Micros(1_790_932_443_512_887);
 
 #[tokio::test]
 async fn depth_of_a_group_that_conflates_is_counted_in_partitions() {
     let node = Node::start().await;
     let reply = node.get("/api/v1/resources/queues/orders/depth").await;
-    assert_eq!((reply.status, reply.json()), (404, json!({"error":"Queue not found"})));
+    reply.assert_json(404, &json!({"error":"Queue not found"}));
     let backlog = Backlog { pending: 9, processing: 4 };
     let depth = QueueDepth {
         total: backlog,
@@ -112,15 +108,7 @@ async fn sums_by_label_and_over_all() {
 #[tokio::test]
 async fn the_message_list() {
     let node = Node::start().await;
-    let message = Message {
-        offset: Offset(17),
-        id: ID,
-        transaction_id: Bytes::from_static(b"t"),
-        trace_id: None,
-        producer_sub: Some(Bytes::from_static(b"sub")),
-        data: Bytes::from_static(b"{ }"),
-        created: AT,
-    };
+    let message = Message { producer_sub: Some("sub".into()), ..message(17, "t", "{ }") };
     let row = MessageRow {
         message,
         encrypted: false,
@@ -172,7 +160,6 @@ async fn the_message_list() {
     node.get("/api/v1/messages").await;
     assert_eq!(node.fake.reads.page_queries.lock().unwrap().pop().unwrap().limit, 200);
     for bad in ["status=done", "from=soon", "limit=1.5", "queue=%FF"] {
-        let reply = node.get(&format!("/api/v1/messages?{bad}")).await;
-        assert_eq!((reply.status, &reply.json()["code"]), (400, &json!("bad_request")), "{bad}");
+        node.get(&format!("/api/v1/messages?{bad}")).await.assert_code(400, "bad_request");
     }
 }

@@ -26,9 +26,9 @@ async fn switches_are_shown_and_turned() {
     };
     assert_eq!(node.get(KV_TIMERS).await.json(), shown(true, true, true));
     let reply = node.post(KV_TIMERS, r#"{"timersFire":false,"kv":false,"more":1}"#).await;
-    assert_eq!((reply.status, reply.json()), (200, shown(false, true, false)));
+    reply.assert_json(200, &shown(false, true, false));
     let reply = node.post(KV_TIMERS, r#"{"timersSchedule":false,"kv":true}"#).await;
-    assert_eq!((reply.status, reply.json()), (200, shown(true, false, false)));
+    reply.assert_json(200, &shown(true, false, false));
     assert_eq!(node.get(KV_TIMERS).await.json(), shown(true, false, false));
 
     assert_eq!(node.get(EPHEMERAL).await.json(), json!({"ephemeralEnabled":true}));

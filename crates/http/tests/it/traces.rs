@@ -4,9 +4,8 @@ use queen_api::{TraceName, TraceNames, TracePage, TracesOf};
 use queen_record::ids::{Micros, PartitionId};
 use serde_json::json;
 
+use crate::fake::ID_TEXT;
 use crate::node::Node;
-
-const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
 
 #[tokio::test]
 async fn a_trace_is_shown_with_every_field_in_both_spellings() {
@@ -16,7 +15,7 @@ async fn a_trace_is_shown_with_every_field_in_both_spellings() {
             "traceNames":["b","a","b",""],"data":{{"text":"é", "n":1.50}}}}"#
     );
     let reply = node.post("/api/v1/traces", &body).await;
-    assert_eq!((reply.status, reply.json()), (201, json!({"success":true,"traceId":ID_TEXT})));
+    reply.assert_json(201, &json!({"success":true,"traceId":ID_TEXT}));
     let stored = node.fake.traces.lock().unwrap().pop().unwrap();
     assert_eq!(stored.names, ["a", "b"]);
     *node.fake.reads.traces.lock().unwrap() =
@@ -30,7 +29,7 @@ async fn a_trace_is_shown_with_every_field_in_both_spellings() {
         "queue_name":"in","partition_name":"p","data":{"text":"é","n":1.5},"message_payload":null});
     let expected =
         json!({"traces":[trace],"events":[trace],"total":9,"pagination":{"limit":5,"offset":2}});
-    assert_eq!((reply.status, reply.json()), (200, expected));
+    reply.assert_json(200, &expected);
     // As it was sent.
     assert!(reply.body.contains(r#""data":{"text":"é", "n":1.50}"#), "{reply:?}");
     assert_eq!(node.get("/api/v1/traces/by-name/a/b").await.status, 200);
@@ -46,9 +45,8 @@ async fn what_cannot_be_traced_is_refused() {
     assert_eq!((reply.status, &reply.json()["error"]), (400, &json!("transactionId is required")));
     for partition in ["\"404\"", "\"x\"", "null"] {
         let body = format!(r#"{{"transactionId":"t","partitionId":{partition}}}"#);
-        let reply = node.post("/api/v1/traces", &body).await;
         let expected = json!({"success":false,"error":"Partition not found"});
-        assert_eq!((reply.status, reply.json()), (404, expected), "{partition}");
+        node.post("/api/v1/traces", &body).await.assert_json(404, &expected);
     }
     let names = vec!["\"n\""; 65].join(",");
     let body = format!(r#"{{"transactionId":"t","partitionId":7,"traceNames":[{names}]}}"#);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use queen_api::{
     AckAnswer, AckDone, AckStatus, Chosen, Claim, Extended, Message, PopAnswer, PopRequest,
     PopTarget, PushAnswer, PushStatus, QUEUE_MODE, Subscribe,
@@ -12,10 +11,8 @@ use queen_model::{Patch, Refusal};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use serde_json::json;
 
-use crate::fake::{ID, Pop, Pushed};
+use crate::fake::{ID, ID_TEXT, Pop, Pushed, message};
 use crate::node::Node;
-
-const ID_TEXT: &str = "01a0fcd5-2cdf-7000-a9bb-2f832df96c36";
 
 fn pushed(queue: &str, partition: &str, id: Option<&str>, payload: &str) -> Pushed {
     Pushed {
@@ -79,18 +76,6 @@ async fn an_empty_push_is_made() {
     assert!(node.fake.pushed.lock().unwrap().is_empty());
 }
 
-fn message(offset: u64, data: &'static str) -> Message {
-    Message {
-        offset: Offset(offset),
-        id: ID,
-        transaction_id: Bytes::from_static(b"t\"1"),
-        trace_id: None,
-        producer_sub: None,
-        data: Bytes::from_static(data.as_bytes()),
-        created: Micros(1_790_932_443_512_887),
-    }
-}
-
 fn claim(id: u64, partition: &str, messages: Vec<Message>) -> Claim {
     Claim { partition_id: PartitionId(id), partition: partition.into(), attempt: 2, messages }
 }
@@ -99,8 +84,8 @@ fn claim(id: u64, partition: &str, messages: Vec<Message>) -> Claim {
 async fn a_pop_answer_holds_payloads_byte_for_byte() {
     let node = Node::start().await;
     let claims = vec![
-        claim(4, "c/42", vec![message(0, r#"{ "a" : 1.0 }"#), message(1, "")]),
-        claim(5, "p", vec![message(9, "7")]),
+        claim(4, "c/42", vec![message(0, "t\"1", r#"{ "a" : 1.0 }"#), message(1, "t\"1", "")]),
+        claim(5, "p", vec![message(9, "t\"1", "7")]),
     ];
     let answer = PopAnswer { lease: Some(ID), claims, ..PopAnswer::default() };
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
@@ -127,7 +112,7 @@ async fn a_pop_answer_holds_payloads_byte_for_byte() {
 async fn a_pop_without_a_lease_and_with_autopilot() {
     let node = Node::start().await;
     let answer = PopAnswer {
-        claims: vec![claim(4, "p", vec![message(0, "1")])],
+        claims: vec![claim(4, "p", vec![message(0, "t\"1", "1")])],
         chosen: Some(Chosen { batch: 7, partitions: 64 }),
         ..PopAnswer::default()
     };
@@ -172,9 +157,8 @@ async fn a_pop_by_labels_names_one_and_does_not_wait() {
     let request = popped(&node, "/api/v1/pop?namespace=billing&task=&wait=true").await;
     let target = PopTarget::Labels { namespace: Some("billing".into()), task: None };
     assert_eq!((request.target, request.wait), (target, false));
-    let reply = node.get("/api/v1/pop?task=").await;
     let expected = json!({"success":false,"error":"namespace or task is required","messages":[]});
-    assert_eq!((reply.status, reply.json()), (400, expected));
+    node.get("/api/v1/pop?task=").await.assert_json(400, &expected);
 }
 
 #[tokio::test]
@@ -363,7 +347,7 @@ async fn requests_and_messages_are_counted() {
     let body = r#"{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}"#;
     node.post("/api/v1/push", body).await;
     let answer = PopAnswer {
-        claims: vec![claim(4, "p", vec![message(0, "1")])],
+        claims: vec![claim(4, "p", vec![message(0, "t\"1", "1")])],
         chosen: Some(Chosen { batch: 7, partitions: 64 }),
         ..PopAnswer::default()
     };
