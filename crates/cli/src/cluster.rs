@@ -14,20 +14,11 @@ use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
 use crate::failure::Failure;
 use crate::node::{Connection, Node};
 use crate::output::{Output, print_line};
-use crate::table::{Column, Table, or_dash};
+use crate::table::Column::{Number, Text};
+use crate::table::{Table, or_dash};
 use crate::{note, retry, time};
 use procedure::Procedure;
 use view::View;
-
-const COLUMNS: &[Column] = &[
-    Column::Number("NODE"),
-    Column::Text("ROLE"),
-    Column::Text("HEALTH"),
-    Column::Number("LAG"),
-    Column::Text("VERSION"),
-    Column::Text("RAFT"),
-    Column::Text("HTTP"),
-];
 
 /// Longer than a failover takes with the default settings.
 const ELECTION_WAIT: Duration = Duration::from_secs(4);
@@ -123,8 +114,7 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
     if json {
         output.json_of(&view)?;
     } else {
-        let mut table = Table::new(COLUMNS);
-        for member in &view.members {
+        let table = Table::of(&view.members, |member| {
             let role = if view.leads_any(member.id) {
                 "leader"
             } else if member.voter {
@@ -132,16 +122,16 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
             } else {
                 "learner"
             };
-            table.row(&[
-                &member.id,
-                &role,
-                &member.problem.as_deref().unwrap_or("healthy"),
-                &or_dash(member.lag),
-                &or_dash(member.version.as_ref()),
-                &member.raft,
-                &member.http,
-            ]);
-        }
+            [
+                Number("NODE").with(member.id),
+                Text("ROLE").with(role),
+                Text("HEALTH").with(member.problem.as_deref().unwrap_or("healthy")),
+                Number("LAG").with(or_dash(member.lag)),
+                Text("VERSION").with(or_dash(member.version.as_ref())),
+                Text("RAFT").with(&member.raft),
+                Text("HTTP").with(&member.http),
+            ]
+        });
         output.table(&table, "no members")?;
         if !view.groups.is_empty() {
             groups::print(&view.groups, &mut output)?;

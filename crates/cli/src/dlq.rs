@@ -3,8 +3,6 @@
 mod filter;
 mod redrive;
 
-use std::borrow::Cow;
-
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
@@ -14,21 +12,10 @@ use super::confirm::Confirmation;
 use super::failure::Failure;
 use super::node::{Call, Connection, Node};
 use super::output::{Output, print_line};
-use super::table::{Column, Table};
+use super::table::Column::{Number, Text};
+use super::table::Table;
 use super::{counted, names, note};
 use filter::{Filter, FilterArgs};
-
-const LETTERS: &[Column] = &[
-    Column::Text("ID"),
-    Column::Text("FAILED"),
-    Column::Text("QUEUE"),
-    Column::Text("PARTITION"),
-    Column::Text("GROUP"),
-    Column::Number("OFFSET"),
-    Column::Number("RETRIES"),
-    Column::Text("TRANSACTION"),
-    Column::Text("ERROR"),
-];
 
 /// List, replay or purge.
 #[derive(Debug, clap::Args)]
@@ -132,23 +119,16 @@ struct Page<'a> {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Letter<'a> {
-    #[serde(borrow)]
-    id: Cow<'a, str>,
-    #[serde(borrow)]
-    failed_at: Cow<'a, str>,
-    #[serde(borrow)]
-    queue: Cow<'a, str>,
-    #[serde(borrow)]
-    partition: Cow<'a, str>,
-    #[serde(borrow)]
-    consumer_group: Cow<'a, str>,
+struct Letter {
+    id: String,
+    failed_at: String,
+    queue: String,
+    partition: String,
+    consumer_group: String,
     offset: i64,
     retry_count: u64,
-    #[serde(borrow)]
-    transaction_id: Cow<'a, str>,
-    #[serde(borrow)]
-    error_message: Cow<'a, str>,
+    transaction_id: String,
+    error_message: String,
 }
 
 fn page_of(filter: &Filter<'_>, limit: u32) -> Call {
@@ -159,25 +139,24 @@ fn list(args: &List, node: &Node) -> Result<(), Failure> {
     let filter = args.filter.resolve(args.queue.as_deref())?;
     let reply = node.call(&page_of(&filter, args.limit.unwrap_or(100)))?;
     let page: Page<'_> = reply.read()?;
-    let rows: Vec<Letter<'_>> = reply.part(page.messages)?;
+    let rows: Vec<Letter> = reply.part(page.messages)?;
     let mut output = Output::new();
     if args.json {
         output.json(page.messages)?;
     } else {
-        let mut table = Table::new(LETTERS);
-        for row in &rows {
-            table.row(&[
-                &row.id,
-                &row.failed_at,
-                &row.queue,
-                &row.partition,
-                &row.consumer_group,
-                &row.offset,
-                &row.retry_count,
-                &row.transaction_id,
-                &row.error_message,
-            ]);
-        }
+        let table = Table::of(&rows, |row| {
+            [
+                Text("ID").with(&row.id),
+                Text("FAILED").with(&row.failed_at),
+                Text("QUEUE").with(&row.queue),
+                Text("PARTITION").with(&row.partition),
+                Text("GROUP").with(&row.consumer_group),
+                Number("OFFSET").with(row.offset),
+                Number("RETRIES").with(row.retry_count),
+                Text("TRANSACTION").with(&row.transaction_id),
+                Text("ERROR").with(&row.error_message),
+            ]
+        });
         output.table(&table, "no dead letters")?;
     }
     output.flush()?;

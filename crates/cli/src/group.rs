@@ -11,22 +11,13 @@ use crate::failure::Failure;
 use crate::names::{self, Subscription};
 use crate::node::{Call, Connection, Node};
 use crate::output::{Output, print_line};
-use crate::table::{Column, Table};
+use crate::table::Column::{Number, Text};
+use crate::table::Table;
 use crate::time::{Position, span};
 use crate::{counted, lag, note};
 
 /// Lagging partitions that `group info` shows.
 const LAGGING_SHOWN: u32 = 10;
-
-const COLUMNS: &[Column] = &[
-    Column::Text("GROUP"),
-    Column::Text("QUEUE"),
-    Column::Number("LAG"),
-    Column::Number("AGE"),
-    Column::Number("PARTITIONS"),
-    Column::Number("LAGGING"),
-    Column::Text("LAST POLL"),
-];
 
 /// The arguments of `queen group`.
 #[derive(Debug, clap::Args)]
@@ -110,19 +101,17 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 
 /// One row for each group and queue.
 pub(crate) fn table(rows: &[Subscription], activity: &Activity) -> Table {
-    let mut table = Table::new(COLUMNS);
-    for row in rows {
-        table.row(&[
-            &row.name,
-            &row.queue_name,
-            &row.total_lag,
-            &span(row.max_time_lag),
-            &row.partitions,
-            &row.partitions_with_lag,
-            &activity.describe(&row.name, &row.queue_name),
-        ]);
-    }
-    table
+    Table::of(rows, |row| {
+        [
+            Text("GROUP").with(&row.name),
+            Text("QUEUE").with(&row.queue_name),
+            Number("LAG").with(row.total_lag),
+            Number("AGE").with(span(row.max_time_lag)),
+            Number("PARTITIONS").with(row.partitions),
+            Number("LAGGING").with(row.partitions_with_lag),
+            Text("LAST POLL").with(activity.describe(&row.name, &row.queue_name)),
+        ]
+    })
 }
 
 fn info(args: &Info, node: &Node) -> Result<(), Failure> {

@@ -1,6 +1,5 @@
 //! `queen groups`: the consumer groups and how far behind they are, or one by partition.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 
@@ -11,31 +10,12 @@ use super::activity::Activity;
 use super::failure::Failure;
 use super::node::{Call, CallError, Connection, Node};
 use super::output::Output;
+use super::table::Column::{Number, Text};
 use super::table::{Column, Table, or_dash};
 use super::{names, note};
 
-const LAST_POLL: Column = Column::Text("LAST POLL");
-const KAFKA_MEMBERS: Column = Column::Number("KAFKA MEMBERS");
-
-const GROUPS: &[Column] = &[
-    Column::Text("GROUP"),
-    Column::Text("QUEUE"),
-    Column::Text("STATE"),
-    Column::Number("LAG"),
-    Column::Number("SECONDS"),
-    Column::Number("PARTITIONS"),
-    Column::Number("LAGGING"),
-    Column::Text("MODE"),
-];
-
-const CURSORS: &[Column] = &[
-    Column::Text("QUEUE"),
-    Column::Text("PARTITION"),
-    Column::Number("CONSUMED"),
-    Column::Number("LAG"),
-    Column::Number("SECONDS"),
-    Column::Text("LEASED"),
-];
+const LAST_POLL: Column = Text("LAST POLL");
+const KAFKA_MEMBERS: Column = Number("KAFKA MEMBERS");
 
 /// The arguments of `queen groups`.
 #[derive(Debug, clap::Args)]
@@ -66,21 +46,17 @@ pub struct Args {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Group<'a> {
-    #[serde(borrow)]
-    name: Cow<'a, str>,
-    #[serde(borrow)]
-    queue_name: Cow<'a, str>,
-    #[serde(borrow)]
-    state: Cow<'a, str>,
+struct Group {
+    name: String,
+    queue_name: String,
+    state: String,
     total_lag: i64,
     max_time_lag: i64,
     partition_cursors: i64,
     /// Not told by other nodes that speak this API.
     partitions: Option<i64>,
     partitions_with_lag: i64,
-    #[serde(borrow)]
-    subscription_mode: Option<Cow<'a, str>>,
+    subscription_mode: Option<String>,
     /// Only a Kafka group has it.
     live_members: Option<u64>,
 }
@@ -88,13 +64,10 @@ struct Group<'a> {
 /// A group's place in one partition.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Cursor<'a> {
-    #[serde(borrow)]
-    partition: Cow<'a, str>,
-    #[serde(borrow)]
-    worker_id: Option<Cow<'a, str>>,
-    #[serde(borrow)]
-    last_consumed_at: Option<Cow<'a, str>>,
+struct Cursor {
+    partition: String,
+    worker_id: Option<String>,
+    last_consumed_at: Option<String>,
     total_consumed: i64,
     offset_lag: i64,
     time_lag_seconds: i64,
@@ -106,7 +79,7 @@ struct Cursor<'a> {
 struct Row<'a> {
     queue: &'a str,
     #[serde(flatten)]
-    cursor: &'a Cursor<'a>,
+    cursor: &'a Cursor,
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
@@ -139,7 +112,7 @@ fn groups(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
     if args.json && activity.is_none() {
         return output.json(reply.read()?);
     }
-    let mut rows: Vec<Group<'_>> = reply.read()?;
+    let mut rows: Vec<Group> = reply.read()?;
     if let (true, Some(activity)) = (args.json, &activity) {
         let objects = reply.read::<Vec<Value>>()?.into_iter().zip(&rows);
         let objects =
@@ -147,22 +120,21 @@ fn groups(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
         return output.json_of(&objects.collect::<Vec<_>>());
     }
     rows.sort_by(|a, b| (&a.name, &a.queue_name).cmp(&(&b.name, &b.queue_name)));
-    let mut table = Table::new(GROUPS);
-    for row in &rows {
+    let mut table = Table::of(&rows, |row| {
         let mode = or_dash(row.subscription_mode.as_ref());
         // Scripts keep the API's word, which people take for a failure.
         let state = if activity.is_some() && row.state == "Dead" { "New" } else { &row.state };
-        table.row(&[
-            &row.name,
-            &row.queue_name,
-            &state,
-            &row.total_lag,
-            &row.max_time_lag,
-            &row.partitions.unwrap_or(row.partition_cursors),
-            &row.partitions_with_lag,
-            &mode,
-        ]);
-    }
+        [
+            Text("GROUP").with(&row.name),
+            Text("QUEUE").with(&row.queue_name),
+            Text("STATE").with(state),
+            Number("LAG").with(row.total_lag),
+            Number("SECONDS").with(row.max_time_lag),
+            Number("PARTITIONS").with(row.partitions.unwrap_or(row.partition_cursors)),
+            Number("LAGGING").with(row.partitions_with_lag),
+            Text("MODE").with(mode),
+        ]
+    });
     if let Some(activity) = activity {
         table.add_column(
             LAST_POLL,
@@ -177,9 +149,8 @@ fn groups(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
 
 fn cursors(args: &Args, node: &Node, group: &str, output: &mut Output) -> Result<(), Failure> {
     #[derive(Deserialize)]
-    struct OnQueue<'a> {
-        #[serde(borrow)]
-        partitions: Vec<Cursor<'a>>,
+    struct OnQueue {
+        partitions: Vec<Cursor>,
         #[serde(default, rename = "partitionsTruncated")]
         truncated: bool,
     }
@@ -189,7 +160,7 @@ fn cursors(args: &Args, node: &Node, group: &str, output: &mut Output) -> Result
         names::require_group(node, group, None)?;
     }
     let reply = reply?;
-    let queues: BTreeMap<String, OnQueue<'_>> = reply.read()?;
+    let queues: BTreeMap<String, OnQueue> = reply.read()?;
     if queues.values().any(|queue| queue.truncated) {
         note("the list of partitions is truncated: `queen groups` shows the complete totals");
     }
@@ -206,18 +177,17 @@ fn cursors(args: &Args, node: &Node, group: &str, output: &mut Output) -> Result
         }
         (false, _) => {}
     }
-    let mut table = Table::new(CURSORS);
-    for Row { queue, cursor } in &rows {
+    let mut table = Table::of(&rows, |Row { queue, cursor }| {
         let leased = if cursor.lease_active { "yes" } else { "no" };
-        table.row(&[
-            queue,
-            &cursor.partition,
-            &cursor.total_consumed,
-            &cursor.offset_lag,
-            &cursor.time_lag_seconds,
-            &leased,
-        ]);
-    }
+        [
+            Text("QUEUE").with(queue),
+            Text("PARTITION").with(&cursor.partition),
+            Number("CONSUMED").with(cursor.total_consumed),
+            Number("LAG").with(cursor.offset_lag),
+            Number("SECONDS").with(cursor.time_lag_seconds),
+            Text("LEASED").with(leased),
+        ]
+    });
     if let Some(activity) = activity {
         table.add_column(LAST_POLL, rows.iter().map(|row| activity.describe(group, row.queue)));
     }

@@ -10,19 +10,14 @@ use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
+use crate::table::Column::{Number, Text};
 use crate::table::{Column, Table, or_dash};
 use crate::{escape, names, note, payload, time};
 
 /// Keys in one request.
 const PAGE: usize = 100;
 
-const NAMESPACES: &[Column] = &[Column::Text("NAMESPACE"), Column::Number("KEYS")];
-const KEYS: &[Column] = &[
-    Column::Text("KEY"),
-    Column::Number("VERSION"),
-    Column::Text("EXPIRES"),
-    Column::Text("VALUE"),
-];
+const NAMESPACES: &[Column] = &[Text("NAMESPACE"), Number("KEYS")];
 
 /// The arguments of `queen kv`.
 #[derive(Debug, clap::Args)]
@@ -341,10 +336,14 @@ fn list_keys(
     if args.json {
         return output.json_of(&rows);
     }
-    let mut table = Table::new(KEYS);
-    for row in &rows {
+    let table = Table::of(&rows, |row| {
         let expires = or_dash(row.expires_at.as_ref());
-        table.row(&[&row.key, &row.version, &expires, &escape::json(row.value.get())]);
-    }
+        [
+            Text("KEY").with(&row.key),
+            Number("VERSION").with(row.version),
+            Text("EXPIRES").with(expires),
+            Text("VALUE").with(escape::json(row.value.get())),
+        ]
+    });
     output.table(&table, "no keys")
 }

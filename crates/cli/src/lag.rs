@@ -7,21 +7,12 @@ use serde_json::value::RawValue;
 use crate::failure::Failure;
 use crate::node::{Call, Connection, Node};
 use crate::output::Output;
-use crate::table::{Column, Table};
+use crate::table::Column::{Number, Text};
+use crate::table::Table;
 use crate::{names, note, retry, time};
 
 /// More rows than a group has leases in practice.
 const UNLEASED_SEARCH_ROWS: u32 = 1000;
-
-const COLUMNS: &[Column] = &[
-    Column::Text("QUEUE"),
-    Column::Text("GROUP"),
-    Column::Text("PARTITION"),
-    Column::Number("LAG"),
-    Column::Number("AGE"),
-    Column::Text("REASON"),
-    Column::Text("EXPLANATION"),
-];
 
 /// The arguments of `queen lag`.
 #[derive(Debug, clap::Args)]
@@ -83,18 +74,17 @@ pub(crate) fn request(queue: Option<&str>, group: Option<&str>, limit: u32) -> C
 pub(crate) fn fetch(node: &Node, call: &Call) -> Result<(Report, Table), Failure> {
     let reply = node.call(call)?;
     let report: Report = reply.read()?;
-    let mut table = Table::new(COLUMNS);
-    for row in reply.part::<Vec<Row>>(&report.partitions)? {
-        table.row(&[
-            &row.queue,
-            &row.consumer_group,
-            &row.partition,
-            &row.lag,
-            &crate::table::or_dash(row.lag_seconds.map(time::span)),
-            &row.reason,
-            &row.explanation,
-        ]);
-    }
+    let table = Table::of(reply.part::<Vec<Row>>(&report.partitions)?, |row| {
+        [
+            Text("QUEUE").with(&row.queue),
+            Text("GROUP").with(&row.consumer_group),
+            Text("PARTITION").with(&row.partition),
+            Number("LAG").with(row.lag),
+            Number("AGE").with(crate::table::or_dash(row.lag_seconds.map(time::span))),
+            Text("REASON").with(&row.reason),
+            Text("EXPLANATION").with(&row.explanation),
+        ]
+    });
     Ok((report, table))
 }
 

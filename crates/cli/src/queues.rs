@@ -1,35 +1,14 @@
 //! `queen queues`: the queues, or the partitions of one.
 
-use std::borrow::Cow;
-
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::failure::Failure;
 use super::node::{Call, CallError, Connection, Node};
 use super::output::Output;
-use super::table::{Column, Table, or_dash};
+use super::table::Column::{Number, Text};
+use super::table::{Table, or_dash};
 use super::{names, note};
-
-const QUEUES: &[Column] = &[
-    Column::Text("QUEUE"),
-    Column::Number("PARTITIONS"),
-    Column::Number("MESSAGES"),
-    Column::Number("PENDING"),
-    Column::Number("PROCESSING"),
-    Column::Number("COMPLETED"),
-    Column::Number("DEAD"),
-];
-
-const PARTITIONS: &[Column] = &[
-    Column::Text("PARTITION"),
-    Column::Number("MESSAGES"),
-    Column::Number("PENDING"),
-    Column::Number("PROCESSING"),
-    Column::Number("COMPLETED"),
-    Column::Number("DEAD"),
-    Column::Text("NEWEST"),
-];
 
 /// The arguments of `queen queues`.
 #[derive(Debug, clap::Args)]
@@ -63,9 +42,8 @@ struct Counts {
 }
 
 #[derive(Debug, Deserialize)]
-struct Queue<'a> {
-    #[serde(borrow)]
-    name: Cow<'a, str>,
+struct Queue {
+    name: String,
     partitions: u64,
     #[serde(default)]
     warnings: Vec<String>,
@@ -74,12 +52,10 @@ struct Queue<'a> {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Partition<'a> {
-    #[serde(borrow)]
-    name: Cow<'a, str>,
+struct Partition {
+    name: String,
     messages: Counts,
-    #[serde(borrow)]
-    newest_message: Option<Cow<'a, str>>,
+    newest_message: Option<String>,
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
@@ -103,14 +79,21 @@ fn queues(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
     if args.json {
         return output.json(answer.queues);
     }
-    let mut rows: Vec<Queue<'_>> = reply.part(answer.queues)?;
+    let mut rows: Vec<Queue> = reply.part(answer.queues)?;
     rows.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut table = Table::new(QUEUES);
-    for Queue { name, partitions, warnings, messages: counts } in &rows {
+    let table = Table::of(&rows, |Queue { name, partitions, warnings, messages: counts }| {
         warn(name, warnings);
         let Counts { total, pending, processing, completed, dead_letter } = counts;
-        table.row(&[name, partitions, total, pending, processing, completed, dead_letter]);
-    }
+        [
+            Text("QUEUE").with(name),
+            Number("PARTITIONS").with(partitions),
+            Number("MESSAGES").with(total),
+            Number("PENDING").with(pending),
+            Number("PROCESSING").with(processing),
+            Number("COMPLETED").with(completed),
+            Number("DEAD").with(dead_letter),
+        ]
+    });
     let is_filtered = table.is_empty() && names::is_limited(node);
     output
         .table(&table, if is_filtered { "no queues that this token can read" } else { "no queues" })
@@ -137,13 +120,20 @@ fn partitions(args: &Args, node: &Node, queue: &str, output: &mut Output) -> Res
     if args.json {
         return output.json(answer.partitions);
     }
-    let rows: Vec<Partition<'_>> = reply.part(answer.partitions)?;
-    let mut table = Table::new(PARTITIONS);
-    for Partition { name, messages: counts, newest_message } in &rows {
+    let rows: Vec<Partition> = reply.part(answer.partitions)?;
+    let table = Table::of(&rows, |Partition { name, messages: counts, newest_message }| {
         let Counts { total, pending, processing, completed, dead_letter } = counts;
         let newest = or_dash(newest_message.as_ref());
-        table.row(&[name, total, pending, processing, completed, dead_letter, &newest]);
-    }
+        [
+            Text("PARTITION").with(name),
+            Number("MESSAGES").with(total),
+            Number("PENDING").with(pending),
+            Number("PROCESSING").with(processing),
+            Number("COMPLETED").with(completed),
+            Number("DEAD").with(dead_letter),
+            Text("NEWEST").with(newest),
+        ]
+    });
     output.table(&table, "no partitions")
 }
 

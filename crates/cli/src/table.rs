@@ -15,6 +15,13 @@ pub enum Column {
     Number(&'static str),
 }
 
+impl Column {
+    /// A cell of this column, for [`Table::of`].
+    pub(crate) fn with(self, value: impl Display) -> (Self, String) {
+        (self, escape::text(&value.to_string()).into_owned())
+    }
+}
+
 /// Rows under a header.
 #[derive(Debug)]
 pub struct Table {
@@ -26,6 +33,20 @@ impl Table {
     /// A table without rows.
     pub fn new(columns: &'static [Column]) -> Self {
         Self { columns: columns.to_vec(), rows: Vec::new() }
+    }
+
+    /// A table with a row for each item. The cells name their columns.
+    pub(crate) fn of<T, const N: usize>(
+        items: impl IntoIterator<Item = T>,
+        mut cells: impl FnMut(T) -> [(Column, String); N],
+    ) -> Self {
+        let mut table = Self::new(&[]);
+        for item in items {
+            let (columns, row) = cells(item).into_iter().unzip();
+            table.columns = columns;
+            table.rows.push(row);
+        }
+        table
     }
 
     /// Adds a row; one cell per column.

@@ -13,19 +13,14 @@ use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
+use crate::table::Column::Text;
 use crate::table::{Column, Table};
 use crate::{escape, names, note, payload, time};
 
 /// Timers in one request.
 const PAGE: usize = 1000;
 
-const TIMERS: &[Column] = &[
-    Column::Text("KEY"),
-    Column::Text("DUE"),
-    Column::Text("PARTITION"),
-    Column::Text("TRANSACTION"),
-];
-const PROPERTIES: &[Column] = &[Column::Text("PROPERTY"), Column::Text("VALUE")];
+const PROPERTIES: &[Column] = &[Text("PROPERTY"), Text("VALUE")];
 
 /// The arguments of `queen timer`.
 #[derive(Debug, clap::Args)]
@@ -251,10 +246,14 @@ fn list(node: &Node, args: &List) -> Result<(), Failure> {
     if args.json {
         output.json_of(&rows)?;
     } else {
-        let mut table = Table::new(TIMERS);
-        for row in &rows {
-            table.row(&[&row.key, &row.deliver_at, &row.partition, &row.txn]);
-        }
+        let table = Table::of(&rows, |row| {
+            [
+                Text("KEY").with(&row.key),
+                Text("DUE").with(&row.deliver_at),
+                Text("PARTITION").with(&row.partition),
+                Text("TRANSACTION").with(&row.txn),
+            ]
+        });
         output.table(&table, "no timers")?;
     }
     output.flush()

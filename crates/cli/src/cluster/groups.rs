@@ -6,15 +6,8 @@ use super::view::View;
 use crate::failure::Failure;
 use crate::node::{Call, Node};
 use crate::output::{Output, print_line};
-use crate::table::{Column, Table, or_dash};
-
-const COLUMNS: &[Column] = &[
-    Column::Number("GROUP"),
-    Column::Number("LEADER"),
-    Column::Number("TERM"),
-    Column::Text("VOTERS"),
-    Column::Number("MAX LAG"),
-];
+use crate::table::Column::{Number, Text};
+use crate::table::{Table, or_dash};
 
 /// One group's own view of the members.
 #[derive(Debug, Serialize)]
@@ -25,12 +18,17 @@ pub(super) struct Group {
 }
 
 pub(super) fn print(groups: &[Group], output: &mut Output) -> Result<(), Failure> {
-    let mut table = Table::new(COLUMNS);
-    for Group { group, view } in groups {
+    let table = Table::of(groups, |Group { group, view }| {
         let leader = view.leader.filter(|_| view.has_leader());
         let lag = view.members.iter().filter_map(|member| member.lag).max();
-        table.row(&[group, &or_dash(leader), &view.term, &view.voter_list(), &or_dash(lag)]);
-    }
+        [
+            Number("GROUP").with(group),
+            Number("LEADER").with(or_dash(leader)),
+            Number("TERM").with(view.term),
+            Text("VOTERS").with(view.voter_list()),
+            Number("MAX LAG").with(or_dash(lag)),
+        ]
+    });
     output.line("")?;
     output.table(&table, "")
 }
