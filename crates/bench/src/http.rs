@@ -40,6 +40,12 @@ pub(crate) struct Answer<'a> {
 }
 
 impl Answer<'_> {
+    /// Fails unless the request, named by `what`, got this status.
+    pub(crate) fn require(&self, status: u16, what: &str) -> anyhow::Result<()> {
+        ensure!(self.status == status, "{what}: {} {}", self.status, self.excerpt());
+        Ok(())
+    }
+
     /// The start of the body, for an error message.
     pub(crate) fn excerpt(&self) -> String {
         String::from_utf8_lossy(self.body).chars().take(300).collect()

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use tokio::task::JoinSet;
 
+use crate::drain::{Ask, Drain};
 use crate::http::Client;
 use crate::node::Node;
 use crate::wire::{self, Form, Item, Lane, Pad, Pusher};
@@ -61,6 +62,33 @@ pub(crate) struct Pushed {
 }
 
 impl Load {
+    /// JSON pushes to 64 partitions of one queue.
+    pub(crate) fn new(
+        queue: &str,
+        connections: u32,
+        shape: Shape,
+        end: End,
+        pad: Arc<Pad>,
+    ) -> Self {
+        Self {
+            queue: queue.to_owned(),
+            lane: Lane::Partition,
+            connections,
+            lanes: 64,
+            shape,
+            form: Form::Json,
+            end,
+            first_seq: 0,
+            may_fail: false,
+            pad,
+        }
+    }
+
+    /// As many consumers of the same partitions.
+    pub(crate) fn drain(&self, ask: Ask, limit: Duration) -> Drain {
+        Drain::new(&self.queue, self.connections, self.lanes, ask, limit)
+    }
+
     /// Runs all producers to their end.
     pub(crate) async fn run(&self, node: &Node) -> anyhow::Result<Pushed> {
         let mut producers = Vec::new();

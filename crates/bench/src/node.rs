@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use queen_testkit::http::metric;
 use queen_testkit::node::{self, Health, NodeOptions};
 pub(crate) use queen_testkit::scratch::Scratch;
@@ -200,16 +200,17 @@ impl Node {
 
     /// Makes a queue.
     pub(crate) async fn configure(&self, queue: &str) -> anyhow::Result<()> {
+        self.configure_with(queue, "{}").await
+    }
+
+    /// The same with options, as a JSON object.
+    pub(crate) async fn configure_with(&self, queue: &str, options: &str) -> anyhow::Result<()> {
         if !self.is_broker {
             return Ok(());
         }
         let mut client = self.connect().await?;
-        let body = format!("{{\"queue\":\"{queue}\",\"options\":{{}}}}");
-        let answer = client.post("/api/v1/configure", body.as_bytes()).await?;
-        if answer.status != 200 {
-            bail!("configure: {} {}", answer.status, answer.excerpt());
-        }
-        Ok(())
+        let body = format!("{{\"queue\":\"{queue}\",\"options\":{options}}}");
+        client.post("/api/v1/configure", body.as_bytes()).await?.require(200, "configure")
     }
 }
 

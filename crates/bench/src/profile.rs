@@ -93,9 +93,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
 
 /// The work without a tool that slows it, and all that the machine counts anyway.
 async fn plain(bed: &Bed<'_>, task: Task) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure("fixed").await?;
+    let (_scratch, node) = bed.start_with_queue("fixed").await?;
     let window = Window::open(&node).await?;
     let calls = SyncCounter::all_calls(node.pid(), node.scratch());
     tokio::time::sleep(SyncCounter::SETTLE).await;

@@ -39,7 +39,7 @@ use crate::node::{Node, Program, Scratch};
 use crate::options::{Options, PEERS};
 use crate::proxy::Link;
 use crate::site::{Site, Through};
-use crate::wire::{Form, Lane, Pad};
+use crate::wire::{Lane, Pad};
 
 /// How long a server warms up before it is measured.
 const WARM_UP: Duration = Duration::from_millis(400);
@@ -178,6 +178,20 @@ impl<'a> Bed<'a> {
         own.chain(self.options.settings.iter().cloned()).collect()
     }
 
+    /// Starts a single broker on a new directory, and creates a queue.
+    pub(crate) async fn start_with_queue(&self, queue: &str) -> anyhow::Result<(Scratch, Node)> {
+        let scratch = self.scratch()?;
+        let node = Node::start(&self.broker(), scratch.path()).await?;
+        node.configure(queue).await?;
+        Ok((scratch, node))
+    }
+
+    /// Starts a single broker with a scenario's own settings.
+    async fn start_with(&self, own: &[(&str, &str)], dir: &Scratch) -> anyhow::Result<Node> {
+        let (binary, settings) = (&self.options.binary, &self.settings(own));
+        Node::start(&Program::Broker { binary, settings }, dir.path()).await
+    }
+
     /// Starts the broker, or the three that are one.
     async fn start(&self, scratch: &Scratch) -> anyhow::Result<Site> {
         self.start_program(&self.broker(), scratch).await
@@ -207,18 +221,7 @@ impl<'a> Bed<'a> {
 
     /// A load of single partitions of one queue that ends after the options' time.
     pub(crate) fn load(&self, queue: &str, connections: u32, shape: Shape) -> Load {
-        Load {
-            queue: queue.to_owned(),
-            lane: Lane::Partition,
-            connections,
-            lanes: 64,
-            shape,
-            form: Form::Json,
-            end: End::After(self.options.time),
-            first_seq: 0,
-            may_fail: false,
-            pad: self.pad.clone(),
-        }
+        Load::new(queue, connections, shape, End::After(self.options.time), self.pad.clone())
     }
 }
 
@@ -228,6 +231,12 @@ async fn warm_up(load: &Load, node: &Node) -> anyhow::Result<()> {
     node.configure(&queue).await?;
     Load { queue, end: End::After(WARM_UP), ..load.clone() }.run(node).await?;
     Ok(())
+}
+
+/// Lets a server rest, and reads its anonymous memory.
+async fn anon_bytes_at_rest(node: &Node) -> f64 {
+    tokio::time::sleep(REST).await;
+    crate::usage::memory(node.pid()).anon_bytes as f64
 }
 
 /// The longest that consumers may take for so many messages, on a busy machine too.

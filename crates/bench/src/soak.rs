@@ -376,8 +376,7 @@ fn doctor(
 /// Makes a queue with options.
 async fn configure(client: &mut Client, queue: &str, options: &str) -> anyhow::Result<()> {
     let body = format!("{{\"queue\":\"{queue}\",\"options\":{options}}}");
-    let answer = client.post("/api/v1/configure", body.as_bytes()).await?;
-    ensure!(answer.status == 200, "configure: {} {}", answer.status, answer.excerpt());
+    client.post("/api/v1/configure", body.as_bytes()).await?.require(200, "configure")?;
     Ok(())
 }
 

@@ -21,7 +21,7 @@ use crate::measure::Line;
 use crate::node::{self, Node, Program};
 use crate::proxy::{Link, Proxy};
 use crate::site::Site;
-use crate::wire::{Form, Lane, Pad};
+use crate::wire::Pad;
 use probe::PublishedClient;
 
 const LAG_P99_MS_MAX: f64 = 1000.0;
@@ -69,18 +69,7 @@ async fn start(options: &Options, scratch: &Path, proxy: &mut Proxy) -> anyhow::
 }
 
 fn push_100(queue: &str, end: End) -> Load {
-    Load {
-        queue: queue.to_owned(),
-        lane: Lane::Partition,
-        connections: 8,
-        lanes: 64,
-        shape: Shape::OneLane(100),
-        form: Form::Json,
-        end,
-        first_seq: 0,
-        may_fail: false,
-        pad: Arc::new(Pad::new()),
-    }
+    Load::new(queue, 8, Shape::OneLane(100), end, Arc::new(Pad::new()))
 }
 
 /// The line is wrong if a goal is missed.
@@ -153,7 +142,7 @@ async fn missing(node: &Node, queue: &str, confirmed: &[u64]) -> anyhow::Result<
         let response = client
             .post("/api/v1/fetch", json!({"entries": [entry]}).to_string().as_bytes())
             .await?;
-        ensure!(response.status == 200, "fetch: {} {}", response.status, response.excerpt());
+        response.require(200, "fetch")?;
         let page: Value = serde_json::from_slice(response.body)?;
         missing += count.saturating_sub(page["entries"][0]["highWatermark"].as_u64().unwrap_or(0));
     }

@@ -20,9 +20,7 @@ const HANDLING: Duration = Duration::from_micros(50);
 /// Shape: first by consumers that do nothing else, then, as `work_...`, by consumers that handle each message for 50 us
 /// before they acknowledge. Ratios are times with the broker's choice over times without: below 1 it is faster.
 pub(super) async fn autopilot(bed: &Bed<'_>, messages: u64) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure(QUEUE).await?;
+    let (_scratch, node) = bed.start_with_queue(QUEUE).await?;
     let counts = uneven(messages);
     fill(&node, QUEUE, &bed.pad, &counts).await?;
     let mut line = Line::default();

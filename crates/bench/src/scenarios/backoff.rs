@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use crate::drain::{Ask, Drain, Goal};
+use crate::drain::{Ask, Goal};
 use crate::http::Client;
 use crate::load::Shape;
 use crate::measure::Line;
@@ -52,13 +52,7 @@ pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line>
 
 async fn run(bed: &Bed<'_>, node: &Node) -> anyhow::Result<Line> {
     let load = bed.load(QUEUE, CONNECTIONS, Shape::OneLane(1));
-    let drain = Drain::new(
-        QUEUE,
-        CONNECTIONS,
-        load.lanes,
-        Ask::fixed(1, 1),
-        bed.options.time * 6 + drain_limit(0),
-    );
+    let drain = load.drain(Ask::fixed(1, 1), bed.options.time * 6 + drain_limit(0));
     let goal = Goal::open();
     let pushing = async {
         let pushed = load.run(node).await;

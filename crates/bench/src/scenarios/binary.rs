@@ -53,13 +53,8 @@ async fn pushed(bed: &Bed<'_>, program: &Program<'_>, load: &Load) -> anyhow::Re
     report(&mut line, pushed);
     window.close(&node, messages, requests, &mut line).await?;
     if node.is_broker {
-        let drain = Drain::new(
-            &load.queue,
-            CONNECTIONS,
-            load.lanes,
-            Ask { is_framed: true, ..Ask::fixed(1000, 10) },
-            drain_limit(messages),
-        );
+        let ask = Ask { is_framed: true, ..Ask::fixed(1000, 10) };
+        let drain = load.drain(ask, drain_limit(messages));
         let drained = drain.run(node.port, Goal::of(messages)).await?;
         line.verdict(drained.check.verdict(&confirmed));
     }
@@ -69,9 +64,7 @@ async fn pushed(bed: &Bed<'_>, program: &Program<'_>, load: &Load) -> anyhow::Re
 
 /// One backlog drained by 100 by one group in JSON and by another in stored records.
 pub(super) async fn pop(bed: &Bed<'_>, messages: u64) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure("pop").await?;
+    let (_scratch, node) = bed.start_with_queue("pop").await?;
     let counts = [messages / LANES as u64; LANES];
     let messages = counts.iter().sum();
     fill(&node, "pop", &bed.pad, &counts).await?;
@@ -82,13 +75,9 @@ pub(super) async fn pop(bed: &Bed<'_>, messages: u64) -> anyhow::Result<Line> {
     line.add("batch", BATCH);
     let mut json = None;
     for (name, is_framed) in [("json", false), ("framed", true)] {
-        let drain = Drain::new(
-            "pop",
-            CONNECTIONS,
-            LANES as u32,
-            Ask { group: Some(name.to_owned()), is_framed, ..Ask::fixed(BATCH, 10) },
-            drain_limit(messages) + Duration::from_secs(30),
-        );
+        let ask = Ask { group: Some(name.to_owned()), is_framed, ..Ask::fixed(BATCH, 10) };
+        let limit = drain_limit(messages) + Duration::from_secs(30);
+        let drain = Drain::new("pop", CONNECTIONS, LANES as u32, ask, limit);
         let window = Window::open(&node).await?;
         let drained = drain.run(node.port, Goal::of(messages)).await?;
         let (pops, framed) = (drained.pops, drained.framed);

@@ -206,8 +206,7 @@ async fn probe(bed: &Bed<'_>, node: &Node, is_over: Arc<AtomicBool>) -> anyhow::
                 // A request that had to wait for its connection counts from its scheduled time.
                 let late = due.elapsed() > Duration::from_millis(2);
                 let from = if late { due } else { Instant::now() };
-                let answer = client.post("/api/v1/push", &body).await?;
-                ensure!(answer.status == 201, "push: {} {}", answer.status, answer.excerpt());
+                client.post("/api/v1/push", &body).await?.require(201, "push")?;
                 samples.push((from, micros(from.elapsed())));
             }
             anyhow::Ok(samples)
@@ -249,8 +248,7 @@ async fn scatter(bed: &Bed<'_>, node: &Node, count: u32, time: Duration) -> anyh
                     items.push(Item { lane, seq: turn });
                 }
                 pusher.body(&mut body, &items)?;
-                let answer = client.post("/api/v1/push", &body).await?;
-                ensure!(answer.status == 201, "push: {} {}", answer.status, answer.excerpt());
+                client.post("/api/v1/push", &body).await?.require(201, "push")?;
                 pushed += u64::from(WIDE);
             }
             anyhow::Ok(pushed)

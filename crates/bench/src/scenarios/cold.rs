@@ -25,9 +25,7 @@ const MIB: f64 = 1024.0 * 1024.0;
 /// One message in each of `count` partitions, kill -9, then the time from a cold page cache to a confirmed push, beside the
 /// time that reading the same bytes takes; everything confirmed must come out.
 pub(super) async fn restart(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let mut node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure("restart").await?;
+    let (scratch, mut node) = bed.start_with_queue("restart").await?;
     let load = bed.load("restart", CONNECTIONS, Shape::Spread(WIDE));
     let load = Load { lanes: count, end: End::PerLane(1), ..load };
     let pushed = load.run(&node).await?;
@@ -43,13 +41,7 @@ pub(super) async fn restart(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     line.number("over_floor", line.value("first_push_s") / floor);
     let memory = usage::memory(node.pid());
     line.number("anon_mib", memory.anon_bytes as f64 / MIB);
-    let drain = Drain::new(
-        &load.queue,
-        CONNECTIONS,
-        count,
-        Ask::fixed(WIDE, CLAIMS),
-        drain_limit(count.into()),
-    );
+    let drain = load.drain(Ask::fixed(WIDE, CLAIMS), drain_limit(count.into()));
     let drained = drain.run(node.port, Goal::of(pushed.confirmed.iter().sum())).await?;
     line.verdict(drained.check.verdict(&pushed.confirmed));
     node.stop()?;

@@ -25,9 +25,7 @@ const WIDE: u32 = 100;
 pub(super) async fn ladder(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
     let mut lines = Vec::new();
     for (batch, few, many) in CONNECTIONS {
-        let scratch = bed.scratch()?;
-        let node = Node::start(&bed.broker(), scratch.path()).await?;
-        node.configure("ladder").await?;
+        let (_scratch, node) = bed.start_with_queue("ladder").await?;
         let beside = bed.scratch()?;
         let floor = Node::start(&Program::Floor, beside.path()).await?;
         let load = bed.load("ladder", few, Shape::OneLane(batch));
@@ -68,9 +66,7 @@ pub(super) async fn memory(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
     let mut lines = Vec::new();
     let shown = bed.sized(PARTITIONS.len() - 1, PARTITIONS.len());
     for count in PARTITIONS.into_iter().take(shown) {
-        let scratch = bed.scratch()?;
-        let node = Node::start(&bed.broker(), scratch.path()).await?;
-        node.configure("wide").await?;
+        let (_scratch, node) = bed.start_with_queue("wide").await?;
         let load = bed.load("wide", 8, Shape::Spread(WIDE));
         let pushed = Load { lanes: count, end: End::PerLane(1), ..load }.run(&node).await?;
         ensure!(pushed.messages == u64::from(count), "not every partition was made");
@@ -90,9 +86,7 @@ pub(super) async fn memory(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
 pub(super) async fn starts(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
     let mut lines = Vec::new();
     for messages in MESSAGES {
-        let scratch = bed.scratch()?;
-        let mut node = Node::start(&bed.broker(), scratch.path()).await?;
-        node.configure("kept").await?;
+        let (scratch, mut node) = bed.start_with_queue("kept").await?;
         fill(&node, "kept", &bed.pad, &[messages / LANES; LANES as usize]).await?;
         node.kill();
         let mut line = Line::default();

@@ -8,7 +8,6 @@ use tokio::task::JoinSet;
 use crate::http::Client;
 use crate::load::micros;
 use crate::measure::Line;
-use crate::node::{Node, Program};
 use crate::scenarios::Bed;
 use crate::wire::{self, Item};
 
@@ -19,9 +18,7 @@ const BATCH: u64 = 100;
 pub(super) async fn turns(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
     // What a tenant may push by default is far below what a node can take.
-    let settings = bed.settings(&[("QUEEN_EPHEMERAL_RATE", "0")]);
-    let program = Program::Broker { binary: &bed.options.binary, settings: &settings };
-    let node = Node::start(&program, scratch.path()).await?;
+    let node = bed.start_with(&[("QUEEN_EPHEMERAL_RATE", "0")], &scratch).await?;
     let (started, time) = (Instant::now(), bed.options.time);
     let mut workers = JoinSet::new();
     for lane in 0..WORKERS {
@@ -47,10 +44,7 @@ pub(super) async fn turns(bed: &Bed<'_>) -> anyhow::Result<Line> {
                 }
                 body.extend_from_slice(b"]}");
                 let asked = Instant::now();
-                let answer = client.post("/api/v1/ephemeral/push", &body).await?;
-                if answer.status != 201 {
-                    bail!("push: {} {}", answer.status, answer.excerpt());
-                }
+                client.post("/api/v1/ephemeral/push", &body).await?.require(201, "push")?;
                 pushes.push(micros(asked.elapsed()));
                 let asked = Instant::now();
                 let answer = client.get(&path).await?;

@@ -25,13 +25,8 @@ pub(super) async fn five_groups(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let window = Window::open(&node).await?;
     let goal = Goal::open();
     let drains = (0..GROUPS).map(|number| {
-        Drain::new(
-            &load.queue,
-            CONSUMERS,
-            LANES,
-            Ask { group: Some(format!("g{number}")), ..Ask::fixed(BATCH, 10) },
-            bed.options.time + drain_limit(1_000_000),
-        )
+        let ask = Ask { group: Some(format!("g{number}")), ..Ask::fixed(BATCH, 10) };
+        Drain::new(&load.queue, CONSUMERS, LANES, ask, bed.options.time + drain_limit(1_000_000))
     });
     let pushing = async {
         let pushed = load.run(&node).await;

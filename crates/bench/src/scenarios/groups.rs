@@ -9,7 +9,6 @@ use tokio::task::JoinSet;
 use super::{Bed, REST};
 use crate::http::Client;
 use crate::measure::Line;
-use crate::node::{Node, Program, Scratch};
 use crate::usage;
 
 const IDLE_GROUPS: u32 = 64;
@@ -19,15 +18,6 @@ const BUSY: &str = "bbbbbbbb-0000-4000-8000-000000000000";
 const BUSY_CONNECTIONS: usize = 32;
 const BUSY_BATCH: u64 = 1000;
 const QUIET_PAUSE: Duration = Duration::from_millis(5);
-
-async fn start(bed: &Bed<'_>, scratch: &Scratch, own: &[(&str, &str)]) -> anyhow::Result<Node> {
-    let settings = bed.settings(own);
-    Node::start(
-        &Program::Broker { binary: &bed.options.binary, settings: &settings },
-        scratch.path(),
-    )
-    .await
-}
 
 /// Resident memory with 1 group and with 64, for each replicator.
 pub(super) async fn idle(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
@@ -41,7 +31,7 @@ pub(super) async fn idle(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
                 ("QUEEN_RAFT_REPLICATOR", replicator),
                 ("QUEEN_RAFT_NODE_ID", "1"),
             ];
-            let node = start(bed, &scratch, &own).await?;
+            let node = bed.start_with(&own, &scratch).await?;
             tokio::time::sleep(REST.max(bed.options.time)).await;
             resident.push(usage::memory(node.pid()).rss_bytes as f64 / f64::from(1 << 20));
             node.stop()?;
@@ -69,7 +59,7 @@ pub(super) async fn neighbor(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
             ("QUEEN_TENANCY_HEADER", "true"),
             ("QUEEN_KV_TRUSTED_PROXY", "true"),
         ];
-        let node = start(bed, &scratch, &own).await?;
+        let node = bed.start_with(&own, &scratch).await?;
         let (mut line, time) = (Line::default(), bed.options.time);
         line.add("groups", groups);
         let mut quiet = node.connect().await?.with_tenant(QUIET);
@@ -93,8 +83,7 @@ async fn paced(client: &mut Client, until: Instant) -> anyhow::Result<Vec<u32>> 
     let mut latencies = Vec::new();
     while Instant::now() < until {
         let sent = Instant::now();
-        let answer = client.post("/api/v1/push", body.as_bytes()).await?;
-        ensure!(answer.status == 201, "the quiet tenant: {} {}", answer.status, answer.excerpt());
+        client.post("/api/v1/push", body.as_bytes()).await?.require(201, "the quiet tenant")?;
         latencies.push(sent.elapsed().as_micros() as u32);
         tokio::time::sleep(QUIET_PAUSE).await;
     }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::measure::Line;
-use crate::node::{Node, Program};
+use crate::node::{Node, Scratch};
 use crate::scenarios::{Bed, REST, compare};
 use crate::wire::{self, Form, Item, Lane, PAYLOAD_BYTES, Pad, Pusher};
 use crate::{http, kafka, usage};
@@ -50,7 +50,7 @@ pub(super) async fn against_http(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
     Ok(lines)
 }
 
-async fn start(bed: &Bed<'_>, scratch: &std::path::Path) -> anyhow::Result<(Node, u16)> {
+async fn start(bed: &Bed<'_>, scratch: &Scratch) -> anyhow::Result<(Node, u16)> {
     let port = queen_testkit::ports::free_address()?.port();
     let address = format!("127.0.0.1:{port}");
     let own = [
@@ -58,14 +58,13 @@ async fn start(bed: &Bed<'_>, scratch: &std::path::Path) -> anyhow::Result<(Node
         ("QUEEN_KAFKA_ADDR", &address),
         ("QUEEN_KAFKA_ADVERTISED_ADDR", &address),
     ];
-    let program = Program::Broker { binary: &bed.options.binary, settings: &bed.settings(&own) };
-    Ok((Node::start(&program, scratch).await?, port))
+    Ok((bed.start_with(&own, scratch).await?, port))
 }
 
 /// Each connection fills one partition, and then reads it back. Side 0 is HTTP.
 async fn run(bed: &Bed<'_>, side: usize) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
-    let (node, port) = start(bed, scratch.path()).await?;
+    let (node, port) = start(bed, &scratch).await?;
     let (mut line, mut tasks, mut clients) = (Line::default(), JoinSet::new(), Vec::new());
     let options = json!({"queue": QUEUE, "options": {"dedupWindowSeconds": 900}}).to_string();
     let status = node.connect().await?.post("/api/v1/configure", options.as_bytes()).await?.status;
@@ -172,7 +171,7 @@ async fn fetch((mut client, lane, count): Filled, bytes: i32) -> anyhow::Result<
 /// The CPU time that one consumer adds to an idle node. It waits at the end of every partition, with the clients' default of 500 ms.
 async fn idle(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
-    let (node, port) = start(bed, scratch.path()).await?;
+    let (node, port) = start(bed, &scratch).await?;
     let mut client = kafka::Client::connect(port, TOPIC).await?;
     let offsets: Vec<_> = (0..IDLE_PARTITIONS).map(|partition| (partition, 1)).collect();
     for (partition, _) in &offsets {

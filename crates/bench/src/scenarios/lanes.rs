@@ -1,11 +1,9 @@
 //! Very many partitions: made, used again, drained, then idle.
 
-use crate::drain::{Ask, Drain, Goal};
+use crate::drain::{Ask, Goal};
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
-use crate::node::Node;
-use crate::scenarios::{Bed, REST, drain_limit};
-use crate::usage;
+use crate::scenarios::{Bed, anon_bytes_at_rest, drain_limit};
 
 const CONNECTIONS: u32 = 8;
 /// Partitions of one request.
@@ -15,11 +13,8 @@ const CLAIMS: u32 = 64;
 
 /// One message to each partition, once more, drained; then the memory of an idle partition.
 pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure("lanes").await?;
-    tokio::time::sleep(REST).await;
-    let empty = usage::memory(node.pid()).anon_bytes as f64;
+    let (_scratch, node) = bed.start_with_queue("lanes").await?;
+    let empty = anon_bytes_at_rest(&node).await;
     let load = bed.load("lanes", CONNECTIONS, Shape::Spread(WIDE));
     let load = Load { lanes: count, end: End::PerLane(1), ..load };
     let mut line = Line::default();
@@ -36,15 +31,8 @@ pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
         line.adopt(name, part);
         confirmed = pushed.confirmed;
     }
-    tokio::time::sleep(REST).await;
-    let pushed = usage::memory(node.pid()).anon_bytes as f64;
-    let drain = Drain::new(
-        &load.queue,
-        CONNECTIONS,
-        count,
-        Ask::fixed(WIDE, CLAIMS),
-        drain_limit(count.into()),
-    );
+    let pushed = anon_bytes_at_rest(&node).await;
+    let drain = load.drain(Ask::fixed(WIDE, CLAIMS), drain_limit(count.into()));
     let goal = Goal::of(confirmed.iter().sum());
     let window = Window::open(&node).await?;
     let drained = drain.run(node.port, goal).await?;
@@ -55,8 +43,7 @@ pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     window.close(&node, drained.messages, 2 * drained.pops, &mut part).await?;
     line.adopt("drain_", part);
     line.verdict(drained.check.verdict(&confirmed));
-    tokio::time::sleep(REST).await;
-    let idle = usage::memory(node.pid()).anon_bytes as f64;
+    let idle = anon_bytes_at_rest(&node).await;
     let partitions = f64::from(count);
     line.number("empty_anon_mib", empty / f64::from(1 << 20));
     line.number("anon_bytes_per_pushed_partition", (pushed - empty) / partitions);

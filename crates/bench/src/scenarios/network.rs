@@ -6,7 +6,7 @@ mod stability;
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail};
 use serde_json::json;
 
 use crate::http::Client;
@@ -163,8 +163,7 @@ async fn work(bed: &Bed<'_>, link: Link) -> anyhow::Result<Vec<Line>> {
 async fn push_one(client: &mut Client, partition: u64) -> anyhow::Result<()> {
     let item = json!({"queue": "probe", "partition": partition.to_string(), "payload": 1});
     let body = json!({"items": [item]}).to_string();
-    let answer = client.post("/api/v1/push", body.as_bytes()).await?;
-    ensure!(answer.status == 201, "push: {} {}", answer.status, answer.excerpt());
+    client.post("/api/v1/push", body.as_bytes()).await?.require(201, "push")?;
     Ok(())
 }
 

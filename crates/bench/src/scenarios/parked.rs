@@ -139,15 +139,13 @@ async fn wake(
         let item = Item { lane, seq: 1 };
         pusher.body(&mut body, &[item])?;
         let pushed = Instant::now();
-        let answer = client.post("/api/v1/push", &body).await?;
-        ensure!(answer.status == 201, "push: {} {}", answer.status, answer.excerpt());
+        client.post("/api/v1/push", &body).await?.require(201, "push")?;
         let next = tokio::time::timeout(LIMIT, waiters.answers.join_next()).await;
         let woken = next.context("no pop was woken")?.context("no pop is left")???;
         ensure!(woken.status == 200, "a parked pop was answered {}", woken.status);
         latency.push(micros(woken.at - pushed));
         ensure!(woken.items == [item], "{:?} in place of {item:?}", woken.items);
-        let answer = client.post("/api/v1/ack/batch", &woken.ack).await?;
-        ensure!(answer.status == 200, "ack: {} {}", answer.status, answer.excerpt());
+        client.post("/api/v1/ack/batch", &woken.ack).await?.require(200, "ack")?;
     }
     until_parked(node, COUNT - LANES).await?;
     line.number("first_wake_ms", f64::from(latency[0]) / 1e3);

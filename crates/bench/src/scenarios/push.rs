@@ -2,9 +2,8 @@
 
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
-use crate::node::{Node, Program};
-use crate::scenarios::{Bed, REST, report, warm_up};
-use crate::usage;
+use crate::node::Program;
+use crate::scenarios::{Bed, anon_bytes_at_rest, report, warm_up};
 use crate::wire::Lane;
 
 /// Lanes that one wide request touches.
@@ -69,25 +68,20 @@ pub(super) async fn timed(
 /// Shape: `anon_bytes_per_push` is what the whole load added to an empty node; `..._slope` is what its second half
 /// added, without the buffers that any load brings.
 pub(super) async fn dedup(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure("dedup").await?;
-    tokio::time::sleep(REST).await;
-    let empty = usage::memory(node.pid()).anon_bytes as f64;
+    let (_scratch, node) = bed.start_with_queue("dedup").await?;
+    let empty = anon_bytes_at_rest(&node).await;
     let half = u64::from(count / DEDUP_LANES / 2);
     let load = bed.load("dedup", 1, Shape::Spread(DEDUP_LANES));
     let load = Load { lanes: DEDUP_LANES, ..load };
     let window = Window::open(&node).await?;
     let first = Load { end: End::PerLane(half), ..load.clone() }.run(&node).await?;
-    tokio::time::sleep(REST).await;
-    let between = usage::memory(node.pid()).anon_bytes as f64;
+    let between = anon_bytes_at_rest(&node).await;
     let second = Load { end: End::PerLane(2 * half), first_seq: half, ..load }.run(&node).await?;
     let (messages, requests) = (first.messages + second.messages, first.requests + second.requests);
     let mut line = Line::default();
     report(&mut line, second);
     window.close(&node, messages, requests, &mut line).await?;
-    tokio::time::sleep(REST).await;
-    let after = usage::memory(node.pid()).anon_bytes as f64;
+    let after = anon_bytes_at_rest(&node).await;
     let metrics = node.metrics().await?;
     line.add("pushed", messages);
     line.number("anon_bytes_per_push", (after - empty) / messages as f64);

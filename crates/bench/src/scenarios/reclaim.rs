@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use crate::drain::{Ask, Drain, Goal};
 use crate::files;
-use crate::http::Client;
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
-use crate::node::{Node, Program};
 use crate::scenarios::{Bed, drain_limit, report};
 
 const CONNECTIONS: u32 = 8;
@@ -35,17 +33,14 @@ pub(super) async fn reclaim(bed: &Bed<'_>) -> anyhow::Result<Line> {
 
 async fn run(bed: &Bed<'_>, removes: bool) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
-    let own = SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let settings: Vec<_> = own.into_iter().chain(bed.options.settings.iter().cloned()).collect();
-    let broker = Program::Broker { binary: &bed.options.binary, settings: &settings };
-    let node = Node::start(&broker, scratch.path()).await?;
+    let node = bed.start_with(&SETTINGS, &scratch).await?;
     let options = if removes {
         r#"{"retentionEnabled":true,"retentionSeconds":2,"dedupWindowSeconds":1}"#
     } else {
         r#"{"dedupWindowSeconds":1}"#
     };
-    configure(&node, "passing", options).await?;
-    configure(&node, "kept", r#"{"dedupWindowSeconds":1}"#).await?;
+    node.configure_with("passing", options).await?;
+    node.configure_with("kept", r#"{"dedupWindowSeconds":1}"#).await?;
     let time = bed.options.time.max(Duration::from_secs(4)) * 3;
     let load = bed.load("passing", CONNECTIONS, Shape::OneLane(BATCH));
     let load = Load { end: End::After(time), ..load };
@@ -76,12 +71,4 @@ async fn run(bed: &Bed<'_>, removes: bool) -> anyhow::Result<Line> {
     line.verdict(drained.check.verdict(&stayed.confirmed));
     node.stop()?;
     Ok(line)
-}
-
-async fn configure(node: &Node, queue: &str, options: &str) -> anyhow::Result<()> {
-    let mut client = Client::connect(node.port).await?;
-    let body = format!("{{\"queue\":\"{queue}\",\"options\":{options}}}");
-    let answer = client.post("/api/v1/configure", body.as_bytes()).await?;
-    anyhow::ensure!(answer.status == 200, "configure: {} {}", answer.status, answer.excerpt());
-    Ok(())
 }

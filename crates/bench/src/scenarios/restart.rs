@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use rustix::process::Signal;
 
-use crate::drain::{Ask, Drain, Goal};
+use crate::drain::{Ask, Goal};
 use crate::http::Client;
 use crate::load::{Load, Shape};
 use crate::measure::Line;
@@ -18,9 +18,7 @@ const LIMIT: Duration = Duration::from_mins(2);
 
 /// Kill -9 while pushing, then the time until a push is confirmed; everything confirmed must come out again.
 pub(super) async fn restart(bed: &Bed<'_>) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let mut node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure("restart").await?;
+    let (scratch, mut node) = bed.start_with_queue("restart").await?;
     let load = bed.load("restart", CONNECTIONS, Shape::OneLane(100));
     let load = Load { end: crate::load::End::After(LIMIT), may_fail: true, ..load };
     let pushing = load.run(&node);
@@ -36,7 +34,7 @@ pub(super) async fn restart(bed: &Bed<'_>) -> anyhow::Result<Line> {
     line.add("messages", pushed.messages);
     line.number("push_msg_s", (pushed.messages as f64 / bed.options.time.as_secs_f64()).round());
     let node = first_push(bed, &scratch, pushed.messages, &mut line).await?;
-    let drain = Drain::new(&load.queue, CONNECTIONS, load.lanes, Ask::fixed(100, 10), LIMIT);
+    let drain = load.drain(Ask::fixed(100, 10), LIMIT);
     let goal = Goal::of(pushed.confirmed.iter().sum());
     let drained = drain.run(node.port, goal).await?;
     line.number("drain_msg_s", (drained.messages as f64 / drained.seconds).round());

@@ -15,8 +15,7 @@ use crate::http::Client;
 use crate::load::micros;
 use crate::measure::{Line, Window};
 use crate::node::Node;
-use crate::scenarios::{Bed, REST, drain_limit};
-use crate::usage;
+use crate::scenarios::{Bed, anon_bytes_at_rest, drain_limit};
 use crate::wire::{self, Item, Pad, now_us};
 
 const WORKERS: u32 = 64;
@@ -141,8 +140,7 @@ pub(super) async fn locks(bed: &Bed<'_>) -> anyhow::Result<Line> {
 pub(super) async fn memory(bed: &Bed<'_>, rows: u64) -> anyhow::Result<Line> {
     let scratch = bed.scratch()?;
     let node = Node::start(&bed.broker(), scratch.path()).await?;
-    tokio::time::sleep(REST).await;
-    let empty = usage::memory(node.pid()).anon_bytes as f64;
+    let empty = anon_bytes_at_rest(&node).await;
     let (started, mut client, mut body) =
         (Instant::now(), Client::connect(node.port).await?, Vec::new());
     let rows = rows / FILLED * FILLED;
@@ -154,14 +152,10 @@ pub(super) async fn memory(bed: &Bed<'_>, rows: u64) -> anyhow::Result<Line> {
             one_put(&mut body, &format!("{:020}", key.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
         }
         body.push(b']');
-        let answer = client.post("/api/v1/kv", &body).await?;
-        if answer.status != 200 {
-            bail!("keys: {} {}", answer.status, answer.excerpt());
-        }
+        client.post("/api/v1/kv", &body).await?.require(200, "keys")?;
     }
     let seconds = started.elapsed().as_secs_f64();
-    tokio::time::sleep(REST).await;
-    let full = usage::memory(node.pid()).anon_bytes as f64;
+    let full = anon_bytes_at_rest(&node).await;
     let mut line = Line::default();
     line.add("rows", rows);
     line.number("rows_s", (rows as f64 / seconds).round());
@@ -181,9 +175,7 @@ pub(super) async fn timers(bed: &Bed<'_>, count: u64) -> anyhow::Result<Line> {
 
 /// How fast timers are set that are due within `spread`, how late their messages are, and when all are there.
 async fn timers_over(bed: &Bed<'_>, count: u64, spread: Duration) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure("due").await?;
+    let (_scratch, node) = bed.start_with_queue("due").await?;
     let per_lane = count / u64::from(LANES);
     let count = per_lane * u64::from(LANES);
     // Far enough away that all of them are set before.
@@ -270,10 +262,7 @@ async fn set(
             )?;
         }
         body.push(b']');
-        let answer = client.post("/api/v1/timers", &body).await?;
-        if answer.status != 200 {
-            bail!("timers: {} {}", answer.status, answer.excerpt());
-        }
+        client.post("/api/v1/timers", &body).await?.require(200, "timers")?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use serde_json::json;
 
 use crate::files;
@@ -225,6 +225,6 @@ fn create(path: &Path) -> anyhow::Result<File> {
 
 async fn read(client: &mut Client) -> anyhow::Result<Counters> {
     let answer = client.get("/metrics/prometheus").await?;
-    ensure!(answer.status == 200, "metrics: {} {}", answer.status, answer.excerpt());
+    answer.require(200, "metrics")?;
     Ok(Counters::of(&Metrics::parse(std::str::from_utf8(answer.body)?)))
 }

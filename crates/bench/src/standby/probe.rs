@@ -20,8 +20,7 @@ const LAG_LIMIT: Duration = Duration::from_secs(30);
 
 async fn push(client: &mut Client, queue: &str) -> anyhow::Result<()> {
     let body = json!({"items": [{"queue": queue, "payload": 0}]}).to_string();
-    let response = client.post("/api/v1/push", body.as_bytes()).await?;
-    ensure!(response.status == 201, "push: {} {}", response.status, response.excerpt());
+    client.post("/api/v1/push", body.as_bytes()).await?.require(201, "push")?;
     Ok(())
 }
 
@@ -29,7 +28,7 @@ async fn push(client: &mut Client, queue: &str) -> anyhow::Result<()> {
 async fn readable(client: &mut Client, queue: &str, offset: usize) -> anyhow::Result<usize> {
     let body = json!({"entries": [{"queue": queue, "partition": "Default", "offset": offset}]});
     let response = client.post("/api/v1/fetch", body.to_string().as_bytes()).await?;
-    ensure!(response.status == 200, "fetch: {} {}", response.status, response.excerpt());
+    response.require(200, "fetch")?;
     let page: Value = serde_json::from_slice(response.body)?;
     Ok(page["entries"][0]["records"].as_array().map_or(0, Vec::len))
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use queen_testkit::rng::Rng;
 
 use super::{push_one, succeeds};
@@ -83,8 +83,7 @@ pub(super) async fn volumes(bed: &Bed<'_>) -> anyhow::Result<Line> {
     let full_pct = used_pct(&site)?;
 
     let deleted = Instant::now();
-    let answer = client.delete("/api/v1/resources/queues/bulk").await?;
-    ensure!(answer.status == 200, "delete: {} {}", answer.status, answer.excerpt());
+    client.delete("/api/v1/resources/queues/bulk").await?.require(200, "delete")?;
     let mut is_back = false;
     while !is_back && deleted.elapsed() < RECLAIM_LIMIT {
         tokio::time::sleep(Duration::from_millis(100)).await;
