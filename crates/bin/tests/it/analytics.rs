@@ -74,10 +74,9 @@ fn what_was_done_with_a_queue_is_remembered_and_put_together() {
     assert_eq!(letters["signatures"], signature);
     assert_eq!(node.call("GET", "/api/v1/analytics/dlq-signatures", "").0, 400);
     let live = &ask(&node, "partition-liveness")["rows"][0];
-    assert_eq!(
-        (&live["partitions"], &live["live1h"], &live["created24h"]),
-        (&json!(2), &json!(2), &json!(2))
-    );
+    assert_eq!(live["partitions"], 2);
+    assert_eq!(live["live1h"], 2);
+    assert_eq!(live["created24h"], 2);
 
     let bundle = r#"{"operations":[{"type":"push","queue":"paid","payload":1}]}"#;
     node.ask("POST", "/api/v1/transaction", bundle);

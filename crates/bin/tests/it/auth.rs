@@ -8,7 +8,7 @@ use crate::program::Program;
 const SECRET: &str = "never-to-be-seen-in-any-log-or-answer";
 const PUSH: &str = r#"{"items":[{"queue":"q","payload":1,"producerSub":"spoofed"}]}"#;
 
-fn token(secret: &str, claims: &Value) -> String {
+pub(crate) fn token(secret: &str, claims: &Value) -> String {
     let key = EncodingKey::from_secret(secret.as_bytes()).unwrap();
     encode(&Header::default(), claims, &key).unwrap()
 }

@@ -76,3 +76,9 @@ pub(crate) fn call_at(
 pub(crate) fn parse(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
+
+/// The elements of an array.
+#[track_caller]
+pub(crate) fn rows(array: &Value) -> std::slice::Iter<'_, Value> {
+    array.as_array().unwrap_or_else(|| panic!("not an array: {array}")).iter()
+}

@@ -30,12 +30,17 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use trio::Trio;
 
+use crate::client::rows;
 use crate::logs::assert_logged;
 use crate::program::Program;
 
 /// Pushes a message through a node until it is taken; its payload is the number.
 fn push(trio: &Trio, node: usize, number: u64) {
     trio.ask_until_taken(node, "POST", "/api/v1/push", &item(number));
+}
+
+fn push_each(trio: &Trio, node: usize, numbers: std::ops::Range<u64>) {
+    numbers.for_each(|number| push(trio, node, number));
 }
 
 /// A push of one message whose payload is the number.
@@ -85,9 +90,7 @@ fn a_message_goes_in_and_out_through_any_node() {
         serde_json::json!({"type": "ack", "transactionId": message["transactionId"],
             "partitionId": message["partitionId"], "leaseId": message["leaseId"]})
     };
-    for number in 2..5 {
-        push(&trio, follower, number);
-    }
+    push_each(&trio, follower, 2..5);
     let popped = send("GET", "/api/v1/pop/queue/q?batch=1", "");
     let acked = send("POST", "/api/v1/ack/pop/q?batch=1", &ack_of(&popped, 2).to_string());
     let body = format!(r#"{{"operations":[{}]}}"#, ack_of(&acked["next"], 3));
@@ -292,7 +295,7 @@ fn a_leader_that_cannot_read_a_message_lets_another_one_deliver_it() {
             let (status, answer) = trio.call(node, "GET", &path, "");
             assert_eq!(status, 200, "{answer}");
             let answer: Value = serde_json::from_str(&answer).unwrap();
-            let ids = answer["messages"].as_array().unwrap().iter();
+            let ids = rows(&answer["messages"]);
             found.extend(ids.map(|message| message["transactionId"].as_str().unwrap().to_owned()));
         }
         assert_eq!(found, (0..40).map(|number| format!("t{number}")).collect::<Vec<_>>());
@@ -302,7 +305,7 @@ fn a_leader_that_cannot_read_a_message_lets_another_one_deliver_it() {
 }
 
 /// Few entries are kept, for members that were heard of within two seconds.
-const EAGER: [(&str, &str); 4] = [
+pub(crate) const EAGER: [(&str, &str); 4] = [
     ("QUEEN_RAFT_LOG_KEEP", "8"),
     ("QUEEN_RAFT_PURGE_HOLD_S", "1"),
     ("QUEEN_RAFT_DURABLE_EVERY_MS", "50"),
@@ -312,9 +315,7 @@ const EAGER: [(&str, &str); 4] = [
 #[test]
 fn a_node_that_was_away_too_long_is_sent_a_snapshot_and_holds_everything() {
     let mut trio = Trio::start(&EAGER);
-    for number in 0..10 {
-        push(&trio, 0, number);
-    }
+    push_each(&trio, 0, 0..10);
     trio.wait_until_equal();
     let leader = trio.leader();
     let away = (leader + 1) % 3;
@@ -322,14 +323,11 @@ fn a_node_that_was_away_too_long_is_sent_a_snapshot_and_holds_everything() {
     trio.kill(away);
     let mut number = 10;
     // Each push is an entry, so that there is something to purge.
-    trio::wait(
-        || {
-            push(&trio, leader, number);
-            number += 1;
-            trio.purged(leader) > held
-        },
-        || "the leader keeps what the member lacks".to_owned(),
-    );
+    trio::wait_or("the leader keeps what the member lacks", || {
+        push(&trio, leader, number);
+        number += 1;
+        trio.purged(leader) > held
+    });
     trio.restart(away);
     let log = trio.wait_for_snapshot(away);
     assert!(log.contains("snapshot staged: restarting to load it"), "{log}");
@@ -378,15 +376,12 @@ fn what_retention_removed_gives_its_space_back_on_every_node() {
         trio.ask_until_taken(number % 3, "POST", "/api/v1/push", &body);
     }
     let mut number = 0;
-    trio::wait(
-        || {
-            // The floor follows what is written.
-            push(&trio, 0, number);
-            number += 1;
-            (0..3).all(|node| trio.log_bytes(node) < 600_000)
-        },
-        || "the logs keep what is gone".to_owned(),
-    );
+    trio::wait_or("the logs keep what is gone", || {
+        // The floor follows what is written.
+        push(&trio, 0, number);
+        number += 1;
+        (0..3).all(|node| trio.log_bytes(node) < 600_000)
+    });
     assert_eq!(drain(&trio, &[0, 1, 2]), (0..number).collect::<Vec<u64>>());
     trio.stop();
 }
@@ -558,11 +553,6 @@ fn one_voter_without_a_network_is_a_cluster_too() {
     let node = Program::start(dir.path(), &member).unwrap();
     trio::wait_healthy(node.address());
     let popped = node.get("/api/v1/pop/queue/q?batch=10");
-    let data: Vec<u64> = popped["messages"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|m| m["data"].as_u64().unwrap())
-        .collect();
+    let data: Vec<u64> = rows(&popped["messages"]).map(|m| m["data"].as_u64().unwrap()).collect();
     assert_eq!(data, [0, 1, 2]);
 }

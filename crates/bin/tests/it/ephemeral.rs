@@ -67,10 +67,8 @@ fn what_fails_comes_again_until_it_is_dropped() {
     let node = Program::fresh(&[]);
     let options = json!({"retryLimit":3,"leaseSeconds":1});
     let declared = post(&node, "configure", &json!({"queue":"q","options":options}));
-    assert_eq!(
-        (&declared["options"]["retryLimit"], &declared["declared"]),
-        (&json!(3), &json!(true))
-    );
+    assert_eq!(declared["options"]["retryLimit"], 3);
+    assert_eq!(declared["declared"], true);
     push(&node, &[7]);
     let first = pop(&node, "group=g").remove(0);
     assert_eq!(ack(&node, "g", &first["id"], "failed"), "redelivered");
@@ -134,10 +132,8 @@ fn a_stop_leaves_declared_queues_and_nothing_in_them() {
     let node = Program::start(dir.path(), &[]).unwrap();
     let after = get(&node, "queues");
     assert_eq!((&after["count"], &after["queues"][0]["options"]), (&json!(1), &shown["options"]));
-    assert_eq!(
-        (&after["queues"][0]["tier"], &after["queues"][0]["depth"]),
-        (&json!("declared"), &json!(0))
-    );
+    assert_eq!(after["queues"][0]["tier"], "declared");
+    assert_eq!(after["queues"][0]["depth"], 0);
     assert!(pop(&node, "").is_empty());
     assert_eq!(ack(&node, "__QUEUE_MODE__", &held["id"], "completed"), "stale");
     let (status, answer) = node.call("GET", "/api/v1/ephemeral/queues/implicit/depth", "");

@@ -59,11 +59,9 @@ fn a_good_directory_is_clean_and_stays_as_it_is() {
     let before = files(dir.path());
     for with_key in [true, false] {
         let (code, report) = doctor(dir.path(), with_key);
-        assert_eq!(
-            (code, &report["starts"], &report["clean"]),
-            (0, &true.into(), &true.into()),
-            "{report}"
-        );
+        assert_eq!(code, 0, "{report}");
+        assert_eq!(report["starts"], true, "{report}");
+        assert_eq!(report["clean"], true, "{report}");
         assert_eq!(report["figures"]["messages"], 24, "{report}");
         assert_eq!(report["figures"]["encrypted"], 8, "{report}");
     }

@@ -5,11 +5,10 @@ mod routes;
 mod setup;
 mod tokens;
 
-use jsonwebtoken::{EncodingKey, Header, encode};
 use serde_json::{Value, json};
 
 use crate::client::call_at;
-use crate::cluster::trio::{Trio, wait};
+use crate::cluster::trio::{Trio, wait_or};
 use crate::program::Program;
 
 const SECRET: &str = "a secret of the tests, 32 bytes long or more";
@@ -23,8 +22,7 @@ struct Caller {
 
 impl Caller {
     fn new(address: &str, claims: &Value) -> Self {
-        let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
-        Self::with_token(address, &encode(&Header::default(), claims, &key).unwrap())
+        Self::with_token(address, &crate::auth::token(SECRET, claims))
     }
 
     fn with_token(address: &str, token: &str) -> Self {
@@ -210,10 +208,7 @@ fn a_namespace_pop_takes_only_from_granted_queues_through_a_follower() {
         admin.ok(&push(&[(queue, queue)]));
     }
     let pop = "GET /api/v1/pop?namespace=ns&subscriptionMode=all&partitions=8&consumerGroup=";
-    wait(
-        || worker.send(&format!("{pop}h")).0 == 403,
-        || "the other group is not refused".to_owned(),
-    );
+    wait_or("the other group is not refused", || worker.send(&format!("{pop}h")).0 == 403);
     let popped = worker.ok(&format!("{pop}g"));
     assert_eq!(popped["messages"].as_array().unwrap().len(), 1, "{popped}");
     assert_eq!(popped["messages"][0]["partition"], "ns.a");

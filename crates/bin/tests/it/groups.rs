@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::client::call_at;
+use crate::client::{call_at, rows};
 use crate::program::Program;
 use crate::{queen, succeeds};
 
@@ -56,8 +56,7 @@ fn assert_holds_its_message(address: &str, tenant: &str, consumer_group: &str) {
     );
     let (status, body) = call(address, &as_tenant(tenant), ("GET", &path, ""));
     assert_eq!(status, 200, "{body}");
-    let payloads: Vec<_> =
-        body["messages"].as_array().unwrap().iter().map(|it| &it["data"]).collect();
+    let payloads: Vec<_> = rows(&body["messages"]).map(|it| &it["data"]).collect();
     assert_eq!(payloads, [tenant]);
 }
 
@@ -79,10 +78,7 @@ fn each_tenant_is_served_by_its_group() {
     }
     let raft = &get(address, "/health")["raft"];
     assert_eq!(raft["apply"][2], json!({"group": 2, "apply": {"failure": null, "skipped": []}}));
-    assert!(
-        raft["groups"].as_array().unwrap().iter().all(|group| group["applied"].as_u64() > Some(0)),
-        "{raft}"
-    );
+    assert!(rows(&raft["groups"]).all(|group| group["applied"].as_u64() > Some(0)), "{raft}");
 
     let metrics = node.ask("GET", "/metrics/prometheus", "");
     for series in

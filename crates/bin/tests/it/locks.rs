@@ -84,10 +84,8 @@ fn a_semaphore_fills_its_slots_and_no_more() {
     slots.sort_unstable();
     assert_eq!(slots, [0, 1, 2]);
     let refused = acquire(3);
-    assert_eq!(
-        (&refused["reason"], refused["holders"].as_array().unwrap().len()),
-        (&json!("held"), 3)
-    );
+    assert_eq!(refused["reason"], "held");
+    assert_eq!(refused["holders"].as_array().unwrap().len(), 3);
     assert_eq!(acquire(1)["already"], true);
     let token = acquire(1)["token"].clone();
     lock(&node, &json!({"op":"release","name":"s","slot":freed,"token":token}));
@@ -126,9 +124,7 @@ fn who_has_lost_its_lock_changes_nothing_any_more() {
     assert_eq!(lost["value"]["owner"], "second");
     assert_eq!(push(&second["guard"], "in time")["success"], true);
     let popped = node.get("/api/v1/pop/queue/q?batch=9&autoAck=true");
-    assert_eq!(
-        (&popped["messages"][0]["data"], &popped["messages"][1]),
-        (&json!("in time"), &Value::Null)
-    );
+    assert_eq!(popped["messages"][0]["data"], "in time");
+    assert_eq!(popped["messages"][1], Value::Null);
     node.stop();
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::{Client, rows};
 use crate::program::Program;
 
 /// One push per item, many at once.
@@ -68,10 +68,8 @@ fn fetch_reads_every_record_of_1200_partitions_by_offset() {
     let answer = client.post("/api/v1/fetch", &json!({"entries":entries}));
     let records = |at: usize| answer["entries"][at]["records"].as_array().unwrap();
     assert_eq!((records(0).len(), records(1).len(), records(2).len()), (1, 0, 0));
-    assert_eq!(
-        (&records(0)[0]["offset"], &records(0)[0]["payload"]),
-        (&json!(3), &json!({"late":true}))
-    );
+    assert_eq!(records(0)[0]["offset"], 3);
+    assert_eq!(records(0)[0]["payload"], json!({"late":true}));
     assert_eq!(answer["entries"][2]["error"], "UNKNOWN_TOPIC_OR_PARTITION");
     // No lease was taken and no cursor moved.
     let popped = client.get("/api/v1/pop/queue/reads/partition/entity-9?batch=10&wait=false");
@@ -195,15 +193,11 @@ fn every_read_answers_about_what_was_pushed_and_popped() {
     let body = json!({"consumerGroup":"g","entries":[{"queue":"work.mail","partition":"a"},
         {"queue":"work.mail","partition":"b"}]});
     let positions = client.post("/api/v1/consumer-groups/positions", &body);
-    let offsets: Vec<&Value> =
-        positions["entries"].as_array().unwrap().iter().map(|entry| &entry["offset"]).collect();
+    let offsets: Vec<&Value> = rows(&positions["entries"]).map(|entry| &entry["offset"]).collect();
     assert_eq!(json!(offsets), json!([1, null]));
 
     let page = client.get("/api/v1/messages?queue=work.mail&limit=3&offset=1");
-    let found: Vec<Value> = page["messages"]
-        .as_array()
-        .unwrap()
-        .iter()
+    let found: Vec<Value> = rows(&page["messages"])
         .map(|row| json!([row["transactionId"], row["status"], row["payload"]]))
         .collect();
     let expected = json!([["a3", "processing", {"n":3}], ["a2", "processing", {"n":2}],

@@ -146,10 +146,8 @@ fn only_the_holder_of_a_lease_can_settle_or_extend_it() {
             let push = json!({"type": "push", "queue": "out", "payload": 1});
             let bundle = json!({"operations": [operation, push]});
             let answer = client.post("/api/v1/transaction", &bundle);
-            assert_eq!(
-                (&answer["success"], &answer["reason"]),
-                (&json!(false), &json!("rejected_ack"))
-            );
+            assert_eq!(answer["success"], false);
+            assert_eq!(answer["reason"], "rejected_ack");
         }
     }
     for stolen in [&guessed, "nonsense"] {

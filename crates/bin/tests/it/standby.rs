@@ -16,14 +16,6 @@ const LINK: &str = "/api/v1/system/link";
 const PROMOTE: &str = "/api/v1/system/link/promote";
 const DEMOTE: &str = "/api/v1/system/link/demote";
 
-/// Makes a source purge its log as soon as nothing holds it.
-const PURGING: [(&str, &str); 4] = [
-    ("QUEEN_RAFT_LOG_KEEP", "8"),
-    ("QUEEN_RAFT_PURGE_HOLD_S", "1"),
-    ("QUEEN_RAFT_DURABLE_EVERY_MS", "50"),
-    ("QUEEN_RAFT_SEGMENT_BYTES", "65536"),
-];
-
 fn is_slow() -> bool {
     std::env::var_os("QUEEN_TEST_SLOW").is_some()
 }

@@ -48,10 +48,8 @@ fn a_timer_is_a_message_that_comes_once_and_with_what_was_promised() {
         "{results:?}"
     );
     let message = pop(&node);
-    assert_eq!(
-        (&message["data"], &message["transactionId"]),
-        (&json!({"n":2}), &json!("txn-soon"))
-    );
+    assert_eq!(message["data"], json!({"n":2}));
+    assert_eq!(message["transactionId"], "txn-soon");
     assert_eq!(message["id"], results[1]["messageId"]);
     assert_eq!(node.get("/api/v1/timers/q/soon")["found"], false);
 
@@ -60,10 +58,8 @@ fn a_timer_is_a_message_that_comes_once_and_with_what_was_promised() {
     assert_eq!(moved["status"], "rescheduled");
     assert_eq!(pop(&node)["data"], 4);
     let shown = node.get("/api/v1/timers/q/late");
-    assert_eq!(
-        (&shown["payload"], &shown["partition"]),
-        (&json!(STANDARD.encode("1")), &json!("Default"))
-    );
+    assert_eq!(shown["payload"], json!(STANDARD.encode("1")));
+    assert_eq!(shown["partition"], "Default");
     assert_eq!(shown["messageId"], results[0]["messageId"]);
 
     // It outlives a crash, and so does its absence.
@@ -124,14 +120,10 @@ fn a_timer_shares_the_fate_of_its_transaction() {
     assert_eq!(transact(99)["success"], false);
     assert_eq!(node.get("/api/v1/timers/q/old")["found"], true);
     let done = transact(0);
-    assert_eq!(
-        (&done["results"][1]["status"], &done["results"][1]["index"]),
-        (&json!("scheduled"), &json!(1))
-    );
-    assert_eq!(
-        (&done["results"][2]["status"], &done["results"][2]["opIndex"]),
-        (&json!("cancelled"), &json!(1))
-    );
+    assert_eq!(done["results"][1]["status"], "scheduled");
+    assert_eq!(done["results"][1]["index"], 1);
+    assert_eq!(done["results"][2]["status"], "cancelled");
+    assert_eq!(done["results"][2]["opIndex"], 1);
     assert_eq!(pop(&node)["data"], "rode");
     assert!(is_empty(&node));
     node.stop();

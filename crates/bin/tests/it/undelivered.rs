@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::{Client, rows};
 use crate::cluster::trio::Trio;
 use crate::program::{Program, close};
 
@@ -139,7 +139,7 @@ fn every_route_gives_back(address: &str) {
     let pop = format!("/api/v1/ephemeral/pop?queue=e&batch=7&{WAIT}");
     leave(send(address, "GET", &pop, ""));
     let popped = client.get(&pop);
-    let attempts = popped["messages"].as_array().unwrap().iter().map(|it| &it["attempts"]);
+    let attempts = rows(&popped["messages"]).map(|it| &it["attempts"]);
     assert_eq!(attempts.collect::<Vec<_>>(), [1; 7]);
 }
 

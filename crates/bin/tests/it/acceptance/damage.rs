@@ -514,10 +514,9 @@ fn damage_of_an_active_file_costs_its_record() {
     let shown = page["messages"].as_array().unwrap().len() as u64;
     let lost = &page["damaged"][0];
     assert_eq!((shown, &lost["leftOut"]), (2 * (8 + MESSAGES) - 1, &json!(1)), "{lost}");
-    assert_eq!(
-        (&lost["queue"], &lost["from"], &lost["to"]),
-        (&json!("one"), &json!(one.len()), &json!(one.len()))
-    );
+    assert_eq!(lost["queue"], "one");
+    assert_eq!(lost["from"], json!(one.len()));
+    assert_eq!(lost["to"], json!(one.len()));
 
     assert_eq!(health(&node).0, 503);
     node.ask("DELETE", "/api/v1/resources/queues/one", "");

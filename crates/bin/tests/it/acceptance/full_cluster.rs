@@ -11,7 +11,7 @@ use queen_testkit::wait::{LIMIT, poll};
 
 use super::full::{MIB, Served, node_options};
 use super::volume::Volume;
-use crate::cluster::trio::wait;
+use crate::cluster::trio::{wait, wait_or};
 
 /// Below the default byte limit of the raft log, so that only the lack of space can release the log.
 const VOLUME_BYTES: u64 = 16 * MIB;
@@ -75,13 +75,10 @@ impl Members {
     /// Pushes through a node until it responds with this status.
     fn push_until(&self, node: usize, status: u16) {
         let (text, mut number) = ("x".repeat(256 << 10), 0);
-        wait(
-            || {
-                number += 1;
-                self.nodes[&node].push(&format!("{node}-{status}-{number}"), &text).0 == status
-            },
-            || format!("node {node} never responds with {status}"),
-        );
+        wait_or(&format!("node {node} never responds with {status}"), || {
+            number += 1;
+            self.nodes[&node].push(&format!("{node}-{status}-{number}"), &text).0 == status
+        });
     }
 
     fn delete_queue(&self) {

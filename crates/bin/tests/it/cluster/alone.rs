@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::members::{add_voter, at, changed, wait_for_voters};
 use super::trio::Trio;
-use super::{drain, item, push};
+use super::{drain, item, push, push_each};
 use crate::dirs::copy;
 use crate::program::Program;
 use crate::{queen, succeeds, text};
@@ -226,15 +226,11 @@ fn a_history_that_was_given_up_is_not_gone_on_with() {
     trio.wait_until_equal();
     trio.kill(0);
     // The others go on, and are lost for a while.
-    for number in 1..20 {
-        push(&trio, 1, number);
-    }
+    push_each(&trio, 1, 1..20);
     trio.kill(1);
     trio.kill(2);
     trio.restart_with(0, &[FORCE]);
-    for number in 100..120 {
-        push(&trio, 0, number);
-    }
+    push_each(&trio, 0, 100..120);
     for node in [1, 2] {
         trio.restart_with(node, &[JOIN]);
         changed(&trio, 0, "POST", "/learners", &at(&trio, node));

@@ -6,7 +6,7 @@ use crate::commands::{Done, run};
 
 const JOIN: &[(&str, &str)] = &[("QUEEN_RAFT_JOIN", "true")];
 
-fn cluster(trio: &Trio, through: usize, line: &str) -> Done {
+pub(super) fn cluster(trio: &Trio, through: usize, line: &str) -> Done {
     let arguments: Vec<&str> = ["cluster"].into_iter().chain(line.split(' ')).collect();
     run(&trio.url(through), &arguments, b"")
 }

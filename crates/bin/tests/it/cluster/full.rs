@@ -13,13 +13,10 @@ const PUSH: &str = r#"{"items":[{"queue":"q","payload":1}]}"#;
 /// What a node answers to a push once it knows how full its disk is, and the cluster serves.
 fn push(trio: &Trio, node: usize) -> (u16, String) {
     let mut answer = (0, String::new());
-    trio::wait(
-        || {
-            answer = trio.call(node, "POST", "/api/v1/push", PUSH);
-            answer.0 != 503
-        },
-        || format!("node {node} takes nothing"),
-    );
+    trio::wait_or(&format!("node {node} takes nothing"), || {
+        answer = trio.call(node, "POST", "/api/v1/push", PUSH);
+        answer.0 != 503
+    });
     answer
 }
 

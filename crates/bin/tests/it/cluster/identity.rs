@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::members::{add_voter, changed, wait_for_voters};
 use super::trio::{Trio, wait};
-use super::{drain, push};
+use super::{drain, push, push_each};
 use crate::dirs::copy;
 
 /// How long a write waits for a leader that does not come.
@@ -82,9 +82,7 @@ fn an_older_copy_of_a_running_directory_serves_nobody_and_never_counts() {
 fn an_older_copy_is_refused(is_running: bool) {
     // The copy of a node at work must not fall into a checkpoint.
     let mut trio = Trio::start(&[("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000"), SOON, PUSH_SOON]);
-    for number in 0..10 {
-        push(&trio, 0, number);
-    }
+    push_each(&trio, 0, 0..10);
     let leader = trio.leader();
     let lost = (leader + 1) % 3;
     trio.wait_until_equal();
@@ -98,9 +96,7 @@ fn an_older_copy_is_refused(is_running: bool) {
         trio.restart(lost);
         trio.wait_for_health(lost, 200);
     }
-    for number in 10..20 {
-        push(&trio, 0, number);
-    }
+    push_each(&trio, 0, 10..20);
     trio.wait_until_equal();
     trio.wipe(lost);
     copy(kept.path(), &trio.dir(lost));

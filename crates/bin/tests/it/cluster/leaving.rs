@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::members::{at, change, changed};
 use super::push;
-use super::trio::{Trio, wait};
+use super::trio::{Trio, wait, wait_or};
 
 #[test]
 fn a_follower_that_was_removed_says_so() {
@@ -44,9 +44,8 @@ fn a_learner_that_does_not_answer_gets_no_vote() {
     assert_eq!((status, &answer["code"]), (409, &json!("learner_behind")), "{answer}");
     push(&trio, through, 1);
     trio.restart(learner);
-    wait(
-        || change(&trio, through, "POST", "/promote", &ids).0 == 200,
-        || "it gets no vote although it is back".to_owned(),
-    );
+    wait_or("it gets no vote although it is back", || {
+        change(&trio, through, "POST", "/promote", &ids).0 == 200
+    });
     trio.stop();
 }

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::trio::{Trio, Writer, wait};
+use super::trio::{Trio, Writer, wait, wait_or};
 use super::{drain, push};
 
 const PATH: &str = "/api/v1/system/raft/membership";
 
 fn membership(trio: &Trio, node: usize) -> Value {
-    let (status, answer) = trio.call(node, "GET", PATH, "");
+    let (status, answer) = trio.call_json(node, "GET", PATH, "");
     assert_eq!(status, 200, "{answer}");
-    let answer: Value = serde_json::from_str(&answer).unwrap();
     answer["membership"].clone()
 }
 
@@ -25,8 +24,7 @@ pub(super) fn change(
     body: &Value,
 ) -> (u16, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    let (status, answer) = trio.call(node, method, &format!("{PATH}{path}"), &body);
-    let answer: Value = serde_json::from_str(&answer).unwrap();
+    let (status, answer) = trio.call_json(node, method, &format!("{PATH}{path}"), &body);
     assert_eq!(answer["ok"], status == 200, "{method} {path}: {status} {answer}");
     (status, answer)
 }
@@ -46,28 +44,22 @@ pub(super) fn at(trio: &Trio, node: usize) -> Value {
 /// Adds a node as a learner, and makes it a voter when it has caught up; what was said of the first.
 pub(super) fn add_voter(trio: &Trio, through: usize, node: usize) -> Value {
     let added = changed(trio, through, "POST", "/learners", &at(trio, node));
-    wait(
-        || {
-            let ids = json!({"ids": [node + 1]});
-            let (status, answer) = change(trio, through, "POST", "/promote", &ids);
-            assert!(status == 200 || answer["code"] == "learner_behind", "{answer}");
-            status == 200
-        },
-        || "the learner does not catch up".to_owned(),
-    );
+    wait_or("the learner does not catch up", || {
+        let ids = json!({"ids": [node + 1]});
+        let (status, answer) = change(trio, through, "POST", "/promote", &ids);
+        assert!(status == 200 || answer["code"] == "learner_behind", "{answer}");
+        status == 200
+    });
     added
 }
 
 pub(super) fn wait_for_voters(trio: &Trio, node: usize, voters: &[u64]) {
-    wait(
-        || {
-            let shown = membership(trio, node);
-            let members = shown["members"].as_array().unwrap();
-            shown["voters"] == json!(voters)
-                && members.iter().all(|member| member["live"] == true && member["lag"] == 0)
-        },
-        || "the voters do not come to the same entry".to_owned(),
-    );
+    wait_or("the voters do not come to the same entry", || {
+        let shown = membership(trio, node);
+        let members = shown["members"].as_array().unwrap();
+        shown["voters"] == json!(voters)
+            && members.iter().all(|member| member["live"] == true && member["lag"] == 0)
+    });
 }
 
 #[test]
@@ -122,15 +114,11 @@ fn the_leader_can_be_removed_and_comes_back_as_a_learner_of_the_next() {
     assert!(!left["voters"].as_array().unwrap().contains(&json!(first + 1)), "{left}");
     push(&trio, through, 1);
     trio.wait_for_health(first, 503);
-    wait(
-        || membership(&trio, through)["source"] == "leader",
-        || "the others have not elected".to_owned(),
-    );
+    wait_or("the others have not elected", || membership(&trio, through)["source"] == "leader");
     changed(&trio, through, "POST", "/learners", &at(&trio, first));
-    wait(
-        || change(&trio, through, "POST", "/promote", &json!({"id": first + 1})).0 == 200,
-        || "the learner does not catch up".to_owned(),
-    );
+    wait_or("the learner does not catch up", || {
+        change(&trio, through, "POST", "/promote", &json!({"id": first + 1})).0 == 200
+    });
     wait_for_voters(&trio, through, &[1, 2, 3]);
     push(&trio, first, 2);
     assert_eq!(drain(&trio, &[0, 1, 2]), [0, 1, 2]);
@@ -202,25 +190,18 @@ fn what_must_not_be_done_is_refused_with_its_code() {
 
     // Nobody leads: the node that is asked says what it knows.
     trio.kill(leader);
-    wait(
-        || membership(&trio, through)["source"] == "follower",
-        || "it still has a leader".to_owned(),
-    );
+    wait_or("it still has a leader", || membership(&trio, through)["source"] == "follower");
     let shown = membership(&trio, through);
     assert_eq!(shown["voters"], json!([1, 2, 3]));
     assert!(shown["members"].as_array().unwrap().iter().all(|row| row["live"] == false), "{shown}");
     let age = shown["viewAgeMs"].as_u64().unwrap();
-    wait(
-        || membership(&trio, through)["viewAgeMs"].as_u64().unwrap() > age,
-        || "its age does not grow".to_owned(),
-    );
+    wait_or("its age does not grow", || {
+        membership(&trio, through)["viewAgeMs"].as_u64().unwrap() > age
+    });
     // Nobody was elected since, so the last one is still tried.
     let path = format!("{remove}?timeoutMs=1");
     refuse(&trio, "DELETE", &path, Value::Null, 503, "leader_unreachable");
-    wait(
-        || membership(&trio, through)["leader"].is_null(),
-        || "who calls nobody still leads".to_owned(),
-    );
+    wait_or("who calls nobody still leads", || membership(&trio, through)["leader"].is_null());
     assert_eq!(knows_leader(&trio), false);
     trio.restart_stopped();
     wait_for_voters(&trio, through, &[1, 2, 3]);

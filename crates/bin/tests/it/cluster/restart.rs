@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use super::item;
 use super::trio::{Trio, wait};
 use crate::client::Client;
-use crate::commands::{Done, run};
+use crate::commands::Done;
 
 #[test]
 fn a_stopping_member_serves_one_more_request_on_an_idle_connection() {
@@ -33,8 +33,7 @@ fn a_stopping_member_serves_one_more_request_on_an_idle_connection() {
 }
 
 fn cluster_wait(trio: &Trio, through: usize, options: &str) -> Done {
-    let arguments: Vec<&str> = ["cluster", "wait"].into_iter().chain(options.split(' ')).collect();
-    run(&trio.url(through), &arguments, b"")
+    super::cli::cluster(trio, through, &format!("wait {options}"))
 }
 
 #[test]

@@ -61,9 +61,6 @@ fn a_member_hold_continues_after_a_restart_and_under_another_leader() {
     }
     trio.restart(0);
     trio.restart(1);
-    trio::wait(
-        || trio.purged(0).min(trio.purged(1)) > missed,
-        || "the hold started again".to_owned(),
-    );
+    trio::wait_or("the hold started again", || trio.purged(0).min(trio.purged(1)) > missed);
     trio.wait_for_line(trio.leader(), "no longer held for node 3");
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use queen_tls::testing::{Authority, Issued};
 use tempfile::TempDir;
 
-use super::trio::{Trio, Writer, wait};
+use super::trio::{Trio, Writer, wait, wait_or};
 use super::{EAGER, item, push};
 use crate::client::call_at;
 
@@ -73,10 +73,9 @@ fn roll_out(trio: &Trio, line: &str, change: impl FnOnce()) {
     let before = [0, 1, 2].map(|node| trio.logged(node).matches(line).count());
     change();
     for (node, before) in before.into_iter().enumerate() {
-        wait(
-            || trio.logged(node).matches(line).count() > before,
-            || format!("node {node}: {line}"),
-        );
+        wait_or(&format!("node {node}: {line}"), || {
+            trio.logged(node).matches(line).count() > before
+        });
     }
 }
 

@@ -13,7 +13,8 @@ use queen_store::ImageStore;
 use serde_json::Value;
 
 use super::trio::{Trio, wait};
-use super::{drain, item, push};
+use super::{drain, item, push, push_each};
+use crate::client::rows;
 use crate::program::Program;
 use crate::{queen, succeeds};
 
@@ -99,8 +100,7 @@ fn a_node_alone_leaves_out_what_it_cannot_apply() {
     }
     let node = Program::start(dir.path(), &[]).unwrap();
     let popped = node.get("/api/v1/pop/queue/q?batch=9&autoAck=true");
-    let data: Vec<&Value> =
-        popped["messages"].as_array().unwrap().iter().map(|message| &message["data"]).collect();
+    let data: Vec<&Value> = rows(&popped["messages"]).map(|message| &message["data"]).collect();
     assert_eq!(data, [0, 1]);
     node.stop();
     succeeds(&["doctor", dir.path().to_str().unwrap()]);
@@ -109,9 +109,7 @@ fn a_node_alone_leaves_out_what_it_cannot_apply() {
 #[test]
 fn a_cluster_leaves_out_what_every_node_refuses() {
     let mut trio = Trio::start(&[]);
-    for number in 0..3 {
-        push(&trio, 0, number);
-    }
+    push_each(&trio, 0, 0..3);
     trio.wait_until_equal();
     let last = trio.leader();
     let (next, away) = ((last + 1) % 3, (last + 2) % 3);

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::push;
-use super::trio::{Trio, wait};
+use super::trio::{Trio, wait, wait_or};
 use crate::client::call_at;
 
 /// The value of a series, which must exist.
@@ -13,10 +13,9 @@ fn metric(trio: &Trio, node: usize, series: &str) -> f64 {
 }
 
 fn wait_positive(trio: &Trio, node: usize, series: &str) {
-    wait(
-        || metric(trio, node, series) > 0.0,
-        || format!("{series} of node {node} is not positive"),
-    );
+    wait_or(&format!("{series} of node {node} is not positive"), || {
+        metric(trio, node, series) > 0.0
+    });
 }
 
 #[test]

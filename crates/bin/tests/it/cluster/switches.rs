@@ -30,10 +30,9 @@ fn a_switch_that_is_turned_through_a_follower_holds_on_every_node() {
     }
     trio.kill(leader);
     // The next leader knows it; until there is one, that is what is said.
-    trio::wait(
-        || put(&trio, follower).1["error"] != "kv_unavailable",
-        || "there is no other leader".to_owned(),
-    );
+    trio::wait_or("there is no other leader", || {
+        put(&trio, follower).1["error"] != "kv_unavailable"
+    });
     assert_eq!(put(&trio, follower).1["error"], "kv_disabled");
     let other = (leader + 2) % 3;
     trio.ask_until_taken(other, "POST", SWITCHES, r#"{"kv":true}"#);

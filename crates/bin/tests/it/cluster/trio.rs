@@ -24,6 +24,12 @@ pub(crate) fn wait(mut holds: impl FnMut() -> bool, otherwise: impl Fn() -> Stri
     assert!(poll(WAIT_MAX, || holds().then_some(())).is_some(), "{}", otherwise());
 }
 
+/// The same with a fixed description of the failure.
+#[track_caller]
+pub(crate) fn wait_or(failure: &str, holds: impl FnMut() -> bool) {
+    wait(holds, || failure.to_owned());
+}
+
 /// The same when the caller's line describes the failure.
 #[track_caller]
 pub(crate) fn eventually(holds: impl FnMut() -> bool) {

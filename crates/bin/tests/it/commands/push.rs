@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::relay::{Fate, Relay};
 use super::{Fresh, Running, run};
-use crate::client::Client;
+use crate::client::{Client, rows};
 use crate::program::Program;
 
 fn payloads(fresh: &Fresh, queue: &str) -> Vec<String> {
@@ -124,7 +124,7 @@ fn a_push_goes_on_when_its_node_was_restarted() {
     assert!(status.success());
     assert_eq!(out, ["pushed 4, duplicates 0"]);
     let popped = node.get("/api/v1/pop/queue/q");
-    let data: Vec<_> = popped["messages"].as_array().unwrap().iter().map(|m| &m["data"]).collect();
+    let data: Vec<_> = rows(&popped["messages"]).map(|m| &m["data"]).collect();
     assert_eq!(data, [1, 2, 3, 4]);
 }
 

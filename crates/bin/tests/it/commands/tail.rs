@@ -157,10 +157,8 @@ fn a_tail_waits_in_the_fetch_and_survives_a_restart() {
     for (fetch, offset) in fetches[1..].iter().zip(0..) {
         assert!(fetch.head.starts_with("POST /api/v1/fetch "), "{fetch:?}");
         let body: Value = serde_json::from_str(&fetch.body).unwrap();
-        assert_eq!(
-            (&body["maxWaitMs"], &body["entries"][0]["offset"]),
-            (&20_000.into(), &offset.into())
-        );
+        assert_eq!(body["maxWaitMs"], 20_000);
+        assert_eq!(body["entries"][0]["offset"], offset);
     }
     relay.point_to(None);
     node.stop();

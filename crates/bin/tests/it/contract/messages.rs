@@ -156,10 +156,8 @@ fn pop_with_commit_on_delivery() {
     let detail = rig.client.get(&path);
     let groups = detail["consumerGroups"].as_array().unwrap();
     assert_eq!(groups.len(), 1, "{detail}");
-    assert_eq!(
-        (&groups[0]["consumed"], &groups[0]["leaseExpiresAt"]),
-        (&json!(true), &Value::Null)
-    );
+    assert_eq!(groups[0]["consumed"], true);
+    assert_eq!(groups[0]["leaseExpiresAt"], Value::Null);
 }
 
 #[test]

@@ -111,10 +111,8 @@ fn a_wrong_name_starts_no_consumer_and_a_rejected_ack_pops_nothing() {
     expired["leaseId"] = json!("01a2ae70-7c32-77cb-b8b8-6b737764557d");
     for (path, body) in [("/api/v1/ack/pop/q", &unnamed), (ACK, &expired)] {
         let response = rig.client.post(path, body);
-        assert_eq!(
-            (&response["result"][0]["success"], &response["next"]),
-            (&json!(false), &Value::Null)
-        );
+        assert_eq!(response["result"][0]["success"], false);
+        assert_eq!(response["next"], Value::Null);
     }
     let response = rig.client.post("/api/v1/ack/pop/typo?consumerGroup=g", &ack);
     assert_eq!(response["result"][0]["success"], true, "{response}");

@@ -4,6 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed, numbers};
+use crate::cluster::trio::wait_or;
 
 /// Looks ten times a second, and forgets hashes as soon as a queue's window is over.
 const EAGER: [(&str, &str); 2] =
@@ -25,13 +26,8 @@ fn start(rig: &mut Rig, queue: &str) -> u64 {
     fetch(rig, queue, 0)["logStartOffset"].as_u64().unwrap()
 }
 
-#[track_caller]
-fn wait(what: &str, is_so: impl FnMut() -> bool) {
-    crate::cluster::trio::wait(is_so, || what.to_owned());
-}
-
 fn wait_start(rig: &mut Rig, queue: &str, expected: u64) {
-    wait("the log starts elsewhere", || start(rig, queue) == expected);
+    wait_or("the log starts elsewhere", || start(rig, queue) == expected);
 }
 
 /// A message that is pushed now is gone: what was due before it has been looked at.
@@ -116,7 +112,7 @@ fn changed(rig: &mut Rig, queue: &str) -> Vec<Value> {
 fn let_all_pass(rig: &mut Rig) {
     rig.configure("probe", &json!({"maxWaitTimeSeconds": 1, "dedupWindowSeconds": 1}));
     rig.push("probe", "p", 0..1);
-    wait("the probe is there", || changed(rig, "probe").is_empty());
+    wait_or("the probe is there", || changed(rig, "probe").is_empty());
 }
 
 /// A message that retention has removed for readers while somebody holds it.
@@ -149,7 +145,7 @@ fn what_is_held_can_be_acknowledged_after_a_restart_whatever_retention_removed()
     let results = rig.ack(Some("g"), &held, "completed");
     assert!(all_succeed(&results), "{results:?}");
     // Nobody holds it any more, so it goes as well.
-    wait("the partition is there", || changed(&mut rig, "q").is_empty());
+    wait_or("the partition is there", || changed(&mut rig, "q").is_empty());
 }
 
 #[test]
@@ -177,7 +173,7 @@ fn a_partition_that_is_empty_and_unused_is_removed_and_can_come_back() {
     rig.push("kept", "p", 0..1);
     rig.push("q", "p", 0..2);
     let before = changed(&mut rig, "q");
-    wait("the partition is there", || changed(&mut rig, "q").is_empty());
+    wait_or("the partition is there", || changed(&mut rig, "q").is_empty());
     assert_eq!(changed(&mut rig, "kept").len(), 1, "it holds a message");
     let again = rig.push("q", "p", 5..6);
     assert_eq!((&again[0]["status"], &again[0]["offset"]), (&json!("queued"), &json!(0)));

@@ -37,10 +37,8 @@ fn a_window_that_is_open_at_a_restart_is_found_and_closed_once() {
     assert_eq!(page(json!({"untouched_for_ms": 3_600_000}))["partitions"], json!([]));
     let first = page(json!({"limit": 2}));
     let last = page(json!({"after": first["next"]}));
-    assert_eq!(
-        (&last["partitions"][0]["partition"], &last["next"]),
-        (&json!("behind"), &Value::Null)
-    );
+    assert_eq!(last["partitions"][0]["partition"], "behind");
+    assert_eq!(last["next"], Value::Null);
 
     rig.push("q", "busy", 1..2);
     rig.pop("q", POP);

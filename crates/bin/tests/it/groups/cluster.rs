@@ -6,6 +6,7 @@ use queen_groups::layout::group_dir;
 use serde_json::{Value, json};
 
 use super::{TENANTS, THREE, assert_holds_its_message, call, get, push};
+use crate::client::rows;
 use crate::cluster::trio::{Trio, wait, wait_healthy};
 use crate::succeeds;
 
@@ -24,12 +25,7 @@ fn push_until_taken(address: &str, tenant: &str) {
 /// One field of every group's membership.
 fn of_groups(trio: &Trio, node: usize, field: &str) -> Value {
     let body = get(&trio.http(node), MEMBERSHIP);
-    body["groups"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|it| it["body"]["membership"][field].clone())
-        .collect()
+    rows(&body["groups"]).map(|it| it["body"]["membership"][field].clone()).collect()
 }
 
 /// Repeats a request about the cluster until it succeeds.

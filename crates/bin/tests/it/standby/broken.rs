@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 use super::site::Site;
-use super::{DEMOTE, LINK, PURGING, linked};
+use super::{DEMOTE, LINK, linked};
+use crate::cluster::EAGER;
 use crate::cluster::trio::eventually;
 
 fn wait_broken(source: &Site) -> Value {
@@ -29,8 +30,7 @@ fn wait_halted(standby: &Site) {
 
 #[test]
 fn both_clusters_report_what_is_missing_until_the_standby_is_removed() {
-    let settings =
-        [&PURGING[..], &[("QUEEN_LINK_HOLD_S", "3"), ("QUEEN_LINK_NAME", "dr")]].concat();
+    let settings = [&EAGER[..], &[("QUEEN_LINK_HOLD_S", "3"), ("QUEEN_LINK_NAME", "dr")]].concat();
     let (mut source, mut standby) = linked(1, &settings);
     source.push(0..2);
     standby.wait_messages(2);

@@ -1,6 +1,7 @@
 //! Wrong settings, lost nodes and replaced sources: the standby stops with a reason, or continues, and never diverges.
 
-use super::{PURGING, configured, linked};
+use super::{configured, linked};
+use crate::cluster::EAGER;
 use crate::{queen, text};
 
 #[test]
@@ -72,7 +73,7 @@ fn a_restored_source_halts_the_standby() {
 
 #[test]
 fn the_hold_survives_a_restart_of_the_source() {
-    let (mut source, mut standby) = linked(1, &PURGING);
+    let (mut source, mut standby) = linked(1, &EAGER);
     // The log is purged behind a standby that keeps up.
     let copied = source.push_until_purged(0, 0);
     standby.wait_messages(copied);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::groups::{TENANT, TWO_GROUPS};
 use super::site::{Site, item};
 use super::{DEMOTE, LINK, PROMOTE, configured, linked};
-use crate::client::call_at;
+use crate::client::{call_at, rows};
 
 /// Kills the source after a write that its standby misses, and promotes the standby.
 fn fail_over(source: &mut Site, standby: &mut Site) {
@@ -85,7 +85,7 @@ fn a_running_source_is_fenced_in_every_group() {
     source.push(0..1);
     standby.wait_messages(1);
     standby.ok("POST", PROMOTE, "");
-    source.wait_link(|link| link["groups"].as_array().unwrap().iter().all(is_fenced));
+    source.wait_link(|link| rows(&link["groups"]).all(is_fenced));
     assert_refuses(&source);
     assert_eq!(call_at(&source.http(0), TENANT, ("POST", "/api/v1/push", &item(7))).0, 503);
     standby.push(1..2);

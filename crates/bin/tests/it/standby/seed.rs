@@ -1,12 +1,13 @@
 //! A standby of a source that has purged the start of its log.
 
 use super::site::Site;
-use super::{PROMOTE, PURGING, voters};
+use super::{PROMOTE, voters};
+use crate::cluster::EAGER;
 use crate::cluster::trio::wait_healthy;
 
 #[test]
 fn a_seeded_standby_follows_and_takes_members() {
-    let mut source = Site::new(0, 1, &PURGING);
+    let mut source = Site::new(0, 1, &EAGER);
     source.start_healthy();
     let count = source.push_until_purged(0, 10);
 

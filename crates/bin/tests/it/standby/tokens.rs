@@ -10,6 +10,7 @@ use crate::client::call_at;
 use crate::cluster::trio::{until_taken, wait_healthy};
 use crate::commands::run;
 use crate::program::Program;
+use crate::tls::name;
 use crate::{queen, succeeds};
 
 const GROUPS: [(&str, &str); 1] = [("QUEEN_RAFT_GROUPS", "2")];
@@ -20,10 +21,6 @@ fn lock(address: &str) -> u64 {
     let granted = until_taken(address, "POST", "/api/v1/locks", body);
     let token = serde_json::from_str::<Value>(&granted).unwrap()["results"][0]["token"].as_u64();
     token.unwrap_or_else(|| panic!("{granted}"))
-}
-
-fn name(path: &Path) -> &str {
-    path.to_str().unwrap()
 }
 
 #[test]
