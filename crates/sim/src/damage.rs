@@ -21,11 +21,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use queen_broker::cipher::EncryptionKey;
-use queen_doctor::StoreKind;
+use queen_doctor::{StoreKind, Target};
 use queen_io::{Disk, SimDisk};
+use queen_record::ids::Micros;
 
 use crate::history::History;
-use crate::node::Setup;
+use crate::node::{DATA, Setup};
 
 /// Names and bytes of all files.
 pub type Files = BTreeMap<PathBuf, Arc<[u8]>>;
@@ -60,12 +61,7 @@ impl Directory {
 
     /// A disk with the files on it; every thread has its own, so that none waits for another.
     pub fn disk(&self) -> Arc<dyn Disk> {
-        let disk = SimDisk::new();
-        for (path, bytes) in &self.files {
-            disk.set_contents(path, bytes);
-        }
-        disk.settle();
-        Arc::new(disk)
+        Arc::new(disk_of(&self.files))
     }
 
     /// The files whose name ends so.
@@ -73,4 +69,19 @@ impl Directory {
         let names = self.files.keys().map(PathBuf::as_path);
         names.filter(move |path| path.to_string_lossy().ends_with(end))
     }
+}
+
+/// A disk on which these files are durable.
+pub fn disk_of(files: &Files) -> SimDisk {
+    let disk = SimDisk::new();
+    for (path, bytes) in files {
+        disk.set_contents(path, bytes);
+    }
+    disk.settle();
+    disk
+}
+
+/// The data directory of a simulated node, for the doctor.
+pub fn target(store: StoreKind, key: Option<EncryptionKey>, now_us: i64) -> Target {
+    Target { dir: DATA.into(), store, key, now: Micros(now_us), hash_window_min_s: 900 }
 }

@@ -21,3 +21,12 @@ pub mod rng;
 pub mod sites;
 pub mod variant;
 pub mod workload;
+
+use std::process::ExitCode;
+
+/// The exit code of a program of this crate, whose run passed, failed, or could not be made.
+#[expect(clippy::print_stdout, reason = "the programs talk to the person who called them")]
+pub fn exit_code(program: &str, passed: Result<bool, String>) -> ExitCode {
+    let passed = passed.inspect_err(|reason| println!("{program}: {reason}"));
+    if passed == Ok(true) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}

@@ -66,10 +66,8 @@ pub fn after_recovery(node: &mut SimNode, seed: u64) -> Result<(), String> {
     }
     let items = queue.map(|name| script.item(name, 90)).to_vec();
     script.push(node, items)?;
-    script.client.pop(node, "orders", "later", 3);
-    script.client.settle(node)?;
-    script.client.ack(node, &[AckStatus::Completed]);
-    script.client.settle(node)?;
+    script.pop(node, "orders", "later", 3)?;
+    script.ack(node, &[AckStatus::Completed])?;
     while node.background()? {}
     node.begin_checkpoint();
     script.push_new(node, &[("orders", 700)])?;
@@ -138,6 +136,22 @@ impl Script {
 
     fn push(&mut self, node: &mut SimNode, items: Vec<Item>) -> Result<(), String> {
         self.client.push(node, items)?;
+        self.client.settle(node)
+    }
+
+    fn pop(
+        &mut self,
+        node: &mut SimNode,
+        queue: &str,
+        group: &str,
+        max: u32,
+    ) -> Result<(), String> {
+        self.client.pop(node, queue, group, max);
+        self.client.settle(node)
+    }
+
+    fn ack(&mut self, node: &mut SimNode, statuses: &[AckStatus]) -> Result<(), String> {
+        self.client.ack(node, statuses);
         self.client.settle(node)
     }
 
@@ -285,21 +299,17 @@ impl Script {
 
     /// Leases, acks, one nack, one dead letter, commit at delivery.
     fn consume(&mut self, node: &mut SimNode) -> Result<(), String> {
-        self.client.pop(node, "orders", "g1", 2);
-        self.client.settle(node)?;
+        self.pop(node, "orders", "g1", 2)?;
         self.client.extend(node, 60);
         self.client.settle(node)?;
-        self.client.ack(node, &[AckStatus::Completed]);
-        self.client.settle(node)?;
-        self.client.ack(node, &[AckStatus::Completed, AckStatus::Failed]);
-        self.client.settle(node)?;
+        self.ack(node, &[AckStatus::Completed])?;
+        self.ack(node, &[AckStatus::Completed, AckStatus::Failed])?;
         node.disk.set_cold(true);
         self.client.pop(node, "mail", "g1", 1);
         self.client.pop(node, "orders", "g2", 3);
         self.client.settle(node)?;
         node.disk.set_cold(false);
-        self.client.ack(node, &[AckStatus::DeadLetter]);
-        self.client.settle(node)?;
+        self.ack(node, &[AckStatus::DeadLetter])?;
         self.client.pop_committed(node, "t1", "g3", 5);
         self.client.pop_committed(node, "orders", "g3", 1);
         self.client.settle(node)
@@ -310,10 +320,8 @@ impl Script {
         node.begin_checkpoint();
         self.push_new(node, &[("orders", 60), ("t2", 44)])?;
         node.pull_rows(5);
-        self.client.pop(node, "t2", "g1", 4);
-        self.client.settle(node)?;
-        self.client.ack(node, &[AckStatus::Completed]);
-        self.client.settle(node)?;
+        self.pop(node, "t2", "g1", 4)?;
+        self.ack(node, &[AckStatus::Completed])?;
         node.pull_rows(3);
         self.push_new(node, &[("t4", 600)])?;
         node.write_checkpoint()
@@ -390,8 +398,7 @@ impl Script {
         let items = vec![self.item("t6", 50), self.item("mail", 400), self.item("t6", 20)];
         self.client.transact(node, 2, items, false)?;
         self.client.settle(node)?;
-        self.client.pop(node, "t2", "g5", 1);
-        self.client.settle(node)?;
+        self.pop(node, "t2", "g5", 1)?;
         let mut items = vec![self.item("never", 30), self.item("t6", 30)];
         let known = node.history.repeatable(node.applied());
         if let Some((partition, offset)) = known.first()
@@ -408,8 +415,7 @@ impl Script {
         if node.with_state(|state| state.queue(Tenant::DEFAULT, "never").is_some()) {
             return Err("a refused transaction left its queue".to_owned());
         }
-        self.client.ack(node, &[AckStatus::Completed]);
-        self.client.settle(node)?;
+        self.ack(node, &[AckStatus::Completed])?;
         let first = node.history.parts.iter().find(|(_, part)| part.queue == "orders");
         if let Some(partition) = first.map(|(id, _)| *id) {
             self.client.rewind(node, "orders", "g5", partition);
@@ -428,8 +434,7 @@ impl Script {
         self.client.pop(node, "mail", "g1", 1);
         self.client.pop(node, "orders", "g3", 2);
         self.client.settle(node)?;
-        self.client.ack(node, &[AckStatus::Completed]);
-        self.client.settle(node)
+        self.ack(node, &[AckStatus::Completed])
     }
 
     /// Messages that are too old go, under a lease and under a checkpoint, and those that every group has done; then
@@ -444,12 +449,10 @@ impl Script {
         self.client.settle(node)?;
         self.push_aging(node, 4)?;
         self.client.held.clear();
-        self.client.pop(node, "settled", "g1", 9);
-        self.client.settle(node)?;
+        self.pop(node, "settled", "g1", 9)?;
         let all = [AckStatus::Completed; 9];
         while !self.client.held.is_empty() {
-            self.client.ack(node, &all);
-            self.client.settle(node)?;
+            self.ack(node, &all)?;
         }
         // Never settled: it holds what comes after its first message.
         self.client.pop(node, "settled", "slow", 1);
@@ -467,8 +470,7 @@ impl Script {
         self.client.pop(node, "settled", "slow", 9);
         self.client.settle(node)?;
         while !self.client.held.is_empty() {
-            self.client.ack(node, &all);
-            self.client.settle(node)?;
+            self.ack(node, &all)?;
         }
         self.remove_old(node)?;
         node.pull_rows(2);
@@ -508,11 +510,9 @@ impl Script {
     /// Failed twice with one retry: dead letter; some leases stay open to the end.
     fn settle_failures(&mut self, node: &mut SimNode) -> Result<(), String> {
         for _ in 0..3 {
-            self.client.pop(node, "t0", "g4", 1);
-            self.client.settle(node)?;
+            self.pop(node, "t0", "g4", 1)?;
             self.client.held.rotate_right(1);
-            self.client.ack(node, &[AckStatus::Failed]);
-            self.client.settle(node)?;
+            self.ack(node, &[AckStatus::Failed])?;
         }
         let patch = OptionChanges::default().lease_time(90);
         self.client.configure(node, "orders", patch);

@@ -5,16 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use queen_doctor::{StoreKind, Target};
+use queen_doctor::StoreKind;
 use queen_io::sim::{Choice, Explorer, SimFault};
 use queen_io::{Disk, OpenMode, SimDisk, Space};
 use queen_record::header::HEADER_LEN;
-use queen_record::ids::Micros;
 use queen_record::layout::Shards;
 use queen_record::record::decode;
 use queen_relayout::{Job, MARK, Outcome, Progress, RelayoutError, Report, relayout};
 use queen_sim::client::{Client, Item};
-use queen_sim::damage::{Directory, make};
+use queen_sim::damage::{disk_of, make, target};
 use queen_sim::history::History;
 use queen_sim::node::{DATA, EPOCH, Setup, SimNode, Start, new_disk, open};
 use queen_sim::oracle::{Bounds, check};
@@ -28,18 +27,20 @@ const TO: &str = "/new";
 const PARTIAL: &str = "/new.partial";
 
 fn job(shards: Shards, lanes: Option<u32>, segment_bytes: u64) -> Job {
-    let from = Target {
-        dir: DATA.into(),
-        store: StoreKind::Plain,
-        key: None,
-        now: Micros(EPOCH + 3_600_000_000),
-        hash_window_min_s: 900,
-    };
+    let from = target(StoreKind::Plain, None, EPOCH + 3_600_000_000);
     Job { from, to: TO.into(), shards, lanes, segment_bytes }
 }
 
 fn run(disk: &SimDisk, job: &Job) -> Result<Report, RelayoutError> {
     run_with(disk, job, || {})
+}
+
+/// Runs a job that must fail and must leave the disk as it was.
+fn refusal(disk: &SimDisk, job: &Job) -> RelayoutError {
+    let before = disk.fingerprint();
+    let error = run(disk, job).unwrap_err();
+    assert_eq!(disk.fingerprint(), before, "{error}");
+    error
 }
 
 /// Calls `meanwhile` before the new store is opened.
@@ -70,15 +71,6 @@ fn switched(disk: &SimDisk) -> SimDisk {
     }
     new.settle();
     new
-}
-
-fn disk_of(directory: &Directory) -> SimDisk {
-    let disk = SimDisk::new();
-    for (path, bytes) in &directory.files {
-        disk.set_contents(path, bytes);
-    }
-    disk.settle();
-    disk
 }
 
 /// Judges a directory by all that is known of it; the node goes on from there.
@@ -171,12 +163,12 @@ fn durable(disk: &SimDisk) -> u128 {
 fn no_sync_is_there_for_nothing() {
     let directory = make::plain(Shards::None, SEED).unwrap();
     let job = job(Shards::Count(2), None, 1024);
-    let whole = disk_of(&directory);
+    let whole = disk_of(&directory.files);
     run(&whole, &job).unwrap();
     let wanted = whole.fingerprint();
     let (mut sites, mut idle) = (0, Vec::new());
     for site in whole.sync_sites() {
-        let disk = disk_of(&directory);
+        let disk = disk_of(&directory.files);
         disk.drop_sync(&site);
         run(&disk, &job).unwrap();
         let is_same = |choice: &Choice| disk.crash_now(choice).fingerprint() == wanted;
@@ -197,7 +189,7 @@ fn any_power_cut_and_the_same_run_again_give_the_same_directory() {
         let directory = make::plain(shards, SEED).unwrap();
         let other = if shards == Shards::None { Shards::Count(2) } else { Shards::None };
         let job = job(other, None, 1024);
-        let whole = disk_of(&directory);
+        let whole = disk_of(&directory.files);
         let old = files(&whole, DATA);
         let made = run(&whole, &job).unwrap();
         assert_eq!(files(&whole, DATA), old);
@@ -234,12 +226,12 @@ fn any_power_cut_and_the_same_run_again_give_the_same_directory() {
 fn any_failed_call_is_said_and_the_same_run_again_ends_well() {
     let directory = make::plain(Shards::None, SEED).unwrap();
     let job = job(Shards::Count(2), None, 1024);
-    let whole = disk_of(&directory);
+    let whole = disk_of(&directory.files);
     run(&whole, &job).unwrap();
     let wanted = whole.fingerprint();
     for call in 1..=whole.calls() {
         for fault in [SimFault::Eio, SimFault::ShortWrite] {
-            let disk = disk_of(&directory);
+            let disk = disk_of(&directory.files);
             disk.fail_call(call, fault);
             if let Err(error) = run(&disk, &job) {
                 let text = error.to_string();
@@ -263,15 +255,13 @@ fn a_damaged_record_is_named_and_nothing_is_left() {
     let sealed = directory.named(".qidx").next().unwrap().with_extension("qlog");
     let good = directory.files[&sealed].clone();
     for at in (40..good.len()).step_by(17) {
-        let disk = disk_of(&directory);
+        let disk = disk_of(&directory.files);
         let mut bad = good.to_vec();
         bad[at] ^= 0x20;
         disk.set_contents(&sealed, &bad);
-        let before = disk.fingerprint();
-        let error = run(&disk, &job).unwrap_err().to_string();
+        let error = refusal(&disk, &job).to_string();
         let named = error.contains(&sealed.display().to_string()) && error.contains("byte ");
         assert!(named, "byte {at}: {error}");
-        assert_eq!(disk.fingerprint(), before, "byte {at}");
     }
 }
 
@@ -280,20 +270,18 @@ fn what_a_start_refuses_is_not_rewritten() {
     let directory = make::plain(Shards::None, SEED).unwrap();
     let job = job(Shards::Count(2), None, 1024);
     let sealed = directory.named(".qidx").next().unwrap().with_extension("qlog");
-    let disk = disk_of(&directory);
+    let disk = disk_of(&directory.files);
     disk.remove(&sealed);
-    let before = disk.fingerprint();
-    let error = run(&disk, &job).unwrap_err();
+    let error = refusal(&disk, &job);
     assert!(matches!(error, RelayoutError::Refused { .. }), "{error}");
     assert!(error.to_string().contains(&sealed.display().to_string()), "{error}");
-    assert_eq!(disk.fingerprint(), before);
 }
 
 /// Every checksum holds, but a message is not where it should be.
 #[test]
 fn a_hole_is_named_and_nothing_is_left() {
     let directory = make::plain(Shards::None, SEED).unwrap();
-    let disk = disk_of(&directory);
+    let disk = disk_of(&directory.files);
     let index = directory.named(".qidx").next().unwrap();
     let sealed = index.with_extension("qlog");
     let mut bytes = directory.files[&sealed].to_vec();
@@ -314,13 +302,11 @@ fn a_hole_is_named_and_nothing_is_left() {
     bytes[at..at + again.len()].copy_from_slice(&again);
     disk.set_contents(&sealed, &bytes);
     disk.remove(index);
-    let before = disk.fingerprint();
-    let error = run(&disk, &job(Shards::Count(2), None, 1024)).unwrap_err();
+    let error = refusal(&disk, &job(Shards::Count(2), None, 1024));
     assert!(matches!(error, RelayoutError::Missing { .. }), "{error}");
     let text = error.to_string();
     let log = sealed.parent().unwrap().display().to_string();
     assert!(text.contains(&log) && text.contains(&format!("({partition})")), "{text}");
-    assert_eq!(disk.fingerprint(), before);
 }
 
 #[test]
@@ -328,21 +314,19 @@ fn a_name_that_is_taken_stays_as_it_is() {
     let directory = make::plain(Shards::None, SEED).unwrap();
     let job_for = |shards| job(shards, None, 1024);
     let refused = |disk: &SimDisk, job: &Job| {
-        let before = disk.fingerprint();
-        let error = run(disk, job).unwrap_err();
+        let error = refusal(disk, job);
         assert!(matches!(error, RelayoutError::Taken { .. }), "{error}");
-        assert_eq!(disk.fingerprint(), before, "{error}");
         error.to_string()
     };
     // Something else, under either name.
     for dir in [TO, PARTIAL] {
-        let disk = disk_of(&directory);
+        let disk = disk_of(&directory.files);
         disk.set_contents(&Path::new(dir).join("notes.txt"), b"mine");
         let text = refused(&disk, &job_for(Shards::Count(2)));
         assert!(text.contains(dir) && text.contains("is not empty"), "{text}");
     }
     // The result: it was there already, and is that of this layout only.
-    let disk = disk_of(&directory);
+    let disk = disk_of(&directory.files);
     run(&disk, &job_for(Shards::Count(2))).unwrap();
     let made = disk.fingerprint();
     let again = run(&disk, &job_for(Shards::Count(2))).unwrap();
@@ -367,7 +351,7 @@ fn a_name_that_is_taken_stays_as_it_is() {
     let text = refused(&disk, &job_for(Shards::Count(2)));
     assert!(text.contains("does not match /data"), "{text}");
     // A mark says that nothing in there counts.
-    let disk = disk_of(&directory);
+    let disk = disk_of(&directory.files);
     disk.set_contents(&Path::new(PARTIAL).join(MARK), b"");
     disk.set_contents(&Path::new(PARTIAL).join("qlog/q5/r00000001.qlog"), b"half");
     assert_eq!(run(&disk, &job_for(Shards::Count(2))).unwrap().outcome, Outcome::Made);
@@ -378,7 +362,7 @@ fn a_name_that_is_taken_stays_as_it_is() {
 fn too_little_room_is_said_before_anything_is_written() {
     let directory = make::plain(Shards::None, SEED).unwrap();
     let job = job(Shards::Count(2), None, 1024);
-    let disk = disk_of(&directory);
+    let disk = disk_of(&directory.files);
     let before = disk.fingerprint();
     disk.set_space(Space { used: 0, available: 4096, files_percent: 0 });
     let error = run(&disk, &job).unwrap_err();
@@ -396,7 +380,7 @@ fn too_little_room_is_said_before_anything_is_written() {
 #[test]
 fn a_node_that_was_started_meanwhile_is_noticed() {
     let directory = make::plain(Shards::None, SEED).unwrap();
-    let disk = disk_of(&directory);
+    let disk = disk_of(&directory.files);
     let lock = || drop(disk.open(&Path::new(DATA).join("queen.lock"), OpenMode::Truncate).unwrap());
     let job = job(Shards::Count(2), None, 1024);
     let error = run_with(&disk, &job, lock).unwrap_err();
@@ -409,7 +393,7 @@ fn a_node_that_was_started_meanwhile_is_noticed() {
 fn what_came_out_wrong_gets_no_name() {
     let directory = make::plain(Shards::None, SEED).unwrap();
     let job = job(Shards::Count(2), None, 1024);
-    let whole = disk_of(&directory);
+    let whole = disk_of(&directory.files);
     run(&whole, &job).unwrap();
     let is_made = |path: &Path| {
         path.extension().is_some_and(|end| ["qlog", "qidx", "qhsh"].iter().any(|one| end == *one))
@@ -420,7 +404,7 @@ fn what_came_out_wrong_gets_no_name() {
         // The header of a log file has no checksum.
         let first = if path.extension().is_some_and(|end| end == "qlog") { 32 } else { 0 };
         for at in (first..bytes.len()).step_by(41) {
-            let disk = disk_of(&directory);
+            let disk = disk_of(&directory.files);
             let mut bad = bytes.clone();
             bad[at] ^= 1;
             let damage = || disk.set_contents(&Path::new(PARTIAL).join(&path), &bad);

@@ -37,14 +37,7 @@ fn age(options: &Options) -> Result<bool, String> {
 }
 
 fn main() -> ExitCode {
-    match age(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(reason) => {
-            println!("age: {reason}");
-            ExitCode::FAILURE
-        }
-    }
+    queen_sim::exit_code("age", age(&Options::parse()))
 }
 
 fn print(name: &str, days: u32, report: &AgeReport) {

@@ -63,14 +63,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(reason) => {
-            println!("crash: {reason}");
-            ExitCode::FAILURE
-        }
-    }
+    queen_sim::exit_code("crash", run(&Options::parse()))
 }
 
 fn run(options: &Options) -> Result<bool, String> {

@@ -50,14 +50,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(reason) => {
-            println!("damage: {reason}");
-            ExitCode::FAILURE
-        }
-    }
+    queen_sim::exit_code("damage", run(&Options::parse()))
 }
 
 /// What was counted.
@@ -222,25 +215,15 @@ fn judge_some(
 }
 
 fn report(counts: &Counts, options: &Options, started: Instant) {
-    print!("{:<18}", "");
-    for column in COLUMNS {
-        print!("{column:>10}");
-    }
-    println!();
+    print_row("", &COLUMNS);
     let mut sums = [0u64; COLUMNS.len()];
     for (kind, row) in KINDS.iter().zip(&counts.table) {
-        print!("{kind:<18}");
+        print_row(kind, row);
         for (cell, sum) in row.iter().zip(&mut sums) {
-            print!("{cell:>10}");
             *sum += cell;
         }
-        println!();
     }
-    print!("{:<18}", "all");
-    for sum in sums {
-        print!("{sum:>10}");
-    }
-    println!();
+    print_row("all", &sums);
     let all: u64 = sums.iter().sum();
     for line in counts.wrong.iter().take(PRINTED_MAX) {
         println!("WRONG {line}");
@@ -255,6 +238,14 @@ fn report(counts: &Counts, options: &Options, started: Instant) {
     println!("wrong              {}", counts.wrong.len());
     println!("seed               {}", options.seed);
     println!("seconds            {:.1}", started.elapsed().as_secs_f64());
+}
+
+fn print_row(title: &str, cells: &[impl std::fmt::Display]) {
+    print!("{title:<18}");
+    for cell in cells {
+        print!("{cell:>10}");
+    }
+    println!();
 }
 
 /// The most memory that was resident, KiB; 0 where the system does not say.

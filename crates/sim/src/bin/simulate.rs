@@ -58,14 +58,7 @@ fn main() -> ExitCode {
     if options.trace.is_some() {
         options.seeds = 1;
     }
-    match simulate(&options) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(reason) => {
-            println!("simulate: {reason}");
-            ExitCode::FAILURE
-        }
-    }
+    queen_sim::exit_code("simulate", simulate(&options))
 }
 
 fn simulate(options: &Options) -> Result<bool, String> {

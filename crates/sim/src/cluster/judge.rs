@@ -28,7 +28,6 @@ mod permits;
 mod rising;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -485,11 +484,11 @@ fn check_lane(
     for Message { offset, transaction_id: id, .. } in messages.iter().rev() {
         let Some(pushed) = pushed.get(id) else { continue };
         if let Some((above, at)) = answered_above.filter(|(_, at)| *at < pushed.began_us) {
-            let mut text = String::new();
-            write!(text, "J4 {id} at {offset} of {lane:?} began at {} us,", pushed.began_us)
-                .and_then(|()| write!(text, " {above} was answered at {at} us"))
-                .unwrap_or_default();
-            wrong.push(text);
+            let began = pushed.began_us;
+            wrong.push(format!(
+                "J4 {id} at {offset} of {lane:?} began at {began} us, \
+                 {above} was answered at {at} us"
+            ));
         }
         if let Some((_, at)) = pushed.answered {
             answered_above = match answered_above {

@@ -54,12 +54,13 @@ impl PoweredDisk {
         Self { disk, power }
     }
 
-    fn check(&self) -> io::Result<()> {
-        if self.power.is_off() { Err(io::Error::other("the power is off")) } else { Ok(()) }
+    /// The disk, unless the power is off.
+    fn check(&self) -> io::Result<&SimDisk> {
+        if self.power.is_off() { Err(io::Error::other("the power is off")) } else { Ok(&self.disk) }
     }
 
     /// As `check`, before a call that changes something.
-    fn check_change(&self) -> io::Result<()> {
+    fn check_change(&self) -> io::Result<&SimDisk> {
         self.check()?;
         if self.disk.calls() >= self.power.last_call.load(Ordering::SeqCst) {
             self.power.cut();
@@ -71,52 +72,44 @@ impl PoweredDisk {
 
 impl Disk for PoweredDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        match mode {
+        let disk = match mode {
             OpenMode::Read | OpenMode::Write => self.check()?,
             OpenMode::CreateNew | OpenMode::Truncate => self.check_change()?,
-        }
-        let file = self.disk.open(path, mode)?;
+        };
+        let file = disk.open(path, mode)?;
         Ok(Arc::new(PoweredFile { file, disk: self.clone() }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.check_change()?;
-        self.disk.create_dir(path)
+        self.check_change()?.create_dir(path)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.check()?;
-        self.disk.list(path)
+        self.check()?.list(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.check_change()?;
-        self.disk.rename(from, to)
+        self.check_change()?.rename(from, to)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.check_change()?;
-        self.disk.link(from, to)
+        self.check_change()?.link(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.check_change()?;
-        self.disk.remove_file(path)
+        self.check_change()?.remove_file(path)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.check_change()?;
-        self.disk.remove_dir(path)
+        self.check_change()?.remove_dir(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.check_change()?;
-        self.disk.sync_dir(path)
+        self.check_change()?.sync_dir(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.check()?;
-        self.disk.exists(path)
+        self.check()?.exists(path)
     }
 }
 

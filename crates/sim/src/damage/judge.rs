@@ -7,7 +7,7 @@ use queen_broker::cipher::fingerprint;
 use queen_broker::recover::{self, Kind, Opened};
 use queen_broker::verify;
 use queen_doctor::{
-    Progress, RecoveryOptions, Report, Severity, StoreKind, Target, Verdict as Start, examine_with,
+    Progress, RecoveryOptions, Report, Severity, StoreKind, Verdict as Start, examine_with,
 };
 use queen_io::{Change, Disk, ScratchDisk};
 use queen_planner::filter::DuplicateFilter;
@@ -16,8 +16,8 @@ use queen_record::hash::{queue_id, tx_hash};
 use queen_record::ids::{EntryIndex, Micros, Offset, Tenant};
 use queen_store::{Checkpoint, DiskStore, ImageStore};
 
-use super::Directory;
 use super::kinds::Damage;
+use super::{Directory, target};
 use crate::node::DATA;
 use crate::oracle::messages_of;
 
@@ -167,19 +167,9 @@ impl<'a> Judge<'a> {
     }
 
     fn doctor(&self, image: &Arc<dyn Disk>, verify_bytes: u64) -> std::io::Result<Report> {
-        let target = Target {
-            dir: DATA.into(),
-            store: self.directory.store,
-            key: Some(self.directory.key.clone()),
-            now: Micros(self.directory.now),
-            hash_window_min_s: 900,
-        };
-        examine_with(
-            image,
-            &target,
-            RecoveryOptions { verify_bytes, ..RecoveryOptions::default() },
-            &Progress::new(),
-        )
+        let Directory { store, key, now, .. } = self.directory;
+        let options = RecoveryOptions { verify_bytes, ..RecoveryOptions::default() };
+        examine_with(image, &target(*store, Some(key.clone()), *now), options, &Progress::new())
     }
 
     fn compare(

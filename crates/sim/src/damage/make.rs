@@ -13,7 +13,7 @@ use queen_record::layout::Shards;
 use queen_state::Keyspace;
 use queen_store::{Change, Checkpoint, DiskStore, LmdbOptions, LmdbStore};
 
-use super::{Directory, Files};
+use super::{Directory, Files, disk_of};
 use crate::client::{Client, Item};
 use crate::history::History;
 use crate::node::{DATA, EPOCH, Setup, SimNode, Start, new_disk, open};
@@ -103,10 +103,7 @@ type Rows = std::collections::BTreeMap<(Keyspace, Vec<u8>), Vec<u8>>;
 
 /// The rows of the checkpoint among some files.
 fn rows(files: &Files) -> Result<Rows, String> {
-    let disk = SimDisk::new();
-    for (path, bytes) in files {
-        disk.set_contents(path, bytes);
-    }
+    let disk = disk_of(files);
     let dir = Path::new(DATA).join("store");
     let mut rows = Rows::new();
     let mut store = DiskStore::open(Arc::new(disk), &dir).map_err(|error| error.to_string())?;

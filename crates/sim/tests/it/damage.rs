@@ -5,18 +5,17 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use queen_doctor::{Finding, Progress, RecoveryOptions, StoreKind, Target, examine_with};
+use queen_doctor::{Finding, Progress, RecoveryOptions, StoreKind, examine_with};
 use queen_io::Disk;
 use queen_io::sim::Choice;
-use queen_record::ids::Micros;
 use queen_record::layout::Shards;
 use queen_sim::client::{Client, Item};
-use queen_sim::damage::Directory;
 use queen_sim::damage::judge::{COLUMNS, Judge, Verdict};
 use queen_sim::damage::kinds::{Damage, KINDS, all};
 use queen_sim::damage::make;
+use queen_sim::damage::{Directory, target};
 use queen_sim::history::History;
-use queen_sim::node::{DATA, EPOCH, Setup, SimNode, Start, new_disk, open};
+use queen_sim::node::{EPOCH, Setup, SimNode, Start, new_disk, open};
 
 /// Flips and sectors of which one in so many is judged; everything else is judged whole.
 const EVERY: usize = 97;
@@ -134,15 +133,8 @@ fn what_reclaim_recorded_and_had_not_done_is_no_finding() {
     checkpoint(&mut node);
     node.reclaim().unwrap();
     checkpoint(&mut node);
-    let now = Micros(node.now());
     let image: Arc<dyn Disk> = Arc::new(disk.crash_now(&Choice::AllKept));
-    let target = Target {
-        dir: DATA.into(),
-        store: StoreKind::Plain,
-        key: None,
-        now,
-        hash_window_min_s: 900,
-    };
+    let target = target(StoreKind::Plain, None, node.now());
     let report =
         examine_with(&image, &target, RecoveryOptions::default(), &Progress::new()).unwrap();
     assert!(report.starts() && report.is_clean(), "{:?}", report.findings);
