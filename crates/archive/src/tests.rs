@@ -35,14 +35,17 @@ fn directory(disk: &SimDisk) -> Vec<Source> {
 
 fn pack() -> Vec<u8> {
     let disk = SimDisk::new();
-    let pack = Pack::new(5120, 1_700_000_000_000_000, directory(&disk)).unwrap();
+    written(&Pack::new(5120, 1_700_000_000_000_000, directory(&disk)).unwrap(), &disk)
+}
+
+fn written(pack: &Pack, disk: &SimDisk) -> Vec<u8> {
     let mut all = Vec::new();
     let mut take = |piece: Vec<u8>| {
         assert!(piece.len() <= 256 << 10);
         all.extend(piece);
         Ok(())
     };
-    pack.write(&disk, &mut (), &mut take).unwrap();
+    pack.write(disk, &mut (), &mut take).unwrap();
     assert_eq!(all.len() as u64, pack.bytes());
     all
 }
@@ -86,12 +89,7 @@ fn many_small_files_are_durable_also_when_threads_sync_them() {
         Source { name: name(at), path, len: at as u64 }
     };
     let pack = Pack::new(1, 1, (1..300).map(source).collect()).unwrap();
-    let mut all = Vec::new();
-    let mut take = |piece: Vec<u8>| {
-        all.extend(piece);
-        Ok(())
-    };
-    pack.write(&from, &mut (), &mut take).unwrap();
+    let all = written(&pack, &from);
     let mut place = Place::new(&to, Path::new("/to")).with_sync_threads().unwrap();
     read_archive(&mut &*all, &mut place, &Progress::new()).unwrap();
     to.sync_dir(Path::new("/")).unwrap();

@@ -56,27 +56,16 @@ impl SlowCommands {
 
 #[cfg(test)]
 mod tests {
-    use metrics::{Counter, CounterFn};
+    use metrics::Counter;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
 
-    struct Count(AtomicU64);
-
-    impl CounterFn for Count {
-        fn increment(&self, value: u64) {
-            self.0.fetch_add(value, Ordering::Relaxed);
-        }
-        fn absolute(&self, value: u64) {
-            self.0.store(value, Ordering::Relaxed);
-        }
-    }
-
     #[test]
     fn only_slow_commands_count() {
         for (after_ms, wanted) in [(50, 2), (0, 0)] {
-            let count = Arc::new(Count(AtomicU64::new(0)));
+            let count = Arc::new(AtomicU64::new(0));
             let slow = SlowCommands::new(
                 Duration::from_millis(after_ms),
                 Counter::from_arc(count.clone()),
@@ -84,7 +73,7 @@ mod tests {
             for took in [1, 49, 50, 900] {
                 slow.answered("push", Duration::from_millis(took));
             }
-            assert_eq!(count.0.load(Ordering::Relaxed), wanted);
+            assert_eq!(count.load(Ordering::Relaxed), wanted);
         }
     }
 }

@@ -92,9 +92,7 @@ mod tests {
     use super::*;
 
     fn environment(pairs: &[(&str, &str)]) -> Environment {
-        let pairs = pairs.iter().chain(&[("QUEEN_RAFT_GROUPS", "3")]);
-        Environment::new(pairs.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
-            .unwrap()
+        crate::tests::environment(&[pairs, &[("QUEEN_RAFT_GROUPS", "3")]].concat())
     }
 
     #[test]

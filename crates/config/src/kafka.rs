@@ -131,9 +131,7 @@ mod tests {
     fn read(more: &[(&str, &str)]) -> Result<NodeSettings, String> {
         let base =
             [("QUEEN_KAFKA_EMBEDDED", "true"), ("QUEEN_KAFKA_ADVERTISED_ADDR", "[::1]:9092")];
-        let pairs =
-            base.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        NodeSettings::read(&Environment::new(pairs).unwrap()).map_err(|error| format!("{error:#}"))
+        crate::tests::read(&[&base, more].concat())
     }
 
     #[test]

@@ -164,10 +164,13 @@ impl NodeSettings {
 mod tests {
     use super::*;
 
-    fn read(pairs: &[(&str, &str)]) -> Result<NodeSettings, String> {
+    pub(crate) fn environment(pairs: &[(&str, &str)]) -> Environment {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let environment = Environment::new(pairs).unwrap();
-        NodeSettings::read(&environment).map_err(|error| format!("{error:#}"))
+        Environment::new(pairs).unwrap()
+    }
+
+    pub(crate) fn read(pairs: &[(&str, &str)]) -> Result<NodeSettings, String> {
+        NodeSettings::read(&environment(pairs)).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
@@ -372,8 +375,7 @@ mod tests {
     fn secrets_are_never_shown() {
         let error = read(&[("QUEEN_ENCRYPTION_KEY", "s3cr3t-key")]).unwrap_err();
         assert!(!error.contains("s3cr3t"), "{error}");
-        let pairs = [("QUEEN_ENCRYPTION_KEY".to_owned(), "s3cr3t-key".to_owned())];
-        let environment = Environment::new(pairs).unwrap();
+        let environment = environment(&[("QUEEN_ENCRYPTION_KEY", "s3cr3t-key")]);
         let settings = NodeSettings::parse(&environment).unwrap();
         let shown = show::effective(&settings, &environment);
         assert!(!shown.contains("s3cr3t") && shown.contains("<set:10 chars>"), "{shown}");

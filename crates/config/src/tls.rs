@@ -126,18 +126,16 @@ fn file(setting: &'static str, path: &str) -> Option<PemFile> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Environment;
+    use crate::tests::environment;
 
     const HTTP: &str = "QUEEN_TLS_CERT_FILE=c QUEEN_TLS_KEY_FILE=k";
     const MEMBER: &str = "QUEEN_RAFT_REPLICATOR=openraft QUEEN_RAFT_PEERS=1=a:1/a:2,2=b:1/b:2";
     const CA: &str = "QUEEN_RAFT_TLS_CA_FILE=ca";
 
     fn read(parts: &[&str]) -> Result<NodeSettings, String> {
-        let pairs = parts.iter().flat_map(|part| part.split(' ')).map(|pair| {
-            let (name, value) = pair.split_once('=').unwrap();
-            (name.to_owned(), value.to_owned())
-        });
-        NodeSettings::read(&Environment::new(pairs).unwrap()).map_err(|error| error.to_string())
+        let words = parts.iter().flat_map(|part| part.split(' '));
+        let pairs: Vec<_> = words.map(|pair| pair.split_once('=').unwrap()).collect();
+        NodeSettings::read(&environment(&pairs)).map_err(|error| error.to_string())
     }
 
     #[test]

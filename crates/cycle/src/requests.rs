@@ -141,7 +141,7 @@ impl Requests {
 mod tests {
     use bytes::Bytes;
     use queen_model::CommandSpan;
-
+    use queen_state::fixtures::first_entry;
     use std::time::Duration;
 
     use super::*;
@@ -159,18 +159,9 @@ mod tests {
     fn entry(id: Uuid, bytes: usize) -> Entry {
         let outcome = Outcome { tag: 6, version: 1, body: Bytes::from(vec![0; bytes]) };
         let (first_effect, effect_count) = (0, 1);
-        Entry {
-            now: Micros(1),
-            pid_base: queen_record::ids::PartitionId(1),
-            kv_version_base: 1,
-            commands: vec![CommandSpan {
-                request: id,
-                first_effect,
-                effect_count,
-                outcome: Some(outcome),
-            }],
-            effects: vec![queen_model::Effect::Noop],
-        }
+        let commands =
+            vec![CommandSpan { request: id, first_effect, effect_count, outcome: Some(outcome) }];
+        Entry { commands, ..first_entry(Micros(1), vec![queen_model::Effect::Noop]) }
     }
 
     fn at(seconds: i64) -> Micros {

@@ -1,5 +1,4 @@
 //! Entry bytes: the published vector, and every effect there and back.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -27,10 +26,15 @@ fn entry(effects: Vec<Effect>) -> Entry {
     }
 }
 
+fn encoded(entry: &Entry) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    entry.encode(&mut bytes);
+    bytes
+}
+
 #[test]
 fn the_published_empty_entry() {
-    let mut bytes = Vec::new();
-    entry(vec![]).encode(&mut bytes);
+    let bytes = encoded(&entry(vec![]));
     let hex = bytes.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
     assert_eq!(
         hex,
@@ -199,8 +203,7 @@ const WATERMARK: Watermark = Watermark {
 
 /// The bytes of one effect of this kind and version, inside an entry.
 fn foreign(kind: u16, version: u16, body: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    entry(vec![Effect::Noop]).encode(&mut bytes);
+    let mut bytes = encoded(&entry(vec![Effect::Noop]));
     // The last eight bytes are the effect that changes nothing; the first twelve cover the rest.
     bytes.truncate(bytes.len() - 8);
     bytes.extend(kind.to_le_bytes());
@@ -234,8 +237,7 @@ fn every_layout_of_a_watermark() {
     let empty = [&*numbers(&[2, 9, 4, 5]), &[0]].concat();
     check(6, &empty, Watermark { oldest: None, freed: 0, ..WATERMARK });
     check(0x8000, &[&*sixth, &777u64.to_le_bytes()].concat(), WATERMARK);
-    let mut written = Vec::new();
-    entry(vec![Effect::Watermark(WATERMARK)]).encode(&mut written);
+    let written = encoded(&entry(vec![Effect::Watermark(WATERMARK)]));
     assert_eq!(written, foreign(12, 0x8000, &[&*sixth, &777u64.to_le_bytes()].concat()));
     for version in [0, 2, 5, 7, 0x8001] {
         let unknown = Entry::decode(&foreign(12, version, &first)).unwrap_err();
@@ -252,8 +254,7 @@ fn a_switch_is_its_name_and_whether_it_is_on() {
     };
     for flag in Flag::ALL {
         for is_on in [false, true] {
-            let mut written = Vec::new();
-            entry(vec![Effect::FlagSet { flag, is_on }]).encode(&mut written);
+            let written = encoded(&entry(vec![Effect::FlagSet { flag, is_on }]));
             let name = flag.name().as_bytes();
             assert_eq!(written, foreign(23, 1, &body(name, is_on.into())), "{flag:?}");
         }
@@ -286,11 +287,7 @@ fn dead_letter(encrypted: bool) -> DlqInsert {
 /// One that is not encrypted keeps the layout that other builds write.
 #[test]
 fn only_an_encrypted_dead_letter_has_a_layout_of_its_own() {
-    let bytes = |encrypted| {
-        let mut bytes = Vec::new();
-        entry(vec![Effect::DlqInsert(dead_letter(encrypted))]).encode(&mut bytes);
-        bytes
-    };
+    let bytes = |encrypted| encoded(&entry(vec![Effect::DlqInsert(dead_letter(encrypted))]));
     let (plain, own) = (bytes(false), bytes(true));
     let has = |bytes: &[u8], head: [u8; 4]| bytes.windows(4).any(|window| window == head);
     assert!(has(&plain, [10, 0, 1, 0]) && has(&own, [10, 0, 0, 0x80]));
@@ -300,8 +297,7 @@ fn only_an_encrypted_dead_letter_has_a_layout_of_its_own() {
 #[test]
 fn every_effect_comes_back() {
     let sent = entry(one_of_each());
-    let mut bytes = Vec::new();
-    sent.encode(&mut bytes);
+    let bytes = encoded(&sent);
     assert_eq!(Entry::decode(&bytes), Ok(sent));
 }
 
@@ -319,8 +315,7 @@ fn a_stored_payload_becomes_its_retained_length() {
             raw_len: 50,
         },
     };
-    let mut bytes = Vec::new();
-    entry(vec![Effect::Append(append)]).encode(&mut bytes);
+    let bytes = encoded(&entry(vec![Effect::Append(append)]));
     let back = Entry::decode(&bytes).unwrap();
     let Some(Effect::Append(append)) = back.effects.first() else { panic!("{back:?}") };
     assert_eq!(append.payload, AppendPayload::Elsewhere { retained: 40 + 16 + 50 });
@@ -333,8 +328,7 @@ fn what_is_newer_or_inconsistent_is_refused() {
     let mut misnumbered = entry(one_of_each());
     misnumbered.pid_base = PartitionId(5);
     for bad in [uncovered, misnumbered] {
-        let mut bytes = Vec::new();
-        bad.encode(&mut bytes);
+        let bytes = encoded(&bad);
         assert!(matches!(Entry::decode(&bytes), Err(DecodeError::Invalid { .. })));
     }
 }
@@ -348,15 +342,13 @@ proptest! {
     /// The checksum is set right, so that the damage reaches the fields behind it.
     #[test]
     fn a_changed_byte_never_panics(at in 12usize..1000, to in any::<u8>()) {
-        let mut bytes = Vec::new();
-        entry(one_of_each()).encode(&mut bytes);
+        let mut bytes = encoded(&entry(one_of_each()));
         let at = at % (bytes.len() - 12) + 12;
         bytes[at] = to;
         let sum = xxhash_rust::xxh3::xxh3_64(&bytes[12..]);
         bytes[4..12].copy_from_slice(&sum.to_le_bytes());
         if let Ok(entry) = Entry::decode(&bytes) {
-            let mut again = Vec::new();
-            entry.encode(&mut again);
+            let again = encoded(&entry);
             let back = Entry::decode(&again);
             prop_assert_eq!(back, Ok(entry));
         }

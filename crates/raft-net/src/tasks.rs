@@ -189,22 +189,15 @@ impl TryRng for Chance {
 mod tests {
     use super::*;
 
-    fn on_one_thread<T>(future: impl Future<Output = T>) -> T {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.unwrap_or_else(|error| panic!("no runtime: {error}")).block_on(future)
-    }
-
-    #[test]
-    fn a_group_draws_the_same_from_the_same_seed() {
-        let draws = |seed| {
-            on_one_thread(async move {
-                let drawn = Tasks::new(seed).spawn(async { spawn(async { draw_some() }).await });
-                drawn.await.ok().and_then(Result::ok)
-            })
+    #[tokio::test]
+    async fn a_group_draws_the_same_from_the_same_seed() {
+        let draws = async |seed| {
+            let drawn = Tasks::new(seed).spawn(async { spawn(async { draw_some() }).await });
+            drawn.await.ok().and_then(Result::ok)
         };
-        assert!(draws(1).is_some());
-        assert_eq!(draws(1), draws(1));
-        assert_ne!(draws(1), draws(2));
+        assert!(draws(1).await.is_some());
+        assert_eq!(draws(1).await, draws(1).await);
+        assert_ne!(draws(1).await, draws(2).await);
     }
 
     fn draw_some() -> ([u8; 11], u32) {
@@ -213,44 +206,38 @@ mod tests {
         (bytes, Chance.next_u32())
     }
 
-    #[test]
-    fn a_paused_group_stands_still() {
-        on_one_thread(async {
-            let (tasks, (told, mut heard)) = (Tasks::new(0), tokio::sync::mpsc::channel(1));
-            tasks.pause();
-            tasks.spawn(async move { told.send(()).await });
-            tokio::task::yield_now().await;
-            assert!(heard.try_recv().is_err());
-            tasks.go_on();
-            assert_eq!(heard.recv().await, Some(()));
-        });
+    #[tokio::test]
+    async fn a_paused_group_stands_still() {
+        let (tasks, (told, mut heard)) = (Tasks::new(0), tokio::sync::mpsc::channel(1));
+        tasks.pause();
+        tasks.spawn(async move { told.send(()).await });
+        tokio::task::yield_now().await;
+        assert!(heard.try_recv().is_err());
+        tasks.go_on();
+        assert_eq!(heard.recv().await, Some(()));
     }
 
-    #[test]
-    fn a_panic_is_remembered() {
-        on_one_thread(async {
-            let tasks = Tasks::new(0);
-            assert!(tasks.spawn(async { panic!("number {}", 7) }).await.is_err());
-            assert_eq!(tasks.panic().await, "number 7");
-        });
+    #[tokio::test]
+    async fn a_panic_is_remembered() {
+        let tasks = Tasks::new(0);
+        assert!(tasks.spawn(async { panic!("number {}", 7) }).await.is_err());
+        assert_eq!(tasks.panic().await, "number 7");
     }
 
-    #[test]
-    fn a_group_ends_with_all_that_its_tasks_began() {
-        on_one_thread(async {
-            let (tasks, (told, mut heard)) = (Tasks::new(0), tokio::sync::mpsc::channel::<()>(1));
-            tasks.spawn(async move {
-                spawn(async move {
-                    std::future::pending::<()>().await;
-                    drop(told);
-                });
+    #[tokio::test]
+    async fn a_group_ends_with_all_that_its_tasks_began() {
+        let (tasks, (told, mut heard)) = (Tasks::new(0), tokio::sync::mpsc::channel::<()>(1));
+        tasks.spawn(async move {
+            spawn(async move {
                 std::future::pending::<()>().await;
+                drop(told);
             });
-            tokio::task::yield_now().await;
-            assert!(heard.try_recv().is_err());
-            tasks.end();
-            // The task inside lets go of its end when it is gone.
-            assert_eq!(heard.recv().await, None);
+            std::future::pending::<()>().await;
         });
+        tokio::task::yield_now().await;
+        assert!(heard.try_recv().is_err());
+        tasks.end();
+        // The task inside lets go of its end when it is gone.
+        assert_eq!(heard.recv().await, None);
     }
 }

@@ -199,10 +199,11 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use queen_model::{Append, AppendPayload, CursorSet, Effect, Entry, Lease, PartitionCreate};
+    use queen_model::{Append, AppendPayload, CursorSet, Effect, Lease};
     use queen_record::ids::{Offset, Tenant, TxHash, Uuid};
 
     use super::*;
+    use crate::fixtures;
     use crate::partition::Marks;
 
     const ID: PartitionId = PartitionId(1);
@@ -216,40 +217,18 @@ mod tests {
             conflated: false,
         });
         Effect::CursorSet(CursorSet {
-            id: ID,
-            group: group.to_owned(),
             committed,
             lease,
-            retries: 0,
-            attempt_offset: None,
-            attempts: 0,
             consumed: 1,
-            created: Micros(1),
-            metadata: String::new(),
-            released: None,
+            ..fixtures::cursor(ID, group)
         })
     }
 
     /// A partition with offsets 0 to 9 and these cursors; messages below `log_start` are removed.
     fn check(cursors: Vec<Effect>, log_start: u64, expected: (u64, u64, u64)) {
-        let (tenant, queue) = (Tenant::DEFAULT, "q".to_owned());
-        let options = queen_model::QueueOptions::configured();
         let mut effects = vec![
-            Effect::QueueUpsert {
-                tenant,
-                queue: queue.clone(),
-                id: Uuid([2; 16]),
-                options,
-                created: Micros(1),
-            },
-            Effect::PartitionCreate(PartitionCreate {
-                id: ID,
-                uuid: Uuid([3; 16]),
-                tenant,
-                queue,
-                partition: "p".to_owned(),
-                created: Micros(1),
-            }),
+            fixtures::queue(Uuid([2; 16]), Micros(1)),
+            fixtures::partition(ID, Uuid([3; 16]), "q", "p", Micros(1)),
             Effect::Append(Append {
                 id: ID,
                 bucket: 0,
@@ -261,19 +240,14 @@ mod tests {
         ];
         effects.extend(cursors);
         let mut state = State::new();
-        let entry = Entry {
-            now: Micros(1),
-            pid_base: ID,
-            kv_version_base: 1,
-            commands: Vec::new(),
-            effects,
-        };
+        let entry = fixtures::first_entry(Micros(1), effects);
         state.apply(state.applied().next(), 1, &entry).unwrap();
         if log_start > 0 {
             let marks = Marks { log_start, ..Marks::default() };
             state.partitions.get_mut(ID).unwrap().marks = Some(Box::new(marks));
         }
-        let (queue, row) = (state.queue(tenant, "q").unwrap(), state.partition(ID).unwrap());
+        let (queue, row) =
+            (state.queue(Tenant::DEFAULT, "q").unwrap(), state.partition(ID).unwrap());
         let counts = state.counts(queue, ID, row, Micros(50));
         assert_eq!((counts.total, counts.pending, counts.processing), expected);
         let consumed = queue.groups().count() as u64;

@@ -123,10 +123,11 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use queen_model::{Effect, Entry, NIL, PartitionCreate, QueueOptions};
+    use queen_model::{Effect, NIL};
     use queen_record::ids::{EntryIndex, Micros, Tenant};
 
     use super::*;
+    use crate::fixtures;
 
     #[test]
     fn a_checkpoint_or_a_load_leaves_no_payload_in_memory_and_the_same_digest() {
@@ -148,39 +149,14 @@ mod tests {
             failed: created,
         };
         let effects = vec![
-            Effect::QueueUpsert {
-                tenant,
-                queue: "q".into(),
-                id: NIL,
-                options: QueueOptions::configured(),
-                created,
-            },
-            Effect::PartitionCreate(PartitionCreate {
-                id: partition,
-                uuid: NIL,
-                tenant,
-                queue: "q".into(),
-                partition: "p".into(),
-                created,
-            }),
+            fixtures::queue(NIL, created),
+            fixtures::partition(partition, NIL, "q", "p", created),
             Effect::DlqInsert(letter.clone()),
         ];
         let (mut written, mut loaded) = (State::new(), State::new());
         written.keep_letters_in_store();
         loaded.keep_letters_in_store();
-        written
-            .apply(
-                EntryIndex(1),
-                1,
-                &Entry {
-                    now: created,
-                    pid_base: partition,
-                    kv_version_base: 1,
-                    commands: Vec::new(),
-                    effects,
-                },
-            )
-            .unwrap();
+        written.apply(EntryIndex(1), 1, &fixtures::first_entry(created, effects)).unwrap();
         let digest = written.digest();
         let rows = [written.begin_cut(&[]), written.next_of_cut(1000)].concat();
         assert_eq!(written.letter_entry(partition, id).unwrap().header(), &letter);

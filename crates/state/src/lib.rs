@@ -15,6 +15,8 @@ mod cut;
 mod describe;
 mod digest;
 mod ephemeral;
+#[doc(hidden)]
+pub mod fixtures;
 mod flags;
 mod keyspace;
 mod kv;

@@ -121,9 +121,8 @@ pub(crate) fn take(take: &mut TakeRow<'_>) -> Result<Link, RowError> {
 
 #[cfg(test)]
 mod tests {
-    use queen_record::ids::PartitionId;
-
     use super::*;
+    use crate::fixtures::first_entry;
     use crate::rows::{scalars_from_row, scalars_row};
 
     fn apply(state: &mut State, now: i64, effect: Effect) -> Result<(), String> {
@@ -143,15 +142,9 @@ mod tests {
             effect_count: 1,
             outcome: note.map(LinkNote::outcome),
         };
-        let (pid_base, kv_version_base) = (PartitionId(1), state.kv_version_next());
-        Entry {
-            now: Micros(now),
-            pid_base,
-            kv_version_base,
-            commands: vec![span],
-            effects: vec![effect],
-        }
-        .encode(&mut bytes);
+        let (kv_version_base, commands) = (state.kv_version_next(), vec![span]);
+        Entry { kv_version_base, commands, ..first_entry(Micros(now), vec![effect]) }
+            .encode(&mut bytes);
         let applied = state.apply(state.applied().next(), 3, &Entry::decode(&bytes).unwrap());
         assert_eq!(scalars_from_row(&scalars_row(&state.scalars)).unwrap(), state.scalars);
         applied.map_err(|error| error.detail)

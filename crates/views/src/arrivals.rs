@@ -183,30 +183,13 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Waker};
 
-    use queen_model::PartitionCreate;
     use queen_record::ids::{Micros, Tenant, Uuid};
+    use queen_state::fixtures::{self, first_entry};
 
     use super::*;
 
-    fn entry(effects: Vec<Effect>) -> Entry {
-        Entry {
-            now: Micros(1),
-            pid_base: PartitionId(1),
-            kv_version_base: 1,
-            commands: Vec::new(),
-            effects,
-        }
-    }
-
     fn made(queue: &str, partition: &str) -> Effect {
-        Effect::PartitionCreate(PartitionCreate {
-            id: PartitionId(1),
-            uuid: Uuid([0; 16]),
-            tenant: Tenant::DEFAULT,
-            queue: queue.to_owned(),
-            partition: partition.to_owned(),
-            created: Micros(1),
-        })
+        fixtures::partition(PartitionId(1), Uuid([0; 16]), queue, partition, Micros(1))
     }
 
     fn is_woken(waiter: &Waiter) -> bool {
@@ -221,10 +204,11 @@ mod tests {
         let waits = |key| arrivals.wait_for(vec![key]).unwrap();
         let named = waits(Watched::Name(queue, "p".into()));
         let other = waits(Watched::Name(queue, "other".into()));
-        arrivals.applied(&State::new(), &entry(vec![made("q", "p"), made("elsewhere", "other")]));
+        let apply = |effects| arrivals.applied(&State::new(), &first_entry(Micros(1), effects));
+        apply(vec![made("q", "p"), made("elsewhere", "other")]);
         assert!(is_woken(&named) && !is_woken(&named) && !is_woken(&other));
         let gone = Effect::QueueDelete { tenant: Tenant::DEFAULT, queue: "x".to_owned() };
-        arrivals.applied(&State::new(), &entry(vec![gone]));
+        apply(vec![gone]);
         assert!(is_woken(&named) && is_woken(&other));
     }
 

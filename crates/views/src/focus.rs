@@ -77,10 +77,9 @@ impl<'s> Groups<'s> {
 
 #[cfg(test)]
 mod tests {
-    use queen_model::{
-        CursorSet, Effect, Entry, GroupUpsert, PartitionCreate, QueueOptions, SubscriptionMode,
-    };
+    use queen_model::{Effect, GroupUpsert, SubscriptionMode};
     use queen_record::ids::{Micros, Tenant, Uuid};
+    use queen_state::fixtures;
 
     use super::*;
 
@@ -89,18 +88,10 @@ mod tests {
     /// A queue with two partitions, in which the group `n` starts at the time `GROUPS - n`.
     fn state(cursors: &[(u64, &str)]) -> State {
         let (tenant, id, created) = (Tenant::DEFAULT, Uuid([1; 16]), Micros(1));
-        let options = QueueOptions::configured();
-        let mut effects =
-            vec![Effect::QueueUpsert { tenant, queue: "q".into(), id, options, created }];
+        let mut effects = vec![fixtures::queue(id, created)];
         effects.extend([1, 2].map(|number: u8| {
-            Effect::PartitionCreate(PartitionCreate {
-                id: PartitionId(number.into()),
-                uuid: Uuid([number; 16]),
-                tenant,
-                queue: "q".into(),
-                partition: number.to_string(),
-                created,
-            })
+            let (id, uuid) = (PartitionId(number.into()), Uuid([number; 16]));
+            fixtures::partition(id, uuid, "q", &number.to_string(), created)
         }));
         effects.extend((0..GROUPS).map(|number| {
             Effect::GroupUpsert(GroupUpsert {
@@ -115,22 +106,9 @@ mod tests {
             })
         }));
         effects.extend(cursors.iter().map(|&(partition, group)| {
-            Effect::CursorSet(CursorSet {
-                id: PartitionId(partition),
-                group: group.into(),
-                committed: -1,
-                lease: None,
-                retries: 0,
-                attempt_offset: None,
-                attempts: 0,
-                consumed: 0,
-                created,
-                metadata: String::new(),
-                released: None,
-            })
+            Effect::CursorSet(fixtures::cursor(PartitionId(partition), group))
         }));
-        let (pid_base, commands) = (PartitionId(1), Vec::new());
-        let entry = Entry { now: created, pid_base, kv_version_base: 1, commands, effects };
+        let entry = fixtures::first_entry(created, effects);
         let mut state = State::new();
         state.apply(state.applied().next(), 1, &entry).unwrap();
         state

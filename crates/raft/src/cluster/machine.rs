@@ -184,7 +184,7 @@ impl RaftStateMachine<Types> for Machine {
 }
 
 /// Notes which checkpoint a snapshot would be of: the files are gathered when one is sent.
-pub(crate) struct Builder(SnapshotMetaOf<Types>);
+pub(crate) struct Builder(pub(super) SnapshotMetaOf<Types>);
 
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = ();

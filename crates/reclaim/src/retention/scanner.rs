@@ -266,41 +266,23 @@ fn boundaries(
 
 #[cfg(test)]
 mod tests {
-    use queen_model::{CommandSpan, Effect, Entry, PartitionCreate, QueueOptions};
-    use queen_record::ids::{EntryIndex, Tenant, Uuid};
+    use queen_model::{CommandSpan, Entry};
+    use queen_record::ids::{EntryIndex, Uuid};
+    use queen_state::fixtures;
 
     use super::*;
 
     /// A queue with empty partitions that nobody uses.
     fn state(partitions: u64) -> State {
-        let (tenant, queue, created) = (Tenant::DEFAULT, "q".to_owned(), Micros(1));
-        let mut effects = vec![Effect::QueueUpsert {
-            tenant,
-            queue: queue.clone(),
-            id: Uuid([1; 16]),
-            options: QueueOptions::configured(),
-            created,
-        }];
+        let mut effects = vec![fixtures::queue(Uuid([1; 16]), Micros(1))];
         effects.extend((1..=partitions).map(|number| {
-            Effect::PartitionCreate(PartitionCreate {
-                id: PartitionId(number),
-                uuid: Uuid([2; 16]),
-                tenant,
-                queue: queue.clone(),
-                partition: number.to_string(),
-                created,
-            })
+            let name = number.to_string();
+            fixtures::partition(PartitionId(number), Uuid([2; 16]), "q", &name, Micros(1))
         }));
         let effect_count = u32::try_from(effects.len()).unwrap();
         let span =
             CommandSpan { request: Uuid([3; 16]), first_effect: 0, effect_count, outcome: None };
-        let entry = Entry {
-            now: Micros(2),
-            pid_base: PartitionId(1),
-            kv_version_base: 1,
-            commands: vec![span],
-            effects,
-        };
+        let entry = Entry { commands: vec![span], ..fixtures::first_entry(Micros(2), effects) };
         let mut state = State::new();
         state.apply(EntryIndex(1), 1, &entry).unwrap();
         state

@@ -1,10 +1,4 @@
 //! Published bytes decode, mean what they should, and encode to the same bytes again.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "a test may fail loudly"
-)]
 
 use crate::frame::{FrameRef, Frames};
 use crate::hash::{checksum, queue_id, tx_hash};

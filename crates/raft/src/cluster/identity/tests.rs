@@ -1,6 +1,7 @@
 //! The rules by which directories are told apart.
 
 use super::super::types::Member;
+use super::super::wire::tests::bytes_of;
 use super::*;
 
 const SEEN: Sighting = Sighting { boot: Boot { count: 3, nonce: 30 }, term: 5, end: 100 };
@@ -32,9 +33,7 @@ fn what_is_said_arrives() {
     let greeting =
         Greeting { disk: DiskId(u128::MAX - 9), now: SEEN, means: Some(DiskId(7)), seen: None };
     for greeting in [greeting, Greeting { means: None, seen: Some(SEEN), ..greeting }] {
-        let mut bytes = Vec::new();
-        greeting.put(&mut bytes);
-        assert_eq!(Greeting::decode(bytes.into()), Ok(greeting));
+        assert_eq!(Greeting::decode(bytes_of(&greeting).into()), Ok(greeting));
     }
     for welcome in [
         Welcome::Known { disk: DiskId(1 << 77), now: SEEN, catalogue: 6 },
@@ -42,8 +41,7 @@ fn what_is_said_arrives() {
         Welcome::NotMeant("another".to_owned()),
         Welcome::Older("older".to_owned()),
     ] {
-        let mut bytes = Vec::new();
-        welcome.put(&mut bytes);
+        let bytes = bytes_of(&welcome);
         for cut in 0..bytes.len() {
             assert!(Welcome::decode(bytes[..cut].to_vec().into()).is_err(), "{welcome:?} {cut}");
         }

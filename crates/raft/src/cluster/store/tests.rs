@@ -11,6 +11,7 @@ use queen_record::ids::{PartitionId, QueueId};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 
+use super::super::machine;
 use super::super::network::{frame, kind};
 use super::super::snapshot::Head;
 use super::super::snapshot::receive::Intake;
@@ -43,7 +44,7 @@ struct Fake {
 
 impl RaftStateMachine<Types> for Fake {
     type SnapshotData = ();
-    type SnapshotBuilder = Built;
+    type SnapshotBuilder = machine::Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
@@ -66,13 +67,13 @@ impl RaftStateMachine<Types> for Fake {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Built {
+    async fn get_snapshot_builder(&mut self) -> machine::Builder {
         let meta = SnapshotMetaOf::<Types> {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
         };
         self.snapshot = Some(meta.clone());
-        Built(meta)
+        machine::Builder(meta)
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, (): ()) -> io::Result<()> {
@@ -85,16 +86,6 @@ impl RaftStateMachine<Types> for Fake {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, ()>>> {
         let of = |meta| SnapshotOf::<Types, ()> { meta, snapshot: () };
         Ok(self.snapshot.clone().map(of))
-    }
-}
-
-struct Built(SnapshotMetaOf<Types>);
-
-impl openraft::RaftSnapshotBuilder<Types> for Built {
-    type SnapshotData = ();
-
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, ()>> {
-        Ok(SnapshotOf::<Types, ()> { meta: self.0.clone(), snapshot: () })
     }
 }
 
