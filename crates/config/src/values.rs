@@ -345,10 +345,9 @@ pub enum NodeId {
 impl NodeId {
     /// The number on a host of this name.
     pub(crate) fn on(self, host: Option<&str>) -> Result<u64, String> {
-        let Self::Ordinal = self else {
-            let Self::Number(number) = self else { unreachable!("the other of two") };
+        if let Self::Number(number) = self {
             return Ok(number);
-        };
+        }
         let host = host.unwrap_or_default();
         let digits = host.rsplit(|letter: char| !letter.is_ascii_digit()).next();
         let number = digits.and_then(|digits| digits.parse::<u64>().ok());
@@ -420,11 +419,7 @@ impl Parse for SkipList {
 
 impl fmt::Display for SkipList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, skip) in self.0.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
-            write!(f, "{comma}{skip}")?;
-        }
-        Ok(())
+        f.write_str(&self.0.iter().map(Skip::to_string).collect::<Vec<_>>().join(","))
     }
 }
 
@@ -494,11 +489,8 @@ impl Parse for Peers {
 
 impl fmt::Display for Peers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (id, member)) in self.0.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
-            write!(f, "{comma}{id}={}/{}", member.raft, member.http)?;
-        }
-        Ok(())
+        let texts = self.0.iter().map(|(id, Peer { raft, http })| format!("{id}={raft}/{http}"));
+        f.write_str(&texts.collect::<Vec<_>>().join(","))
     }
 }
 

@@ -53,12 +53,7 @@ impl Progress {
 
     pub(crate) fn enter(&self, stage: Stage) {
         self.read.store(0, Ordering::Relaxed);
-        let number = match stage {
-            Stage::Start => 0,
-            Stage::Read => 1,
-            Stage::Done => 2,
-        };
-        self.stage.store(number, Ordering::Relaxed);
+        self.stage.store(stage as u8, Ordering::Relaxed);
     }
 
     pub(crate) fn set_total(&self, bytes: u64) {

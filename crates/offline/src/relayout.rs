@@ -173,17 +173,10 @@ fn check_apart(from: &Path, to: &Path) -> Result<(), Failure> {
 
 /// What was refused leaves no empty directory behind.
 fn remove_if_empty(partial: &Path) -> Result<(), Failure> {
+    use io::ErrorKind::{DirectoryNotEmpty, NotFound};
     match std::fs::remove_dir(partial) {
-        Ok(()) => Ok(()),
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::NotFound | io::ErrorKind::DirectoryNotEmpty
-            ) =>
-        {
-            Ok(())
-        }
-        Err(error) => Err(said(partial, "cannot be removed")(error)),
+        Err(error) if matches!(error.kind(), NotFound | DirectoryNotEmpty) => Ok(()),
+        removed => removed.map_err(said(partial, "cannot be removed")),
     }
 }
 
@@ -303,12 +296,7 @@ fn quoted(path: &Path) -> String {
     if text.chars().all(is_plain) && !text.starts_with('-') {
         return text;
     }
-    let mut out = String::from("'");
-    for c in text.chars() {
-        if c == '\'' { out.push_str("'\\''") } else { out.push(c) }
-    }
-    out.push('\'');
-    out
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 fn document(report: &Report, to: &Path, from: &Path) -> Value {

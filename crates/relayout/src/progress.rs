@@ -60,16 +60,9 @@ impl Progress {
     }
 
     pub(crate) fn enter(&self, stage: Stage, total: u64) {
-        let number = match stage {
-            Stage::Start => 0,
-            Stage::Copy => 1,
-            Stage::Store => 2,
-            Stage::Compare => 3,
-            Stage::Examine => 4,
-        };
         self.done.store(0, Ordering::Relaxed);
         self.total.store(total, Ordering::Relaxed);
-        self.stage.store(number, Ordering::Relaxed);
+        self.stage.store(stage as u8, Ordering::Relaxed);
     }
 
     pub(crate) fn set_done(&self, done: u64) {

@@ -74,6 +74,7 @@ impl Views {
         *self.sampled.lag_cursors_max.lock() = Some(cursors);
     }
 
+    /// Data that cannot be served: an error to the caller, a flag in the node's health.
     pub(crate) fn damaged_read(&self, damage: impl Into<Damage>) -> CallError {
         let _fatal = queen_api::panic::fatal();
         self.storage.report_damage(damage.into())

@@ -11,7 +11,7 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::State;
 
-use super::stored::{check_missing, damaged, detach, is_retained, messages_of};
+use super::stored::{check_missing, detach, is_retained, messages_of};
 use crate::Views;
 use crate::arrivals::Watched;
 
@@ -171,7 +171,7 @@ impl Fetch {
                     return Ok(());
                 }
                 Err(error) => {
-                    drop(damaged(views, error));
+                    drop(views.damaged_read(error));
                     if std::mem::replace(&mut reading.damage_ahead, true) {
                         reading.end_at_damage();
                         return Ok(());
@@ -306,11 +306,11 @@ fn offset(views: &Views, tenant: Tenant, query: &OffsetQuery) -> Result<OffsetFo
     let qlog = views.reader.qlog();
     let log = qlog.log_of(queue_id(tenant, &query.queue), Some(id));
     let found = qlog.first_at_or_after(log, id, query.at);
-    let mut found = found.map_err(|error| damaged(views, error))?;
+    let mut found = found.map_err(|error| views.damaged_read(error))?;
     if found.is_some_and(|(base, _)| base.0 < bounds.log_start) {
         // Its record may hold the oldest retained message, or lie below it and not be removed yet.
         let place = qlog.place_of(log, id, Offset(bounds.log_start));
-        let place = place.map_err(|error| damaged(views, error))?;
+        let place = place.map_err(|error| views.damaged_read(error))?;
         let start =
             |place: queen_qlog::Place| (place.base.max(Offset(bounds.log_start)), place.created);
         found = place.map(start);

@@ -118,11 +118,16 @@ fn status(groups: &[MessageGroup], dead: bool) -> MessageStatus {
     } else {
         named.iter().all(|group| group.consumed)
     };
-    if dead {
+    status_of(dead, completed, groups.iter().any(|group| group.lease_expires.is_some()))
+}
+
+/// The first status that applies to a message.
+pub(crate) fn status_of(is_dead: bool, is_completed: bool, is_leased: bool) -> MessageStatus {
+    if is_dead {
         MessageStatus::DeadLetter
-    } else if completed {
+    } else if is_completed {
         MessageStatus::Completed
-    } else if groups.iter().any(|group| group.lease_expires.is_some()) {
+    } else if is_leased {
         MessageStatus::Processing
     } else {
         MessageStatus::Pending

@@ -12,7 +12,6 @@ use queen_api::CallError;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
 use queen_state::Partition;
 
-use super::stored::damaged;
 use crate::Views;
 
 /// Partitions of each kind that the log is asked about.
@@ -96,7 +95,7 @@ pub(crate) fn ask(
     let _fatal = queen_api::panic::fatal();
     let qlog = views.reader.qlog();
     let place = qlog.place_of(qlog.log_of(route, Some(id)), id, offset);
-    Ok(place.map_err(|error| damaged(views, error))?.map(|place| place.created))
+    Ok(place.map_err(|error| views.damaged_read(error))?.map(|place| place.created))
 }
 
 /// Whole seconds from `then` to `now`.

@@ -13,7 +13,6 @@ use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Group, Queue, QueueNumber, State};
 
 use super::focus::Groups;
-use super::stored::damaged;
 use super::walk::Target;
 use crate::Views;
 
@@ -82,7 +81,7 @@ pub(super) fn with_starts<T>(
         let qlog = views.reader.qlog();
         for (id, time) in keys.into_iter().filter(|key| !starts.contains_key(key)) {
             let found = qlog.first_at_or_after(qlog.log_of(route, Some(id)), id, time);
-            let found = found.map_err(|error| damaged(views, error))?;
+            let found = found.map_err(|error| views.damaged_read(error))?;
             // If retention has just removed the message, everything that remains is later.
             looked_up.insert((id, time), found.map_or(Offset(0), |(offset, _)| offset));
         }

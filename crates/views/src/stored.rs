@@ -6,7 +6,7 @@ use bytes::Bytes;
 use queen_api::{CallError, Message};
 use queen_lookup::frames_of;
 use queen_lookup::message_of;
-use queen_qlog::{Damage, ReadLimit, StoredRecord};
+use queen_qlog::{ReadLimit, StoredRecord};
 use queen_record::frame::Frames;
 use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId, TxHash};
 
@@ -24,16 +24,11 @@ pub(crate) struct Shown {
     pub(crate) frame: u64,
 }
 
-/// Data that cannot be served: an error to the caller, a flag in the node's health.
-pub(crate) fn damaged(views: &Views, what: impl Into<Damage>) -> CallError {
-    views.damaged_read(what)
-}
-
 /// Fails when the log does not have a message that the state still knows of; one that was removed since is no damage.
 pub(crate) fn check_missing(views: &Views, id: PartitionId, offset: u64) -> Result<(), CallError> {
     if is_retained(views, id, offset) {
         let what = format!("partition {id} has no message at offset {offset} in its log");
-        return Err(damaged(views, what));
+        return Err(views.damaged_read(what));
     }
     Ok(())
 }
@@ -71,7 +66,7 @@ pub(crate) fn record_at(
     let _fatal = queen_api::panic::fatal();
     let limit = ReadLimit { messages: 1, bytes: 1 };
     let read = views.reader.qlog().read(log, id, offset, limit);
-    Ok(read.map_err(|error| damaged(views, error))?.into_iter().next())
+    Ok(read.map_err(|error| views.damaged_read(error))?.into_iter().next())
 }
 
 /// Hands the messages of a record that lie in `offsets` to `take`, until it says no; returns the bytes of the buffer that
@@ -84,7 +79,7 @@ pub(crate) fn messages_of(
     mut take: impl FnMut(Shown) -> bool,
 ) -> Result<usize, CallError> {
     let broken = |offset: u64| {
-        damaged(views, format!("the message at offset {offset} of partition {id} is damaged"))
+        views.damaged_read(format!("the message at offset {offset} of partition {id} is damaged"))
     };
     let frames = frames_of(record).ok_or_else(|| broken(record.base.0))?;
     let (hashes, _) = record.hashes.as_chunks::<16>();

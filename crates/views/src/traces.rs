@@ -47,7 +47,7 @@ fn find(views: &Views, tenant: Tenant, of: &TracesOf) -> Result<Option<Found>, C
     let (name, id) = place(of);
     let Some((log, partition, kept)) = kept(views, keeper(tenant), &name) else { return Ok(None) };
     let offsets = views.reader.find(log, partition, tx_hash(&id), kept);
-    let offsets = offsets.map_err(|error| stored::damaged(views, error))?;
+    let offsets = offsets.map_err(|error| views.damaged_read(error))?;
     Ok(Some(Found { log, partition, offsets }))
 }
 
@@ -73,7 +73,7 @@ fn find_names(
             &[SeqRange { from: EntryIndex(0), to: EntryIndex(u64::MAX) }],
             kept,
         );
-        for hit in found.map_err(|error| stored::damaged(views, &error))? {
+        for hit in found.map_err(|error| views.damaged_read(&error))? {
             let new = || Found { log, partition, offsets: Vec::new() };
             all.entry(hit.hash).or_insert_with(new).offsets.push(hit.offset);
         }

@@ -115,25 +115,13 @@ pub(crate) fn hold(
 
 /// Visits all partitions in the order they were made, hold by hold.
 pub(crate) fn all(views: &Views, target: &Target, mut visit: impl FnMut(At<'_>)) {
-    until(views, target, |at| {
+    let mut visit = |at: At<'_>| {
         visit(at);
         ControlFlow::Continue(())
-    });
-}
-
-/// The same until the visitor wants no more; whether that did not happen.
-pub(crate) fn until(
-    views: &Views,
-    target: &Target,
-    mut visit: impl FnMut(At<'_>) -> ControlFlow<()>,
-) -> bool {
+    };
     let mut from = PartitionId(0);
-    loop {
-        match hold(views, target, from, usize::MAX, &mut visit) {
-            Walked::Paused(next) => from = next,
-            Walked::Ended => return true,
-            Walked::Stopped(_) => return false,
-        }
+    while let Walked::Paused(next) = hold(views, target, from, usize::MAX, &mut visit) {
+        from = next;
     }
 }
 

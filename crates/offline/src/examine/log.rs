@@ -14,7 +14,7 @@ use queen_record::frame::Frames;
 use queen_record::record::{EntryBody, Record};
 use queen_record::side::SideHeader;
 use queen_record::{qhsh, qidx};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::lines::{line, number, object, text};
 
@@ -73,7 +73,7 @@ impl Dump<'_> {
                     fields.push(number("firstEntry", header.first_seq.0));
                 }
                 fields.push(number("bytes", walk.file_len()));
-                self.print(&Described { kind: "header", fields }, Map::new(), &[])?;
+                self.print(&Described { kind: "header", fields }, None)?;
             }
             Err(error) => return Err(damage(path, 0, &error.to_string())),
         }
@@ -82,11 +82,9 @@ impl Dump<'_> {
             let done = match step {
                 Walked::Record { at, record } => self.record(at, &record),
                 Walked::Bad { at, reason, .. } => Err(damage(path, at, &reason)),
-                Walked::End { at } => self.print(
-                    &Described { kind: "end", fields: vec![number("at", at)] },
-                    Map::new(),
-                    &[],
-                ),
+                Walked::End { at } => {
+                    self.print(&Described { kind: "end", fields: vec![number("at", at)] }, None)
+                }
             };
             let goes_on = done.is_ok() && self.left > 0;
             result = done;
@@ -103,7 +101,7 @@ impl Dump<'_> {
         let wrong = |error: &dyn std::fmt::Display| damage(path, at, &error.to_string());
         let Some(part) = record.entry_part() else {
             if !self.args.frames {
-                return self.print(&described, Map::new(), &[]);
+                return self.print(&described, None);
             }
             let raw;
             let payload = if record.head.compressed {
@@ -116,10 +114,10 @@ impl Dump<'_> {
             for (offset, frame) in (record.head.base.0..).zip(Frames::new(payload)) {
                 frames.push(describe_frame(offset, &frame.map_err(|error| wrong(&error))?));
             }
-            return self.print_with(&described, "messages", &frames);
+            return self.print(&described, Some(("messages", &frames)));
         };
         match part.body {
-            EntryBody::Stub { .. } => self.print(&described, Map::new(), &[]),
+            EntryBody::Stub { .. } => self.print(&described, None),
             EntryBody::Whole(bytes) => {
                 let effects = match StoredEntry::read(bytes).map_err(|error| wrong(&error))? {
                     StoredEntry::Planned(entry) => {
@@ -129,35 +127,28 @@ impl Dump<'_> {
                         vec![Described { kind: "cluster", fields: vec![text("entry", what)] }]
                     }
                 };
-                self.print_with(&described, "effects", &effects)
+                self.print(&described, Some(("effects", &effects)))
             }
         }
     }
 
-    fn print_with(
-        &mut self,
-        described: &Described,
-        name: &str,
-        inner: &[Described],
-    ) -> Result<(), Failure> {
-        let list = inner.iter().map(|inner| Value::Object(object(inner))).collect();
-        let more = Map::from_iter([(name.to_owned(), Value::Array(list))]);
-        self.print(described, more, inner)
-    }
-
+    /// Prints an item, and the named list of what it contains.
     fn print(
         &mut self,
-        described: &Described,
-        more: Map<String, Value>,
-        inner: &[Described],
+        item: &Described,
+        inner: Option<(&str, &[Described])>,
     ) -> Result<(), Failure> {
         if self.args.json {
-            let mut document = object(described);
-            document.extend(more);
+            let mut document = object(item);
+            if let Some((name, inner)) = inner {
+                let list = inner.iter().map(object).map(Value::Object).collect();
+                document.insert(name.to_owned(), Value::Array(list));
+            }
             return self.output.json_of(&document);
         }
-        self.output.line(&line(described))?;
-        inner.iter().try_for_each(|inner| self.output.line(&format!("    {}", line(inner))))
+        self.output.line(&line(item))?;
+        let mut inner = inner.into_iter().flat_map(|(_, inner)| inner);
+        inner.try_for_each(|inner| self.output.line(&format!("    {}", line(inner))))
     }
 
     fn index(&mut self) -> Result<(), Failure> {
@@ -175,7 +166,7 @@ impl Dump<'_> {
                 number("count", record.count),
                 number("length", record.len),
             ];
-            self.print(&Described { kind: "record", fields }, Map::new(), &[])?;
+            self.print(&Described { kind: "record", fields }, None)?;
         }
         Ok(())
     }
@@ -194,7 +185,7 @@ impl Dump<'_> {
                 number("count", record.head.count),
                 text("hashes", hashes.join(" ")),
             ];
-            self.print(&Described { kind: "record", fields }, Map::new(), &[])?;
+            self.print(&Described { kind: "record", fields }, None)?;
         }
         Ok(())
     }
@@ -205,7 +196,7 @@ impl Dump<'_> {
             number("records", header.records),
             number("logBytes", header.log_len),
         ];
-        self.print(&Described { kind: "header", fields }, Map::new(), &[])
+        self.print(&Described { kind: "header", fields }, None)
     }
 }
 

@@ -4,6 +4,7 @@ use queen_api::{MessageStatus, QUEUE_MODE};
 use queen_record::ids::{Micros, Offset};
 use queen_state::Group;
 
+use super::super::message::status_of;
 use super::super::walk::At;
 
 /// How far the groups are in one partition.
@@ -53,29 +54,12 @@ impl Consumed {
     }
 
     pub(super) fn status(&self, position: i64, is_dead: bool) -> MessageStatus {
-        if is_dead {
-            MessageStatus::DeadLetter
-        } else if position <= self.floor() {
-            MessageStatus::Completed
-        } else if self.lease_expires.is_some() {
-            MessageStatus::Processing
-        } else {
-            MessageStatus::Pending
-        }
+        status_of(is_dead, position <= self.floor(), self.lease_expires.is_some())
     }
 
     /// The same for queue mode alone.
     pub(super) fn queue_status(&self, position: i64, is_dead: bool) -> Option<MessageStatus> {
-        let unnamed = self.unnamed?;
-        Some(if is_dead {
-            MessageStatus::DeadLetter
-        } else if position <= unnamed {
-            MessageStatus::Completed
-        } else if self.unnamed_lease.is_some() {
-            MessageStatus::Processing
-        } else {
-            MessageStatus::Pending
-        })
+        Some(status_of(is_dead, position <= self.unnamed?, self.unnamed_lease.is_some()))
     }
 
     /// The offsets of a partition, first and last, that have this status but for dead letters; all for those.

@@ -9,7 +9,7 @@ use queen_record::ids::{Micros, Offset, PartitionId};
 
 use super::super::backlog::Backlogs;
 use super::super::recent::{Placed, Write};
-use super::super::stored::{check_missing, damaged};
+use super::super::stored::check_missing;
 use super::super::walk::{At, Target};
 use super::status::Consumed;
 use crate::Views;
@@ -133,7 +133,7 @@ impl Stream {
         let log = qlog.log_of(target.route(), Some(self.id));
         if !self.is_cut {
             let found = qlog.first_at_or_after(log, self.id, filter.to);
-            let found = found.map_err(|error| damaged(views, error))?;
+            let found = found.map_err(|error| views.damaged_read(error))?;
             self.end = found.map_or(self.end, |(base, _)| self.end.min(base.0));
             self.is_cut = true;
             budget.take(1, 0);
@@ -146,7 +146,7 @@ impl Stream {
         }
         let wanted = Offset(self.from)..Offset(self.end);
         let places = qlog.places_back(log, self.id, &wanted, self.look_up);
-        let places = places.map_err(|error| damaged(views, error))?;
+        let places = places.map_err(|error| views.damaged_read(error))?;
         budget.take(1 + places.len() / 16, 0);
         self.look_up = (self.look_up * 4).min(LOOK_UP.1);
         if places.is_empty() {
@@ -233,7 +233,7 @@ impl Stream {
         let log = qlog.log_of(target.route(), Some(self.id));
         for offset in dead.into_iter().rev() {
             let place = qlog.place_of(log, self.id, Offset(offset));
-            let place = place.map_err(|error| damaged(views, error))?;
+            let place = place.map_err(|error| views.damaged_read(error))?;
             let Some(place) = place.filter(|place| place.base.0 <= offset) else { continue };
             if place.created < filter.from {
                 self.end = self.from;
