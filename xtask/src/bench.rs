@@ -8,14 +8,9 @@ use anyhow::{Context, ensure};
 
 use crate::{baseline, node, pgo, shell};
 
-/// The soak; the arguments go to it, `--help` lists them.
-pub(crate) fn soak(args: Vec<String>) -> anyhow::Result<()> {
-    drive(&node::released("queen-bench")?, std::iter::once("soak".to_owned()).chain(args))
-}
-
-/// What a message costs; the arguments go to it, `--help` lists them.
-pub(crate) fn profile(args: Vec<String>) -> anyhow::Result<()> {
-    drive(&node::released("queen-bench")?, std::iter::once("profile".to_owned()).chain(args))
+/// Runs `soak` or `profile` of the driver; the arguments go to it, `--help` lists them.
+pub(crate) fn forward(command: &str, args: Vec<String>) -> anyhow::Result<()> {
+    drive(&node::released("queen-bench")?, std::iter::once(command.to_owned()).chain(args))
 }
 
 /// The benchmarks, with the broker as it is shipped. The arguments go to the driver; `--help` lists them.

@@ -32,21 +32,39 @@ const AGAIN_WITHIN_MS: u64 = 300;
 /// Violations that are printed.
 const SHOWN_MAX: usize = 20;
 
-/// What to do.
-#[derive(Clone, Debug)]
+/// Kill nodes under load and cut their power at random
+///
+/// One node needs --kill, --power or both. Three nodes run in network namespaces, and are killed, stopped, paused, partitioned,
+/// slowed and replaced.
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ChaosOptions {
+    /// Kill the node (one node only; three are always killed)
+    #[arg(long = "kill")]
     pub(crate) has_kills: bool,
+    /// Cut the power of a simulated disk
+    #[arg(long = "power")]
     pub(crate) has_power_cuts: bool,
-    /// The file system whose power is cut.
+    /// File system of that disk: xfs, ext4 or ext4-nojournal
+    #[arg(long = "fs", value_name = "NAME", default_value = "ext4", requires = "has_power_cuts")]
     pub(crate) file_system: FileSystem,
-    pub(crate) seconds: u64,
-    pub(crate) seed: u64,
-    /// One, or three that are one broker.
+    /// Nodes: 1 or 3
+    #[arg(long, default_value_t = 1)]
     pub(crate) nodes: u32,
-    /// With three nodes: Raft groups, each with one tenant that runs the whole load.
+    /// Raft groups
+    #[arg(long, default_value_t = 1)]
     pub(crate) groups: u16,
-    /// With three nodes: only faults of these names.
+    /// With three nodes, inject only these faults
+    #[arg(long, value_name = "FAULT", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
+    /// Duration of the faults
+    #[arg(long, default_value_t = ChaosOptions::default().seconds)]
+    pub(crate) seconds: u64,
+    /// Seed of the random choices [default: random]
+    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
+    pub(crate) seed: u64,
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
+    pub(crate) binary: Option<PathBuf>,
 }
 
 impl Default for ChaosOptions {
@@ -60,63 +78,24 @@ impl Default for ChaosOptions {
             nodes: 1,
             groups: 1,
             only: Vec::new(),
+            binary: None,
         }
     }
 }
 
-/// Kill nodes under load and cut their power at random
-///
-/// One node needs --kill, --power or both. Three nodes run in network namespaces, and are killed, stopped, paused, partitioned,
-/// slowed and replaced.
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    /// Kill the node (one node only; three are always killed)
-    #[arg(long)]
-    kill: bool,
-    /// Cut the power of a simulated disk
-    #[arg(long)]
-    power: bool,
-    /// File system of that disk: xfs, ext4 or ext4-nojournal [default: ext4]
-    #[arg(long, value_name = "NAME", requires = "power")]
-    fs: Option<FileSystem>,
-    /// Nodes: 1 or 3
-    #[arg(long, default_value_t = 1)]
-    nodes: u32,
-    /// Raft groups
-    #[arg(long, default_value_t = 1)]
-    groups: u16,
-    /// With three nodes, inject only these faults
-    #[arg(long, value_name = "FAULT", value_delimiter = ',')]
-    only: Vec<String>,
-    /// Duration of the faults
-    #[arg(long, default_value_t = ChaosOptions::default().seconds)]
-    seconds: u64,
-    /// Seed of the random choices [default: random]
-    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
-    seed: u64,
-    /// Test this broker binary instead of building one
-    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
-    binary: Option<PathBuf>,
-}
-
 /// The command.
-pub(crate) fn chaos(args: Args) -> anyhow::Result<()> {
-    let Args { kill: has_kills, power: has_power_cuts, nodes, groups, only, seconds, seed, .. } =
-        args;
-    let file_system = args.fs.unwrap_or(FileSystem::Ext4);
-    let options =
-        ChaosOptions { has_kills, has_power_cuts, file_system, seconds, seed, nodes, groups, only };
+pub(crate) fn chaos(options: &ChaosOptions) -> anyhow::Result<()> {
     ensure!(matches!(options.nodes, 1 | 3), "--nodes is 1 or 3");
     ensure!((1..=RAFT_PORTS).contains(&options.groups), "--groups is 1 to {RAFT_PORTS}");
     if options.nodes == 1 {
         ensure!(options.groups == 1, "--groups goes with --nodes 3");
-        ensure!(has_kills || has_power_cuts, "say --kill, --power or both");
+        ensure!(options.has_kills || options.has_power_cuts, "say --kill, --power or both");
         ensure!(options.only.is_empty(), "--only goes with --nodes 3");
     } else {
-        ensure!(!has_kills, "three nodes are always killed");
+        ensure!(!options.has_kills, "three nodes are always killed");
     }
-    let binary = args.binary.map_or_else(node::build, Ok)?;
-    let tally = run(&binary, &options)?;
+    let binary = options.binary.clone().map_or_else(node::build, Ok)?;
+    let tally = run(&binary, options)?;
     ensure!(tally.failed == 0, "chaos found something wrong");
     Ok(())
 }
@@ -212,12 +191,7 @@ pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
 
 /// Settings that make the interesting moments frequent; other ones after every restart.
 fn tune(options: &mut NodeOptions, rng: &mut Rng) {
-    let mut set = |name: &str, values: &[&str]| {
-        (
-            name.to_owned(),
-            values.get(rng.index(values.len())).copied().unwrap_or_default().to_owned(),
-        )
-    };
+    let mut set = |name: &str, values: &[&str]| (name.to_owned(), pick(rng, values).to_owned());
     options.settings = vec![
         set("QUEEN_RAFT_SEGMENT_BYTES", &["65536", "262144", "1048576"]),
         set("QUEEN_RAFT_DURABLE_EVERY_MS", &["20", "100", "500", "1000"]),
@@ -225,6 +199,10 @@ fn tune(options: &mut NodeOptions, rng: &mut Rng) {
         set("QUEEN_RAFT_QLOG_PREALLOC_KB", &["0", "64", "1024"]),
         set("QUEEN_QLOG_PRECREATE", &["true", "false"]),
     ];
+}
+
+fn pick<'a>(rng: &mut Rng, values: &[&'a str]) -> &'a str {
+    values.get(rng.index(values.len())).copied().unwrap_or_default()
 }
 
 /// Kills and cuts until the time is over; the node that serves at the end, or how one failed to.

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -40,7 +40,7 @@ pub(crate) struct ClientsOptions {
 }
 
 /// The command.
-pub(crate) fn clients(options: &ClientsOptions) -> anyhow::Result<()> {
+pub(crate) fn clients(options: &ClientsOptions) -> Result<()> {
     ensure!(options.every >= 5, "a leader is killed every 5 s at most");
     let tally = run(&node::build()?, &Python::set_up()?, options)?;
     ensure!(tally.failed == 0, "the clients found something wrong");
@@ -48,11 +48,7 @@ pub(crate) fn clients(options: &ClientsOptions) -> anyhow::Result<()> {
 }
 
 /// Runs both workloads at once; counts one for each, one for the pauses, one for the nodes at the end.
-pub(crate) fn run(
-    binary: &Path,
-    python: &Python,
-    options: &ClientsOptions,
-) -> anyhow::Result<Tally> {
+pub(crate) fn run(binary: &Path, python: &Python, options: &ClientsOptions) -> Result<Tally> {
     println!("clients: seed {}, {} s", options.seed, options.seconds);
     let mut scratch = Scratch::new("clients")?;
     let mut cluster = Cluster::new(scratch.path(), binary)?;
@@ -109,7 +105,7 @@ pub(crate) fn run(
 }
 
 /// Kills the leader every so often; when, by the wall clock.
-fn kill_leaders(cluster: &mut Cluster, options: &ClientsOptions) -> anyhow::Result<Vec<f64>> {
+fn kill_leaders(cluster: &mut Cluster, options: &ClientsOptions) -> Result<Vec<f64>> {
     let (started, mut kills) = (Instant::now(), Vec::new());
     let every = Duration::from_secs(options.every);
     let until = Duration::from_secs(options.seconds);

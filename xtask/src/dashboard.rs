@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::cluster::Cluster;
 use crate::node::{Node, NodeOptions};
@@ -58,7 +58,7 @@ impl Browser {
         parts.add(Lane::Serial, name(STANDBY), || self.standby(binary));
     }
 
-    pub(crate) fn set_up(python: &Python, is_slow: bool) -> anyhow::Result<Self> {
+    pub(crate) fn set_up(python: &Python, is_slow: bool) -> Result<Self> {
         shell::need(&[("chromium", "chromium")])?;
         let place = npm::install("browser")?;
         let (flights, _) = demo::unpack(python, &place, None)?;
@@ -66,7 +66,7 @@ impl Browser {
     }
 
     /// One file against a node of its own.
-    fn alone(&self, binary: &Path, file: &str, settings: &[(&str, &str)]) -> anyhow::Result<Tally> {
+    fn alone(&self, binary: &Path, file: &str, settings: &[(&str, &str)]) -> Result<Tally> {
         let scratch = Scratch::new("dashboard")?;
         let options = NodeOptions::below(scratch.path(), binary)?.with(settings);
         let node = Node::start(&options)?;
@@ -76,7 +76,7 @@ impl Browser {
     }
 
     /// Three nodes, of which one is replaced and then two are lost.
-    fn cluster(&self, binary: &Path) -> anyhow::Result<Tally> {
+    fn cluster(&self, binary: &Path) -> Result<Tally> {
         let scratch = Scratch::new("dashboard")?;
         let mut cluster = Cluster::new(scratch.path(), binary)?;
         cluster.start_all()?;
@@ -102,18 +102,13 @@ impl Browser {
     }
 
     /// A standby and its source, of one node each.
-    fn standby(&self, binary: &Path) -> anyhow::Result<Tally> {
+    fn standby(&self, binary: &Path) -> Result<Tally> {
         let (scratch, name) = (Scratch::new("dashboard")?, [("QUEEN_LINK_NAME", "dublin")]);
         let [source, standby] = crate::standby::linked(scratch.path(), binary, &name)?;
         self.run(STANDBY, standby.options(0)?, &[("QUEEN_SOURCE_URL", &source.options(0)?.url())])
     }
 
-    fn run(
-        &self,
-        file: &str,
-        options: &NodeOptions,
-        more: &[(&str, &str)],
-    ) -> anyhow::Result<Tally> {
+    fn run(&self, file: &str, options: &NodeOptions, more: &[(&str, &str)]) -> Result<Tally> {
         let mut command = Command::new("node");
         command
             .current_dir(&self.place)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
+use crate::json::{items, text};
 use crate::tidy::{files, versions};
 use crate::{pgo, readme, shell};
 
@@ -130,30 +131,21 @@ fn bill_of_materials(version: &str) -> anyhow::Result<Value> {
     asked.args(["metadata", "--quiet", "--format-version", "1", "--locked"]);
     asked.args(["--filter-platform", &platform]);
     let told: Value = serde_json::from_str(&shell::must(&mut asked, LIMIT)?)?;
-    let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
-    let text = |value: &Value, name: &str| {
-        value.get(name).and_then(Value::as_str).unwrap_or_default().to_owned()
+    let by_id = |list: &str| -> BTreeMap<&str, &Value> {
+        items(&told, list).iter().map(|item| (text(item, "/id"), item)).collect()
     };
-    let packages: BTreeMap<String, Value> = list(told.get("packages"))
-        .into_iter()
-        .map(|package| (text(&package, "id"), package))
-        .collect();
-    let nodes: BTreeMap<String, Value> = list(told.pointer("/resolve/nodes"))
-        .into_iter()
-        .map(|node| (text(&node, "id"), node))
-        .collect();
-    let is_program = |(_, package): &(&String, &Value)| text(package, "name") == "queen";
-    let (program, _) = packages.iter().find(is_program).context("no package queen")?;
-    let (mut open, mut found) = (vec![program.clone()], BTreeSet::new());
+    let (packages, nodes) = (by_id("/packages"), by_id("/resolve/nodes"));
+    let program = packages.values().find(|package| text(package, "/name") == "queen");
+    let program = text(program.context("no package queen")?, "/id");
+    let (mut open, mut found) = (vec![program], BTreeSet::new());
     while let Some(id) = open.pop() {
-        if !found.insert(id.clone()) {
+        if !found.insert(id) {
             continue;
         }
-        for dependency in list(nodes.get(&id).and_then(|node| node.get("deps"))) {
+        for dependency in nodes.get(id).into_iter().flat_map(|node| items(node, "/deps")) {
             // What only tests need is in no program.
-            let kinds = list(dependency.get("dep_kinds"));
-            if kinds.iter().any(|kind| kind.get("kind") != Some(&json!("dev"))) {
-                open.push(text(&dependency, "pkg"));
+            if items(dependency, "/dep_kinds").iter().any(|kind| text(kind, "/kind") != "dev") {
+                open.push(text(dependency, "/pkg"));
             }
         }
     }
@@ -162,11 +154,11 @@ fn bill_of_materials(version: &str) -> anyhow::Result<Value> {
         .filter_map(|id| packages.get(id))
         .filter(|package| package.get("source").is_some_and(Value::is_string))
         .map(|package| {
-            let (name, version) = (text(package, "name"), text(package, "version"));
+            let (name, version) = (text(package, "/name"), text(package, "/version"));
             json!({
                 "type": "library", "name": name, "version": version,
                 "purl": format!("pkg:cargo/{name}@{version}"),
-                "licenses": [{"expression": text(package, "license")}],
+                "licenses": [{"expression": text(package, "/license")}],
             })
         })
         .collect();

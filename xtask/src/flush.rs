@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 
 use crate::device::{self, Device, FileSystem};
 use crate::node;
@@ -22,7 +22,7 @@ use crate::test::Tally;
 const LIMIT: Duration = Duration::from_mins(2);
 
 /// A case returns what it measured.
-type Case = fn(&Rig<'_>) -> anyhow::Result<String>;
+type Case = fn(&Rig<'_>) -> Result<String>;
 
 const CASES: [(&str, Case); 10] = [
     ("device", single::device),
@@ -46,7 +46,7 @@ struct Rig<'a> {
 }
 
 impl Rig<'_> {
-    fn device(&self) -> anyhow::Result<Device> {
+    fn device(&self) -> Result<Device> {
         Device::new(self.base, self.kind)
     }
 
@@ -58,7 +58,7 @@ impl Rig<'_> {
 
     /// Requires that `queen doctor` finds no problem in the directory of a stopped node, except side files to rebuild. Those
     /// are not synced.
-    fn doctor(&self, directory: &Path) -> anyhow::Result<()> {
+    fn doctor(&self, directory: &Path) -> Result<()> {
         let done = shell::capture(self.tool(&["doctor"]).arg(directory), LIMIT)?;
         let mut findings = done.text.lines().skip(1).take_while(|line| !line.is_empty());
         let is_harmless = |line: &str| {
@@ -90,7 +90,7 @@ pub(crate) struct Args {
 }
 
 /// The command.
-pub(crate) fn flush(args: Args) -> anyhow::Result<()> {
+pub(crate) fn flush(args: Args) -> Result<()> {
     let Args { fs: kind, only, seed, binary: given } = args;
     let mut cases = CASES.map(|(name, _)| name).to_vec();
     cases.retain(|name| only.is_empty() || only.iter().any(|it| it == name));
@@ -104,23 +104,18 @@ pub(crate) fn flush(args: Args) -> anyhow::Result<()> {
 }
 
 /// Runs every case on every file system.
-pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
+pub(crate) fn run(binary: &Path) -> Result<Tally> {
     device::check_available()?;
     run_cases(binary, &FileSystem::ALL, &CASES.map(|(name, _)| name), Rng::fresh_seed())
 }
 
 /// Runs the cases that depend on `syncfs`, on XFS.
-pub(crate) fn run_short(binary: &Path) -> anyhow::Result<Tally> {
+pub(crate) fn run_short(binary: &Path) -> Result<Tally> {
     let cases = ["logs", "old-error", "foreign-error", "own-error"];
     run_cases(binary, &[FileSystem::Xfs], &cases, Rng::fresh_seed())
 }
 
-fn run_cases(
-    binary: &Path,
-    kinds: &[FileSystem],
-    cases: &[&str],
-    seed: u64,
-) -> anyhow::Result<Tally> {
+fn run_cases(binary: &Path, kinds: &[FileSystem], cases: &[&str], seed: u64) -> Result<Tally> {
     let mut tally = Tally::default();
     for &kind in kinds {
         for (name, case) in CASES.into_iter().filter(|(name, _)| cases.contains(name)) {

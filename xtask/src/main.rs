@@ -18,6 +18,7 @@ mod examples;
 mod fixtures;
 mod flush;
 mod fuzz;
+mod json;
 mod kafka;
 mod monitoring;
 mod network;
@@ -63,7 +64,7 @@ enum Command {
     Tidy(tidy::Args),
     Test(test::Args),
     Demo(demo::Args),
-    Chaos(chaos::Args),
+    Chaos(chaos::ChaosOptions),
     Flush(flush::Args),
     Upgrade(chaos::upgrade::Args),
     Fixtures(fixtures::Args),
@@ -123,7 +124,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Tidy(args) => tidy::tidy(&args),
         Command::Test(args) => test::test(args),
         Command::Demo(args) => demo::demo(&args),
-        Command::Chaos(args) => chaos::chaos(args),
+        Command::Chaos(args) => chaos::chaos(&args),
         Command::Flush(args) => flush::flush(args),
         Command::Upgrade(args) => chaos::upgrade::upgrade(args),
         Command::Fixtures(args) => fixtures::fixtures(args),
@@ -137,8 +138,8 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Damage(args) => sim::run("damage", &args.arguments),
         Command::Fuzz(args) => fuzz::fuzz(args),
         Command::Bench(args) => bench::run(&args.arguments),
-        Command::Profile(args) => bench::profile(args.arguments),
-        Command::Soak(args) => bench::soak(args.arguments),
+        Command::Profile(args) => bench::forward("profile", args.arguments),
+        Command::Soak(args) => bench::forward("soak", args.arguments),
         Command::Standby(args) => standby::standby(args),
         Command::Panics(args) => panics::panics(&args),
         Command::Pgo(args) => pgo::run(args),

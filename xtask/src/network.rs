@@ -149,20 +149,17 @@ impl Network {
 
     /// Lets nothing of what other members say reach a member.
     pub(crate) fn deafen(&self, to: usize) -> anyhow::Result<()> {
-        self.each_other(to, |from| self.call_deaf("--append", from, to))
+        self.call_deaf_for_others("--append", to)
     }
 
     /// Ends [`Network::deafen`].
     pub(crate) fn undeafen(&self, to: usize) -> anyhow::Result<()> {
-        self.each_other(to, |from| self.call_deaf("--delete", from, to))
+        self.call_deaf_for_others("--delete", to)
     }
 
-    fn each_other(
-        &self,
-        to: usize,
-        mut call: impl FnMut(usize) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
-        (0..self.members.len()).filter(|from| *from != to).try_for_each(&mut call)
+    fn call_deaf_for_others(&self, verb: &str, to: usize) -> anyhow::Result<()> {
+        let mut others = (0..self.members.len()).filter(|from| *from != to);
+        others.try_for_each(|from| self.call_deaf(verb, from, to))
     }
 
     fn rule(&self, verb: &str, from: usize, to: usize) -> anyhow::Result<()> {

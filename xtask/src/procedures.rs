@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use queen_testkit::ports::Ports;
 use serde_json::Value;
 
@@ -32,10 +32,10 @@ const TRANSFER: &str = "Transferring leadership";
 const REPLACE: &str = "Replacing a node";
 const GROW: &str = "From one node to three";
 
-type Procedure = fn(&Page, Cluster) -> anyhow::Result<()>;
+type Procedure = fn(&Page, Cluster) -> Result<()>;
 
 /// Runs them; each procedure counts as one.
-pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
+pub(crate) fn run(binary: &Path) -> Result<Tally> {
     shell::need(&TOOLS)?;
     let ports = Ports::reserve()?;
     let [a, b, c, _] = ports.host(0).octets();
@@ -65,7 +65,7 @@ pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
 }
 
 /// Replaces a node that lost its disk, moves the leadership, then removes and adds a node, all with `queen cluster`.
-fn replace(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
+fn replace(page: &Page, mut cluster: Cluster) -> Result<()> {
     cluster.launch_all()?;
     until(&mut cluster, || is_healthy(page))?;
     lose_disk(&mut cluster)?;
@@ -88,14 +88,14 @@ fn replace(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
 }
 
 /// Restarts node 3 on an empty directory.
-fn lose_disk(cluster: &mut Cluster) -> anyhow::Result<()> {
+fn lose_disk(cluster: &mut Cluster) -> Result<()> {
     cluster.stop(2)?;
     fs::remove_dir_all(&cluster.options(2)?.directory)?;
     cluster.launch_with(2, &[("QUEEN_RAFT_JOIN", "true")])
 }
 
 /// Replaces a node that lost its disk, with the HTTP requests.
-fn replace_over_http(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
+fn replace_over_http(page: &Page, mut cluster: Cluster) -> Result<()> {
     cluster.launch_all()?;
     cluster.leader()?;
     commits(page)?;
@@ -112,7 +112,7 @@ fn replace_over_http(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
 }
 
 /// The directory of a node alone becomes that of a cluster.
-fn grow(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
+fn grow(page: &Page, mut cluster: Cluster) -> Result<()> {
     let mut alone = cluster.options(0)?.clone();
     alone.settings.clear();
     let node = node::Node::start(&alone)?;
@@ -130,7 +130,7 @@ fn grow(page: &Page, mut cluster: Cluster) -> anyhow::Result<()> {
 }
 
 /// Whether a write is taken at once.
-fn commits(page: &Page) -> anyhow::Result<()> {
+fn commits(page: &Page) -> Result<()> {
     let [probe] = page.blocks(WRITE)?;
     let answer = page.text(probe, "")?;
     ensure!(answer.starts_with("stored version"), "the probe: {answer}");
@@ -138,7 +138,7 @@ fn commits(page: &Page) -> anyhow::Result<()> {
 }
 
 /// Whether the page's commands show three healthy nodes.
-fn is_healthy(page: &Page) -> anyhow::Result<()> {
+fn is_healthy(page: &Page) -> Result<()> {
     let [status, health, members] = page.blocks(HEALTH)?;
     page.text(status, "")?;
     let shown = page.text(health, "")?;
@@ -154,7 +154,7 @@ fn is_healthy(page: &Page) -> anyhow::Result<()> {
 }
 
 /// Adds the node that waits to be, and makes it a voter, as often as it is told to ask again.
-fn grown(page: &Page, cluster: &mut Cluster, add: &str) -> anyhow::Result<()> {
+fn grown(page: &Page, cluster: &mut Cluster, add: &str) -> Result<()> {
     until(cluster, || {
         let answer = page.run(add, "")?;
         ensure!(answer.get("ok") == Some(&Value::Bool(true)), "{answer}");
@@ -163,10 +163,7 @@ fn grown(page: &Page, cluster: &mut Cluster, add: &str) -> anyhow::Result<()> {
 }
 
 /// Waits for something, beside a supervisor; when it never comes, says what was missing last.
-fn until(
-    cluster: &mut Cluster,
-    mut holds: impl FnMut() -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
+fn until(cluster: &mut Cluster, mut holds: impl FnMut() -> Result<()>) -> Result<()> {
     let started = Instant::now();
     loop {
         cluster.tend()?;
@@ -187,7 +184,7 @@ struct Page {
 
 impl Page {
     /// The shell blocks below a heading, which must be as many as are asked for.
-    fn blocks<const N: usize>(&self, heading: &str) -> anyhow::Result<[&str; N]> {
+    fn blocks<const N: usize>(&self, heading: &str) -> Result<[&str; N]> {
         let found = blocks(&self.text, heading);
         let count = found.len();
         found.try_into().map_err(|_| {
@@ -196,7 +193,7 @@ impl Page {
     }
 
     /// Runs a block; everything that it printed.
-    fn text(&self, block: &str, directory: &str) -> anyhow::Result<String> {
+    fn text(&self, block: &str, directory: &str) -> Result<String> {
         let block = block.replace(NETWORK, &self.network).replace(DIRECTORY, directory);
         let block = match block.strip_prefix("queen ") {
             Some(rest) => format!("{} {rest}", self.binary),
@@ -208,7 +205,7 @@ impl Page {
     }
 
     /// Runs a block; the last JSON document that it printed.
-    fn run(&self, block: &str, directory: &str) -> anyhow::Result<Value> {
+    fn run(&self, block: &str, directory: &str) -> Result<Value> {
         let text = self.text(block, directory)?;
         let documents = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
         let last = documents.last().with_context(|| format!("{block}\nprinted nothing"))?;

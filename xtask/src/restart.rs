@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::cluster::{Cluster, MEMBERS};
 use crate::node;
@@ -32,18 +32,13 @@ pub(crate) struct Args {
 }
 
 /// The command.
-pub(crate) fn restart(args: Args) -> anyhow::Result<()> {
+pub(crate) fn restart(args: Args) -> Result<()> {
     let binary = args.binary.map_or_else(|| node::tested("queen"), Ok)?;
     run(&binary, &Python::set_up()?, args.rounds, args.groups).map(drop)
 }
 
 /// Restarts every node `rounds` times.
-pub(crate) fn run(
-    binary: &Path,
-    python: &Python,
-    rounds: u32,
-    groups: u16,
-) -> anyhow::Result<Tally> {
+pub(crate) fn run(binary: &Path, python: &Python, rounds: u32, groups: u16) -> Result<Tally> {
     Scratch::keep_on_error("restart", |base| under_load(binary, python, base, (rounds, groups)))?;
     Ok(Tally::one(true))
 }
@@ -53,7 +48,7 @@ fn under_load(
     python: &Python,
     base: &Path,
     (rounds, groups): (u32, u16),
-) -> anyhow::Result<()> {
+) -> Result<()> {
     let mut cluster = Cluster::new(base, binary)?;
     cluster.set("QUEEN_RAFT_GROUPS", &groups.to_string());
     cluster.start_all()?;

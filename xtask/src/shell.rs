@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 pub(crate) use queen_testkit::process::{Done, Running, capture, must, tail};
 pub(crate) use queen_testkit::scratch::Scratch;
 pub(crate) use queen_testkit::wait::pause;
@@ -37,7 +37,7 @@ pub(crate) fn cargo() -> Command {
 }
 
 /// `cargo metadata` of the members.
-pub(crate) fn metadata() -> anyhow::Result<&'static serde_json::Value> {
+pub(crate) fn metadata() -> Result<&'static serde_json::Value> {
     static METADATA: OnceLock<serde_json::Value> = OnceLock::new();
     if let Some(known) = METADATA.get() {
         return Ok(known);
@@ -47,7 +47,7 @@ pub(crate) fn metadata() -> anyhow::Result<&'static serde_json::Value> {
 }
 
 /// What a `cargo` says of its workspace.
-pub(crate) fn metadata_by(mut cargo: Command) -> anyhow::Result<serde_json::Value> {
+pub(crate) fn metadata_by(mut cargo: Command) -> Result<serde_json::Value> {
     cargo.args(["metadata", "--no-deps", "--format-version", "1"]).stderr(Stdio::inherit());
     let output = cargo.output().context("cargo metadata does not run")?;
     ensure!(output.status.success(), "cargo metadata ended with {}", output.status);
@@ -69,13 +69,13 @@ pub(crate) fn nice(command: &Command) -> Command {
 }
 
 /// Where cargo builds.
-pub(crate) fn target() -> anyhow::Result<PathBuf> {
+pub(crate) fn target() -> Result<PathBuf> {
     let directory = metadata()?.get("target_directory").and_then(serde_json::Value::as_str);
     Ok(directory.context("cargo metadata names no target directory")?.into())
 }
 
 /// Installs the Debian packages of programs that are not there; each comes with the name of its package.
-pub(crate) fn need(programs: &[(&str, &str)]) -> anyhow::Result<()> {
+pub(crate) fn need(programs: &[(&str, &str)]) -> Result<()> {
     // Parts of the test suite run concurrently, and apt does not.
     static INSTALLING: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _installing = INSTALLING.lock();
@@ -98,11 +98,7 @@ pub(crate) fn need(programs: &[(&str, &str)]) -> anyhow::Result<()> {
 }
 
 /// Installs conda-forge packages into `target/<name>` unless their programs are there, and returns the programs' directory.
-pub(crate) fn from_conda(
-    name: &str,
-    packages: &[&str],
-    programs: &[&str],
-) -> anyhow::Result<PathBuf> {
+pub(crate) fn from_conda(name: &str, packages: &[&str], programs: &[&str]) -> Result<PathBuf> {
     let prefix = target()?.join(name);
     let bin = prefix.join("bin");
     if !programs.iter().all(|program| bin.join(program).is_file()) {

@@ -128,8 +128,7 @@ fn write_pages(root: &Path, pages: &BTreeMap<String, String>) -> anyhow::Result<
     Ok(())
 }
 
-fn report(findings: impl IntoIterator<Item = Finding>) -> anyhow::Result<()> {
-    let mut findings: Vec<_> = findings.into_iter().collect();
+fn report(mut findings: Vec<Finding>) -> anyhow::Result<()> {
     findings.sort();
     findings.dedup();
     if findings.is_empty() {

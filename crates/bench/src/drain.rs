@@ -86,6 +86,7 @@ impl Ask {
 }
 
 /// What producers tell consumers.
+#[derive(Default)]
 pub(crate) struct Goal {
     /// Messages to receive, once known.
     messages: AtomicU64,
@@ -96,8 +97,7 @@ pub(crate) struct Goal {
 impl Goal {
     /// A goal that is not known yet.
     pub(crate) fn open() -> Arc<Self> {
-        let (is_known, is_over) = (AtomicBool::new(false), AtomicBool::new(false));
-        Arc::new(Self { messages: AtomicU64::new(0), is_known, is_over })
+        Arc::default()
     }
 
     /// So many messages.
@@ -266,7 +266,9 @@ impl Consumer {
             if matches!(common.work, Work::AckAndPop) {
                 next = self.ack_and_pop(&common, count as usize).await?;
             } else {
-                self.ack(count as usize).await?;
+                let asked = Instant::now();
+                self.client.ack(&self.body, count as usize).await?;
+                self.own.ack.push(micros(asked.elapsed()));
             }
             common.done.fetch_add(u64::from(count), Ordering::SeqCst);
             let at = u64::try_from(common.started.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -319,16 +321,6 @@ impl Consumer {
         own.receive(&messages, &mut common.check.lock().unwrap());
         ack_body(body, &messages, common.group.as_deref());
         Ok(messages.len() as u32)
-    }
-
-    async fn ack(&mut self, count: usize) -> anyhow::Result<()> {
-        let asked = Instant::now();
-        let answer = self.client.post("/api/v1/ack/batch", &self.body).await?;
-        if answer.status != 200 || wire::count(answer.body, b"\"success\":true") != count {
-            bail!("ack: {} {}", answer.status, answer.excerpt());
-        }
-        self.own.ack.push(micros(asked.elapsed()));
-        Ok(())
     }
 }
 

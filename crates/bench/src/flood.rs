@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::http::Client;
 use crate::load::micros;
-use crate::wire::{self, Form, Item, Lane, Pad, Pusher};
+use crate::wire::{self, Item, Pad, Pusher};
 
 /// What producers offer.
 #[derive(Clone)]
@@ -103,7 +103,7 @@ impl Producer {
     async fn run(mut self) -> anyhow::Result<(u32, Flooded)> {
         let Flood { queue, pad, batch, rate, connections, .. } = self.flood.clone();
         let prefix = format!("{:x}-{}", wire::now_us(), self.lane);
-        let mut pusher = Pusher::new((&queue, Lane::Partition), &pad, prefix, Form::Json)?;
+        let mut pusher = Pusher::json(&queue, &pad, prefix)?;
         let place = f64::from(self.lane) / f64::from(connections);
         let each = f64::from(connections) / rate;
         let mut slots = (0_u32..).map(|slot| each * (f64::from(slot) + place));

@@ -46,6 +46,13 @@ impl Answer<'_> {
         Ok(())
     }
 
+    /// Fails unless this push of `count` messages queued all of them.
+    pub(crate) fn require_queued(&self, count: usize) -> anyhow::Result<()> {
+        let queued = crate::wire::count(self.body, b"\"status\":\"queued\"");
+        ensure!(self.status == 201 && queued == count, "push: {} {}", self.status, self.excerpt());
+        Ok(())
+    }
+
     /// The start of the body, for an error message.
     pub(crate) fn excerpt(&self) -> String {
         String::from_utf8_lossy(self.body).chars().take(300).collect()
@@ -154,6 +161,21 @@ impl Client {
         self.out.extend_from_slice(body);
         self.send().await?;
         self.answer().await
+    }
+
+    /// Creates a queue. `options` is a JSON object.
+    pub(crate) async fn configure(&mut self, queue: &str, options: &str) -> anyhow::Result<()> {
+        let body = format!("{{\"queue\":\"{queue}\",\"options\":{options}}}");
+        self.post("/api/v1/configure", body.as_bytes()).await?.require(200, "configure")
+    }
+
+    /// Sends the acknowledgment of `count` messages, and fails unless all succeed.
+    pub(crate) async fn ack(&mut self, body: &[u8], count: usize) -> anyhow::Result<()> {
+        let answer = self.post("/api/v1/ack/batch", body).await?;
+        if answer.status != 200 || crate::wire::count(answer.body, b"\"success\":true") != count {
+            bail!("ack: {} {}", answer.status, answer.excerpt());
+        }
+        Ok(())
     }
 
     /// Waits for the answer to what was sent.

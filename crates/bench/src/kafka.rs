@@ -82,11 +82,8 @@ impl Client {
             }
             out.put_slice(&batch);
         };
-        let mut result = self
-            .exchange((0, 3), before, after)
-            .await?
-            .get(skipped..)
-            .context("a short response")?;
+        let response = self.exchange((0, 3), before, after).await?;
+        let mut result = response.get(skipped..).context("a short response")?;
         let code = result.try_get_i16()?;
         ensure!(code == 0, "a produce request failed with error {code}");
         Ok(result.try_get_i64()?)
@@ -114,11 +111,8 @@ impl Client {
                 out.put_i32(bytes_max);
             }
         };
-        let mut result = self
-            .exchange((1, 4), before, after)
-            .await?
-            .get(skipped..)
-            .context("a short response")?;
+        let response = self.exchange((1, 4), before, after).await?;
+        let mut result = response.get(skipped..).context("a short response")?;
         let code = result.try_get_i16()?;
         ensure!(code == 0, "a fetch request failed with error {code}");
         let (_end, _stable, _aborted) =

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Result, bail};
 use tokio::task::JoinSet;
 
-use crate::drain::{Ask, Drain};
+use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
 use crate::node::Node;
 use crate::wire::{self, Form, Item, Lane, Pad, Pusher};
@@ -89,8 +89,15 @@ impl Load {
         Drain::new(&self.queue, self.connections, self.lanes, ask, limit)
     }
 
+    /// Runs the producers, and then tells consumers how many messages there are.
+    pub(crate) async fn run_for(&self, node: &Node, goal: &Goal) -> Result<Pushed> {
+        let pushed = self.run(node).await;
+        goal.set(pushed.as_ref().map_or(0, |pushed| pushed.messages));
+        pushed
+    }
+
     /// Runs all producers to their end.
-    pub(crate) async fn run(&self, node: &Node) -> anyhow::Result<Pushed> {
+    pub(crate) async fn run(&self, node: &Node) -> Result<Pushed> {
         let mut producers = Vec::new();
         for number in 0..self.connections {
             producers.push(Producer::new(self.clone(), number, node).await?);
@@ -127,7 +134,7 @@ struct Producer {
 }
 
 impl Producer {
-    async fn new(load: Load, number: u32, node: &Node) -> anyhow::Result<Self> {
+    async fn new(load: Load, number: u32, node: &Node) -> Result<Self> {
         let place = |number: u32| {
             let lanes = u64::from(load.lanes) * u64::from(number) / u64::from(load.connections);
             u32::try_from(lanes).unwrap_or(u32::MAX)
@@ -144,7 +151,7 @@ impl Producer {
         Ok(Self { load, number, client, strict, first_lane, next, at, messages, latency })
     }
 
-    async fn run(mut self, started: Instant) -> anyhow::Result<Self> {
+    async fn run(mut self, started: Instant) -> Result<Self> {
         let load = self.load.clone();
         let prefix = format!("{:x}-{}", wire::now_us(), self.number);
         let (queue, pad) = (load.queue.as_str(), &*load.pad);
@@ -219,7 +226,7 @@ impl Producer {
         }
     }
 
-    async fn push(&mut self, body: &[u8], count: usize) -> anyhow::Result<()> {
+    async fn push(&mut self, body: &[u8], count: usize) -> Result<()> {
         let content_type = self.load.form.content_type();
         let answer = self.client.post_as(content_type, "/api/v1/push", body).await?;
         let queued = wire::count(answer.body, b"\"status\":\"queued\"");
@@ -231,16 +238,11 @@ impl Producer {
 }
 
 /// Pushes this many messages to each lane of a queue: 100 of one lane a request, the lanes in turn, over one connection.
-pub(crate) async fn fill(
-    node: &Node,
-    queue: &str,
-    pad: &Pad,
-    counts: &[u64],
-) -> anyhow::Result<()> {
+pub(crate) async fn fill(node: &Node, queue: &str, pad: &Pad, counts: &[u64]) -> Result<()> {
     const BATCH: u64 = 100;
     let mut client = node.connect().await?;
     let prefix = format!("{:x}-fill", wire::now_us());
-    let mut pusher = Pusher::new((queue, Lane::Partition), pad, prefix, Form::Json)?;
+    let mut pusher = Pusher::json(queue, pad, prefix)?;
     let (mut body, mut items) = (Vec::new(), Vec::new());
     let most = counts.iter().copied().max().unwrap_or(0);
     for first in (0..most).step_by(BATCH as usize) {
@@ -252,14 +254,19 @@ pub(crate) async fn fill(
                 continue;
             }
             pusher.body(&mut body, &items)?;
-            let answer = client.post("/api/v1/push", &body).await?;
-            let queued = wire::count(answer.body, b"\"status\":\"queued\"");
-            if answer.status != 201 || queued != items.len() {
-                bail!("push: {} {}", answer.status, answer.excerpt());
-            }
+            client.post("/api/v1/push", &body).await?.require_queued(items.len())?;
         }
     }
     Ok(())
+}
+
+/// Waits for all tasks and joins their lists. The first error ends the others.
+pub(crate) async fn gather<T: 'static>(mut tasks: JoinSet<Result<Vec<T>>>) -> Result<Vec<T>> {
+    let mut all = Vec::new();
+    while let Some(done) = tasks.join_next().await {
+        all.extend(done??);
+    }
+    Ok(all)
 }
 
 /// A time in whole microseconds.

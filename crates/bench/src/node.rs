@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use queen_testkit::http::metric;
 use queen_testkit::node::{self, Health, NodeOptions};
 pub(crate) use queen_testkit::scratch::Scratch;
@@ -19,7 +19,7 @@ use crate::http::{Client, Credentials};
 const ON_VOLUME: &str = r#"mkdir -p "$QUEEN_RAFT_DIR" && mount -t tmpfs -o "size=$0" tmpfs "$QUEEN_RAFT_DIR" && exec "$1""#;
 
 /// A directory in `base`, which is kept if `QUEEN_BENCH_KEEP` is set.
-pub(crate) fn scratch(base: &Path) -> anyhow::Result<Scratch> {
+pub(crate) fn scratch(base: &Path) -> Result<Scratch> {
     let mut scratch = Scratch::below(base, "bench")?;
     if std::env::var_os("QUEEN_BENCH_KEEP").is_some() {
         scratch.keep();
@@ -61,7 +61,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// Starts a server over `scratch` and waits until it serves.
-    pub(crate) async fn start(program: &Program<'_>, scratch: &Path) -> anyhow::Result<Self> {
+    pub(crate) async fn start(program: &Program<'_>, scratch: &Path) -> Result<Self> {
         Self::start_with(program, scratch, None).await
     }
 
@@ -70,7 +70,7 @@ impl Node {
         program: &Program<'_>,
         scratch: &Path,
         credentials: Option<Arc<Credentials>>,
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self> {
         let mut node = Self::launch(program, scratch)?;
         node.credentials = credentials;
         let until = Instant::now() + LIMIT;
@@ -88,15 +88,12 @@ impl Node {
     }
 
     /// Starts a server without waiting.
-    pub(crate) fn launch(program: &Program<'_>, scratch: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn launch(program: &Program<'_>, scratch: &Path) -> Result<Self> {
         Self::launch_as(program, NodeOptions::below(scratch, program.binary())?)
     }
 
     /// The same with the address and settings of a cluster member.
-    pub(crate) fn launch_as(
-        program: &Program<'_>,
-        mut options: NodeOptions,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn launch_as(program: &Program<'_>, mut options: NodeOptions) -> Result<Self> {
         let (port, scratch) = (options.address.port(), options.log.with_file_name(""));
         if let Program::OnVolume { mib, .. } = program {
             let wrapper = [
@@ -137,11 +134,11 @@ impl Node {
     }
 
     /// Opens a connection to it.
-    pub(crate) async fn connect(&self) -> anyhow::Result<Client> {
+    pub(crate) async fn connect(&self) -> Result<Client> {
         Client::connect_with(self.port, self.credentials.clone()).await
     }
 
-    pub(crate) async fn health(&self) -> anyhow::Result<Health> {
+    pub(crate) async fn health(&self) -> Result<Health> {
         let mut client = self.connect().await?;
         let answer = client.get("/health").await?;
         Ok(Health::parse(answer.status, &serde_json::from_slice(answer.body).unwrap_or_default()))
@@ -152,7 +149,7 @@ impl Node {
     }
 
     /// Fails when it has ended by itself.
-    pub(crate) fn check_running(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn check_running(&mut self) -> Result<()> {
         self.process.check_running()
     }
 
@@ -170,16 +167,16 @@ impl Node {
     }
 
     /// Stops the server. A broker must exit with code 0.
-    pub(crate) fn stop(self) -> anyhow::Result<()> {
+    pub(crate) fn stop(self) -> Result<()> {
         if self.is_broker { self.process.stop() } else { Ok(()) }
     }
 
-    pub(crate) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         self.process.signal(signal)
     }
 
     /// How full the volume of the data directory is, seen from the mount namespace of the process.
-    pub(crate) fn volume_used_pct(&self) -> anyhow::Result<f64> {
+    pub(crate) fn volume_used_pct(&self) -> Result<f64> {
         let options = self.process.options();
         let data = fs::canonicalize(&options.directory)?;
         let volume = rustix::fs::statvfs(format!("/proc/{}/root{}", self.pid(), data.display()));
@@ -189,7 +186,7 @@ impl Node {
     }
 
     /// Counters of the metrics page, by name; labelled series are left out.
-    pub(crate) async fn metrics(&self) -> anyhow::Result<Metrics> {
+    pub(crate) async fn metrics(&self) -> Result<Metrics> {
         if !self.is_broker {
             return Ok(Metrics(String::new()));
         }
@@ -199,18 +196,16 @@ impl Node {
     }
 
     /// Makes a queue.
-    pub(crate) async fn configure(&self, queue: &str) -> anyhow::Result<()> {
+    pub(crate) async fn configure(&self, queue: &str) -> Result<()> {
         self.configure_with(queue, "{}").await
     }
 
     /// The same with options, as a JSON object.
-    pub(crate) async fn configure_with(&self, queue: &str, options: &str) -> anyhow::Result<()> {
+    pub(crate) async fn configure_with(&self, queue: &str, options: &str) -> Result<()> {
         if !self.is_broker {
             return Ok(());
         }
-        let mut client = self.connect().await?;
-        let body = format!("{{\"queue\":\"{queue}\",\"options\":{options}}}");
-        client.post("/api/v1/configure", body.as_bytes()).await?.require(200, "configure")
+        self.connect().await?.configure(queue, options).await
     }
 }
 

@@ -166,11 +166,10 @@ impl Options {
         }
         self.select_rows();
         self.select_compared()?;
-        if self.scenarios.is_empty() {
-            let all = if self.has_three { CLUSTERED } else { SCENARIOS };
-            self.scenarios = all.iter().map(ToString::to_string).collect();
-        }
         let allowed = if self.has_three { CLUSTERED } else { SCENARIOS };
+        if self.scenarios.is_empty() {
+            self.scenarios = allowed.iter().map(ToString::to_string).collect();
+        }
         if let Some(other) = self.scenarios.iter().find(|name| !allowed.contains(&name.as_str())) {
             bail!("{other} does not run with {} nodes", if self.has_three { 3 } else { 1 });
         }

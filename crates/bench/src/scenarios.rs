@@ -31,7 +31,7 @@ pub(crate) mod transactions;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Result, bail};
 
 use crate::load::{End, Load, Pushed, Shape};
 use crate::measure::Line;
@@ -50,7 +50,7 @@ const REST: Duration = Duration::from_millis(1500);
 ///
 /// # Errors
 /// The server does not start or refuses a request.
-pub(crate) async fn run(scenario: &str, options: &Options) -> anyhow::Result<Vec<Line>> {
+pub(crate) async fn run(scenario: &str, options: &Options) -> Result<Vec<Line>> {
     if scenario == PEERS {
         return peers::peers(options).await;
     }
@@ -79,7 +79,7 @@ pub(crate) async fn run(scenario: &str, options: &Options) -> anyhow::Result<Vec
     Ok(lines)
 }
 
-async fn on(bed: &Bed<'_>, scenario: &str) -> anyhow::Result<Vec<Line>> {
+async fn on(bed: &Bed<'_>, scenario: &str) -> Result<Vec<Line>> {
     let options = bed.options;
     let line = match scenario {
         "push-1" => push::push(bed, 64, Shape::OneLane(1)).await?,
@@ -164,7 +164,7 @@ impl<'a> Bed<'a> {
         Self { options, pad: Arc::new(Pad::new()), through: None, link: options.link() }
     }
 
-    pub(crate) fn scratch(&self) -> anyhow::Result<Scratch> {
+    pub(crate) fn scratch(&self) -> Result<Scratch> {
         crate::node::scratch(&self.options.dir)
     }
 
@@ -179,7 +179,7 @@ impl<'a> Bed<'a> {
     }
 
     /// Starts a single broker on a new directory, and creates a queue.
-    pub(crate) async fn start_with_queue(&self, queue: &str) -> anyhow::Result<(Scratch, Node)> {
+    pub(crate) async fn start_with_queue(&self, queue: &str) -> Result<(Scratch, Node)> {
         let scratch = self.scratch()?;
         let node = Node::start(&self.broker(), scratch.path()).await?;
         node.configure(queue).await?;
@@ -187,22 +187,18 @@ impl<'a> Bed<'a> {
     }
 
     /// Starts a single broker with a scenario's own settings.
-    async fn start_with(&self, own: &[(&str, &str)], dir: &Scratch) -> anyhow::Result<Node> {
+    async fn start_with(&self, own: &[(&str, &str)], dir: &Scratch) -> Result<Node> {
         let (binary, settings) = (&self.options.binary, &self.settings(own));
         Node::start(&Program::Broker { binary, settings }, dir.path()).await
     }
 
     /// Starts the broker, or the three that are one.
-    async fn start(&self, scratch: &Scratch) -> anyhow::Result<Site> {
+    async fn start(&self, scratch: &Scratch) -> Result<Site> {
         self.start_program(&self.broker(), scratch).await
     }
 
     /// The same of another program, which is always alone.
-    async fn start_program(
-        &self,
-        program: &Program<'_>,
-        scratch: &Scratch,
-    ) -> anyhow::Result<Site> {
+    async fn start_program(&self, program: &Program<'_>, scratch: &Scratch) -> Result<Site> {
         match (program, self.through) {
             (Program::Floor, _) | (_, None) => Site::alone(program, scratch.path()).await,
             (_, Some(through)) => Site::three(program, scratch.path(), through, self.link).await,
@@ -226,7 +222,7 @@ impl<'a> Bed<'a> {
 }
 
 /// Runs a load shortly on a queue of its own.
-async fn warm_up(load: &Load, node: &Node) -> anyhow::Result<()> {
+async fn warm_up(load: &Load, node: &Node) -> Result<()> {
     let queue = format!("{}-warm", load.queue);
     node.configure(&queue).await?;
     Load { queue, end: End::After(WARM_UP), ..load.clone() }.run(node).await?;

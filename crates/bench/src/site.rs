@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use queen_testkit::cluster::{Cluster, MEMBERS};
 use queen_testkit::node::Health;
 
@@ -38,7 +38,7 @@ pub(crate) struct Site {
 
 impl Site {
     /// A server alone.
-    pub(crate) async fn alone(program: &Program<'_>, scratch: &Path) -> anyhow::Result<Self> {
+    pub(crate) async fn alone(program: &Program<'_>, scratch: &Path) -> Result<Self> {
         let nodes = vec![Node::start(program, scratch).await?];
         Ok(Self { nodes, raft_ports: Vec::new(), proxies: Vec::new(), front: 0, leader: 0 })
     }
@@ -49,7 +49,7 @@ impl Site {
         scratch: &Path,
         through: Through,
         link: Option<Link>,
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self> {
         let mut cluster = Cluster::new(scratch, program.binary())?;
         let mut proxies: Vec<_> = cluster.all().filter_map(|_| link.map(Proxy::new)).collect();
         if link.is_some() {
@@ -65,10 +65,7 @@ impl Site {
     }
 
     /// Starts the members of a cluster, and waits until they have elected. The load talks to the leader.
-    pub(crate) async fn start(
-        program: &Program<'_>,
-        cluster: &mut Cluster,
-    ) -> anyhow::Result<Self> {
+    pub(crate) async fn start(program: &Program<'_>, cluster: &mut Cluster) -> Result<Self> {
         let raft_ports = cluster.raft_addresses().iter().map(std::net::SocketAddr::port).collect();
         let mut site =
             Self { nodes: Vec::new(), raft_ports, proxies: Vec::new(), front: 0, leader: 0 };
@@ -83,7 +80,7 @@ impl Site {
     }
 
     /// Waits until all serve and have the same entries; who leads.
-    pub(crate) async fn equal(&mut self) -> anyhow::Result<usize> {
+    pub(crate) async fn equal(&mut self) -> Result<usize> {
         let until = Instant::now() + LIMIT;
         loop {
             let mut healths = Vec::new();
@@ -101,7 +98,7 @@ impl Site {
     }
 
     /// Takes the leader and its proxy out of the cluster, to be ended in some way.
-    pub(crate) fn take_leader(&mut self) -> anyhow::Result<(Node, Option<Proxy>)> {
+    pub(crate) fn take_leader(&mut self) -> Result<(Node, Option<Proxy>)> {
         ensure!(self.front != self.leader, "the load talks to the leader");
         let node = self.nodes.remove(self.leader);
         if self.front > self.leader {
@@ -115,7 +112,7 @@ impl Site {
     }
 
     /// The highest term of any member.
-    pub(crate) async fn term(&self) -> anyhow::Result<u64> {
+    pub(crate) async fn term(&self) -> Result<u64> {
         let mut term = 0;
         for node in &self.nodes {
             term = term.max(node.health().await?.term);
@@ -124,7 +121,7 @@ impl Site {
     }
 
     /// Waits until one of the members serves as the leader.
-    pub(crate) async fn wait_for_leader(&self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_for_leader(&self) -> Result<()> {
         let until = Instant::now() + LIMIT;
         while Instant::now() < until {
             for node in &self.nodes {
@@ -143,7 +140,7 @@ impl Site {
     }
 
     /// Bytes that the other members have sent to one member.
-    fn received(&self, at: usize) -> anyhow::Result<u64> {
+    fn received(&self, at: usize) -> Result<u64> {
         match self.proxies.get(at) {
             Some(proxy) => Ok(proxy.inbound_bytes()),
             None => sent_to(self.raft_ports[at]),
@@ -151,7 +148,7 @@ impl Site {
     }
 
     /// Stops all; each must end well.
-    pub(crate) fn stop(self) -> anyhow::Result<()> {
+    pub(crate) fn stop(self) -> Result<()> {
         let (mut nodes, leader) = (self.nodes, self.leader);
         // Who leads goes last, so that nobody is elected meanwhile.
         if leader + 1 < nodes.len() {
@@ -162,7 +159,7 @@ impl Site {
     }
 
     /// Begins to count what all members do; nothing for a server alone.
-    pub(crate) async fn watch(&self) -> anyhow::Result<Option<Watch>> {
+    pub(crate) async fn watch(&self) -> Result<Option<Watch>> {
         if self.raft_ports.is_empty() {
             return Ok(None);
         }
@@ -183,7 +180,7 @@ impl Site {
         watch: Option<Watch>,
         payloads: u64,
         line: &mut Line,
-    ) -> anyhow::Result<()> {
+    ) -> Result<()> {
         let Some(Watch(before)) = watch else {
             if self.is_broker {
                 line.add("through", "one node");
@@ -242,7 +239,7 @@ struct Seen {
 
 /// Bytes that were sent over connections that are open now to a port of this machine, as the kernel counts them: with the
 /// frames around entries, without the headers of packets.
-fn sent_to(port: u16) -> anyhow::Result<u64> {
+fn sent_to(port: u16) -> Result<u64> {
     let mut command = Command::new("ss");
     command.args(["--no-header", "--tcp", "--info", "--numeric", "state", "established"]);
     let output = command.arg(format!("( dport = :{port} )")).output();

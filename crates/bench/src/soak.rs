@@ -25,13 +25,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
-use crate::load::{End, Load, Shape};
+use crate::load::{End, Load, Shape, gather};
 use crate::measure::Line;
 use crate::node::{self, Node, Program};
 use crate::soak::ledger::SharedLedger;
@@ -40,7 +40,7 @@ pub(crate) use crate::soak::plan::Plan;
 use crate::soak::remake::Remade;
 use crate::soak::watch::{Counters, Watch, Watched};
 use crate::usage;
-use crate::wire::{Form, Lane, Pad, now_us};
+use crate::wire::{Pad, now_us};
 
 const CONNECTIONS: u32 = 8;
 /// The longest that reading everything again may take.
@@ -56,7 +56,7 @@ const STILL: u32 = 20_000;
 ///
 /// # Errors
 /// The node does not start, ends, or refuses a request.
-pub(crate) async fn run(plan: &Plan) -> anyhow::Result<Line> {
+pub(crate) async fn run(plan: &Plan) -> Result<Line> {
     let settings = plan.settings();
     println!(
         "soak: {} s, seed {}, {} pushes a second, a period of {} s",
@@ -74,7 +74,7 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<Line> {
     soaked
 }
 
-async fn soak(plan: &Plan, settings: &[(String, String)], scratch: &Path) -> anyhow::Result<Line> {
+async fn soak(plan: &Plan, settings: &[(String, String)], scratch: &Path) -> Result<Line> {
     let program = Program::Broker { binary: &plan.binary, settings };
     let node = Node::start(&program, scratch).await?;
     let data = scratch.join("data");
@@ -131,7 +131,7 @@ impl<'a> Soak<'a> {
     }
 
     /// Loads and watches the node for the plan's time, then lets the consumers come to their ends.
-    async fn load(&mut self, data: &Path) -> anyhow::Result<Outcome> {
+    async fn load(&mut self, data: &Path) -> Result<Outcome> {
         let (plan, port) = (self.plan, self.node.port);
         let mut client = Client::connect(port).await?;
         let period_s = plan.period().as_secs();
@@ -141,13 +141,23 @@ impl<'a> Soak<'a> {
                 _ => format!(",\"retentionEnabled\":true,\"retentionSeconds\":{period_s}"),
             };
             let options = format!("{{\"dedupWindowSeconds\":1{retention}}}");
-            configure(&mut client, queue.name, &options).await?;
+            client.configure(queue.name, &options).await?;
         }
         self.fill_still(&mut client).await?;
         let (pushed, kept) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let over = || Arc::new(AtomicBool::new(false));
         let (is_pushed, is_seen) = (over(), over());
-        let watch = tokio::spawn(self.watch(data, &pushed, &kept, &is_seen).run());
+        let watch = Watch {
+            port,
+            pid: self.node.pid(),
+            dir: data.to_owned(),
+            kept: kept.clone(),
+            pushed: pushed.clone(),
+            time: plan.time,
+            series: plan.series.clone(),
+            is_over: is_seen.clone(),
+        };
+        let watch = tokio::spawn(watch.run());
         let consumers = self.consumers(&is_pushed);
         let life = plan.period() * 3 / 2;
         let remaking = remake::run(port, life, self.pad.clone(), is_pushed.clone());
@@ -164,44 +174,14 @@ impl<'a> Soak<'a> {
         Ok(Outcome { started, samples, watched, remade })
     }
 
-    async fn fill_still(&self, client: &mut Client) -> anyhow::Result<()> {
-        configure(client, "still", r#"{"dedupWindowSeconds":1}"#).await?;
-        let load = Load {
-            queue: "still".to_owned(),
-            lane: Lane::Partition,
-            connections: 4,
-            lanes: STILL,
-            shape: Shape::Spread(100),
-            form: Form::Json,
-            end: End::PerLane(1),
-            first_seq: 0,
-            may_fail: false,
-            pad: self.pad.clone(),
-        };
-        load.run(&self.node).await.map(drop)
-    }
-
-    fn watch(
-        &self,
-        data: &Path,
-        pushed: &Arc<AtomicU64>,
-        kept: &Arc<AtomicU64>,
-        is_over: &Arc<AtomicBool>,
-    ) -> Watch {
-        Watch {
-            port: self.node.port,
-            pid: self.node.pid(),
-            dir: data.to_owned(),
-            kept: kept.clone(),
-            pushed: pushed.clone(),
-            time: self.plan.time,
-            series: self.plan.series.clone(),
-            is_over: is_over.clone(),
-        }
+    async fn fill_still(&self, client: &mut Client) -> Result<()> {
+        client.configure("still", r#"{"dedupWindowSeconds":1}"#).await?;
+        let load = Load::new("still", 4, Shape::Spread(100), End::PerLane(1), self.pad.clone());
+        Load { lanes: STILL, ..load }.run(&self.node).await.map(drop)
     }
 
     /// Two for what is taken at once, one for what is kept.
-    fn consumers(&self, is_over: &Arc<AtomicBool>) -> Vec<JoinHandle<anyhow::Result<()>>> {
+    fn consumers(&self, is_over: &Arc<AtomicBool>) -> Vec<JoinHandle<Result<()>>> {
         let [taken, _, kept] = &self.queues;
         let start = |queue: &Queue| {
             let (port, queue, is_over) = (self.node.port, queue.clone(), is_over.clone());
@@ -215,7 +195,7 @@ impl<'a> Soak<'a> {
         started: Instant,
         pushed: &Arc<AtomicU64>,
         kept: &Arc<AtomicU64>,
-    ) -> anyhow::Result<Vec<Sample>> {
+    ) -> Result<Vec<Sample>> {
         let plan = self.plan;
         let producers = Producers {
             port: self.node.port,
@@ -240,21 +220,14 @@ impl<'a> Soak<'a> {
                 kept.store(confirmed.iter().sum(), Ordering::Relaxed);
             }
         };
-        let pushing = async {
-            let mut samples = Vec::new();
-            while let Some(done) = tasks.join_next().await {
-                samples.extend(done??);
-            }
-            anyhow::Ok(samples)
-        };
         tokio::select! {
-            samples = pushing => samples,
+            samples = gather(tasks) => samples,
             () = counting => unreachable!("it counts until the pushes are over"),
         }
     }
 
     /// Reads what nobody read, and what was kept once more; everything must be there.
-    async fn account(&mut self, outcome: &Outcome, line: &mut Line) -> anyhow::Result<()> {
+    async fn account(&mut self, outcome: &Outcome, line: &mut Line) -> Result<()> {
         let [_, unread, kept] = &self.queues;
         let is_over = Arc::new(AtomicBool::new(true));
         let (port, queue) = (self.node.port, unread.clone());
@@ -283,19 +256,9 @@ impl<'a> Soak<'a> {
     }
 
     /// Reads all of a queue through a new group.
-    async fn again(
-        &mut self,
-        queue: &str,
-        confirmed: Vec<u64>,
-        line: &mut Line,
-    ) -> anyhow::Result<()> {
-        let drain = Drain::new(
-            queue,
-            2,
-            confirmed.len() as u32,
-            Ask { group: Some("again".to_owned()), ..Ask::fixed(1000, 64) },
-            AGAIN_LIMIT,
-        );
+    async fn again(&mut self, queue: &str, confirmed: Vec<u64>, line: &mut Line) -> Result<()> {
+        let ask = Ask { group: Some("again".to_owned()), ..Ask::fixed(1000, 64) };
+        let drain = Drain::new(queue, 2, confirmed.len() as u32, ask, AGAIN_LIMIT);
         let again = drain.run(self.node.port, Goal::of(confirmed.iter().sum())).await?;
         let mut own = Line::default();
         own.verdict(again.check.verdict(&confirmed));
@@ -349,12 +312,7 @@ fn judge(
 }
 
 /// Lets the broker's own examination look at what is left.
-fn doctor(
-    binary: &Path,
-    data: &Path,
-    line: &mut Line,
-    wrong: &mut Vec<String>,
-) -> anyhow::Result<()> {
+fn doctor(binary: &Path, data: &Path, line: &mut Line, wrong: &mut Vec<String>) -> Result<()> {
     let output = Command::new(binary)
         .args(["doctor", "--json"])
         .arg(data)
@@ -373,15 +331,8 @@ fn doctor(
     Ok(())
 }
 
-/// Makes a queue with options.
-async fn configure(client: &mut Client, queue: &str, options: &str) -> anyhow::Result<()> {
-    let body = format!("{{\"queue\":\"{queue}\",\"options\":{options}}}");
-    client.post("/api/v1/configure", body.as_bytes()).await?.require(200, "configure")?;
-    Ok(())
-}
-
 /// Deletes a queue that is there.
-async fn delete(client: &mut Client, queue: &str) -> anyhow::Result<()> {
+async fn delete(client: &mut Client, queue: &str) -> Result<()> {
     let answer = client.delete(&format!("/api/v1/resources/queues/{queue}")).await?;
     let body = String::from_utf8_lossy(answer.body);
     ensure!(

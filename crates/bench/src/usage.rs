@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::ensure;
-use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
+use queen_testkit::process::Running;
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 /// Ticks of `/proc` per second; Linux shows 100 whatever the kernel's own clock is.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -138,7 +139,7 @@ pub(crate) fn machine_busy_s() -> f64 {
 
 /// Counts system calls of a process with `perf`: `fsync` and `fdatasync`, or all.
 pub(crate) struct SyncCounter {
-    child: Child,
+    perf: Running,
     out: PathBuf,
 }
 
@@ -158,14 +159,13 @@ impl SyncCounter {
         let mut command = Command::new("perf");
         command.args(["stat", "-x", ",", "-e", events, "-p", &pid.to_string(), "-o"]).arg(&out);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        Some(Self { child: command.spawn().ok()?, out })
+        Some(Self { perf: Running::start(&mut command).ok()?, out })
     }
 
     /// Ends the count; `None` when `perf` may not count here.
     pub(crate) fn stop(mut self) -> Option<u64> {
-        let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw)?;
-        kill_process(pid, Signal::INT).ok()?;
-        self.child.wait().ok()?;
+        self.perf.signal(Signal::INT).ok()?;
+        self.perf.child().wait().ok()?;
         let text = fs::read_to_string(&self.out).ok()?;
         let counts = text.lines().filter(|line| line.contains("sys_enter"));
         let counts: Vec<u64> =
@@ -175,14 +175,6 @@ impl SyncCounter {
 
     /// How long attaching takes.
     pub(crate) const SETTLE: Duration = Duration::from_millis(300);
-}
-
-impl Drop for SyncCounter {
-    fn drop(&mut self) {
-        // It has ended already after `stop`.
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
 }
 
 #[cfg(test)]

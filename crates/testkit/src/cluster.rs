@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -30,11 +30,11 @@ pub struct Cluster {
 
 impl Cluster {
     /// Three members that are not running yet, with their files in `base`.
-    pub fn new(base: &Path, binary: &Path) -> anyhow::Result<Self> {
+    pub fn new(base: &Path, binary: &Path) -> Result<Self> {
         Self::of_size(base, binary, MEMBERS)
     }
 
-    pub fn of_size(base: &Path, binary: &Path, size: usize) -> anyhow::Result<Self> {
+    pub fn of_size(base: &Path, binary: &Path, size: usize) -> Result<Self> {
         Self::of(base, 0..size, |_, home| {
             let options = NodeOptions::below(home, binary)?;
             Ok((options.ports.as_ref().context("no ports")?.raft(), options))
@@ -42,7 +42,7 @@ impl Cluster {
     }
 
     /// One member on each IP address, with the default ports.
-    pub fn on(base: &Path, binary: &Path, ips: &[Ipv4Addr]) -> anyhow::Result<Self> {
+    pub fn on(base: &Path, binary: &Path, ips: &[Ipv4Addr]) -> Result<Self> {
         Self::of(base, ips.iter(), |&ip, home| {
             Ok(((ip, 7400).into(), NodeOptions::at((ip, 6632).into(), home, binary)))
         })
@@ -51,8 +51,8 @@ impl Cluster {
     fn of<T>(
         base: &Path,
         members: impl Iterator<Item = T>,
-        place: impl Fn(T, &Path) -> anyhow::Result<(SocketAddr, NodeOptions)>,
-    ) -> anyhow::Result<Self> {
+        place: impl Fn(T, &Path) -> Result<(SocketAddr, NodeOptions)>,
+    ) -> Result<Self> {
         let (nodes, options, raft) = Default::default();
         let mut cluster = Self { nodes, options, raft, snapshot_restarts: 0 };
         for (id, member) in (1..).zip(members) {
@@ -75,8 +75,8 @@ impl Cluster {
     /// Makes the others reach each port of a member at the address that `through` returns, such as that of a proxy.
     pub fn advertise(
         &mut self,
-        mut through: impl FnMut(usize, SocketAddr) -> anyhow::Result<SocketAddr>,
-    ) -> anyhow::Result<()> {
+        mut through: impl FnMut(usize, SocketAddr) -> Result<SocketAddr>,
+    ) -> Result<()> {
         let mut peers = Vec::new();
         for (at, (raft, options)) in self.raft.iter().zip(&self.options).enumerate() {
             peers.push(format!(
@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     /// Makes every port TLS-only, with one CA for the HTTP ports and another for mutual TLS. The files go in `dir`.
-    pub fn require_tls(&mut self, dir: &Path) -> anyhow::Result<()> {
+    pub fn require_tls(&mut self, dir: &Path) -> Result<()> {
         let public = KeyPair::authority(dir, "public-ca")?;
         let private = KeyPair::authority(dir, "cluster-ca")?;
         for (id, options) in (1..).zip(&mut self.options) {
@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     /// The options of a member's next start.
-    pub fn options(&self, at: usize) -> anyhow::Result<&NodeOptions> {
+    pub fn options(&self, at: usize) -> Result<&NodeOptions> {
         self.options.get(at).context("no such member")
     }
 
@@ -171,23 +171,23 @@ impl Cluster {
     }
 
     /// Starts every member that is not running, without waiting.
-    pub fn launch_all(&mut self) -> anyhow::Result<()> {
+    pub fn launch_all(&mut self) -> Result<()> {
         self.all().try_for_each(|at| self.launch(at))
     }
 
     /// The same, and waits until all serve and have applied the same entries.
-    pub fn start_all(&mut self) -> anyhow::Result<()> {
+    pub fn start_all(&mut self) -> Result<()> {
         self.launch_all()?;
         self.wait_equal()
     }
 
     /// Starts a member unless it is running, without waiting.
-    pub fn launch(&mut self, at: usize) -> anyhow::Result<()> {
+    pub fn launch(&mut self, at: usize) -> Result<()> {
         self.launch_with(at, &[])
     }
 
     /// The same with more settings for this start only.
-    pub fn launch_with(&mut self, at: usize, more: &[(&str, &str)]) -> anyhow::Result<()> {
+    pub fn launch_with(&mut self, at: usize, more: &[(&str, &str)]) -> Result<()> {
         let options = self.options(at)?.clone().with(more);
         if let Some(place @ None) = self.nodes.get_mut(at) {
             *place = Some(Node::launch(&options)?);
@@ -199,7 +199,7 @@ impl Cluster {
         self.nodes.get(at)?.as_ref()
     }
 
-    pub fn node(&mut self, at: usize) -> anyhow::Result<&mut Node> {
+    pub fn node(&mut self, at: usize) -> Result<&mut Node> {
         self.nodes.get_mut(at).and_then(Option::as_mut).context("the member is not running")
     }
 
@@ -218,22 +218,22 @@ impl Cluster {
     }
 
     /// Stops a member, and requires exit code 0.
-    pub fn stop(&mut self, at: usize) -> anyhow::Result<()> {
+    pub fn stop(&mut self, at: usize) -> Result<()> {
         self.take(at).map_or(Ok(()), Node::stop).with_context(|| format!("node {}", at + 1))
     }
 
     /// Stops all members, the leader last so that there is no election.
-    pub fn stop_all(&mut self) -> anyhow::Result<()> {
+    pub fn stop_all(&mut self) -> Result<()> {
         let leader = self.leader_now();
         self.all().filter(|at| Some(*at) != leader).chain(leader).try_for_each(|at| self.stop(at))
     }
 
-    pub fn signal(&self, at: usize, signal: Signal) -> anyhow::Result<()> {
+    pub fn signal(&self, at: usize, signal: Signal) -> Result<()> {
         self.get(at).context("the member is not running")?.signal(signal)
     }
 
     /// Restarts the members that have exited to load a snapshot, as a supervisor would. Fails if one ended for another reason.
-    pub fn tend(&mut self) -> anyhow::Result<()> {
+    pub fn tend(&mut self) -> Result<()> {
         for at in self.all() {
             let Ok(node) = self.node(at) else { continue };
             if node.ended()?.and_then(|status| status.code()) == Some(RESTART_CODE) {
@@ -248,7 +248,7 @@ impl Cluster {
         Ok(())
     }
 
-    pub fn health(&self, at: usize) -> anyhow::Result<Health> {
+    pub fn health(&self, at: usize) -> Result<Health> {
         self.options(at)?.health()
     }
 
@@ -259,22 +259,22 @@ impl Cluster {
     }
 
     /// Waits for a leader.
-    pub fn leader(&mut self) -> anyhow::Result<usize> {
+    pub fn leader(&mut self) -> Result<usize> {
         self.wait_for("a leader", LIMIT, Self::leader_now)
     }
 
     /// Whether every member serves and all have applied the same entries.
     pub fn is_equal(&self) -> bool {
-        let healths: anyhow::Result<Vec<_>> = self.all().map(|at| self.health(at)).collect();
+        let healths: Result<Vec<_>> = self.all().map(|at| self.health(at)).collect();
         healths.is_ok_and(|healths| Health::are_equal(&healths))
     }
 
-    pub fn wait_equal(&mut self) -> anyhow::Result<()> {
+    pub fn wait_equal(&mut self) -> Result<()> {
         self.wait("the same entries on every member", Self::is_equal)
     }
 
     /// Waits until a condition holds, and [tends](Cluster::tend) the members meanwhile.
-    pub fn wait(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> anyhow::Result<()> {
+    pub fn wait(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<()> {
         self.wait_for(what, LIMIT, |cluster| holds(cluster).then_some(()))
     }
 
@@ -284,7 +284,7 @@ impl Cluster {
         what: &str,
         limit: Duration,
         mut look: impl FnMut(&Self) -> Option<T>,
-    ) -> anyhow::Result<T> {
+    ) -> Result<T> {
         let found = poll(limit, || look(self).map(Ok).or_else(|| self.tend().err().map(Err)));
         found.with_context(|| format!("timed out waiting for {what}\n{}", self.log_tails()))?
     }
@@ -296,7 +296,7 @@ impl Cluster {
     }
 
     /// Requires that all members compute the same digest of their state.
-    pub fn check_digests(&mut self) -> anyhow::Result<()> {
+    pub fn check_digests(&mut self) -> Result<()> {
         let (leader, path) = (self.leader()?, "/api/v1/system/raft/digest");
         let compared = self.options(leader)?.ask("POST", path, &Value::Null, LIMIT)?.json();
         ensure!(compared.get("ok") == Some(&json!(true)), "the digests do not agree: {compared}");
@@ -304,17 +304,17 @@ impl Cluster {
     }
 
     /// Makes a member the leader of every Raft group.
-    pub fn transfer_leader(&mut self, at: usize) -> anyhow::Result<()> {
+    pub fn transfer_leader(&mut self, at: usize) -> Result<()> {
         self.change(at, "POST", "transfer-leader", &json!({"id": at + 1}))
     }
 
     /// Removes a member through another.
-    pub fn remove(&mut self, through: usize, at: usize) -> anyhow::Result<()> {
+    pub fn remove(&mut self, through: usize, at: usize) -> Result<()> {
         self.change(through, "DELETE", &format!("membership/members/{}", at + 1), &Value::Null)
     }
 
     /// Adds a member as a learner.
-    pub fn add(&mut self, through: usize, at: usize) -> anyhow::Result<()> {
+    pub fn add(&mut self, through: usize, at: usize) -> Result<()> {
         let (raft, http) =
             (self.raft.get(at).map(SocketAddr::to_string), self.options(at)?.address);
         let body = json!({"id": at + 1, "raft": raft, "http": http.to_string()});
@@ -322,18 +322,12 @@ impl Cluster {
     }
 
     /// Makes a learner a voter.
-    pub fn promote(&mut self, through: usize, at: usize) -> anyhow::Result<()> {
+    pub fn promote(&mut self, through: usize, at: usize) -> Result<()> {
         self.change(through, "POST", "membership/promote", &json!({"ids": [at + 1]}))
     }
 
     /// Repeats an idempotent request until it succeeds.
-    fn change(
-        &mut self,
-        through: usize,
-        method: &str,
-        path: &str,
-        body: &Value,
-    ) -> anyhow::Result<()> {
+    fn change(&mut self, through: usize, method: &str, path: &str, body: &Value) -> Result<()> {
         let (options, path) =
             (self.options(through)?.clone(), format!("/api/v1/system/raft/{path}"));
         let is_done =

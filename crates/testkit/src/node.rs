@@ -8,7 +8,7 @@ use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -42,7 +42,7 @@ pub struct NodeOptions {
 
 impl NodeOptions {
     /// A node with default settings and reserved ports, and its files in `base`.
-    pub fn below(base: &Path, binary: &Path) -> anyhow::Result<Self> {
+    pub fn below(base: &Path, binary: &Path) -> Result<Self> {
         let ports = Arc::new(Ports::reserve()?);
         let options = Self::at(ports.http(), base, binary);
         Ok(Self { ports: Some(ports), ..options })
@@ -91,13 +91,7 @@ impl NodeOptions {
     }
 
     /// Sends one request on a new connection. A null body is sent as an empty one.
-    pub fn ask(
-        &self,
-        method: &str,
-        path: &str,
-        body: &Value,
-        limit: Duration,
-    ) -> anyhow::Result<Answer> {
+    pub fn ask(&self, method: &str, path: &str, body: &Value, limit: Duration) -> Result<Answer> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         match &self.ca {
             Some(ca) => tls::call(ca, (method, &format!("{}{path}", self.url()), &body), limit),
@@ -105,13 +99,13 @@ impl NodeOptions {
         }
     }
 
-    pub fn health(&self) -> anyhow::Result<Health> {
+    pub fn health(&self) -> Result<Health> {
         let answer = self.ask("GET", "/health", &Value::Null, HEALTH_LIMIT)?;
         Ok(Health::parse(answer.status, &answer.json()))
     }
 
     /// A field of the node's `raft/state.json`, or null.
-    pub fn raft_state(&self, pointer: &str) -> anyhow::Result<Value> {
+    pub fn raft_state(&self, pointer: &str) -> Result<Value> {
         let path = self.directory.join("raft/state.json");
         let text = fs::read(&path).with_context(|| path.display().to_string())?;
         let state: Value = serde_json::from_slice(&text).context("state.json is not valid JSON")?;
@@ -119,7 +113,7 @@ impl NodeOptions {
     }
 
     /// The last entry that the node has purged, or 0.
-    pub fn purged(&self) -> anyhow::Result<u64> {
+    pub fn purged(&self) -> Result<u64> {
         Ok(self.raft_state("/purged/index")?.as_u64().unwrap_or_default())
     }
 
@@ -185,19 +179,19 @@ pub struct Node {
 
 impl Node {
     /// Starts a node and waits until it serves.
-    pub fn start(options: &NodeOptions) -> anyhow::Result<Self> {
+    pub fn start(options: &NodeOptions) -> Result<Self> {
         let mut node = Self::launch(options)?;
         node.wait_serving()?;
         Ok(node)
     }
 
     /// Starts a node without waiting.
-    pub fn launch(options: &NodeOptions) -> anyhow::Result<Self> {
+    pub fn launch(options: &NodeOptions) -> Result<Self> {
         Self::launch_command(options, &mut options.command())
     }
 
     /// Starts another server in the place of the broker.
-    pub fn launch_command(options: &NodeOptions, command: &mut Command) -> anyhow::Result<Self> {
+    pub fn launch_command(options: &NodeOptions, command: &mut Command) -> Result<Self> {
         let log_offset = fs::metadata(&options.log).map_or(0, |file| file.len()).try_into()?;
         Ok(Self {
             options: options.clone(),
@@ -207,21 +201,17 @@ impl Node {
     }
 
     /// Waits until `GET /health` returns 200.
-    pub fn wait_serving(&mut self) -> anyhow::Result<()> {
+    pub fn wait_serving(&mut self) -> Result<()> {
         self.wait("a healthy node", |node| node.options.health().ok()?.is_serving.then_some(()))
     }
 
     /// Waits until the node has opened its data, and returns its address. A cluster member may not serve yet.
-    pub fn wait_open(&mut self) -> anyhow::Result<String> {
+    pub fn wait_open(&mut self) -> Result<String> {
         self.wait("the node to open", |node| node.log().lines().find_map(opened_at))
     }
 
     /// Waits until `look` returns a value. Fails if the process ends first.
-    pub fn wait<T>(
-        &mut self,
-        what: &str,
-        mut look: impl FnMut(&Self) -> Option<T>,
-    ) -> anyhow::Result<T> {
+    pub fn wait<T>(&mut self, what: &str, mut look: impl FnMut(&Self) -> Option<T>) -> Result<T> {
         let found = poll(LIMIT, || {
             // Checked first, so that the last look sees everything that the process did.
             let running = self.check_running();
@@ -244,17 +234,17 @@ impl Node {
         self.process.id()
     }
 
-    pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+    pub fn signal(&self, signal: Signal) -> Result<()> {
         self.process.signal(signal)
     }
 
     /// The exit status, if the process has ended.
-    pub fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
+    pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         self.process.ended()
     }
 
     /// Fails if the process has ended.
-    pub fn check_running(&mut self) -> anyhow::Result<()> {
+    pub fn check_running(&mut self) -> Result<()> {
         let ended = self.ended()?;
         ended.map_or(Ok(()), |status| {
             Err(anyhow!("the node ended with {status}\n{}", self.options.log_tail()))
@@ -262,7 +252,7 @@ impl Node {
     }
 
     /// Waits until the process ends by itself.
-    pub fn wait_end(&mut self) -> anyhow::Result<ExitStatus> {
+    pub fn wait_end(&mut self) -> Result<ExitStatus> {
         self.process.wait(LIMIT).map_err(|error| anyhow!("{error:#}\n{}", self.options.log_tail()))
     }
 
@@ -277,7 +267,7 @@ impl Node {
     }
 
     /// Sends SIGTERM and requires exit code 0.
-    pub fn stop(mut self) -> anyhow::Result<()> {
+    pub fn stop(mut self) -> Result<()> {
         self.check_running()?;
         self.signal(Signal::TERM)?;
         let status = self.wait_end()?;

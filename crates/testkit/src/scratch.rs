@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use anyhow::Context;
+use anyhow::{Context, Result};
 
 /// An empty directory that nobody else uses, removed when dropped.
 #[derive(Debug)]
@@ -16,12 +16,12 @@ pub struct Scratch {
 
 impl Scratch {
     /// Creates one in the system's temporary directory.
-    pub fn new(name: &str) -> anyhow::Result<Self> {
+    pub fn new(name: &str) -> Result<Self> {
         Self::below(&std::env::temp_dir(), name)
     }
 
     /// Creates one in `base`.
-    pub fn below(base: &Path, name: &str) -> anyhow::Result<Self> {
+    pub fn below(base: &Path, name: &str) -> Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let path = base.join(format!("queen-{name}-{process}-{number}"));
@@ -47,10 +47,7 @@ impl Scratch {
     }
 
     /// Runs `work` in a new directory, which is kept and named in the error if it fails.
-    pub fn keep_on_error<T>(
-        name: &str,
-        work: impl FnOnce(&Path) -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
+    pub fn keep_on_error<T>(name: &str, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
         let mut scratch = Self::new(name)?;
         let result = work(&scratch.path);
         scratch.is_kept = result.is_err();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::http::Answer;
 use crate::process;
@@ -22,19 +22,19 @@ pub struct KeyPair {
 
 impl KeyPair {
     /// A new CA, in the files `NAME.crt` and `NAME.key` in `dir`.
-    pub fn authority(dir: &Path, name: &str) -> anyhow::Result<Self> {
+    pub fn authority(dir: &Path, name: &str) -> Result<Self> {
         Self::generate(dir, name, |openssl| {
             openssl.args(["-addext", "keyUsage=critical,keyCertSign"]);
         })
     }
 
     /// Issues a server and client certificate for `ip`.
-    pub fn issue(&self, dir: &Path, name: &str, ip: IpAddr) -> anyhow::Result<Self> {
+    pub fn issue(&self, dir: &Path, name: &str, ip: IpAddr) -> Result<Self> {
         self.issue_for(dir, name, &[ip])
     }
 
     /// Like [`KeyPair::issue`], for several addresses.
-    pub fn issue_for(&self, dir: &Path, name: &str, ips: &[IpAddr]) -> anyhow::Result<Self> {
+    pub fn issue_for(&self, dir: &Path, name: &str, ips: &[IpAddr]) -> Result<Self> {
         let names: Vec<String> = ips.iter().map(|ip| format!("IP:{ip}")).collect();
         Self::generate(dir, name, |openssl| {
             openssl.arg("-CA").arg(&self.certificate).arg("-CAkey").arg(&self.key);
@@ -44,7 +44,7 @@ impl KeyPair {
         })
     }
 
-    fn generate(dir: &Path, name: &str, extend: impl FnOnce(&mut Command)) -> anyhow::Result<Self> {
+    fn generate(dir: &Path, name: &str, extend: impl FnOnce(&mut Command)) -> Result<Self> {
         let [certificate, key] = ["crt", "key"].map(|ending| dir.join(format!("{name}.{ending}")));
         let mut openssl = Command::new("openssl");
         openssl.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]);
@@ -56,11 +56,7 @@ impl KeyPair {
 }
 
 /// Sends one request to a node whose certificate is signed by `ca`.
-pub fn call(
-    ca: &Path,
-    (method, url, body): (&str, &str, &str),
-    limit: Duration,
-) -> anyhow::Result<Answer> {
+pub fn call(ca: &Path, (method, url, body): (&str, &str, &str), limit: Duration) -> Result<Answer> {
     let mut curl = Command::new("curl");
     curl.args(["-sS", "--noproxy", "*", "-w", "\n%{http_code}", "-X", method, url]);
     if !body.is_empty() {

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use clap::ValueEnum;
 use rustix::process::Signal;
 
 use super::load::Shared;
@@ -26,7 +27,7 @@ const HEAL_MAX: Duration = Duration::from_mins(5);
 const SLOW_US: u32 = 200_000;
 
 /// The kinds of fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Kind {
     Kill,
     KillLeader,
@@ -46,43 +47,9 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 15] = [
-        Self::Kill,
-        Self::KillLeader,
-        Self::KillMajority,
-        Self::KillAll,
-        Self::Terminate,
-        Self::Pause,
-        Self::PauseLeader,
-        Self::Behind,
-        Self::Cut,
-        Self::CutOneWay,
-        Self::Deaf,
-        Self::Power,
-        Self::PowerAll,
-        Self::SlowDisk,
-        Self::Member,
-    ];
-
-    /// What it is called on the command line and in the figures.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Kill => "kill",
-            Self::KillLeader => "kill-leader",
-            Self::KillMajority => "kill-majority",
-            Self::KillAll => "kill-all",
-            Self::Terminate => "terminate",
-            Self::Pause => "pause",
-            Self::PauseLeader => "pause-leader",
-            Self::Behind => "behind",
-            Self::Cut => "cut",
-            Self::CutOneWay => "cut-one-way",
-            Self::Deaf => "deaf",
-            Self::Power => "power",
-            Self::PowerAll => "power-all",
-            Self::SlowDisk => "slow-disk",
-            Self::Member => "member",
-        }
+    /// What it is called on the command line and in the figures: the variant in kebab case.
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
 
@@ -161,7 +128,7 @@ impl Nemesis<'_> {
             Kind::SlowDisk => {
                 self.slow(&if either == leader { vec![leader] } else { others.to_vec() })
             }
-            Kind::Member => self.replace(follower, others_of(follower)),
+            Kind::Member => self.replace(follower),
         }
     }
 
@@ -281,8 +248,8 @@ impl Nemesis<'_> {
     }
 
     /// Removes a member, wipes it, and takes it in again: as a learner, then as a voter.
-    fn replace(&mut self, victim: usize, others: [usize; 2]) -> anyhow::Result<()> {
-        let [one, two] = others;
+    fn replace(&mut self, victim: usize) -> anyhow::Result<()> {
+        let [one, two] = others_of(victim);
         let through = if self.rng.chance(50) { one } else { two };
         self.heal()?;
         self.cluster.remove(through, victim)?;

@@ -13,7 +13,7 @@ const FELT_US: u64 = 5_000_000;
 /// Something that was done to the nodes, in microseconds since the load began.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
-    pub(super) name: &'static str,
+    pub(super) name: String,
     pub(super) from: u64,
     pub(super) until: u64,
 }
@@ -25,7 +25,7 @@ pub(super) struct Stall {
     pub(super) from: u64,
     pub(super) until: u64,
     /// The faults that overlap it, without repeats; nothing when it is not explained.
-    pub(super) by: Vec<&'static str>,
+    pub(super) by: Vec<String>,
 }
 
 impl fmt::Display for Stall {
@@ -58,7 +58,7 @@ fn gaps(what: &'static str, mut times: Vec<u64>, faults: &[Fault], until: u64) -
     let long = pairs.filter(|(from, until)| until - from > STALL_US);
     long.map(|(from, until)| {
         let felt = |fault: &&Fault| fault.from <= until && from <= fault.until + FELT_US;
-        let mut by: Vec<_> = faults.iter().filter(felt).map(|fault| fault.name).collect();
+        let mut by: Vec<_> = faults.iter().filter(felt).map(|fault| fault.name.clone()).collect();
         by.sort_unstable();
         by.dedup();
         Stall { what, from, until, by }
@@ -72,17 +72,19 @@ mod tests {
 
     fn check(times: &[u64], faults: &[(&'static str, u64, u64)], expected: &[(u64, u64, &[&str])]) {
         let second = 1_000_000;
-        let faults: Vec<Fault> = faults
-            .iter()
-            .map(|(name, from, until)| Fault { name, from: from * second, until: until * second })
-            .collect();
+        let fault = |&(name, from, until): &(&str, u64, u64)| Fault {
+            name: name.into(),
+            from: from * second,
+            until: until * second,
+        };
+        let faults: Vec<Fault> = faults.iter().map(fault).collect();
         let times = times.iter().map(|time| time * second).collect();
         let found = gaps("x", times, &faults, 60 * second);
-        let found: Vec<_> = found
-            .iter()
-            .map(|stall| (stall.from / second, stall.until / second, &*stall.by))
-            .collect();
-        assert_eq!(found, expected);
+        assert_eq!(found.len(), expected.len(), "{found:?}");
+        for (stall, &(from, until, by)) in found.iter().zip(expected) {
+            assert_eq!((stall.from / second, stall.until / second), (from, until));
+            assert_eq!(stall.by, by);
+        }
     }
 
     #[test]

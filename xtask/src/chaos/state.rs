@@ -12,6 +12,7 @@ use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
 use super::load::{Caller, LEASE, QUEUE, Shared};
+use crate::json::{items, text};
 use crate::rng::Rng;
 use crate::shell::pause;
 
@@ -135,7 +136,7 @@ fn number(value: &Value, name: &str) -> Option<u64> {
 
 /// Keys by value, of an answer's rows.
 fn rows(result: &Value) -> BTreeMap<String, i64> {
-    let rows = result.get("rows").and_then(Value::as_array).into_iter().flatten();
+    let rows = items(result, "/rows").iter();
     let row = |row: &Value| {
         let key = row.get("key")?.as_str()?.to_owned();
         Some((key, row.get("value")?.as_i64()?))
@@ -155,8 +156,7 @@ pub(super) fn batch_loop(shared: &Shared, thread: u32, mut rng: Rng) -> Seen {
         let began = shared.now();
         let body = json!({"operations": ops});
         if let Some(answer) = ask(shared, &mut client, &mut seen, ("/api/v1/kv", &body), &mut rng) {
-            let results = answer.get("results").and_then(Value::as_array);
-            let results = results.map_or(&[][..], |results| results);
+            let results = items(&answer, "/results");
             let first = results.iter().filter_map(|result| number(result, "version")).min();
             let sum = results.get(TOGETHER.len()).and_then(|result| result.get("value"));
             match (first, sum.and_then(Value::as_i64)) {
@@ -239,14 +239,12 @@ fn pop(
         return claims;
     };
     shared.hear(thread, is_calm);
-    for message in answer.json().get("messages").and_then(Value::as_array).into_iter().flatten() {
-        let text =
-            |name: &str| message.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-        let claim = claims.entry(text("partitionId")).or_default();
-        let number = text("partition").strip_prefix('p').and_then(|number| number.parse().ok());
-        claim.number = number.unwrap_or(u64::MAX);
-        claim.lease = text("leaseId");
-        claim.ids.push(text("transactionId"));
+    for message in items(&answer.json(), "/messages") {
+        let claim = claims.entry(text(message, "/partitionId").to_owned()).or_default();
+        let number = text(message, "/partition").strip_prefix('p');
+        claim.number = number.and_then(|number| number.parse().ok()).unwrap_or(u64::MAX);
+        text(message, "/leaseId").clone_into(&mut claim.lease);
+        claim.ids.push(text(message, "/transactionId").to_owned());
     }
     if !claims.is_empty() {
         shared.delivers();
@@ -350,8 +348,7 @@ pub(super) fn read(shared: &Shared, seen: &Seen) -> anyhow::Result<Rest> {
     let answer =
         client.post("/api/v1/kv", &json!([{"op": "getMany", "ns": NAMESPACE, "keys": keys}]))?;
     ensure!(answer.status == 200, "keys: {} {}", answer.status, answer.json());
-    rest.keys =
-        answer.json().get("results").and_then(|all| all.get(0)).map(rows).unwrap_or_default();
+    rest.keys = items(&answer.json(), "/results").first().map(rows).unwrap_or_default();
     let query = seen.query.as_ref().context("no query was registered")?;
     for (number, partition) in &seen.partitions {
         let asked = json!({"query_id": query, "partition_id": partition});
@@ -374,8 +371,7 @@ fn ids(client: &mut Caller, queue: &str) -> anyhow::Result<Vec<String>> {
         let answer = client.get(&path)?;
         ensure!(matches!(answer.status, 200 | 204), "{queue}: {} {}", answer.status, answer.json());
         let body = answer.json();
-        let messages = body.get("messages").and_then(Value::as_array);
-        let found = messages.into_iter().flatten().filter_map(|message| {
+        let found = items(&body, "/messages").iter().filter_map(|message| {
             message.get("transactionId").and_then(Value::as_str).map(str::to_owned)
         });
         let before = ids.len();

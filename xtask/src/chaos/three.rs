@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use clap::ValueEnum;
 use queen_testkit::history::{Delivered, Verdict};
 use rustix::process::Signal;
 
 use super::load::{self, Load, Shared};
 use super::nemesis::{Kind, Nemesis};
-use super::{ChaosOptions, SHOWN_MAX, stalls};
+use super::{ChaosOptions, SHOWN_MAX, pick, stalls};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::device::Device;
 use crate::network::Network;
@@ -35,13 +36,11 @@ const ROWS_END: &str = "\nrows: meta ";
 const DUMP_LIMIT: Duration = Duration::from_mins(2);
 
 /// Runs it; counts one for violations, one for crashes, and one for stalls that nothing explains.
-pub(super) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally> {
+pub(super) fn run(binary: &Path, options: &ChaosOptions) -> Result<Tally> {
     println!("chaos: three nodes, seed {}, {} s", options.seed, options.seconds);
-    let network = Network::new(MEMBERS);
-    let network = network.inspect_err(|reason| {
-        println!("no networks of our own, none is cut: {reason:#}");
-    });
-    let network = network.ok();
+    let network = Network::new(MEMBERS)
+        .inspect_err(|reason| println!("no networks of our own, none is cut: {reason:#}"))
+        .ok();
     match &network {
         Some(inside) => inside.hub().run(|| run_in(binary, options, network.as_ref()))?,
         None => run_in(binary, options, None),
@@ -49,11 +48,7 @@ pub(super) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
 }
 
 #[expect(clippy::too_many_lines, reason = "the phases of one run")]
-fn run_in(
-    binary: &Path,
-    options: &ChaosOptions,
-    network: Option<&Network>,
-) -> anyhow::Result<Tally> {
+fn run_in(binary: &Path, options: &ChaosOptions, network: Option<&Network>) -> Result<Tally> {
     let mut scratch = Scratch::new("chaos")?;
     let mut rng = Rng::new(options.seed);
     let mut cluster = match network {
@@ -103,7 +98,7 @@ fn run_in(
     for shared in &each {
         shared.is_over.store(true, Ordering::SeqCst);
     }
-    let results = loads.into_iter().map(Load::join).collect::<anyhow::Result<Vec<_>>>()?;
+    let results = loads.into_iter().map(Load::join).collect::<Result<Vec<_>>>()?;
     let Nemesis { faults, disks, .. } = nemesis;
     let snapshots = cluster.snapshot_restarts;
     let judged = settled.and_then(|()| {
@@ -123,7 +118,7 @@ fn run_in(
         Ok(all)
     });
     let counts = faults.iter().fold(BTreeMap::<_, u64>::new(), |mut counts, fault| {
-        *counts.entry(fault.name).or_default() += 1;
+        *counts.entry(&fault.name).or_default() += 1;
         counts
     });
     let counts: Vec<String> =
@@ -194,7 +189,7 @@ fn report(verdict: &Verdict, stalls: usize, unexplained: usize, options: &ChaosO
 }
 
 /// What can be done here, of what was asked for.
-fn kinds(options: &ChaosOptions, network: Option<&Network>) -> anyhow::Result<Vec<Kind>> {
+fn kinds(options: &ChaosOptions, network: Option<&Network>) -> Result<Vec<Kind>> {
     let can_deafen = network.is_some_and(Network::can_deafen);
     let has_strace =
         Command::new("strace").arg("-V").output().is_ok_and(|done| done.status.success());
@@ -205,18 +200,15 @@ fn kinds(options: &ChaosOptions, network: Option<&Network>) -> anyhow::Result<Ve
         Kind::Power | Kind::PowerAll => options.has_power_cuts,
         _ => true,
     };
-    let wanted = |kind: &Kind| {
-        options.only.is_empty() || options.only.iter().any(|name| name == kind.name())
-    };
-    if let Some(unknown) =
-        options.only.iter().find(|name| Kind::ALL.iter().all(|kind| kind.name() != *name))
-    {
-        let names = Kind::ALL.map(Kind::name).join(", ");
-        bail!("there is no fault {unknown:?}; there are {names}");
+    let wanted = |kind: &Kind| options.only.is_empty() || options.only.contains(&kind.name());
+    let all = Kind::value_variants().iter().copied();
+    let names: Vec<String> = all.clone().map(Kind::name).collect();
+    if let Some(unknown) = options.only.iter().find(|name| !names.contains(name)) {
+        bail!("there is no fault {unknown:?}; there are {}", names.join(", "));
     }
-    let (kinds, not): (Vec<Kind>, Vec<Kind>) = Kind::ALL.into_iter().filter(wanted).partition(can);
+    let (kinds, not): (Vec<Kind>, Vec<Kind>) = all.filter(wanted).partition(can);
     if !not.is_empty() {
-        let names: Vec<&str> = not.into_iter().map(Kind::name).collect();
+        let names: Vec<String> = not.into_iter().map(Kind::name).collect();
         println!("not done here: {}", names.join(", "));
     }
     ensure!(!kinds.is_empty(), "nothing of that can be done here");
@@ -225,9 +217,7 @@ fn kinds(options: &ChaosOptions, network: Option<&Network>) -> anyhow::Result<Ve
 
 /// Settings that make the interesting moments frequent.
 fn tune(cluster: &mut Cluster, rng: &mut Rng) {
-    let mut set = |name: &str, values: &[&str]| {
-        cluster.set(name, values.get(rng.index(values.len())).copied().unwrap_or_default());
-    };
+    let mut set = |name: &str, values: &[&str]| cluster.set(name, pick(rng, values));
     set("QUEEN_RAFT_SEGMENT_BYTES", &["65536", "262144", "1048576"]);
     set("QUEEN_RAFT_DURABLE_EVERY_MS", &["20", "100", "500", "1000"]);
     set("QUEEN_RAFT_QLOG_PREALLOC_KB", &["0", "64", "1024"]);
@@ -238,7 +228,7 @@ fn tune(cluster: &mut Cluster, rng: &mut Rng) {
 }
 
 /// Strikes until the time is over: every kind once in an order of its own, then again in another.
-fn disturb(nemesis: &mut Nemesis<'_>, kinds: &[Kind], until: Instant) -> anyhow::Result<()> {
+fn disturb(nemesis: &mut Nemesis<'_>, kinds: &[Kind], until: Instant) -> Result<()> {
     let mut order: Vec<Kind> = Vec::new();
     while Instant::now() < until {
         if order.is_empty() {
@@ -256,7 +246,7 @@ fn disturb(nemesis: &mut Nemesis<'_>, kinds: &[Kind], until: Instant) -> anyhow:
 }
 
 /// Lets the pushers finish and the consumers drain.
-pub(super) fn settle(cluster: &mut Cluster, shared: &Shared) -> anyhow::Result<()> {
+pub(super) fn settle(cluster: &mut Cluster, shared: &Shared) -> Result<()> {
     cluster.wait("the load to settle", |_| shared.is_settled()).with_context(|| shared.state())
 }
 
@@ -267,7 +257,7 @@ pub(super) struct Logs {
 }
 
 /// Reads the whole log of every member: a member that leads reads its own files.
-pub(super) fn read_everywhere(cluster: &mut Cluster, shared: &Shared) -> anyhow::Result<Logs> {
+pub(super) fn read_everywhere(cluster: &mut Cluster, shared: &Shared) -> Result<Logs> {
     let mut logs: Vec<Option<Vec<(u64, Delivered)>>> = vec![None; MEMBERS];
     for _ in 0..TURNS_MAX {
         cluster.wait_equal()?;
@@ -290,7 +280,7 @@ pub(super) fn read_everywhere(cluster: &mut Cluster, shared: &Shared) -> anyhow:
 }
 
 /// The same with several Raft groups, whose leaders a restart would not bring to one member.
-fn read_after_transfers(cluster: &mut Cluster, shared: &Shared) -> anyhow::Result<Logs> {
+fn read_after_transfers(cluster: &mut Cluster, shared: &Shared) -> Result<Logs> {
     let mut logs = Vec::new();
     for at in 0..MEMBERS {
         cluster.transfer_leader(at)?;
@@ -302,7 +292,7 @@ fn read_after_transfers(cluster: &mut Cluster, shared: &Shared) -> anyhow::Resul
     compare_logs(logs)
 }
 
-fn compare_logs(logs: Vec<Option<Vec<(u64, Delivered)>>>) -> anyhow::Result<Logs> {
+fn compare_logs(logs: Vec<Option<Vec<(u64, Delivered)>>>) -> Result<Logs> {
     let mut logs = logs.into_iter().enumerate();
     let (_, first) = logs.next().context("no members")?;
     let first = first.context("node 1 never led")?;
@@ -319,7 +309,7 @@ fn compare_logs(logs: Vec<Option<Vec<(u64, Delivered)>>>) -> anyhow::Result<Logs
 }
 
 /// Stops all members and compares what their checkpoints hold, row by row, after `queen doctor` read every byte.
-pub(super) fn compare_rows(mut cluster: Cluster, binary: &Path) -> anyhow::Result<()> {
+pub(super) fn compare_rows(mut cluster: Cluster, binary: &Path) -> Result<()> {
     cluster.wait_equal()?;
     cluster.stop_all()?;
     let mut first: Option<String> = None;

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::load::{Pushes, WIDE, limit_dirty_data, node_on, syncs};
 use super::{LIMIT, Rig};
@@ -23,14 +23,14 @@ const NARROW_PUSHES: u64 = 20;
 const RANDOM_CUTS: u64 = 6;
 
 /// Loses the whole cache, kills the node and mounts what is left.
-pub(super) fn power_cycle(device: &mut Device, node: Option<Node>) -> anyhow::Result<()> {
+pub(super) fn power_cycle(device: &mut Device, node: Option<Node>) -> Result<()> {
     device.cut_power(0, 0)?;
     drop(node);
     device.restore_power()
 }
 
 /// Tests the test: a write that reached the device is lost unless it was flushed.
-pub(super) fn device(rig: &Rig<'_>) -> anyhow::Result<String> {
+pub(super) fn device(rig: &Rig<'_>) -> Result<String> {
     let mut device = rig.device()?;
     let (path, source) = (device.root().join("file"), rig.base.join("source"));
     let [old, new] = ["flushed!", "volatile"].map(|text| text.repeat(512));
@@ -51,7 +51,7 @@ pub(super) fn device(rig: &Rig<'_>) -> anyhow::Result<String> {
 /// No confirmed push is in the device's cache, although another program's fsync falls into each of them.
 ///
 /// That fsync leaves the file system's journal clean, so the node's own sync cannot count on a commit for its flush.
-pub(super) fn logs(rig: &Rig<'_>) -> anyhow::Result<String> {
+pub(super) fn logs(rig: &Rig<'_>) -> Result<String> {
     let mut device = rig.device()?;
     let options = node_on(rig, &device)?;
     let node = Node::start(&options)?;
@@ -101,7 +101,7 @@ pub(super) fn logs(rig: &Rig<'_>) -> anyhow::Result<String> {
 }
 
 /// The first push to a new data directory, to new queues and into new files survives.
-pub(super) fn new_logs(rig: &Rig<'_>) -> anyhow::Result<String> {
+pub(super) fn new_logs(rig: &Rig<'_>) -> Result<String> {
     let mut device = rig.device()?;
     let options = node_on(rig, &device)?.set("QUEEN_RAFT_SEGMENT_BYTES", "65536");
     let mut pushes = Pushes::default();
@@ -116,7 +116,7 @@ pub(super) fn new_logs(rig: &Rig<'_>) -> anyhow::Result<String> {
 }
 
 /// The checkpoint of a clean stop survives unchanged, and so do confirmed pushes when a cut tears a checkpoint.
-pub(super) fn checkpoints(rig: &Rig<'_>) -> anyhow::Result<String> {
+pub(super) fn checkpoints(rig: &Rig<'_>) -> Result<String> {
     let mut device = rig.device()?;
     let options = node_on(rig, &device)?;
     let (mut pushes, mut rng) = (Pushes::default(), Rng::new(rig.seed));
@@ -153,7 +153,7 @@ pub(super) fn checkpoints(rig: &Rig<'_>) -> anyhow::Result<String> {
 }
 
 /// A backup and a restored directory are complete as soon as their command has ended.
-pub(super) fn backups(rig: &Rig<'_>) -> anyhow::Result<String> {
+pub(super) fn backups(rig: &Rig<'_>) -> Result<String> {
     let mut device = rig.device()?;
     // On another disk, so that its syncs do not flush this one.
     let source = NodeOptions::below(rig.base, rig.binary)?;
@@ -181,11 +181,7 @@ pub(super) fn backups(rig: &Rig<'_>) -> anyhow::Result<String> {
 }
 
 /// Starts the node once more, and verifies its messages and its files.
-pub(super) fn finish(
-    rig: &Rig<'_>,
-    options: &NodeOptions,
-    pushes: &mut Pushes,
-) -> anyhow::Result<String> {
+pub(super) fn finish(rig: &Rig<'_>, options: &NodeOptions, pushes: &mut Pushes) -> Result<String> {
     let node = Node::start(options)?;
     let messages = pushes.check(options.address)?;
     node.stop()?;

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use queen_testkit::ports::free_address;
-pub(super) use queen_testkit::wait::until;
+use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
 use crate::http::Client;
+use crate::json::items;
 use crate::shell::{self, Done, Running};
 
 const PACKAGES: [&str; 3] = ["kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"];
@@ -142,14 +143,4 @@ impl Api {
         ensure!(response.status < 300 || is_stale, "{method} {path}: {}", response.json());
         Ok(!is_stale)
     }
-}
-
-/// The string at a JSON pointer; empty if there is none.
-pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
-/// The array at a JSON pointer; empty if there is none.
-pub(super) fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
-    value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }

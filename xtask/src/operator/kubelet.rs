@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::control_plane::{Api, items, text};
+use super::control_plane::Api;
+use crate::json::{items, text};
 use crate::node::{Node, NodeOptions};
 use crate::shell;
 
@@ -29,7 +30,7 @@ pub(super) const BAD_TAG: &str = "missing";
 /// A pod stays ready for this long after its last successful readiness probe.
 const READY_FOR: Duration = Duration::from_secs(2);
 
-pub(super) fn address(node: u64, port: u16) -> anyhow::Result<SocketAddr> {
+pub(super) fn address(node: u64, port: u16) -> Result<SocketAddr> {
     Ok(format!("{NETWORK}{node}:{port}").parse()?)
 }
 
@@ -54,7 +55,7 @@ impl Kubelet {
     }
 
     /// Brings every claim and pod one step further.
-    pub(super) fn sync(&mut self) -> anyhow::Result<()> {
+    pub(super) fn sync(&mut self) -> Result<()> {
         let (pods, claims) = (self.api.list(PODS)?, self.api.list(CLAIMS)?);
         self.containers.retain(|uid, _| pods.iter().any(|pod| text(pod, "/metadata/uid") == uid));
         for claim in &claims {
@@ -74,12 +75,7 @@ impl Kubelet {
         Ok(())
     }
 
-    fn set_status(
-        &mut self,
-        collection: &str,
-        object: &Value,
-        status: Value,
-    ) -> anyhow::Result<bool> {
+    fn set_status(&mut self, collection: &str, object: &Value, status: Value) -> Result<bool> {
         let path = format!("{collection}/{}/status", text(object, "/metadata/name"));
         let mut object = object.clone();
         *object.get_mut("status").context("an object without a status")? = status;
@@ -87,7 +83,7 @@ impl Kubelet {
     }
 
     /// Binds a new claim. A volume grows at once, but its file system only at the next mount.
-    fn provision(&mut self, claim: &Value) -> anyhow::Result<()> {
+    fn provision(&mut self, claim: &Value) -> Result<()> {
         let capacity = text(claim, "/status/capacity/storage");
         if capacity.is_empty() {
             self.set_status(CLAIMS, claim, bound(requested(claim), &[]))?;
@@ -98,7 +94,7 @@ impl Kubelet {
         Ok(())
     }
 
-    fn start(&mut self, pod: &Value, claim: &Value) -> anyhow::Result<()> {
+    fn start(&mut self, pod: &Value, claim: &Value) -> Result<()> {
         let name = text(pod, "/metadata/name");
         if text(pod, "/spec/nodeName").is_empty() {
             let binding = json!({"metadata": {"name": name}, "target": {"name": "host"}});
@@ -145,11 +141,7 @@ impl Kubelet {
     }
 
     /// Writes the keys of the pod's Secret volume into `directory`, and returns the path at which the pod expects them.
-    fn mount_secret<'p>(
-        &mut self,
-        pod: &'p Value,
-        directory: &Path,
-    ) -> anyhow::Result<Option<&'p str>> {
+    fn mount_secret<'p>(&mut self, pod: &'p Value, directory: &Path) -> Result<Option<&'p str>> {
         let mut volumes = items(pod, "/spec/volumes").iter();
         let Some(volume) = volumes.find(|volume| volume.get("secret").is_some()) else {
             return Ok(None);
@@ -169,7 +161,7 @@ impl Kubelet {
     }
 
     /// Restarts a process that has ended, and reports its readiness.
-    fn supervise(&mut self, pod: &Value) -> anyhow::Result<()> {
+    fn supervise(&mut self, pod: &Value) -> Result<()> {
         let container =
             self.containers.get_mut(text(pod, "/metadata/uid")).context("no container")?;
         if container.node.ended()?.is_some() {
@@ -194,7 +186,7 @@ impl Kubelet {
     }
 
     /// Sends SIGTERM, and completes the pod's deletion once its process has ended.
-    fn stop(&mut self, pod: &Value) -> anyhow::Result<()> {
+    fn stop(&mut self, pod: &Value) -> Result<()> {
         let uid = text(pod, "/metadata/uid");
         if let Some(container) = self.containers.get_mut(uid)
             && container.node.ended()?.is_none()
@@ -223,7 +215,7 @@ fn bound(capacity: &str, conditions: &[Value]) -> Value {
     json!({"phase": "Bound", "capacity": {"storage": capacity}, "conditions": conditions})
 }
 
-fn condition(kind: &str, holds: bool) -> anyhow::Result<Value> {
+fn condition(kind: &str, holds: bool) -> Result<Value> {
     let now = shell::must(Command::new("date").args(["-u", "+%FT%TZ"]), Duration::from_mins(1))?;
     let status = if holds { "True" } else { "False" };
     Ok(json!({"type": kind, "status": status, "lastTransitionTime": now.trim()}))

@@ -8,13 +8,14 @@ use std::time::Duration;
 use anyhow::ensure;
 use queen_testkit::ports::free_address;
 use queen_testkit::tls::{self, KeyPair};
+use queen_testkit::wait::until;
 use serde_json::json;
 
-use super::control_plane::{items, text, until};
 use super::kubelet::{PODS, address};
 use super::rig::Rig;
 use super::stages::{SET, ready};
 use crate::http::Client;
+use crate::json::{items, text};
 use crate::shell;
 
 const LIMIT: Duration = Duration::from_mins(1);

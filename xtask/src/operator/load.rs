@@ -7,9 +7,9 @@ use anyhow::{Context, ensure};
 use queen_testkit::sequence::Sequences;
 use serde_json::{Value, json};
 
-use super::control_plane::text;
 use super::kubelet::address;
 use crate::http::Client;
+use crate::json::text;
 use crate::shell;
 
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,12 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use queen_testkit::ports::{Ports, free_address};
+use queen_testkit::wait::until;
 use serde_json::Value;
 
-use super::control_plane::{Api, ControlPlane, text, until};
+use super::control_plane::{Api, ControlPlane};
 use super::kubelet::NETWORK;
+use crate::json::text;
 use crate::shell::Running;
 
 const CLUSTER: &str = "/apis/queenmq.com/v1alpha1/namespaces/queen/queenclusters/queen";
@@ -53,7 +55,7 @@ impl<'a> Rig<'a> {
         program: &Path,
         base: &Path,
         (ports, groups): (&Ports, u16),
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self> {
         let token = plane.kubectl("-n queen-system create token queen-operator")?;
         let mut rig = Self {
             plane,
@@ -83,38 +85,34 @@ impl<'a> Rig<'a> {
     }
 
     /// Starts an instance.
-    pub(super) fn instance(&self, identity: &str, metrics: SocketAddr) -> anyhow::Result<Running> {
+    pub(super) fn instance(&self, identity: &str, metrics: SocketAddr) -> Result<Running> {
         let mut command = self.command();
         command.args(["run", "--identity", identity, "--listen", &metrics.to_string()]);
         Running::logged(command.arg(format!("--pod-host={NETWORK}{{node}}")), &self.log)
     }
 
-    fn restart(&mut self) -> anyhow::Result<()> {
+    fn restart(&mut self) -> Result<()> {
         self.kills += u32::from(self.process.take().is_some());
         self.metrics = free_address()?;
         self.process = Some(self.instance("first", self.metrics)?);
         Ok(())
     }
 
-    pub(super) fn process(&mut self) -> anyhow::Result<&mut Running> {
+    pub(super) fn process(&mut self) -> Result<&mut Running> {
         self.process.as_mut().context("the operator is not running")
     }
 
     /// Merges `spec`, which is JSON without spaces, into the cluster's spec.
-    pub(super) fn patch(&self, spec: &str) -> anyhow::Result<()> {
+    pub(super) fn patch(&self, spec: &str) -> Result<()> {
         self.plane.kubectl(&patch_line(spec)).map(drop)
     }
 
-    pub(super) fn annotate(&self, annotation: &str) -> anyhow::Result<()> {
+    pub(super) fn annotate(&self, annotation: &str) -> Result<()> {
         self.plane.kubectl(&format!("-n queen annotate queencluster queen {annotation}")).map(drop)
     }
 
     /// Waits until the status describes the current spec and `holds` for the object. Kills the operator after each new step.
-    pub(super) fn wait(
-        &mut self,
-        what: &str,
-        holds: impl Fn(&Value) -> bool,
-    ) -> anyhow::Result<Value> {
+    pub(super) fn wait(&mut self, what: &str, holds: impl Fn(&Value) -> bool) -> Result<Value> {
         let (mut cluster, mut steps) = (Value::Null, BTreeSet::new());
         let waited = until(what, || {
             ensure!(!self.shared.stop.load(Ordering::Relaxed), "a thread failed");
@@ -140,7 +138,7 @@ impl<'a> Rig<'a> {
     }
 
     /// Waits for a phase with a message that contains `words`.
-    pub(super) fn wait_phase(&mut self, phase: &str, words: &str) -> anyhow::Result<Value> {
+    pub(super) fn wait_phase(&mut self, phase: &str, words: &str) -> Result<Value> {
         self.wait(&format!("{phase} with {words:?}"), |cluster| {
             text(cluster, "/status/phase") == phase
                 && text(cluster, "/status/message").contains(words)
@@ -148,7 +146,7 @@ impl<'a> Rig<'a> {
     }
 
     /// The UIDs of a collection, ordered by name.
-    pub(super) fn uids(&mut self, collection: &str) -> anyhow::Result<Vec<String>> {
+    pub(super) fn uids(&mut self, collection: &str) -> Result<Vec<String>> {
         Ok(self.api.list(collection)?.iter().map(|it| text(it, "/metadata/uid").into()).collect())
     }
 }

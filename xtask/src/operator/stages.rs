@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use queen_testkit::ports::free_address;
+use queen_testkit::wait::until;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::control_plane::{items, text, until};
 use super::kubelet::{BAD_TAG, CLAIMS, PODS, RAFT_TOKEN, address};
 use super::rig::{Rig, patch_line};
 use super::{listeners, load};
 use crate::http::Client;
+use crate::json::{items, text};
 use crate::shell;
 
 const LIMIT: Duration = Duration::from_mins(1);

@@ -112,15 +112,11 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
         |value: &Value, name: &str| value.get(name).and_then(Value::as_str).map(str::to_owned);
     let name = text(package, "name").context("a package without a name")?;
     let here = directory(&name);
-    let manifest = if here == "xtask" {
-        "xtask/Cargo.toml".into()
+    let (manifest, allowed) = if here == "xtask" {
+        ("xtask/Cargo.toml".into(), Some(["testkit"].as_slice()))
     } else {
-        format!("crates/{here}/Cargo.toml")
-    };
-    let allowed = if here == "xtask" {
-        Some(["testkit"].as_slice())
-    } else {
-        LAYERS.iter().find(|(layer, _)| *layer == here).map(|(_, allowed)| *allowed)
+        let layer = LAYERS.iter().find(|(layer, _)| *layer == here);
+        (format!("crates/{here}/Cargo.toml"), layer.map(|(_, allowed)| *allowed))
     };
     let Some(allowed) = allowed else {
         findings.push(Finding::new(&manifest, 1, "a crate that the layer table does not have"));
@@ -161,11 +157,8 @@ fn declared_once(file: &SourceFile, findings: &mut Vec<Finding>) {
             findings.push(Finding::new(&file.name, number + 1, text));
         }
         if section.contains("dependencies.") && line.starts_with("version") {
-            findings.push(Finding::new(
-                &file.name,
-                number + 1,
-                "a version outside the workspace's table",
-            ));
+            let text = "a version outside the workspace's table";
+            findings.push(Finding::new(&file.name, number + 1, text));
         }
     }
     if !has_lints {

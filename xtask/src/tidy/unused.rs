@@ -19,11 +19,8 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
                 sources.any(|file| names(&file.text, &name.replace('-', "_")))
             };
             if !is_used {
-                findings.push(Finding::new(
-                    &manifest.name,
-                    line,
-                    format!("unused dependency {name}"),
-                ));
+                let text = format!("unused dependency {name}");
+                findings.push(Finding::new(&manifest.name, line, text));
             }
         }
     }

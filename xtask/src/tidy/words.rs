@@ -13,6 +13,8 @@ enum Where {
     Rust,
 }
 
+const UNFINISHED: &str = "unfinished: finish it, or write it down where work is planned";
+
 /// Word, place, and why not. The words are put together here so that this file does not hold them.
 const WORDS: &[(&str, Where, &str)] = &[
     (concat!("/ro", "ot/"), Where::All, "a path of somebody's machine"),
@@ -26,21 +28,9 @@ const WORDS: &[(&str, Where, &str)] = &[
     (concat!("registry.", "npmjs"), Where::All, "a registry's host"),
     (concat!("deb.", "debian"), Where::All, "a registry's host"),
     (concat!("proxy.", "golang"), Where::All, "a registry's host"),
-    (
-        concat!("TO", "DO"),
-        Where::Code,
-        "unfinished: finish it, or write it down where work is planned",
-    ),
-    (
-        concat!("FIX", "ME"),
-        Where::Code,
-        "unfinished: finish it, or write it down where work is planned",
-    ),
-    (
-        concat!("XX", "X"),
-        Where::Code,
-        "unfinished: finish it, or write it down where work is planned",
-    ),
+    (concat!("TO", "DO"), Where::Code, UNFINISHED),
+    (concat!("FIX", "ME"), Where::Code, UNFINISHED),
+    (concat!("XX", "X"), Where::Code, UNFINISHED),
     (concat!("unimple", "mented!"), Where::Rust, "unfinished"),
     (concat!("to", "do!("), Where::Rust, "unfinished"),
     (

@@ -58,14 +58,8 @@ fn uneven(messages: u64) -> [u64; LANES] {
 async fn drained(node: &Node, ask: Ask, work: Work, counts: &[u64]) -> anyhow::Result<Line> {
     let messages = counts.iter().sum();
     let is_chosen = matches!(ask.sizes, Sizes::Autopilot);
-    let drain = Drain {
-        queue: QUEUE.to_owned(),
-        connections: CONSUMERS,
-        lanes: LANES as u32,
-        ask,
-        work,
-        limit: drain_limit(messages),
-    };
+    let drain = Drain::new(QUEUE, CONSUMERS, LANES as u32, ask, drain_limit(messages));
+    let drain = Drain { work, ..drain };
     let window = Window::open(node).await?;
     let drained = drain.run(node.port, Goal::of(messages)).await?;
     let mut all = Line::default();

@@ -8,7 +8,7 @@ use crate::http::Client;
 use crate::load::Shape;
 use crate::measure::Line;
 use crate::node::Node;
-use crate::scenarios::{Bed, drain_limit, warm_up};
+use crate::scenarios::{Bed, compare, drain_limit, warm_up};
 use crate::table::{median, sorted};
 
 const QUEUE: &str = "backoff";
@@ -28,10 +28,8 @@ pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line>
         nodes.push(node);
     }
     let mut runs = [Vec::new(), Vec::new()];
-    for pair in 0..bed.options.pairs {
-        for side in [pair % 2, 1 - pair % 2] {
-            runs[side].push(run(bed, &nodes[side]).await?);
-        }
+    for side in compare::alternating(bed.options.pairs) {
+        runs[side].push(run(bed, &nodes[side]).await?);
     }
     for node in nodes {
         node.stop()?;
@@ -54,11 +52,7 @@ async fn run(bed: &Bed<'_>, node: &Node) -> anyhow::Result<Line> {
     let load = bed.load(QUEUE, CONNECTIONS, Shape::OneLane(1));
     let drain = load.drain(Ask::fixed(1, 1), bed.options.time * 6 + drain_limit(0));
     let goal = Goal::open();
-    let pushing = async {
-        let pushed = load.run(node).await;
-        goal.set(pushed.as_ref().map_or(0, |pushed| pushed.messages));
-        pushed
-    };
+    let pushing = load.run_for(node, &goal);
     let (pushed, drained) = tokio::join!(pushing, drain.run(node.port, goal.clone()));
     let (pushed, drained) = (pushed?, drained?);
     let mut line = Line::default();

@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 
 use crate::files;
 use crate::http::Client;
-use crate::load::{End, Load, Shape, micros};
+use crate::load::{End, Load, Shape, gather, micros};
 use crate::measure::Line;
 use crate::node::Node;
 use crate::scenarios::Bed;
 use crate::usage;
-use crate::wire::{Form, Item, Lane, Pusher, now_us};
+use crate::wire::{Item, Pusher, now_us};
 
 const CONNECTIONS: u32 = 8;
 /// Partitions of one request.
@@ -34,12 +34,10 @@ const PROBE_CONNECTIONS: u32 = 4;
 const LIMIT: Duration = Duration::from_mins(5);
 
 /// Runs both phases over `count` partitions.
-pub(super) async fn checkpoint(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
+pub(super) async fn checkpoint(bed: &Bed<'_>, count: u32) -> Result<Line> {
+    let (scratch, node) = bed.start_with_queue("checkpoint").await?;
     let mut line = Line::default();
     line.add("partitions", count);
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure("checkpoint").await?;
     node.configure("probe").await?;
     for phase in [Phase::Create, Phase::Burst, Phase::Spread] {
         let (name, figures) = phase.run(bed, &node, count).await?;
@@ -59,12 +57,7 @@ enum Phase {
 }
 
 impl Phase {
-    async fn run(
-        self,
-        bed: &Bed<'_>,
-        node: &Node,
-        count: u32,
-    ) -> anyhow::Result<(&'static str, Line)> {
+    async fn run(self, bed: &Bed<'_>, node: &Node, count: u32) -> Result<(&'static str, Line)> {
         let before = Written::of(node).await?;
         let busy = usage::machine_busy_s();
         let started = Instant::now();
@@ -108,7 +101,7 @@ fn spread_time(bed: &Bed<'_>) -> Duration {
 }
 
 /// When checkpoints were written, until the load is over.
-async fn points(node: &Node, is_over: &AtomicBool) -> anyhow::Result<Vec<(Instant, Instant)>> {
+async fn points(node: &Node, is_over: &AtomicBool) -> Result<Vec<(Instant, Instant)>> {
     const LOOK: Duration = Duration::from_millis(40);
     let mut points = Vec::new();
     let mut before = Written::of(node).await?;
@@ -141,7 +134,7 @@ struct Written {
 }
 
 impl Written {
-    async fn of(node: &Node) -> anyhow::Result<Self> {
+    async fn of(node: &Node) -> Result<Self> {
         let metrics = node.metrics().await?;
         Ok(Self {
             checkpoints: metrics.value("queen_raft_durable_point_seconds_count"),
@@ -166,7 +159,7 @@ impl Written {
 }
 
 /// Waits until the checkpoint thread writes nothing any more.
-async fn settle(node: &Node) -> anyhow::Result<()> {
+async fn settle(node: &Node) -> Result<()> {
     const QUIET: Duration = Duration::from_secs(3);
     let until = Instant::now() + LIMIT;
     let mut before = u64::MAX;
@@ -184,7 +177,7 @@ async fn settle(node: &Node) -> anyhow::Result<()> {
 type Samples = Vec<(Instant, u32)>;
 
 /// The load whose latency is looked at: open loop, one message of its own queue a request.
-async fn probe(bed: &Bed<'_>, node: &Node, is_over: Arc<AtomicBool>) -> anyhow::Result<Samples> {
+async fn probe(bed: &Bed<'_>, node: &Node, is_over: Arc<AtomicBool>) -> Result<Samples> {
     let started = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..PROBE_CONNECTIONS {
@@ -192,7 +185,7 @@ async fn probe(bed: &Bed<'_>, node: &Node, is_over: Arc<AtomicBool>) -> anyhow::
         tasks.spawn(async move {
             let mut client = Client::connect(port).await?;
             let prefix = format!("{:x}-probe-{number}", now_us());
-            let mut pusher = Pusher::new(("probe", Lane::Partition), &pad, prefix, Form::Json)?;
+            let mut pusher = Pusher::json("probe", &pad, prefix)?;
             let (mut body, mut samples) = (Vec::new(), Samples::new());
             let each = f64::from(PROBE_CONNECTIONS) / PROBES_PER_S;
             for seq in 0u64.. {
@@ -212,15 +205,11 @@ async fn probe(bed: &Bed<'_>, node: &Node, is_over: Arc<AtomicBool>) -> anyhow::
             anyhow::Ok(samples)
         });
     }
-    let mut samples = Samples::new();
-    while let Some(done) = tasks.join_next().await {
-        samples.extend(done??);
-    }
-    Ok(samples)
+    gather(tasks).await
 }
 
 /// Pushes to partitions at random; returns to how many.
-async fn scatter(bed: &Bed<'_>, node: &Node, count: u32, time: Duration) -> anyhow::Result<u64> {
+async fn scatter(bed: &Bed<'_>, node: &Node, count: u32, time: Duration) -> Result<u64> {
     let mut tasks = tokio::task::JoinSet::new();
     let started = Instant::now();
     for number in 0..PROBE_CONNECTIONS {
@@ -228,8 +217,7 @@ async fn scatter(bed: &Bed<'_>, node: &Node, count: u32, time: Duration) -> anyh
         tasks.spawn(async move {
             let mut client = Client::connect(port).await?;
             let prefix = format!("{:x}-spread-{number}", now_us());
-            let place = ("checkpoint", Lane::Partition);
-            let mut pusher = Pusher::new(place, &pad, prefix, Form::Json)?;
+            let mut pusher = Pusher::json("checkpoint", &pad, prefix)?;
             let (mut body, mut items, mut pushed) = (Vec::new(), Vec::new(), 0);
             let mut random = 0x2545_f491_4f6c_dd1d_u64 ^ (u64::from(number) << 40);
             let each = f64::from(PROBE_CONNECTIONS * WIDE) / SPREAD_PER_S;

@@ -50,16 +50,9 @@ pub(super) async fn restart(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
 
 /// A backlog that is drained by a fresh process from a cold page cache.
 pub(super) async fn read(bed: &Bed<'_>, count: u64) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let load = Load {
-        lanes: LANES,
-        end: End::PerLane(count / u64::from(LANES)),
-        ..bed.load("cold", 1, Shape::OneLane(WIDE))
-    };
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
-    node.configure(&load.queue).await?;
+    let (scratch, node) = bed.start_with_queue("cold").await?;
     let counts = vec![count / u64::from(LANES); LANES as usize];
-    crate::load::fill(&node, &load.queue, &bed.pad, &counts).await?;
+    crate::load::fill(&node, "cold", &bed.pad, &counts).await?;
     node.stop()?;
     let data = scratch.path().join("data");
     let logs = files::bytes(&data.join("qlog"))? as f64;
@@ -72,8 +65,7 @@ pub(super) async fn read(bed: &Bed<'_>, count: u64) -> anyhow::Result<Line> {
     files::evict(&data)?;
     let before = usage::usage(node.pid()).read_bytes;
     let window = Window::open(&node).await?;
-    let drain =
-        Drain::new(&load.queue, CONNECTIONS, LANES, Ask::fixed(WIDE, 10), drain_limit(count));
+    let drain = Drain::new("cold", CONNECTIONS, LANES, Ask::fixed(WIDE, 10), drain_limit(count));
     let started = Instant::now();
     let drained = drain.run(node.port, Goal::of(counts.iter().sum())).await?;
     ensure!(drained.messages > 0, "nothing was drained in {:?}", started.elapsed());

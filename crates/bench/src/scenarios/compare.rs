@@ -35,11 +35,8 @@ pub(super) async fn compare(
     let mut lines = Vec::new();
     for through in [None].into_iter().chain(options.has_three.then_some(Some(Through::Leader))) {
         let mut runs = [Vec::new(), Vec::new()];
-        for pair in 0..options.pairs {
-            // The order alternates, so that a drift in the machine's speed affects both sides.
-            for side in [pair % 2, 1 - pair % 2] {
-                runs[side].push(on(&Bed { through, ..Bed::new(sides[side]) }, scenario).await?);
-            }
+        for side in alternating(options.pairs) {
+            runs[side].push(on(&Bed { through, ..Bed::new(sides[side]) }, scenario).await?);
         }
         let nodes = if through.is_some() { "three nodes" } else { "one node" };
         for load in 0..runs[0][0].len() {
@@ -59,6 +56,11 @@ pub(super) async fn compare(
         }
     }
     Ok(lines)
+}
+
+/// The sides of `pairs` pairs of runs. The order alternates, so that a drift in the machine's speed affects both sides.
+pub(super) fn alternating(pairs: usize) -> impl Iterator<Item = usize> {
+    (0..pairs).flat_map(|pair| [pair % 2, 1 - pair % 2])
 }
 
 pub(super) fn summary(

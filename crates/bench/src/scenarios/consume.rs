@@ -41,21 +41,12 @@ async fn through(
     let node = bed.start(&scratch).await?;
     node.configure(&load.queue).await?;
     warm_up(&load, &node).await?;
-    let drain = Drain {
-        queue: load.queue.clone(),
-        connections: consumers,
-        lanes: load.lanes,
-        ask: Ask::fixed(batch, batch.min(10)),
-        work,
-        limit: bed.options.time * 6 + Duration::from_secs(30),
-    };
+    let limit = bed.options.time * 6 + Duration::from_secs(30);
+    let drain = load.drain(Ask::fixed(batch, batch.min(10)), limit);
+    let drain = Drain { connections: consumers, work, ..drain };
     let goal = Goal::open();
     let (window, watch) = (Window::open(&node).await?, node.watch().await?);
-    let pushing = async {
-        let pushed = load.run(&node).await;
-        goal.set(pushed.as_ref().map_or(0, |pushed| pushed.messages));
-        pushed
-    };
+    let pushing = load.run_for(&node, &goal);
     let (pushed, drained) = tokio::join!(pushing, drain.run(node.port, goal.clone()));
     let (pushed, drained) = (pushed?, drained?);
     let mut line = Line::default();

@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::proxy::Proxy;
 use crate::scenarios::{Bed, WARM_UP};
 use crate::site::{Site, Through};
-use crate::wire::{self, Form, Item, Lane, Pusher};
+use crate::wire::{self, Item, Pusher};
 
 /// Clusters that lose their leader in each way.
 const ROUNDS: u32 = 5;
@@ -126,7 +126,7 @@ async fn longest_gap(
     is_ended: &AtomicBool,
 ) -> anyhow::Result<u32> {
     let prefix = format!("{:x}-gap", wire::now_us());
-    let mut pusher = Pusher::new(("gap", Lane::Partition), &bed.pad, prefix, Form::Json)?;
+    let mut pusher = Pusher::json("gap", &bed.pad, prefix)?;
     let (mut body, mut seq) = (Vec::new(), 0);
     let (mut last, mut longest, mut until) = (sent, Duration::ZERO, None);
     let mut client = None;

@@ -5,7 +5,6 @@ use tokio::task::JoinSet;
 use crate::drain::{Ask, Drain, Goal};
 use crate::load::{Load, Shape};
 use crate::measure::{Line, Window};
-use crate::node::Node;
 use crate::scenarios::{Bed, drain_limit, report};
 
 const GROUPS: usize = 5;
@@ -18,21 +17,15 @@ const BATCH: u32 = 100;
 ///
 /// Shape: costs are over the messages that all groups received; `group_N_` holds each group's own count and check.
 pub(super) async fn five_groups(bed: &Bed<'_>) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
+    let (_scratch, node) = bed.start_with_queue("fanout").await?;
     let load = Load { lanes: LANES, ..bed.load("fanout", 1, Shape::OneLane(BATCH)) };
-    node.configure(&load.queue).await?;
     let window = Window::open(&node).await?;
     let goal = Goal::open();
     let drains = (0..GROUPS).map(|number| {
         let ask = Ask { group: Some(format!("g{number}")), ..Ask::fixed(BATCH, 10) };
         Drain::new(&load.queue, CONSUMERS, LANES, ask, bed.options.time + drain_limit(1_000_000))
     });
-    let pushing = async {
-        let pushed = load.run(&node).await;
-        goal.set(pushed.as_ref().map_or(0, |pushed| pushed.messages));
-        pushed
-    };
+    let pushing = load.run_for(&node, &goal);
     let mut groups = JoinSet::new();
     for (number, drain) in drains.enumerate() {
         let (goal, port) = (goal.clone(), node.port);

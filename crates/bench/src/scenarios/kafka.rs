@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 use queen_kafka_wire::batch::Sequence;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::measure::Line;
 use crate::node::{Node, Scratch};
 use crate::scenarios::{Bed, REST, compare};
-use crate::wire::{self, Form, Item, Lane, PAYLOAD_BYTES, Pad, Pusher};
+use crate::wire::{self, Item, PAYLOAD_BYTES, Pad, Pusher};
 use crate::{http, kafka, usage};
 
 const TOPIC: &str = "records";
@@ -33,12 +33,10 @@ enum Client {
     Kafka(kafka::Client),
 }
 
-pub(super) async fn against_http(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
+pub(super) async fn against_http(bed: &Bed<'_>) -> Result<Vec<Line>> {
     let mut runs = [Vec::new(), Vec::new()];
-    for pair in 0..bed.options.pairs {
-        for side in [pair % 2, 1 - pair % 2] {
-            runs[side].push(run(bed, side).await?);
-        }
+    for side in compare::alternating(bed.options.pairs) {
+        runs[side].push(run(bed, side).await?);
     }
     let [http, kafka] = runs.each_ref().map(|runs| runs.iter().collect::<Vec<_>>());
     let cases = ["produce"].into_iter().chain(FETCHES.map(|(name, _)| name));
@@ -50,7 +48,7 @@ pub(super) async fn against_http(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
     Ok(lines)
 }
 
-async fn start(bed: &Bed<'_>, scratch: &Scratch) -> anyhow::Result<(Node, u16)> {
+async fn start(bed: &Bed<'_>, scratch: &Scratch) -> Result<(Node, u16)> {
     let port = queen_testkit::ports::free_address()?.port();
     let address = format!("127.0.0.1:{port}");
     let own = [
@@ -62,13 +60,11 @@ async fn start(bed: &Bed<'_>, scratch: &Scratch) -> anyhow::Result<(Node, u16)> 
 }
 
 /// Each connection fills one partition, and then reads it back. Side 0 is HTTP.
-async fn run(bed: &Bed<'_>, side: usize) -> anyhow::Result<Line> {
+async fn run(bed: &Bed<'_>, side: usize) -> Result<Line> {
     let scratch = bed.scratch()?;
     let (node, port) = start(bed, &scratch).await?;
     let (mut line, mut tasks, mut clients) = (Line::default(), JoinSet::new(), Vec::new());
-    let options = json!({"queue": QUEUE, "options": {"dedupWindowSeconds": 900}}).to_string();
-    let status = node.connect().await?.post("/api/v1/configure", options.as_bytes()).await?.status;
-    ensure!(status == 200, "cannot configure the queue: status {status}");
+    node.configure_with(QUEUE, r#"{"dedupWindowSeconds":900}"#).await?;
     for _ in 0..CONNECTIONS {
         clients.push(if side == 0 {
             Client::Http(node.connect().await?)
@@ -98,18 +94,8 @@ async fn run(bed: &Bed<'_>, side: usize) -> anyhow::Result<Line> {
 /// A connection, its partition, and the number of records in it.
 type Filled = (Client, u32, u64);
 
-async fn produce(
-    mut client: Client,
-    lane: u32,
-    pad: Arc<Pad>,
-    until: Instant,
-) -> anyhow::Result<Filled> {
-    let mut pusher = Pusher::new(
-        (QUEUE, Lane::Partition),
-        &pad,
-        format!("{:x}-{lane}", wire::now_us()),
-        Form::Json,
-    )?;
+async fn produce(mut client: Client, lane: u32, pad: Arc<Pad>, until: Instant) -> Result<Filled> {
+    let mut pusher = Pusher::json(QUEUE, &pad, format!("{:x}-{lane}", wire::now_us()))?;
     let (mut body, mut count, producer) = (Vec::new(), 0, i64::MAX - i64::from(lane));
     while Instant::now() < until {
         let items: Vec<_> = (count..count + BATCH).map(|seq| Item { lane, seq }).collect();
@@ -139,7 +125,7 @@ async fn produce(
     Ok((client, lane, count))
 }
 
-async fn fetch((mut client, lane, count): Filled, bytes: i32) -> anyhow::Result<Filled> {
+async fn fetch((mut client, lane, count): Filled, bytes: i32) -> Result<Filled> {
     let mut offset = 0;
     while offset < count {
         let records = match &mut client {
@@ -169,7 +155,7 @@ async fn fetch((mut client, lane, count): Filled, bytes: i32) -> anyhow::Result<
 }
 
 /// The CPU time that one consumer adds to an idle node. It waits at the end of every partition, with the clients' default of 500 ms.
-async fn idle(bed: &Bed<'_>) -> anyhow::Result<Line> {
+async fn idle(bed: &Bed<'_>) -> Result<Line> {
     let scratch = bed.scratch()?;
     let (node, port) = start(bed, &scratch).await?;
     let mut client = kafka::Client::connect(port, TOPIC).await?;

@@ -143,19 +143,11 @@ async fn work(bed: &Bed<'_>, link: Link) -> anyhow::Result<Vec<Line>> {
         line.require("every message once and in order", !line.is_wrong);
         line
     };
+    let consumed = consume::push_pop_ack(bed, (64, 1), false).await?;
+    let moved = transactions::three_queues(bed, 50_000, 64, false).await?;
     Ok(vec![
-        describe(
-            consume::push_pop_ack(bed, (64, 1), false).await?,
-            "push-pop-ack",
-            "msg_s",
-            "push",
-        ),
-        describe(
-            transactions::three_queues(bed, 50_000, 64, false).await?,
-            "transactions",
-            "txn_s",
-            "txn",
-        ),
+        describe(consumed, "push-pop-ack", "msg_s", "push"),
+        describe(moved, "transactions", "txn_s", "txn"),
     ])
 }
 

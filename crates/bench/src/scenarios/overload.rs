@@ -3,8 +3,6 @@
 use std::future::Future;
 use std::time::Duration;
 
-use queen_testkit::sequence::Sequences;
-
 use crate::drain::{Ask, Drain, Drained, Goal, Work};
 use crate::flood::Flood;
 use crate::load::{End, Load, Shape};
@@ -182,14 +180,8 @@ async fn beside<T>(
     lanes: u32,
     load: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<(T, Drained, Memory)> {
-    let drain = Drain {
-        queue: queue.to_owned(),
-        connections: CONSUMERS,
-        lanes,
-        ask: Ask::fixed(10, 1),
-        work: Work::Paced(CONSUMER_PACE),
-        limit: FLOOD_TIME_FULL * 2,
-    };
+    let drain = Drain::new(queue, CONSUMERS, lanes, Ask::fixed(10, 1), FLOOD_TIME_FULL * 2);
+    let drain = Drain { work: Work::Paced(CONSUMER_PACE), ..drain };
     let goal = Goal::open();
     let loading = async {
         let loaded = load.await;
@@ -231,15 +223,9 @@ async fn verify(
     line: &mut Line,
 ) -> anyhow::Result<()> {
     let left = confirmed.iter().sum::<u64>().saturating_sub(beside.messages);
-    let drain = Drain::new(
-        queue,
-        PEAK_CONNECTIONS,
-        confirmed.len() as u32,
-        Ask { is_framed: true, ..Ask::fixed(1000, 64) },
-        drain_limit(left),
-    );
-    let check: Sequences = beside.check;
-    let drained = drain.resume(node.port, Goal::of(left), check).await?;
+    let ask = Ask { is_framed: true, ..Ask::fixed(1000, 64) };
+    let drain = Drain::new(queue, PEAK_CONNECTIONS, confirmed.len() as u32, ask, drain_limit(left));
+    let drained = drain.resume(node.port, Goal::of(left), beside.check).await?;
     line.verdict(drained.check.verdict(confirmed));
     Ok(())
 }

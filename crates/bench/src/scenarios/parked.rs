@@ -12,7 +12,7 @@ use crate::measure::Line;
 use crate::node::Node;
 use crate::scenarios::{Bed, REST, drain_limit};
 use crate::usage;
-use crate::wire::{Form, Item, Lane, Popped, Pusher, ack_body, now_us};
+use crate::wire::{Item, Popped, Pusher, ack_body, now_us};
 
 const COUNT: usize = 10_000;
 const LANES: usize = 16;
@@ -34,8 +34,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// the rest leave, the others are answered when the node stops.
 pub(super) async fn parked(bed: &Bed<'_>) -> anyhow::Result<Line> {
     usage::raise_open_files(COUNT as u64 + OTHER_FILES)?;
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
+    let (_scratch, node) = bed.start_with_queue(QUEUE).await?;
     make_partitions(bed, &node).await?;
     let mut line = Line::default();
     line.add("connections", COUNT);
@@ -58,7 +57,6 @@ pub(super) async fn parked(bed: &Bed<'_>) -> anyhow::Result<Line> {
 
 /// Makes the partitions, and leaves them empty.
 async fn make_partitions(bed: &Bed<'_>, node: &Node) -> anyhow::Result<()> {
-    node.configure(QUEUE).await?;
     fill(node, QUEUE, &bed.pad, &[1; LANES]).await?;
     let drain = Drain::new(QUEUE, 1, LANES as u32, Ask::fixed(100, 64), drain_limit(0));
     let drained = drain.run(node.port, Goal::of(LANES as u64)).await?;
@@ -130,9 +128,8 @@ async fn wake(
         waiters.handles.push(waiters.answers.spawn(wait_for_answer(client)));
     }
     let mut client = Client::connect(node.port).await?;
-    let place = (QUEUE, Lane::Partition);
     let prefix = format!("{:x}-wake", now_us());
-    let mut pusher = Pusher::new(place, &bed.pad, prefix, Form::Json)?;
+    let mut pusher = Pusher::json(QUEUE, &bed.pad, prefix)?;
     let mut body = Vec::new();
     let mut latency = Vec::new();
     for lane in 0..LANES as u32 {

@@ -1,5 +1,7 @@
 //! Pushes that nobody consumes.
 
+use anyhow::Result;
+
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
 use crate::node::Program;
@@ -12,7 +14,7 @@ const WIDE: u32 = 100;
 const DEDUP_LANES: u32 = 64;
 
 /// Confirmed pushes, and the floor under the same load.
-pub(super) async fn push(bed: &Bed<'_>, connections: u32, shape: Shape) -> anyhow::Result<Line> {
+pub(super) async fn push(bed: &Bed<'_>, connections: u32, shape: Shape) -> Result<Line> {
     let load = bed.load("push", connections, shape);
     let mut line = timed(bed, &bed.broker(), &load).await?;
     if bed.through.is_none() && bed.options.baseline.is_none() {
@@ -23,7 +25,7 @@ pub(super) async fn push(bed: &Bed<'_>, connections: u32, shape: Shape) -> anyho
 }
 
 /// Requests that touch many partitions of one queue, or many queues.
-pub(super) async fn wide(bed: &Bed<'_>, lane: Lane) -> anyhow::Result<Line> {
+pub(super) async fn wide(bed: &Bed<'_>, lane: Lane) -> Result<Line> {
     let load = bed.load("wide", 8, Shape::Spread(WIDE));
     let load = Load { lane, lanes: 8 * WIDE, ..load };
     let mut settings = bed.options.settings.clone();
@@ -37,11 +39,7 @@ pub(super) async fn wide(bed: &Bed<'_>, lane: Lane) -> anyhow::Result<Line> {
     Ok(line)
 }
 
-pub(super) async fn timed(
-    bed: &Bed<'_>,
-    program: &Program<'_>,
-    load: &Load,
-) -> anyhow::Result<Line> {
+pub(super) async fn timed(bed: &Bed<'_>, program: &Program<'_>, load: &Load) -> Result<Line> {
     let scratch = bed.scratch()?;
     let node = bed.start_program(program, &scratch).await?;
     node.configure(&load.queue).await?;
@@ -67,7 +65,7 @@ pub(super) async fn timed(
 ///
 /// Shape: `anon_bytes_per_push` is what the whole load added to an empty node; `..._slope` is what its second half
 /// added, without the buffers that any load brings.
-pub(super) async fn dedup(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
+pub(super) async fn dedup(bed: &Bed<'_>, count: u32) -> Result<Line> {
     let (_scratch, node) = bed.start_with_queue("dedup").await?;
     let empty = anon_bytes_at_rest(&node).await;
     let half = u64::from(count / DEDUP_LANES / 2);

@@ -132,8 +132,7 @@ impl Look {
 
 /// The same load alone and beside the pollers, over `count` partitions of another queue that one group has read.
 pub(super) async fn reads(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
-    let scratch = bed.scratch()?;
-    let node = Node::start(&bed.broker(), scratch.path()).await?;
+    let (_scratch, node) = bed.start_with_queue("wide").await?;
     let mut line = Line::default();
     line.add("partitions", count);
     fill(bed, &node, count, &mut line).await?;
@@ -187,7 +186,6 @@ fn over_neighbours(costs: &[f64], kind: Look) -> f64 {
 
 /// A message in each partition, and a group that has read them.
 async fn fill(bed: &Bed<'_>, node: &Node, count: u32, line: &mut Line) -> anyhow::Result<()> {
-    node.configure("wide").await?;
     let load = bed.load("wide", CONNECTIONS, Shape::Spread(WIDE));
     let pushed = Load { lanes: count, end: End::PerLane(1), ..load }.run(node).await?;
     let drain =

@@ -11,7 +11,7 @@ use crate::load::{Load, Shape};
 use crate::measure::Line;
 use crate::node::{Node, Scratch};
 use crate::scenarios::Bed;
-use crate::wire::{Form, Item, Lane, Pusher};
+use crate::wire::{Item, Pusher};
 
 const CONNECTIONS: u32 = 8;
 const LIMIT: Duration = Duration::from_mins(2);
@@ -52,8 +52,7 @@ pub(super) async fn first_push(
 ) -> anyhow::Result<Node> {
     let mut body = Vec::new();
     let prefix = "again".to_owned();
-    let place = ("after", Lane::Partition);
-    let mut pusher = Pusher::new(place, &bed.pad, prefix, Form::Json)?;
+    let mut pusher = Pusher::json("after", &bed.pad, prefix)?;
     pusher.body(&mut body, &[Item { lane: 0, seq: 0 }])?;
     let started = Instant::now();
     let node = Node::launch(&bed.broker(), scratch.path())?;

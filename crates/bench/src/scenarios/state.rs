@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
-use crate::load::micros;
+use crate::load::{gather, micros};
 use crate::measure::{Line, Window};
 use crate::node::Node;
 use crate::scenarios::{Bed, anon_bytes_at_rest, drain_limit};
@@ -40,7 +40,7 @@ async fn calls(
     time: Duration,
     path: &'static str,
     (ask, good): (Body, &'static [u8]),
-) -> anyhow::Result<Called> {
+) -> Result<Called> {
     let started = Instant::now();
     let mut workers = JoinSet::new();
     for worker in 0..WORKERS {
@@ -63,10 +63,7 @@ async fn calls(
             Ok(latency)
         });
     }
-    let mut latency = Vec::new();
-    while let Some(done) = workers.join_next().await {
-        latency.extend(done??);
-    }
+    let latency = gather(workers).await?;
     Ok(Called { latency, seconds: started.elapsed().as_secs_f64() })
 }
 
@@ -78,11 +75,7 @@ fn report(line: &mut Line, called: Called) -> u64 {
     count
 }
 
-async fn timed(
-    bed: &Bed<'_>,
-    path: &'static str,
-    call: (Body, &'static [u8]),
-) -> anyhow::Result<Line> {
+async fn timed(bed: &Bed<'_>, path: &'static str, call: (Body, &'static [u8])) -> Result<Line> {
     let scratch = bed.scratch()?;
     let node = bed.start(&scratch).await?;
     let (window, watch) = (Window::open(&node).await?, node.watch().await?);
@@ -96,7 +89,7 @@ async fn timed(
 }
 
 /// One write of a key a call, each of a key of its own.
-pub(super) async fn put(bed: &Bed<'_>) -> anyhow::Result<Line> {
+pub(super) async fn put(bed: &Bed<'_>) -> Result<Line> {
     let ask: Body = |out, worker, number| {
         out.push(b'[');
         one_put(out, &format!("{worker:04}{number:016}"));
@@ -115,7 +108,7 @@ fn one_put(out: &mut Vec<u8>, key: &str) {
 }
 
 /// Every worker adds to the same key.
-pub(super) async fn incr(bed: &Bed<'_>) -> anyhow::Result<Line> {
+pub(super) async fn incr(bed: &Bed<'_>) -> Result<Line> {
     let ask: Body = |out, _, _| {
         out.extend_from_slice(
             b"[{\"op\":\"incr\",\"ns\":\"bench\",\"key\":\"hot\",\"delta\":1,\"forever\":true}]",
@@ -125,7 +118,7 @@ pub(super) async fn incr(bed: &Bed<'_>) -> anyhow::Result<Line> {
 }
 
 /// Every worker acquires a lock of its own and, with the next call, renews it as its owner.
-pub(super) async fn locks(bed: &Bed<'_>) -> anyhow::Result<Line> {
+pub(super) async fn locks(bed: &Bed<'_>) -> Result<Line> {
     let ask: Body = |out, worker, number| {
         let name = number / 2;
         let text = format!(
@@ -137,7 +130,7 @@ pub(super) async fn locks(bed: &Bed<'_>) -> anyhow::Result<Line> {
 }
 
 /// Memory of keys: what so many of them add to an empty node.
-pub(super) async fn memory(bed: &Bed<'_>, rows: u64) -> anyhow::Result<Line> {
+pub(super) async fn memory(bed: &Bed<'_>, rows: u64) -> Result<Line> {
     let scratch = bed.scratch()?;
     let node = Node::start(&bed.broker(), scratch.path()).await?;
     let empty = anon_bytes_at_rest(&node).await;
@@ -165,7 +158,7 @@ pub(super) async fn memory(bed: &Bed<'_>, rows: u64) -> anyhow::Result<Line> {
 }
 
 /// Timers that are all due at one instant, and as many that are due one after the other.
-pub(super) async fn timers(bed: &Bed<'_>, count: u64) -> anyhow::Result<Line> {
+pub(super) async fn timers(bed: &Bed<'_>, count: u64) -> Result<Line> {
     let mut line = timers_over(bed, count, Duration::ZERO).await?;
     let each = Duration::from_secs(1) / TIMERS_PER_S;
     let spread = each * u32::try_from(count)?;
@@ -174,7 +167,7 @@ pub(super) async fn timers(bed: &Bed<'_>, count: u64) -> anyhow::Result<Line> {
 }
 
 /// How fast timers are set that are due within `spread`, how late their messages are, and when all are there.
-async fn timers_over(bed: &Bed<'_>, count: u64, spread: Duration) -> anyhow::Result<Line> {
+async fn timers_over(bed: &Bed<'_>, count: u64, spread: Duration) -> Result<Line> {
     let (_scratch, node) = bed.start_with_queue("due").await?;
     let per_lane = count / u64::from(LANES);
     let count = per_lane * u64::from(LANES);
@@ -240,7 +233,7 @@ async fn set(
     pad: Arc<Pad>,
     (due_us, each_us): (u64, f64),
     (first, per_lane): (u32, u64),
-) -> anyhow::Result<()> {
+) -> Result<()> {
     let (mut body, mut payload) = (Vec::new(), Vec::new());
     let lanes = (first..LANES).step_by(8);
     let mut items =

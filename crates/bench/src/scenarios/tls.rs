@@ -38,11 +38,8 @@ pub(super) async fn against_plain(bed: &Bed<'_>) -> anyhow::Result<Line> {
     ]);
     let sides = [(bed.settings(&[]), None), (secured, Some(credentials))];
     let mut runs = [Vec::new(), Vec::new()];
-    for pair in 0..bed.options.pairs {
-        // The order alternates, so that a drift in the machine's speed affects both sides.
-        for side in [pair % 2, 1 - pair % 2] {
-            runs[side].push(push(bed, &sides[side].0, sides[side].1.clone()).await?);
-        }
+    for side in compare::alternating(bed.options.pairs) {
+        runs[side].push(push(bed, &sides[side].0, sides[side].1.clone()).await?);
     }
     let [plain, secured] = runs.each_ref().map(|runs| runs.iter().collect::<Vec<_>>());
     let name = "push-100 with TLS and a token";

@@ -13,7 +13,7 @@ use crate::load::{End, Load, Shape, fill, micros};
 use crate::measure::{Line, Window};
 use crate::node::Node;
 use crate::scenarios::{Bed, drain_limit};
-use crate::wire::{self, Form, Item, Lane, Message, Pad, Popped, Pusher, acks, now_us};
+use crate::wire::{self, Item, Message, Pad, Popped, Pusher, acks, now_us};
 
 const LANES: usize = 256;
 const INPUT: &str = "in";
@@ -187,7 +187,7 @@ struct Own {
 
 impl Worker {
     async fn run(mut self, pad: Arc<Pad>, prefix: String) -> anyhow::Result<Own> {
-        let mut pusher = Pusher::new((INPUT, Lane::Partition), &pad, prefix, Form::Json)?;
+        let mut pusher = Pusher::json(INPUT, &pad, prefix)?;
         let (pop, transaction) = (Vec::new(), Vec::new());
         let mut own = Own { pop, transaction, ended: Instant::now() };
         let (mut body, plan) = (Vec::new(), self.plan);

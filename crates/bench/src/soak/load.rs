@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use queen_testkit::rng::Rng;
 
 use crate::http::Client;
 use crate::load::micros;
 use crate::soak::ledger::SharedLedger;
-use crate::wire::{self, Form, Item, Lane, Pad, Popped, Pusher, ack_body, now_us};
+use crate::wire::{Item, Pad, Popped, Pusher, ack_body, now_us};
 
 /// Messages of one request, at most.
 const BATCH_MAX: u64 = 7;
@@ -58,10 +58,8 @@ impl Producers {
         let mut client = Client::connect(self.port).await?;
         let mut rng = Rng::stream(self.seed, u64::from(number));
         let prefix = format!("{:x}-{number}", now_us());
-        let pusher = |queue: &Queue| {
-            let place = (queue.name, Lane::Partition);
-            Pusher::new(place, &self.pad, format!("{prefix}-{}", queue.name), Form::Json)
-        };
+        let pusher =
+            |queue: &Queue| Pusher::json(queue.name, &self.pad, format!("{prefix}-{}", queue.name));
         let mut pushers = self.queues.iter().map(pusher).collect::<anyhow::Result<Vec<_>>>()?;
         let (mut body, mut items, mut samples) = (Vec::new(), Vec::new(), Vec::new());
         let connections = f64::from(self.connections);
@@ -81,14 +79,7 @@ impl Producers {
             // count.
             let is_late = due.elapsed() > Duration::from_millis(2);
             let from = if is_late { due } else { Instant::now() };
-            let answer = client.post("/api/v1/push", &body).await?;
-            let queued = wire::count(answer.body, b"\"status\":\"queued\"");
-            ensure!(
-                answer.status == 201 && queued == items.len(),
-                "push: {} {}",
-                answer.status,
-                answer.excerpt()
-            );
+            client.post("/api/v1/push", &body).await?.require_queued(items.len())?;
             samples.push(Sample { from, micros: micros(from.elapsed()) });
             let mut ledger = queue.ledger.lock();
             for item in &items {
@@ -147,7 +138,7 @@ impl Consumer {
             let began = Instant::now();
             let count = self.pop(&mut client, &mut body).await?;
             if count > 0 {
-                settle(&mut client, &body, count).await?;
+                client.ack(&body, count).await?;
             }
             if self.is_over.load(Ordering::SeqCst) {
                 let since = *over.get_or_insert(began);
@@ -195,16 +186,4 @@ pub(super) async fn take(
     popped.messages.iter().for_each(|message| see(message.data.lane, message.data.seq));
     ack_body(body, &popped.messages, group);
     Ok(popped.messages.len())
-}
-
-/// Sends the acknowledgment of so many messages.
-pub(super) async fn settle(client: &mut Client, body: &[u8], count: usize) -> anyhow::Result<()> {
-    let answer = client.post("/api/v1/ack/batch", body).await?;
-    ensure!(
-        answer.status == 200 && wire::count(answer.body, b"\"success\":true") == count,
-        "ack: {} {}",
-        answer.status,
-        answer.excerpt()
-    );
-    Ok(())
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::Context;
 use queen_testkit::sequence::{Faults, Sequences};
 
 use crate::http::Client;
-use crate::soak::load::{settle, take};
-use crate::soak::{configure, delete};
-use crate::wire::{self, Form, Item, Lane, Pad, Pusher, now_us};
+use crate::soak::delete;
+use crate::soak::load::take;
+use crate::wire::{Item, Pad, Pusher, now_us};
 
 const QUEUE: &str = "remade";
 const LANES: u32 = 20;
@@ -39,7 +39,7 @@ pub(super) async fn run(
     let mut client = Client::connect(port).await?;
     let mut remade = Remade::default();
     while !is_over.load(Ordering::SeqCst) {
-        configure(&mut client, QUEUE, r#"{"dedupWindowSeconds":1}"#).await?;
+        client.configure(QUEUE, r#"{"dedupWindowSeconds":1}"#).await?;
         fill(&mut client, life, &pad, remade.lives).await?;
         let check = read(&mut client).await?;
         let found = check.verdict(&vec![TURNS * BATCH; LANES as usize]);
@@ -55,8 +55,7 @@ pub(super) async fn run(
 
 async fn fill(client: &mut Client, life: Duration, pad: &Pad, number: u64) -> anyhow::Result<()> {
     // The same transaction ids in each life: a queue that was made again knows none of the ones before.
-    let place = (QUEUE, Lane::Partition);
-    let mut pusher = Pusher::new(place, pad, "again".to_owned(), Form::Json)?;
+    let mut pusher = Pusher::json(QUEUE, pad, "again".to_owned())?;
     let mut body = Vec::new();
     let mut ticks = tokio::time::interval(life / (LANES * TURNS as u32));
     for turn in 0..TURNS {
@@ -66,14 +65,8 @@ async fn fill(client: &mut Client, life: Duration, pad: &Pad, number: u64) -> an
             let items: Vec<Item> = seqs.map(|seq| Item { lane, seq }).collect();
             pusher.body(&mut body, &items)?;
             let answer = client.post("/api/v1/push", &body).await?;
-            let queued = wire::count(answer.body, b"\"status\":\"queued\"");
-            ensure!(
-                answer.status == 201 && queued == items.len(),
-                "push in life {number} of {QUEUE} at {}: {} {}",
-                now_us(),
-                answer.status,
-                answer.excerpt()
-            );
+            let place = || format!("life {number} of {QUEUE} at {}", now_us());
+            answer.require_queued(items.len()).with_context(place)?;
         }
     }
     Ok(())
@@ -93,7 +86,7 @@ async fn read(client: &mut Client) -> anyhow::Result<Sequences> {
         received += count as u64;
         empty = if count == 0 { empty + 1 } else { 0 };
         if count > 0 && turn.is_multiple_of(2) {
-            settle(client, &body, count).await?;
+            client.ack(&body, count).await?;
         }
     }
     Ok(check)

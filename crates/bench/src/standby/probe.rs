@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use queen_testkit::process::Running;
 use serde_json::{Value, json};
 
@@ -18,14 +18,14 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const LAG_LIMIT: Duration = Duration::from_secs(30);
 
-async fn push(client: &mut Client, queue: &str) -> anyhow::Result<()> {
+async fn push(client: &mut Client, queue: &str) -> Result<()> {
     let body = json!({"items": [{"queue": queue, "payload": 0}]}).to_string();
     client.post("/api/v1/push", body.as_bytes()).await?.require(201, "push")?;
     Ok(())
 }
 
 /// The number of messages that a fetch returns from this offset on.
-async fn readable(client: &mut Client, queue: &str, offset: usize) -> anyhow::Result<usize> {
+async fn readable(client: &mut Client, queue: &str, offset: usize) -> Result<usize> {
     let body = json!({"entries": [{"queue": queue, "partition": "Default", "offset": offset}]});
     let response = client.post("/api/v1/fetch", body.to_string().as_bytes()).await?;
     response.require(200, "fetch")?;
@@ -34,7 +34,7 @@ async fn readable(client: &mut Client, queue: &str, offset: usize) -> anyhow::Re
 }
 
 /// Waits until the standby has everything that the source has now.
-pub(super) async fn catch_up(source: &Node, standby: &Node) -> anyhow::Result<Duration> {
+pub(super) async fn catch_up(source: &Node, standby: &Node) -> Result<Duration> {
     push(&mut source.connect().await?, "marker").await?;
     let (started, mut client) = (Instant::now(), standby.connect().await?);
     while readable(&mut client, "marker", 0).await? == 0 {
@@ -45,11 +45,7 @@ pub(super) async fn catch_up(source: &Node, standby: &Node) -> anyhow::Result<Du
 }
 
 /// The lag of each probe in microseconds. Probes do not wait for the standby, so a stall counts in every one that it delays.
-pub(super) async fn lags(
-    source: &Node,
-    standby: &Node,
-    time: Duration,
-) -> anyhow::Result<Vec<u32>> {
+pub(super) async fn lags(source: &Node, standby: &Node, time: Duration) -> Result<Vec<u32>> {
     let count = time.div_duration_f64(PROBE_INTERVAL) as u32;
     let (started, confirmed) = (Instant::now(), RefCell::new(Vec::new()));
     let write = async {
@@ -88,7 +84,7 @@ pub(super) struct PublishedClient {
 
 impl PublishedClient {
     /// Returns once its first push is confirmed.
-    pub(super) fn start(command: &[String], urls: &[String]) -> anyhow::Result<Self> {
+    pub(super) fn start(command: &[String], urls: &[String]) -> Result<Self> {
         let (program, args) =
             command.split_first().context("run this through `cargo xtask standby`")?;
         let mut command = Command::new(program);
@@ -100,12 +96,12 @@ impl PublishedClient {
         Ok(client)
     }
 
-    pub(super) fn finish(&mut self) -> anyhow::Result<Value> {
+    pub(super) fn finish(&mut self) -> Result<Value> {
         drop(self.process.child().stdin.take());
         Ok(serde_json::from_str(&self.line()?)?)
     }
 
-    fn line(&mut self) -> anyhow::Result<String> {
+    fn line(&mut self) -> Result<String> {
         let mut line = String::new();
         ensure!(self.output.read_line(&mut line)? > 0, "the published client failed");
         Ok(line)

@@ -65,6 +65,11 @@ impl<'a> Pusher<'a> {
         Ok(Self { queue, lane, pad, prefix, count, form, packer, frames })
     }
 
+    /// For JSON pushes to the partitions of one queue.
+    pub(crate) fn json(queue: &'a str, pad: &'a Pad, prefix: String) -> anyhow::Result<Self> {
+        Self::new((queue, Lane::Partition), pad, prefix, Form::Json)
+    }
+
     /// The body that pushes these items.
     pub(crate) fn body(&mut self, out: &mut Vec<u8>, items: &[Item]) -> anyhow::Result<()> {
         out.clear();

@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use anyhow::Result;
 use queen_testkit::rng::Rng;
 use tokio::task::JoinSet;
 
 use super::push_one;
 use crate::http::Client;
-use crate::load::micros;
+use crate::load::{gather, micros};
 use crate::measure::Line;
 use crate::proxy::Link;
 use crate::scenarios::{Bed, WARM_UP};
@@ -18,7 +19,7 @@ const OVERHEAD_MS_MAX: f64 = 4.5;
 const NO_PAUSE: Range<u64> = 0..0;
 
 /// Measures an occasional push, then busier clients in relation to it.
-pub(super) async fn latency(bed: &Bed<'_>, link: Link) -> anyhow::Result<Vec<Line>> {
+pub(super) async fn latency(bed: &Bed<'_>, link: Link) -> Result<Vec<Line>> {
     let scratch = bed.scratch()?;
     let site = bed.start(&scratch).await?;
     let (time, rtt_ms) = (bed.options.time, link.round_trip_ms());
@@ -50,12 +51,7 @@ pub(super) async fn latency(bed: &Bed<'_>, link: Link) -> anyhow::Result<Vec<Lin
 }
 
 /// Each client pushes to its own partition, with a random pause before each push.
-async fn measure(
-    port: u16,
-    clients: u64,
-    pause_ms: Range<u64>,
-    time: Duration,
-) -> anyhow::Result<Line> {
+async fn measure(port: u16, clients: u64, pause_ms: Range<u64>, time: Duration) -> Result<Line> {
     let (until, mut tasks) = (Instant::now() + time, JoinSet::new());
     for number in 0..clients {
         let (mut client, pause_ms) = (Client::connect(port).await?, pause_ms.clone());
@@ -73,10 +69,7 @@ async fn measure(
             anyhow::Ok(latencies)
         });
     }
-    let mut latencies = Vec::new();
-    while let Some(done) = tasks.join_next().await {
-        latencies.extend(done??);
-    }
+    let latencies = gather(tasks).await?;
     let mut line = Line::default();
     line.add("connections", clients);
     line.add("pushed", latencies.len());
