@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::client::{Client, call_at};
 use crate::cluster::trio::eventually;
 use crate::program::Program;
-use crate::{queen, succeeds, text};
+use crate::{assert_fails, queen, succeeds, text};
 
 /// Small files and a point every few milliseconds: everything happens during a backup.
 const BUSY: [(&str, &str); 4] = [
@@ -108,18 +108,16 @@ fn a_node_under_load_is_backed_up_and_restored_with_everything_answered_before()
         for name in ["one.tar", "two", "three.tar"] {
             let path = root.path().join(name);
             let before = load.so_far();
-            let output = queen(&["backup", "--url", &url, "--to", to(&path)], &[]);
-            assert!(output.status.success(), "{output:?}");
-            assert!(text(&output.stdout).contains("everything up to entry"), "{output:?}");
+            let said = succeeds(&["backup", "--url", &url, "--to", to(&path)]);
+            assert!(said.contains("everything up to entry"), "{said}");
             backups.lock().unwrap().push((path, before));
         }
     });
     for (number, (path, before)) in backups.into_inner().unwrap().into_iter().enumerate() {
         assert!(!before.is_empty());
         let copy = root.path().join(format!("copy-{number}"));
-        let output = queen(&["restore", "--from", to(&path), "--to", to(&copy)], &[]);
-        assert_eq!(output.status.code(), Some(0), "{output:?}");
-        assert!(text(&output.stdout).contains("a node would start"), "{output:?}");
+        let said = succeeds(&["restore", "--from", to(&path), "--to", to(&copy)]);
+        assert!(said.contains("a node would start"), "{said}");
         succeeds(&["doctor", to(&copy)]);
         let restored = Program::start(&copy, &BUSY).unwrap();
         let found = all_ids(&restored, "kept");
@@ -153,9 +151,7 @@ fn a_backup_goes_through_a_pipe_and_names_that_are_taken_stay_as_they_are() {
     assert!(piped.status.success(), "{}", text(&piped.stderr));
     let file = root.path().join("b.tar");
     std::fs::write(&file, &piped.stdout).unwrap();
-    let again = backup(to(&file));
-    assert_eq!(again.status.code(), Some(1));
-    assert!(text(&again.stderr).contains("already exists"), "{again:?}");
+    assert_fails(&backup(to(&file)), "already exists");
     assert_eq!(std::fs::read(&file).unwrap(), piped.stdout);
     let copy = root.path().join("copy");
     std::fs::create_dir(&copy).unwrap();
@@ -187,9 +183,7 @@ fn a_backup_that_another_command_is_writing_is_left_alone() {
     for (name, growing) in [("b.tar", &file), ("b", &dir)] {
         let other = std::fs::File::open(growing).unwrap();
         other.lock().unwrap();
-        let output = backup(name);
-        assert_eq!(output.status.code(), Some(1));
-        assert!(text(&output.stderr).contains("another command is writing"), "{output:?}");
+        assert_fails(&backup(name), "another command is writing");
         assert!(dir.join("store").exists());
         drop(other);
     }
@@ -207,22 +201,17 @@ fn a_cut_or_changed_backup_is_refused_and_an_interrupted_restore_goes_on() {
     let node = small_node(&root.path().join("data"));
     let url = node.url();
     let file = root.path().join("b.tar");
-    let output = queen(&["backup", "--url", &url, "--to", to(&file)], &[]);
-    assert!(output.status.success(), "{output:?}");
+    succeeds(&["backup", "--url", &url, "--to", to(&file)]);
     assert!(!root.path().join("b.tar.partial").exists());
     let good = std::fs::read(&file).unwrap();
     let copy = root.path().join("copy");
     let restore = || queen(&["restore", "--from", to(&file), "--to", to(&copy)], &[]);
     std::fs::write(&file, &good[..good.len() * 2 / 3]).unwrap();
-    let cut = restore();
-    assert_eq!(cut.status.code(), Some(1));
-    assert!(text(&cut.stderr).contains("is truncated"), "{cut:?}");
+    assert_fails(&restore(), "is truncated");
     let mut bad = good.clone();
     bad[good.len() / 2] ^= 1;
     std::fs::write(&file, &bad).unwrap();
-    let changed = restore();
-    assert_eq!(changed.status.code(), Some(1));
-    assert!(text(&changed.stderr).contains("does not match its checksum"), "{changed:?}");
+    assert_fails(&restore(), "does not match its checksum");
     assert!(!copy.exists() && root.path().join("copy.restoring").exists());
     std::fs::write(&file, "no backup at all").unwrap();
     let elsewhere = root.path().join("elsewhere");
@@ -307,9 +296,7 @@ fn a_name_that_cannot_be_given_is_refused_before_any_work() {
         (file.join("below"), "is a file"),
         (dir.path().join("missing/.."), "does not end in a file or directory name"),
     ] {
-        let output = queen(&["restore", "--from", to(&file), "--to", to(&name)], &[]);
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-        assert!(text(&output.stderr).contains(said), "{output:?}");
+        assert_fails(&queen(&["restore", "--from", to(&file), "--to", to(&name)], &[]), said);
     }
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
 }

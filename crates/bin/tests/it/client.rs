@@ -1,6 +1,7 @@
 //! The kit's HTTP client, for tests: every failure is a panic.
 
-use std::net::TcpStream;
+use std::io::Write;
+use std::net::{TcpStream, ToSocketAddrs};
 
 use queen_testkit::http;
 use queen_testkit::wait::LIMIT;
@@ -70,6 +71,13 @@ pub(crate) fn call_at(
     );
     let answer = answer.unwrap_or_else(|error| panic!("{method} {path} at {address}: {error}"));
     (answer.status, String::from_utf8(answer.body).unwrap())
+}
+
+/// Sends bytes on a new connection, and leaves it open.
+pub(crate) fn send_raw(address: impl ToSocketAddrs, bytes: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.write_all(bytes).unwrap();
+    stream
 }
 
 #[track_caller]

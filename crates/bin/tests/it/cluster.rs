@@ -22,7 +22,7 @@ mod transfer;
 pub(crate) mod trio;
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::TcpStream;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use trio::Trio;
 
-use crate::client::rows;
+use crate::client::{rows, send_raw};
 use crate::logs::assert_logged;
 use crate::program::Program;
 
@@ -41,6 +41,11 @@ fn push(trio: &Trio, node: usize, number: u64) {
 
 fn push_each(trio: &Trio, node: usize, numbers: std::ops::Range<u64>) {
     numbers.for_each(|number| push(trio, node, number));
+}
+
+/// Pushes each number through the node that is its remainder by three.
+fn push_in_turn(trio: &Trio, numbers: std::ops::Range<u64>) {
+    numbers.for_each(|number| push(trio, (number % 3) as usize, number));
 }
 
 /// A push of one message whose payload is the number.
@@ -102,8 +107,7 @@ fn a_message_goes_in_and_out_through_any_node() {
 
 #[test]
 fn a_leader_that_fails_is_followed_by_another_one() {
-    let mut trio = Trio::start(&[("QUEEN_RAFT_SEGMENT_BYTES", "65536")]);
-    push(&trio, 0, 0);
+    let mut trio = Trio::with_message(&[("QUEEN_RAFT_SEGMENT_BYTES", "65536")]);
     let leader = trio.leader();
     // The next file of a log cannot be made there: what makes it ahead fails, and with it the node. Nothing is proposed
     // that could fail in the consensus library.
@@ -157,8 +161,7 @@ fn what_was_answered_outlives_each_node_in_turn() {
 #[test]
 fn a_node_that_was_away_reads_what_it_missed_from_the_logs_of_another() {
     let settings = [("QUEEN_RAFT_SEGMENT_BYTES", "65536"), ("QUEEN_RAFT_LOG_CACHE_MB", "1")];
-    let mut trio = Trio::start(&settings);
-    push(&trio, 0, 0);
+    let mut trio = Trio::with_message(&settings);
     let away = (trio.leader() + 1) % 3;
     trio.kill(away);
     // More than memory keeps, over many files.
@@ -247,11 +250,9 @@ fn a_copy_of_a_damaged_directory_is_not_sent_while_another_voter_has_a_sound_one
 #[test]
 fn a_leader_that_cannot_read_what_another_node_needs_gives_the_lead_away() {
     let settings = [("QUEEN_RAFT_SEGMENT_BYTES", "65536"), ("QUEEN_RAFT_LOG_CACHE_MB", "1")];
-    let mut trio = Trio::start(&settings);
-    push(&trio, 0, 0);
+    let mut trio = Trio::with_message(&settings);
     trio.wait_until_equal();
-    let leader = trio.leader();
-    let away = (leader + 1) % 3;
+    let [leader, away, _] = trio.leader_first();
     trio.kill(away);
     // More than memory keeps, over many files, and nothing that gets smaller.
     for number in 1..100 {
@@ -317,8 +318,7 @@ fn a_node_that_was_away_too_long_is_sent_a_snapshot_and_holds_everything() {
     let mut trio = Trio::start(&EAGER);
     push_each(&trio, 0, 0..10);
     trio.wait_until_equal();
-    let leader = trio.leader();
-    let away = (leader + 1) % 3;
+    let [leader, away, _] = trio.leader_first();
     let held = trio.applied(away);
     trio.kill(away);
     let mut number = 10;
@@ -333,9 +333,7 @@ fn a_node_that_was_away_too_long_is_sent_a_snapshot_and_holds_everything() {
     assert!(log.contains("snapshot staged: restarting to load it"), "{log}");
     assert_logged(&log, "ERROR", &["the process exits to load a received snapshot"]);
     assert!(!log.contains("FATAL"), "{log}");
-    let output = crate::queen(&["doctor", trio.dir(away).to_str().unwrap()], &[]);
-    let report = crate::text(&output.stdout);
-    assert_eq!(output.status.code(), Some(0), "{report}");
+    let report = crate::succeeds(&["doctor", trio.dir(away).to_str().unwrap()]);
     assert!(
         report.contains("snapshot.pending") && report.contains("is loaded at startup"),
         "{report}"
@@ -388,8 +386,7 @@ fn what_retention_removed_gives_its_space_back_on_every_node() {
 
 #[test]
 fn without_a_majority_nothing_is_taken_and_the_next_write_is_when_it_is_back() {
-    let mut trio = Trio::start(&[("DEFAULT_TIMEOUT", "3000")]);
-    push(&trio, 0, 0);
+    let mut trio = Trio::with_message(&[("DEFAULT_TIMEOUT", "3000")]);
     let left = trio.leader();
     trio.kill((left + 1) % 3);
     trio.kill((left + 2) % 3);
@@ -408,8 +405,7 @@ fn without_a_majority_nothing_is_taken_and_the_next_write_is_when_it_is_back() {
 
 #[test]
 fn a_leader_that_is_stopped_hands_over_first() {
-    let mut trio = Trio::start(&[]);
-    push(&trio, 0, 0);
+    let mut trio = Trio::with_message(&[]);
     let leader = trio.leader();
     let messages = r#"{"queue":"e","messages":[{"payload":1},{"payload":2}]}"#;
     trio.ask_until_taken(leader, "POST", "/api/v1/ephemeral/push", messages);
@@ -423,11 +419,9 @@ fn a_leader_that_is_stopped_hands_over_first() {
 
 #[test]
 fn a_node_with_another_token_is_refused() {
-    let mut trio = Trio::start(&[]);
-    push(&trio, 0, 0);
+    let mut trio = Trio::with_message(&[]);
     let odd = (trio.leader() + 1) % 3;
-    trio.kill(odd);
-    trio.restart_with(odd, &[("QUEEN_RAFT_TOKEN", "another")]);
+    trio.crash_and_restart(odd, &[("QUEEN_RAFT_TOKEN", "another")]);
     trio.wait_for_health(odd, 503);
     push(&trio, trio.leader(), 1);
     trio.expect_log(odd, "WARN", &["refused this node's QUEEN_RAFT_TOKEN"]);
@@ -440,8 +434,7 @@ fn a_node_with_another_token_is_refused() {
 
 #[test]
 fn strangers_at_the_raft_port_get_nothing_and_disturb_nobody() {
-    let trio = Trio::start(&[]);
-    push(&trio, 0, 0);
+    let trio = Trio::with_message(&[]);
     let before = trio.health(0).1["raft"]["term"].clone();
     let mut greeting = 40_u32.to_le_bytes().to_vec();
     greeting.extend([7; 48]);
@@ -452,8 +445,7 @@ fn strangers_at_the_raft_port_get_nothing_and_disturb_nobody() {
         vec![0xFF; 64],
         greeting,
     ] {
-        let mut stranger = TcpStream::connect(trio.raft(0)).unwrap();
-        stranger.write_all(&bytes).unwrap();
+        let mut stranger = send_raw(trio.raft(0), &bytes);
         let mut answer = Vec::new();
         // Refused by an end or a reset; of what the cluster holds nothing comes.
         drop(stranger.read_to_end(&mut answer));
@@ -462,9 +454,7 @@ fn strangers_at_the_raft_port_get_nothing_and_disturb_nobody() {
     // More than may be silent at once: the members go on, and each stranger is sent away.
     let silent: Vec<TcpStream> =
         (0..300).map(|_| TcpStream::connect(trio.raft(0)).unwrap()).collect();
-    for number in 1..10 {
-        push(&trio, number % 3, number as u64);
-    }
+    push_in_turn(&trio, 1..10);
     for mut stranger in silent {
         assert_eq!(stranger.read(&mut [0; 1]).unwrap_or(0), 0);
     }
@@ -476,8 +466,7 @@ fn strangers_at_the_raft_port_get_nothing_and_disturb_nobody() {
 
 #[test]
 fn a_directory_stays_with_the_replicator_that_made_it() {
-    let trio = Trio::start(&[]);
-    push(&trio, 0, 0);
+    let trio = Trio::with_message(&[]);
     let trio = trio.stop();
     let dir = trio.dir(0);
     let refused = Program::start(&dir, &[]).unwrap_err();
@@ -504,8 +493,7 @@ fn a_directory_stays_with_the_replicator_that_made_it() {
 /// Entries of the cluster's own are in its log, and files beside it.
 #[test]
 fn the_doctor_and_the_dumps_know_a_members_directory() {
-    let trio = Trio::start(&[]);
-    push(&trio, 0, 0);
+    let trio = Trio::with_message(&[]);
     trio.wait_until_equal();
     let trio = trio.stop();
     for dir in (0..3).map(|node| trio.dir(node)) {
@@ -514,9 +502,7 @@ fn the_doctor_and_the_dumps_know_a_members_directory() {
         assert!(doctor.status.success(), "{said}");
         assert!(!said.contains("unknown file; ignored"), "{said}");
         let file = dir.join("qlog/q0/r00000001.qlog");
-        let dump = crate::queen(&["log", "dump", file.to_str().unwrap()], &[]);
-        let said = crate::text(&dump.stdout);
-        assert!(dump.status.success(), "{said} {}", crate::text(&dump.stderr));
+        let said = crate::succeeds(&["log", "dump", file.to_str().unwrap()]);
         assert!(said.contains("blank") && said.contains("membership"), "{said}");
     }
 }

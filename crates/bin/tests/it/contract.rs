@@ -36,6 +36,20 @@ impl Rig {
         Self::over(Program::fresh(variables))
     }
 
+    /// A node that has one queue with these options.
+    fn with_queue(queue: &str, options: &Value) -> Self {
+        let mut rig = Self::new();
+        rig.configure(queue, options);
+        rig
+    }
+
+    /// A node that has these [numbered](Rig::push) messages in partition `p` of a queue.
+    fn with_messages(queue: &str, ids: std::ops::Range<u32>) -> Self {
+        let mut rig = Self::new();
+        rig.push(queue, "p", ids);
+        rig
+    }
+
     fn over(node: Program) -> Self {
         Self { client: Client::new(node.address()), node }
     }

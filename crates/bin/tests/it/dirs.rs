@@ -60,6 +60,13 @@ pub(crate) fn copy_file(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::write(to, std::fs::read(from)?)
 }
 
+/// Inverts these bits of a file's byte.
+pub(crate) fn flip(path: &Path, at: usize, bits: u8) {
+    let mut bytes = std::fs::read(path).unwrap();
+    bytes[at] ^= bits;
+    std::fs::write(path, bytes).unwrap();
+}
+
 /// Record files that a later one with records follows.
 pub(crate) fn sealed(dir: &Path) -> Vec<PathBuf> {
     let mut logs = paths(&dir.join("qlog"));

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::dirs::{copy, files, sealed, settle};
+use crate::dirs::{copy, files, flip, sealed, settle};
 use crate::program::Program;
-use crate::{queen, text};
+use crate::{assert_fails, queen, succeeds, text};
 
 const KEY: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 /// The lowest that the program takes.
@@ -88,9 +88,7 @@ fn a_directory_in_use_and_one_that_is_none_are_refused() {
     let node = Program::start(dir.path(), &[]).unwrap();
     let path = dir.path().to_str().unwrap();
     for arguments in [["doctor", path].as_slice(), &["store", "dump", path]] {
-        let output = queen(arguments, &[]);
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-        assert!(text(&output.stderr).contains("is in use by another process"), "{output:?}");
+        assert_fails(&queen(arguments, &[]), "is in use by another process");
     }
     drop(node);
     let output = queen(&["doctor", "/nowhere/at/all"], &[]);
@@ -119,11 +117,7 @@ fn the_doctor_says_what_a_start_does() {
         let path = dir.path().join(name);
         match at {
             None => std::fs::remove_file(&path).unwrap(),
-            Some(at) => {
-                let mut bytes = std::fs::read(&path).unwrap();
-                bytes[*at] ^= 1;
-                std::fs::write(&path, bytes).unwrap();
-            }
+            Some(at) => flip(&path, *at, 1),
         }
         let (code, report) = doctor(dir.path(), true);
         let started = Program::start(dir.path(), &[SEGMENT, ("QUEEN_ENCRYPTION_KEY", KEY)]);
@@ -156,9 +150,7 @@ fn the_doctor_says_what_a_start_does() {
 fn what_only_reading_finds_has_its_own_exit_code() {
     let dir = directory();
     let sealed = sealed(dir.path()).remove(0);
-    let mut bytes = std::fs::read(&sealed).unwrap();
-    bytes[200] ^= 1;
-    std::fs::write(&sealed, &bytes).unwrap();
+    flip(&sealed, 200, 1);
     let arguments = ["doctor", dir.path().to_str().unwrap(), "--json"];
     let output = queen(&arguments, &[("QUEEN_QLOG_VERIFY_BYTES", "0")]);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -195,9 +187,7 @@ fn a_length_that_cannot_be_is_a_finding_and_no_allocation() {
         let side = sealed.with_extension(ext);
         // Sparse: it takes no room.
         std::fs::OpenOptions::new().write(true).open(&side).unwrap().set_len(60 << 30).unwrap();
-        let output = queen(&["log", "dump", side.to_str().unwrap()], &[]);
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-        assert!(text(&output.stderr).contains("too large to show"), "{output:?}");
+        assert_fails(&queen(&["log", "dump", side.to_str().unwrap()], &[]), "too large to show");
     }
     let (code, report) = doctor(dir.path(), false);
     assert_eq!((code, &report["starts"]), (3, &true.into()), "{report}");
@@ -214,9 +204,7 @@ fn dumps_show_records_and_rows() {
     let all = files(dir.path());
     let dump = |path: &Path, more: &[&str]| {
         let arguments = [&["log", "dump", path.to_str().unwrap()], more].concat();
-        let output = queen(&arguments, &[]);
-        assert!(output.status.success(), "{output:?}");
-        text(&output.stdout)
+        succeeds(&arguments)
     };
     let (mut lines, mut json) = (String::new(), Vec::new());
     for path in all.keys() {
@@ -256,9 +244,7 @@ fn dumps_show_records_and_rows() {
 
     let store = |more: &[&str]| {
         let arguments = [&["store", "dump", dir.path().to_str().unwrap()], more].concat();
-        let output = queen(&arguments, &[]);
-        assert!(output.status.success(), "{output:?}");
-        text(&output.stdout)
+        succeeds(&arguments)
     };
     let rows = store(&[]);
     for word in [

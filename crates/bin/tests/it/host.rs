@@ -1,7 +1,7 @@
 //! The program on an unfriendly host: a broken log destination, few descriptors, little memory, foreign files.
 
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
@@ -16,7 +16,7 @@ use queen_testkit::wait::LIMIT;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use serde_json::json;
 
-use crate::client::{Client, call_at};
+use crate::client::{Client, call_at, send_raw};
 use crate::cluster::trio::wait;
 use crate::logs::assert_logged;
 use crate::program::{Program, options};
@@ -77,9 +77,7 @@ fn wait_for_metric(address: &str, series: &str, least: f64) {
 }
 
 fn long_poll(address: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.write_all(format!("GET {LONG_POLL} HTTP/1.1\r\nHost: q\r\n\r\n").as_bytes()).unwrap();
-    stream
+    send_raw(address, format!("GET {LONG_POLL} HTTP/1.1\r\nHost: q\r\n\r\n").as_bytes())
 }
 
 #[test]

@@ -57,6 +57,13 @@ fn succeeds(arguments: &[&str]) -> String {
     text(&output.stdout)
 }
 
+/// Asserts that a command ended with exit code 1 and this text on standard error.
+#[track_caller]
+fn assert_fails(output: &Output, reason: &str) {
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(text(&output.stderr).contains(reason), "{reason} in {output:?}");
+}
+
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -9,7 +9,7 @@ use crate::backup::{noise, to};
 use crate::client::Client;
 use crate::dirs::{files, settle};
 use crate::program::Program;
-use crate::{queen, text};
+use crate::{assert_fails, queen, text};
 
 const KEY: (&str, &str) =
     ("QUEEN_ENCRYPTION_KEY", "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0");
@@ -212,9 +212,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     let before = files(root.path());
     let new = root.path().join("new");
     let refused = |from: &Path, new: &Path, said: &str| {
-        let output = relayout(from, new, &["--shards", "2"]);
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-        assert!(text(&output.stderr).contains(said), "{said} in {output:?}");
+        assert_fails(&relayout(from, new, &["--shards", "2"]), said);
         assert!(files(root.path()) == before);
         let left = std::fs::read_dir(root.path()).unwrap().count();
         assert_eq!(left, 2, "{said}");
@@ -252,9 +250,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
 
     // A node at work.
     let node = Program::start(&dir, &[KEY, SEGMENT]).unwrap();
-    let output = relayout(&dir, &new, &["--shards", "2"]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output.stderr).contains("is in use by another process"), "{output:?}");
+    assert_fails(&relayout(&dir, &new, &["--shards", "2"]), "is in use by another process");
     assert!(!new.exists());
     node.stop();
 }

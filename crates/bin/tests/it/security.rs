@@ -1,13 +1,13 @@
 //! What a hostile caller can send to a whole node, and what must not come of it.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::TcpStream;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::{Client, rows, send_raw};
 use crate::program::{Program, close};
 
 fn start(dir: &Path, variables: &[(&str, &str)]) -> (Program, Client) {
@@ -65,12 +65,8 @@ fn names_are_stored_and_returned_and_are_never_part_of_a_path() {
         assert_eq!(detail["name"], name);
     }
     let listed = client.get("/api/v1/resources/queues");
-    let listed: BTreeSet<&str> = listed["queues"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|row| row["name"].as_str().unwrap())
-        .collect();
+    let listed: BTreeSet<&str> =
+        rows(&listed["queues"]).map(|row| row["name"].as_str().unwrap()).collect();
     assert_eq!(listed, names.into_iter().collect());
     let too_long = json!({"items": [item(&"n".repeat(411), "p", "t", &json!(1))]});
     let (status, body) = client.send("POST", "/api/v1/push", &too_long.to_string());
@@ -214,24 +210,15 @@ fn a_client_that_left_holds_nothing_and_the_others_are_served() {
     let mut client = Client::new(node.address());
     let wait = "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&wait=true&timeout=60000";
     let head = format!("GET {wait} HTTP/1.1\r\nHost: q\r\n\r\n");
-    let parked: Vec<TcpStream> = (0..200)
-        .map(|_| {
-            let mut stream = TcpStream::connect(node.address()).unwrap();
-            stream.write_all(head.as_bytes()).unwrap();
-            stream
-        })
-        .collect();
+    let parked: Vec<TcpStream> =
+        (0..200).map(|_| send_raw(node.address(), head.as_bytes())).collect();
     // Half a head, and a body that does not come: neither is in anybody's way.
     let stuck: Vec<TcpStream> =
         ["GET /health HT", "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: 9\r\n\r\n{"]
             .iter()
             .cycle()
             .take(100)
-            .map(|sent| {
-                let mut stream = TcpStream::connect(node.address()).unwrap();
-                stream.write_all(sent.as_bytes()).unwrap();
-                stream
-            })
+            .map(|sent| send_raw(node.address(), sent.as_bytes()))
             .collect();
     parked.iter().for_each(close);
     drop(parked);
@@ -242,9 +229,8 @@ fn a_client_that_left_holds_nothing_and_the_others_are_served() {
     assert_eq!(message["messages"][0]["deliveryAttempt"], 1);
     drop(stuck);
     // A connection whose framing is wrong is answered and closed, and its rest is not read as a request.
-    let mut stream = TcpStream::connect(node.address()).unwrap();
     let smuggled = "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nDELETE /api/v1/resources/queues/q HTTP/1.1\r\nHost: q\r\n\r\n";
-    stream.write_all(smuggled.as_bytes()).unwrap();
+    let mut stream = send_raw(node.address(), smuggled.as_bytes());
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
@@ -260,11 +246,9 @@ fn a_body_that_does_not_come_keeps_no_other_write_out() {
     for path in ["/api/v1/push", "/api/v1/transaction"] {
         // More than all of the room together, and one alone.
         for bytes in [200_000, 200_000, 200_000, 200_000, 2_000_000] {
-            let mut stream = TcpStream::connect(node.address()).unwrap();
             let head =
                 format!("POST {path} HTTP/1.1\r\nHost: q\r\nContent-Length: {bytes}\r\n\r\n{{");
-            stream.write_all(head.as_bytes()).unwrap();
-            open.push(stream);
+            open.push(send_raw(node.address(), head.as_bytes()));
         }
     }
     for id in 0..20 {

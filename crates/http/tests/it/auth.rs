@@ -72,8 +72,7 @@ async fn the_messages_of_a_transaction_are_stamped_too() {
     for (is_on, expected) in [(true, Some("alice".to_owned())), (false, None)] {
         let node = start(is_on, false).await;
         let headers = bearer(&json!({"role": "read-write", "sub": "alice"}));
-        let reply = send(node.address, "POST", "/api/v1/transaction", &headers, body).await;
-        assert_eq!(reply.status, 200, "{reply:?}");
+        send(node.address, "POST", "/api/v1/transaction", &headers, body).await.expect_status(200);
         let asked = node.fake.transactions.lock().unwrap().pop().unwrap();
         assert_eq!(asked.producers, [expected.clone(), expected]);
     }

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use queen_api::{
     AckStatus, Chosen, FramedClaim, FramedGroup, FramedRecord, PopAnswer, PushAnswer, PushStatus,
 };
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use serde_json::json;
 
-use crate::fake::{ID, Pop, Pushed};
+use crate::fake::{ID, Pop};
 use crate::node::{BODY_BYTES_MAX, Node, Reply, raw};
+use crate::writes::pushed;
 
 pub(crate) fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
@@ -29,17 +30,6 @@ async fn send(node: &Node, path: &str, body: &[u8]) -> Reply {
     raw(node.address, &request).await
 }
 
-fn pushed(id: Option<&str>, payload: &str) -> Pushed {
-    Pushed {
-        queue: "orders".into(),
-        partition: "c-1".into(),
-        transaction_id: id.map(str::to_owned),
-        payload: payload.into(),
-        tenant: Tenant::DEFAULT,
-        producer_sub: None,
-    }
-}
-
 /// Two messages with ids.
 pub(crate) const PLAIN: &str = "51504231 04 01000000 0600 6f7264657273 0300 632d31 02000000
     0300 742d31 07000000 7b226e223a317d  0000 04000000 6e756c6c";
@@ -49,10 +39,10 @@ async fn messages_one_by_one() {
     let node = Node::start().await;
     let body = hex(PLAIN);
     assert_eq!(body.len(), 52);
-    let reply = send(&node, "/api/v1/push", &body).await;
-    assert_eq!(reply.status, 201, "{reply:?}");
+    let reply = send(&node, "/api/v1/push", &body).await.expect_status(201);
     assert_eq!(reply.json()[0]["transaction_id"], "t-1");
-    let expected = [pushed(Some("t-1"), r#"{"n":1}"#), pushed(None, "null")];
+    let expected =
+        [pushed("orders", "c-1", Some("t-1"), r#"{"n":1}"#), pushed("orders", "c-1", None, "null")];
     assert_eq!(*node.fake.pushed.lock().unwrap(), expected);
 }
 
@@ -64,7 +54,7 @@ async fn a_compressed_body_answered_with_counts() {
     assert_eq!(body.len(), 50);
     let expected = json!({"count":1,"queued":1,"duplicate":0,"error":0});
     send(&node, "/api/v1/push", &body).await.assert_json(201, &expected);
-    assert_eq!(*node.fake.pushed.lock().unwrap(), [pushed(None, r#"{"n":1}"#)]);
+    assert_eq!(*node.fake.pushed.lock().unwrap(), [pushed("orders", "c-1", None, r#"{"n":1}"#)]);
 }
 
 /// One group of one message, compressed by the client.
@@ -99,8 +89,7 @@ async fn a_transaction_with_a_head_and_a_group() {
     body.extend_from_slice(&hex("01000000 0300 6f7574 0700 44656661756c74 01000000 22000000
         28b52ffd 20 19 c90000 15000000 00 019a000000007102830405060708090a 0100 78 31"));
     assert_eq!(body.len(), 198);
-    let reply = send(&node, "/api/v1/transaction", &body).await;
-    assert_eq!(reply.status, 200, "{reply:?}");
+    let reply = send(&node, "/api/v1/transaction", &body).await.expect_status(200);
     let results = &reply.json()["results"];
     assert_eq!((&results[0]["type"], &results[0]["index"]), (&json!("ack"), &json!(0)));
     assert_eq!((&results[1]["type"], &results[1]["transactionId"]), (&json!("push"), &json!("x")));

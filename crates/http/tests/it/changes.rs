@@ -23,8 +23,7 @@ async fn results_stand_in_the_order_of_the_operations() {
           "positions":[{{"queue":"q","consumerGroup":"g","offset":null}},
                        {{"queue":"q","partition":"p","offset":4,"metadata":"m","subscriptionMode":"all"}}]}}"#
     );
-    let reply = node.post("/api/v1/transaction", &body).await;
-    assert_eq!(reply.status, 200, "{reply:?}");
+    let reply = node.post("/api/v1/transaction", &body).await.expect_status(200);
     let answer = reply.json();
     assert_eq!(answer["success"], true);
     assert_eq!(answer["transactionId"].as_str().unwrap().len(), 36);

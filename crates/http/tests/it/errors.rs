@@ -178,8 +178,7 @@ async fn changes_are_not_taken_from_another_origin() {
         }
     }
     let own = "Origin: http://queen\r\n";
-    let reply = send(node.address, "POST", "/api/v1/push", own, PUSH).await;
-    assert_eq!(reply.status, 201);
+    let reply = send(node.address, "POST", "/api/v1/push", own, PUSH).await.expect_status(201);
     assert!(!reply.head.contains("access-control"), "{reply:?}");
     assert_eq!(send(node.address, "GET", "/health", foreign, "").await.status, 200);
 }

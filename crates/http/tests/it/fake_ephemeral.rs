@@ -13,6 +13,8 @@ use queen_record::ids::Tenant;
 
 use crate::fake::Fake;
 
+type Ended<T> = Result<T, EphemeralError>;
+
 /// Queue and group, and what is said of which message.
 type Settled = (String, String, Vec<(String, Verdict)>);
 
@@ -44,23 +46,19 @@ pub(crate) const OPTIONS: EphemeralOptions = EphemeralOptions {
 impl EphemeralQueues for Fake {
     fn ephemeral_give_back(&self, _: &Pop, _: &[Delivered]) {}
 
-    fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError> {
+    fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Ended<()> {
         let texts = push.payloads.iter().map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
         let (queue, partition) = (push.queue.to_owned(), push.partition.to_owned());
         self.ephemeral.pushed.lock().unwrap().push((queue, partition, texts.collect()));
         self.ephemeral.refusals.lock().unwrap().pop_front().map_or(Ok(()), Err)
     }
 
-    async fn ephemeral_pop(
-        &self,
-        pop: Pop,
-        wait: Option<Duration>,
-    ) -> Result<Vec<Delivered>, EphemeralError> {
+    async fn ephemeral_pop(&self, pop: Pop, wait: Option<Duration>) -> Ended<Vec<Delivered>> {
         self.ephemeral.popped.lock().unwrap().push((pop, wait));
         Ok(self.ephemeral.messages.lock().unwrap().clone())
     }
 
-    fn ephemeral_settle(&self, settle: Settle<'_>) -> Result<Vec<Outcome>, EphemeralError> {
+    fn ephemeral_settle(&self, settle: Settle<'_>) -> Ended<Vec<Outcome>> {
         let verdicts = settle.verdicts.iter().map(|(id, verdict)| ((*id).to_owned(), *verdict));
         let (queue, group) = (settle.queue.to_owned(), settle.group.to_owned());
         self.ephemeral.settled.lock().unwrap().push((queue, group, verdicts.collect()));
@@ -74,25 +72,20 @@ impl EphemeralQueues for Fake {
         queue: String,
         given: GivenOptions,
         _: Duration,
-    ) -> Result<EphemeralOptions, EphemeralError> {
+    ) -> Ended<EphemeralOptions> {
         self.ephemeral.configured.lock().unwrap().push((queue, given));
         Ok(OPTIONS)
     }
 
-    fn ephemeral_reset(&self, _: Tenant, queue: &str) -> Result<u64, EphemeralError> {
+    fn ephemeral_reset(&self, _: Tenant, queue: &str) -> Ended<u64> {
         Ok(queue.len() as u64)
     }
 
-    async fn ephemeral_delete(
-        &self,
-        _: Tenant,
-        queue: String,
-        _: Duration,
-    ) -> Result<Removed, EphemeralError> {
+    async fn ephemeral_delete(&self, _: Tenant, queue: String, _: Duration) -> Ended<Removed> {
         Ok(Removed { existed: queue != "missing", was_declared: queue == "declared" })
     }
 
-    async fn ephemeral_queues(&self, _: Tenant) -> Result<EphemeralList, EphemeralError> {
+    async fn ephemeral_queues(&self, _: Tenant) -> Ended<EphemeralList> {
         Ok(self.ephemeral.list.lock().unwrap().clone())
     }
 
@@ -101,7 +94,7 @@ impl EphemeralQueues for Fake {
         _: Tenant,
         _: String,
         _: Option<String>,
-    ) -> Result<Option<Depth>, EphemeralError> {
+    ) -> Ended<Option<Depth>> {
         Ok(self.ephemeral.depth.lock().unwrap().clone())
     }
 }

@@ -33,8 +33,7 @@ async fn post(node: &Node, path: &str, coding: &str, body: &[u8]) -> Reply {
 async fn a_push_is_admitted_and_limited_by_its_inflated_size() {
     let node = Node::start().await;
     let body = push(100_000);
-    let reply = post(&node, PUSH, "GZip", &gzip(&body)).await;
-    assert_eq!(reply.status, 201, "{reply:?}");
+    post(&node, PUSH, "GZip", &gzip(&body)).await.expect_status(201);
     assert_eq!(node.fake.admitted.lock().unwrap().last(), Some(&body.len()));
     assert_eq!(post(&node, PUSH, "gzip", &gzip(&push(BODY_BYTES_MAX))).await.status, 413);
 }
@@ -58,8 +57,7 @@ async fn a_follower_forwards_the_inflated_body_without_the_header() {
     let (leader, follower) = (Node::start().await, Node::start().await);
     *follower.fake.place.lock().unwrap() = Some(Place::At(leader.address.to_string()));
     let (path, once) = ("/api/v1/configure", gzip(br#"{"queue":"q","options":{}}"#));
-    let reply = post(&follower, path, "gzip", &once).await;
-    assert_eq!(reply.status, 200, "{reply:?}");
+    post(&follower, path, "gzip", &once).await.expect_status(200);
     // With the header, the leader would inflate the second layer.
     assert_eq!(post(&follower, path, "gzip", &gzip(&once)).await.status, 400);
 }

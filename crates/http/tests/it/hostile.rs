@@ -49,8 +49,7 @@ async fn framing_has_one_meaning_or_is_refused() {
     );
     let reply = node.raw(both.as_bytes()).await;
     assert_eq!((reply.status, reply.body.matches("HTTP/1.1").count()), (201, 0), "{reply:?}");
-    let reply = node.raw(b"GET /health HTTP/1.0\r\n\r\n").await;
-    assert_eq!(reply.status, 200);
+    node.raw(b"GET /health HTTP/1.0\r\n\r\n").await.expect_status(200);
 }
 
 #[tokio::test]
@@ -165,8 +164,7 @@ async fn a_slow_head_and_a_silent_connection_end() {
         assert!(answer.is_empty(), "{sent:?} {answer:?}");
     }
     // One answer, and then the idle limit.
-    let reply = node.raw(b"GET /health HTTP/1.1\r\nHost: q\r\n\r\n").await;
-    assert_eq!(reply.status, 200);
+    node.raw(b"GET /health HTTP/1.1\r\nHost: q\r\n\r\n").await.expect_status(200);
 }
 
 #[tokio::test]
@@ -209,8 +207,7 @@ async fn a_write_that_was_read_and_found_no_room_keeps_its_connection() {
     let head =
         format!("POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: {}\r\n\r\n", body.len());
     let next = "GET /health HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n";
-    let reply = node.raw((head + &body + next).as_bytes()).await;
-    assert_eq!(reply.status, 429);
+    let reply = node.raw((head + &body + next).as_bytes()).await.expect_status(429);
     assert!(reply.body.contains("HTTP/1.1 200 OK"), "{}", reply.body);
 }
 
@@ -226,13 +223,11 @@ async fn a_small_write_that_found_no_room_keeps_its_connection_if_its_body_comes
     let head =
         format!("POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: {}\r\n\r\n", body.len());
     let next = "GET /health HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n";
-    let reply = node.raw((head.clone() + &body + next).as_bytes()).await;
-    assert_eq!(reply.status, 429);
+    let reply = node.raw((head.clone() + &body + next).as_bytes()).await.expect_status(429);
     assert!(reply.body.contains("HTTP/1.1 200 OK"), "{}", reply.body);
     node.fake.admitted.lock().unwrap().clear();
     refuse();
-    let reply = node.raw((head + &body[..1000]).as_bytes()).await;
-    assert_eq!(reply.status, 429);
+    let reply = node.raw((head + &body[..1000]).as_bytes()).await.expect_status(429);
     assert!(reply.has_header("connection: close"));
 }
 

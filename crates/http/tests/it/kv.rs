@@ -57,8 +57,7 @@ async fn results_have_the_shape_of_their_operation() {
         {"op":"get","ns":"n","key":"g"},{"op":"get","ns":"n","key":"h"},
         {"op":"getMany","ns":"n","keys":["a","nope"]},
         {"op":"getPrefix","ns":"n","prefix":"w","keysOnly":true}]"#;
-    let reply = node.post("/api/v1/kv", body).await;
-    assert_eq!(reply.status, 200, "{reply:?}");
+    let reply = node.post("/api/v1/kv", body).await.expect_status(200);
     let updated = "2026-10-02T09:14:03.5128+00:00";
     assert_eq!(
         reply.json(),
@@ -114,8 +113,7 @@ async fn one_key_under_its_path() {
     let reply = node.get("/api/v1/kv/n/a/b%20c").await;
     assert!(reply.has_header("etag: \"77\""), "{reply:?}");
     assert_eq!(reply.json()["found"], json!(true));
-    let reply = node.send("DELETE", "/api/v1/kv/n/a%2Fb", "").await;
-    assert_eq!(reply.status, 200, "{reply:?}");
+    node.send("DELETE", "/api/v1/kv/n/a%2Fb", "").await.expect_status(200);
     let keys: Vec<String> =
         node.fake.keys.lock().unwrap().iter().map(|ops| ops[0].key().to_owned()).collect();
     assert_eq!(keys, ["a/b c", "a/b"]);

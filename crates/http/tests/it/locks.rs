@@ -16,8 +16,7 @@ async fn acquire(node: &Node, owner: &str, ends: Vec<KvResult>) -> (Value, Vec<K
     let ends = ends.into_iter().map(|end| Ok(KvOutcome::Done(vec![end])));
     node.fake.key_ends.lock().unwrap().extend(ends);
     let op = json!([{"op":"acquire","name":"s","ttlSeconds":9,"limit":LIMIT,"owner":owner}]);
-    let reply = node.post("/api/v1/locks", &op.to_string()).await;
-    assert_eq!(reply.status, 200, "{reply:?}");
+    let reply = node.post("/api/v1/locks", &op.to_string()).await.expect_status(200);
     let asked = std::mem::take(&mut *node.fake.keys.lock().unwrap());
     let asked = asked.into_iter().flatten().map(|op| op.action).collect();
     (reply.json().pointer("/results/0").unwrap().clone(), asked)

@@ -273,8 +273,7 @@ async fn a_push_is_prepared_by_the_node_that_takes_it() {
     let leader = Node::of(leading()).await;
     let node = Node::of(following()).await;
     *node.fake.place.lock().unwrap() = Some(Place::At(leader.address.to_string()));
-    let reply = node.post("/api/v1/push", r#"{"items":[{"queue":"q","payload":1}]}"#).await;
-    assert_eq!(reply.status, 201, "{reply:?}");
+    node.post("/api/v1/push", r#"{"items":[{"queue":"q","payload":1}]}"#).await.expect_status(201);
     let pushed = |node: &Node| node.fake.pushed.lock().unwrap().len();
     assert_eq!((pushed(&node), pushed(&leader)), (1, 0));
 }
@@ -356,8 +355,7 @@ async fn a_leader_that_is_deposed_asks_the_next_one_for_the_answer() {
             let there = Place::At(next.address.to_string());
             *node.fake.place_after_call.lock().unwrap() = Some(there);
         }
-        let reply = node.post("/api/v1/kv", ADD).await;
-        assert_eq!(reply.status, 200, "{reply:?}");
+        node.post("/api/v1/kv", ADD).await.expect_status(200);
         let mut requests = std::mem::take(&mut *node.fake.requests.lock().unwrap());
         requests.append(&mut next.fake.requests.lock().unwrap());
         assert_eq!(requests.len(), 2, "{requests:?}");

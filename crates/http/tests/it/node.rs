@@ -158,6 +158,13 @@ impl Reply {
         Self { request: String::new(), status, head, body }
     }
 
+    /// Asserts the status, and returns the reply for further checks.
+    #[track_caller]
+    pub(crate) fn expect_status(self, status: u16) -> Self {
+        assert_eq!(self.status, status, "{self:?}");
+        self
+    }
+
     #[track_caller]
     pub(crate) fn assert_json(&self, status: u16, body: &Value) {
         assert_eq!((self.status, &self.json()), (status, body), "{}", self.request);

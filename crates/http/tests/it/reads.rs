@@ -160,8 +160,7 @@ async fn a_message_with_its_groups() {
 #[tokio::test]
 async fn health_always_has_a_body() {
     let node = Node::start().await;
-    let reply = node.get("/health").await;
-    assert_eq!(reply.status, 200);
+    let reply = node.get("/health").await.expect_status(200);
     assert_eq!(
         reply.json(),
         json!({"status":"healthy","engine":"raft","version":"1.2.3","raft":{"role":"leader",

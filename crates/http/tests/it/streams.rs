@@ -34,8 +34,7 @@ async fn a_registration_says_what_it_came_to() {
     for missing in ["name", "source_queue", "config_hash"] {
         let body =
             body.replace(&format!("\"{missing}\":\""), &format!("\"{missing}\":\"\",\"x\":\""));
-        let reply = node.post("/streams/v1/queries", &body).await;
-        assert_eq!(reply.status, 400);
+        let reply = node.post("/streams/v1/queries", &body).await.expect_status(400);
         assert_eq!(reply.json()["error"], format!("{missing} is required"));
     }
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::fake::{ID, ID_TEXT, Pop, Pushed, message};
 use crate::node::Node;
 
-fn pushed(queue: &str, partition: &str, id: Option<&str>, payload: &str) -> Pushed {
+pub(crate) fn pushed(queue: &str, partition: &str, id: Option<&str>, payload: &str) -> Pushed {
     Pushed {
         queue: queue.into(),
         partition: partition.into(),
@@ -31,8 +31,7 @@ async fn a_push_passes_payloads_on_byte_for_byte() {
     let body = r#"{"items":[
         {"queue":"orders","partition":"c-42","transactionId":"t1","payload":{ "b" : 1e400, "a":[] }},
         {"queue":"or\"ders","payload":null,"producerSub":"x","traceId":"y"}]}"#;
-    let reply = node.post("/api/v1/push", body).await;
-    assert_eq!(reply.status, 201, "{reply:?}");
+    let reply = node.post("/api/v1/push", body).await.expect_status(201);
     assert!(reply.has_header("content-type: application/json"), "{reply:?}");
     assert_eq!(
         reply.json(),

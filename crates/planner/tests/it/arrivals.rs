@@ -1,10 +1,10 @@
 //! What the engine keeps of the partitions that got messages.
 
-use queen_model::{Append, AppendPayload, Effect, PartitionCreate, QueueOptions};
+use queen_model::{Append, AppendPayload, Effect};
 use queen_planner::consume::Engine;
 use queen_planner::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::State;
+use queen_state::{State, fixtures};
 
 use crate::support::apply_effects;
 
@@ -14,14 +14,7 @@ const QUEUE: &str = "q";
 /// Makes a partition with a message.
 fn arrive(state: &mut State, engine: &mut Engine) {
     let (id, created) = (state.next_partition(), Micros(state.last_now().0 + 1));
-    let make = PartitionCreate {
-        id,
-        uuid: Uuid([1; 16]),
-        tenant: T,
-        queue: QUEUE.to_owned(),
-        partition: id.0.to_string(),
-        created,
-    };
+    let make = fixtures::partition(id, Uuid([1; 16]), QUEUE, &id.0.to_string(), created);
     let append = Append {
         id,
         bucket: 0,
@@ -30,7 +23,7 @@ fn arrive(state: &mut State, engine: &mut Engine) {
         hashes: vec![TxHash([4; 16])],
         payload: AppendPayload::Elsewhere { retained: 9 },
     };
-    apply_effects(state, vec![Effect::PartitionCreate(make), Effect::Append(append)]);
+    apply_effects(state, vec![make, Effect::Append(append)]);
     engine.appended(state, id);
 }
 
@@ -38,13 +31,7 @@ fn arrive(state: &mut State, engine: &mut Engine) {
 #[test]
 fn partitions_that_came_and_went_leave_nothing() {
     let (mut state, mut engine, overlay) = (State::new(), Engine::default(), Overlay::default());
-    let (id, options) = (Uuid([2; 16]), QueueOptions::configured());
-    let made = Micros(1);
-    let queue = QUEUE.to_owned();
-    apply_effects(
-        &mut state,
-        vec![Effect::QueueUpsert { tenant: T, queue, id, options, created: made }],
-    );
+    apply_effects(&mut state, vec![fixtures::queue(Uuid([2; 16]), Micros(1))]);
     let group = engine.group(T, QUEUE, "g");
     for looks in [false, true] {
         for n in 0..3000 {

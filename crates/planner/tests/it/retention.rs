@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use queen_model::{
-    Append, AppendPayload, Effect, Entry, GroupUpsert, PartitionCreate, QueueOptions,
-    SubscriptionMode,
+    Append, AppendPayload, Effect, Entry, GroupUpsert, QueueOptions, SubscriptionMode,
 };
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::{
@@ -18,7 +17,7 @@ use queen_planner::retention::{
 };
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::State;
+use queen_state::{State, fixtures};
 
 use crate::support::{apply, apply_effects};
 
@@ -272,15 +271,8 @@ impl World {
         draft.add(queue, Route::Queue(view.route), 0);
         while self.state.partition_count() == 0 && draft.new_partition().0 <= PARTITIONS {
             let id = PartitionId(draft.bytes() as u64 + 1);
-            let create = PartitionCreate {
-                id,
-                uuid: Uuid([2; 16]),
-                tenant: T,
-                queue: QUEUE.to_owned(),
-                partition: format!("p{id}"),
-                created: self.now,
-            };
-            draft.add(Effect::PartitionCreate(create), Route::Partition(view.route, id), 1);
+            let create = fixtures::partition(id, Uuid([2; 16]), QUEUE, &format!("p{id}"), self.now);
+            draft.add(create, Route::Partition(view.route, id), 1);
         }
     }
 

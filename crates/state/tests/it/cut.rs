@@ -7,11 +7,11 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use queen_model::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, EphemeralOptions, EphemeralSet, Flag,
-    FullPolicy, GroupUpsert, KvPut, Lease, PartitionCreate, QueueOptions, Released,
-    SubscriptionMode, TimerSet, Watermark,
+    FullPolicy, GroupUpsert, KvPut, Lease, QueueOptions, Released, SubscriptionMode, TimerSet,
+    Watermark,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
-use queen_state::{Keyspace, KvTotals, RowPlace, State, StoredRow, stored_again};
+use queen_state::{Keyspace, KvTotals, RowPlace, State, StoredRow, fixtures, stored_again};
 
 use crate::support::{T, try_apply};
 
@@ -95,14 +95,8 @@ fn effect(state: &State, op: &Op, now: Micros) -> Option<Effect> {
         }
         Op::Partition(q) => {
             state.queue(T, &queue_name(*q))?;
-            Effect::PartitionCreate(PartitionCreate {
-                id: state.next_partition(),
-                uuid,
-                tenant: T,
-                queue: queue_name(*q),
-                partition: format!("p{}", now.0),
-                created: now,
-            })
+            let name = format!("p{}", now.0);
+            fixtures::partition(state.next_partition(), uuid, &queue_name(*q), &name, now)
         }
         Op::Append(at, count) => {
             let id = live_partition(state, *at)?;

@@ -1,8 +1,8 @@
 //! Entries and states that the tests share.
 
-use queen_model::{CommandSpan, Effect, Entry, PartitionCreate, QueueOptions};
+use queen_model::{CommandSpan, Effect, Entry};
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
-use queen_state::State;
+use queen_state::{State, fixtures};
 
 pub(crate) const T: Tenant = Tenant::DEFAULT;
 
@@ -27,13 +27,10 @@ pub(crate) fn apply(state: &mut State, effect: Effect) {
 /// A state with the queue `q`, and partitions that are numbered from 1.
 pub(crate) fn with_partitions(count: u64) -> State {
     let mut state = State::new();
-    let (tenant, queue, created) = (T, "q".to_owned(), Micros(1));
-    let (id, options) = (Uuid([10; 16]), QueueOptions::configured());
-    apply(&mut state, Effect::QueueUpsert { tenant, queue, id, options, created });
+    apply(&mut state, fixtures::queue(Uuid([10; 16]), Micros(1)));
     for id in (1..=count).map(PartitionId) {
-        let (uuid, queue, partition) = (Uuid([11; 16]), "q".to_owned(), format!("p{id}"));
-        let create = PartitionCreate { id, uuid, tenant, queue, partition, created };
-        apply(&mut state, Effect::PartitionCreate(create));
+        let create = fixtures::partition(id, Uuid([11; 16]), "q", &format!("p{id}"), Micros(1));
+        apply(&mut state, create);
     }
     state
 }

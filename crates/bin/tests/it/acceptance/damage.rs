@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::cluster::trio::eventually;
-use crate::dirs::{files, settle};
+use crate::dirs::{files, flip, settle};
 use crate::program::Program;
 use crate::{queen, text};
 
@@ -99,13 +99,6 @@ fn queue_logs(dir: &Path) -> Vec<String> {
     logs
 }
 
-/// Changes one bit of a file's byte.
-fn flip(path: &Path, at: usize) {
-    let mut bytes = std::fs::read(path).unwrap();
-    bytes[at] ^= 0x20;
-    std::fs::write(path, bytes).unwrap();
-}
-
 fn truncate(path: &Path, len: u64) {
     std::fs::OpenOptions::new().write(true).open(path).unwrap().set_len(len).unwrap();
 }
@@ -163,7 +156,7 @@ fn acceptance_4_a_damaged_record_of_a_sealed_file() {
     let dir = killed();
     let logs = queue_logs(dir.path());
     let sealed = log_files(dir.path(), &logs[0]).remove(0);
-    flip(&sealed, 3000);
+    flip(&sealed, 3000, 0x20);
     refuses(dir.path(), &["damaged record at byte", sealed.to_str().unwrap()]);
 
     // Below it the start verifies the file.
@@ -171,7 +164,7 @@ fn acceptance_4_a_damaged_record_of_a_sealed_file() {
     let logs = queue_logs(dir.path());
     let sealed = log_files(dir.path(), &logs[0]).remove(0);
     let at = std::fs::read(&sealed).unwrap().len() / 2;
-    flip(&sealed, at);
+    flip(&sealed, at, 0x20);
     refuses(dir.path(), &["damaged record at byte", sealed.to_str().unwrap()]);
 
     // Beyond the budget everything else is served, and a read of the record names it.
@@ -227,10 +220,10 @@ fn the_start_and_the_doctor_verify_the_newest_sealed_files_within_the_budget() {
     };
     // This budget covers the newest sealed file of both queues.
     let budget = "100000";
-    flip(older, 3000);
+    flip(older, 3000, 0x20);
     assert_eq!(health_once_verified(start(budget, "").unwrap()), 503);
     assert!(start("all", "").unwrap_err().contains(older.to_str().unwrap()));
-    flip(newer, 3000);
+    flip(newer, 3000, 0x20);
     assert!(start(budget, "").unwrap_err().contains(newer.to_str().unwrap()));
 
     let both: &str = format!("{},{}", short_name(older), short_name(newer)).leak();
@@ -254,7 +247,7 @@ fn damage_is_told_with_a_backup_and_can_be_accepted() {
     let dir = stopped();
     let logs = queue_logs(dir.path());
     let sealed = log_files(dir.path(), &logs[0]).remove(0);
-    flip(&sealed, std::fs::read(&sealed).unwrap().len() / 2);
+    flip(&sealed, std::fs::read(&sealed).unwrap().len() / 2, 0x20);
     let backups = tempfile::tempdir().unwrap();
     let name = format!("{}/{}", logs[0], sealed.file_name().unwrap().to_str().unwrap());
     let accepted: &'static str = name.clone().leak();
@@ -286,7 +279,7 @@ fn acceptance_4_a_damaged_record_of_an_active_file_before_a_durable_one() {
     let logs = queue_logs(dir.path());
     let active = log_files(dir.path(), &logs[0]).pop().unwrap();
     assert!(std::fs::metadata(&active).unwrap().len() > 6000, "it has records behind the damage");
-    flip(&active, HEADER + 70);
+    flip(&active, HEADER + 70, 0x20);
     refuses(dir.path(), &["corruption inside acknowledged data", active.to_str().unwrap()]);
 }
 
@@ -389,7 +382,7 @@ fn acceptance_4_a_damaged_store() {
     let places: Vec<usize> = places.collect();
     assert!(!places.is_empty());
     for at in places {
-        flip(&store, at);
+        flip(&store, at, 0x20);
     }
     refuses(dir.path(), &["data.mdb"]);
     std::fs::write(&store, &whole).unwrap();
@@ -428,7 +421,7 @@ fn acceptance_4_a_directory_of_another_replicator_or_a_newer_build() {
     let logs = queue_logs(dir.path());
     let file = log_files(dir.path(), &logs[0]).remove(0);
     // The digit in the magic is the version.
-    flip(&file, 6);
+    flip(&file, 6, 0x20);
     refuses(dir.path(), &["the header of", file.to_str().unwrap()]);
 }
 
@@ -467,7 +460,7 @@ fn a_stop_right_after_damage_of_an_active_file_leaves_damage_that_can_be_accepte
     let node = Program::start(dir.path(), &settings(&[])).unwrap();
     fill(&node, &["one", "two"], 0, 8);
     let active = log_files(dir.path(), &queue_logs(dir.path())[0]).remove(0);
-    flip(&active, 20_000);
+    flip(&active, 20_000, 0x20);
     assert_eq!(drain(&node, "one").1, 500);
     node.stop();
     let accepted = ("QUEEN_DAMAGE_ACCEPTED", short_name(&active));
@@ -485,7 +478,7 @@ fn damage_of_an_active_file_costs_its_record() {
     fill(&node, &["one", "two"], 0, 8);
     let logs = queue_logs(dir.path());
     let active = log_files(dir.path(), &logs[0]).remove(0);
-    flip(&active, 20_000);
+    flip(&active, 20_000, 0x20);
     let (one, status, answer) = drain(&node, "one");
     assert!(status == 500 && one.len() < 8, "{status} {answer}");
     let health = |node: &Program| node.call("GET", "/health", "");

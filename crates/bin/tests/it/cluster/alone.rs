@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::members::{add_voter, at, changed, wait_for_voters};
 use super::trio::Trio;
-use super::{drain, item, push, push_each};
+use super::{drain, item, push, push_each, push_in_turn};
 use crate::dirs::copy;
 use crate::program::Program;
 use crate::{queen, succeeds, text};
@@ -36,9 +36,7 @@ fn marker(trio: &Trio) -> Value {
 #[test]
 fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
     let mut trio = Trio::start(&[]);
-    for number in 0..30 {
-        push(&trio, (number % 3) as usize, number);
-    }
+    push_in_turn(&trio, 0..30);
     trio.wait_until_equal();
     trio.kill_all();
     for node in [1, 2] {
@@ -60,15 +58,13 @@ fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
     assert_eq!(forced["previousNodes"]["2"]["raft"], trio.raft(1));
     push(&trio, 0, 30);
     // Once more changes nothing.
-    trio.kill(0);
-    trio.restart_with(0, &[FORCE]);
+    trio.crash_and_restart(0, &[FORCE]);
     trio.wait_for_line(0, "is already the only member");
     trio.wait_for_health(0, 200);
     assert_eq!(marker(&trio), forced);
     push(&trio, 0, 31);
 
-    trio.kill(0);
-    trio.restart(0);
+    trio.crash_and_restart(0, &[]);
     grow(&mut trio, false);
     push(&trio, 2, 32);
     trio.kill(0);
@@ -92,9 +88,7 @@ fn the_last_disk_of_three_is_forced_to_go_on_and_the_cluster_grows_again() {
 #[test]
 fn a_cluster_is_restored_from_a_copy_of_any_of_its_nodes() {
     let mut trio = Trio::start(&[]);
-    for number in 0..30 {
-        push(&trio, (number % 3) as usize, number);
-    }
+    push_in_turn(&trio, 0..30);
     trio.wait_until_equal();
     let kept = tempfile::tempdir().unwrap();
     trio.terminate(1);
@@ -110,8 +104,7 @@ fn a_cluster_is_restored_from_a_copy_of_any_of_its_nodes() {
     assert!(log.contains("directory belongs to node 2, but this is node 1"), "{log}");
     trio.restart_with(0, &[FORCE]);
     trio.wait_for_health(0, 200);
-    trio.kill(0);
-    trio.restart(0);
+    trio.crash_and_restart(0, &[]);
     grow(&mut trio, false);
     push(&trio, 1, 30);
     assert_eq!(drain(&trio, &[2, 0, 1]), (0..=30).collect::<Vec<u64>>());
@@ -158,8 +151,7 @@ fn the_directory_of_a_node_alone_becomes_a_clusters() {
     // It knows the ids of before.
     push(&trio, 0, 7);
     grow(&mut trio, true);
-    trio.kill(0);
-    trio.restart_with(0, &untold);
+    trio.crash_and_restart(0, &untold);
     trio.wait_until_equal();
     push(&trio, 2, 21);
     assert_eq!(drain(&trio, &[1, 2]), (0..=21).collect::<Vec<u64>>());
@@ -170,9 +162,7 @@ fn the_directory_of_a_node_alone_becomes_a_clusters() {
 #[test]
 fn a_cluster_is_restored_from_its_backup() {
     let mut trio = Trio::start(&[]);
-    for number in 0..30 {
-        push(&trio, (number % 3) as usize, number);
-    }
+    push_in_turn(&trio, 0..30);
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("backup.tar");
     let file = file.to_str().unwrap();
@@ -206,8 +196,7 @@ fn a_cluster_is_restored_from_its_backup() {
     trio.restart_with(0, &[FORCE]);
     trio.expect_log(0, "ERROR", &["UNSAFE RECOVERY"]);
     trio.wait_for_health(0, 200);
-    trio.kill(0);
-    trio.restart(0);
+    trio.crash_and_restart(0, &[]);
     grow(&mut trio, true);
     trio.kill_all();
     let log = trio.refused_start(0, &[FORCE]);
@@ -221,8 +210,7 @@ fn a_cluster_is_restored_from_its_backup() {
 
 #[test]
 fn a_history_that_was_given_up_is_not_gone_on_with() {
-    let mut trio = Trio::start(&[]);
-    push(&trio, 0, 0);
+    let mut trio = Trio::with_message(&[]);
     trio.wait_until_equal();
     trio.kill(0);
     // The others go on, and are lost for a while.

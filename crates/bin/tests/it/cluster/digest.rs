@@ -6,8 +6,8 @@ use queen_state::Keyspace;
 use queen_store::{Change, Checkpoint, LmdbOptions, LmdbStore};
 use serde_json::Value;
 
-use super::push;
 use super::trio::{Trio, wait};
+use super::{push, push_in_turn};
 
 const DIGEST: &str = "/api/v1/system/raft/digest?timeoutMs=20000";
 
@@ -35,9 +35,7 @@ fn forget_key(dir: &Path) {
 #[test]
 fn a_node_whose_rows_are_not_those_of_the_others_stops() {
     let mut trio = Trio::start(&[]);
-    for number in 0..9 {
-        push(&trio, number % 3, number as u64);
-    }
+    push_in_turn(&trio, 0..9);
     trio.ask_until_taken(1, "PUT", "/api/v1/kv/n/k", r#"{"value":1,"forever":true}"#);
     let same = compare(&trio, 2);
     let members = same["members"].as_array().unwrap();

@@ -1,12 +1,9 @@
 //! Ephemeral queues of three nodes: the leader's, through any node.
 
-use std::io::Write;
-use std::net::TcpStream;
-
 use serde_json::{Value, json};
 
 use super::trio::{Trio, wait};
-use crate::client::call_at;
+use crate::client::{call_at, send_raw};
 
 const POP: &str = "/api/v1/ephemeral/pop?queue=q&group=g";
 
@@ -18,8 +15,7 @@ fn get(trio: &Trio, node: usize, rest: &str) -> Value {
 #[test]
 fn another_leader_begins_with_the_declared_queues_and_nothing_in_them() {
     let mut trio = Trio::start(&[]);
-    let leader = trio.leader();
-    let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let [leader, one, other] = trio.leader_first();
     let declare = json!({"queue":"q","options":{"maxLength":7}}).to_string();
     trio.ask_until_taken(one, "POST", "/api/v1/ephemeral/configure", &declare);
     let push = r#"{"queue":"q","messages":[{"payload":1},{"payload":2}]}"#;
@@ -29,8 +25,7 @@ fn another_leader_begins_with_the_declared_queues_and_nothing_in_them() {
     let id = popped["messages"][0]["id"].clone();
     assert_eq!(popped["messages"][0]["payload"], 1);
     assert_eq!(get(&trio, leader, "queues"), get(&trio, other, "queues"), "it is one queue");
-    let mut stream = TcpStream::connect(trio.http(one)).unwrap();
-    stream.write_all(b"HEAD /api/v1/ephemeral/queues HTTP/1.0\r\n\r\n").unwrap();
+    let stream = send_raw(trio.http(one), b"HEAD /api/v1/ephemeral/queues HTTP/1.0\r\n\r\n");
     let head = std::io::read_to_string(stream).unwrap();
     let length = trio.call(one, "GET", "/api/v1/ephemeral/queues", "").1.len();
     assert!(head.contains(&format!("content-length: {length}\r\n")), "{head}");

@@ -27,8 +27,7 @@ fn a_full_leader_refuses_what_a_node_with_room_has_prepared() {
     let leader = trio.leader();
     trio::wait(|| push(&trio, leader).0 == 507, || "the leader has room".to_owned());
     let follower = (leader + 1) % 3;
-    trio.kill(follower);
-    trio.restart_with(follower, &ROOMY);
+    trio.crash_and_restart(follower, &ROOMY);
     trio.wait_for_health(follower, 200);
     let (status, answer) = push(&trio, follower);
     assert!(status == 507 && answer.contains("storage_full"), "{status} {answer}");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::members::{add_voter, changed, wait_for_voters};
 use super::trio::{Trio, wait};
-use super::{drain, push, push_each};
+use super::{drain, push, push_each, push_in_turn};
 use crate::dirs::copy;
 
 /// How long a write waits for a leader that does not come.
@@ -46,11 +46,8 @@ fn replaced(trio: &Trio, lost: usize, through: usize) {
 #[test]
 fn an_empty_directory_under_an_old_number_serves_nobody_and_never_counts() {
     let mut trio = Trio::start(&[SOON, PUSH_SOON]);
-    for number in 0..20 {
-        push(&trio, (number % 3) as usize, number);
-    }
-    let leader = trio.leader();
-    let lost = (leader + 1) % 3;
+    push_in_turn(&trio, 0..20);
+    let [leader, lost, _] = trio.leader_first();
     trio.wipe(lost);
     trio.restart(lost);
     let advice = format!("DELETE /api/v1/system/raft/membership/members/{}", lost + 1);
@@ -83,8 +80,7 @@ fn an_older_copy_is_refused(is_running: bool) {
     // The copy of a node at work must not fall into a checkpoint.
     let mut trio = Trio::start(&[("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000"), SOON, PUSH_SOON]);
     push_each(&trio, 0, 0..10);
-    let leader = trio.leader();
-    let lost = (leader + 1) % 3;
+    let [leader, lost, _] = trio.leader_first();
     trio.wait_until_equal();
     let kept = tempfile::tempdir().unwrap();
     if is_running {
@@ -137,8 +133,7 @@ fn a_cluster_is_founded_when_every_listed_node_has_answered() {
 #[test]
 fn lost_disks_found_no_cluster_while_somebody_refuses_them() {
     let started = Instant::now();
-    let mut trio = Trio::start(&[]);
-    push(&trio, 0, 0);
+    let mut trio = Trio::with_message(&[]);
     trio.wait_until_equal();
     for node in [0, 1] {
         trio.wipe(node);

@@ -8,10 +8,8 @@ use super::trio::{Trio, wait, wait_or};
 
 #[test]
 fn a_follower_that_was_removed_says_so() {
-    let trio = Trio::start(&[]);
-    push(&trio, 0, 0);
-    let leader = trio.leader();
-    let (removed, through) = ((leader + 1) % 3, (leader + 2) % 3);
+    let trio = Trio::with_message(&[]);
+    let [_, removed, through] = trio.leader_first();
     let path = format!("/members/{}", removed + 1);
     changed(&trio, through, "DELETE", &path, &Value::Null);
     let reason = || trio.health(removed).1["reason"].as_str().unwrap_or_default().to_owned();
@@ -27,10 +25,8 @@ fn a_follower_that_was_removed_says_so() {
 /// It had caught up, and then ended: with its vote the others would depend on it.
 #[test]
 fn a_learner_that_does_not_answer_gets_no_vote() {
-    let mut trio = Trio::start(&[]);
-    push(&trio, 0, 0);
-    let leader = trio.leader();
-    let (learner, through) = ((leader + 1) % 3, (leader + 2) % 3);
+    let mut trio = Trio::with_message(&[]);
+    let [_, learner, through] = trio.leader_first();
     let path = format!("/members/{}", learner + 1);
     changed(&trio, through, "DELETE", &path, &Value::Null);
     trio.wipe(learner);

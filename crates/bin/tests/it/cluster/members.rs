@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::trio::{Trio, Writer, wait, wait_or};
-use super::{drain, push};
+use super::{drain, push, push_in_turn};
+use crate::client::rows;
 
 const PATH: &str = "/api/v1/system/raft/membership";
 
@@ -65,11 +66,8 @@ pub(super) fn wait_for_voters(trio: &Trio, node: usize, voters: &[u64]) {
 #[test]
 fn a_node_that_lost_its_disk_is_replaced_and_can_stand_alone() {
     let mut trio = Trio::start(&[("QUEEN_RAFT_SEGMENT_BYTES", "65536")]);
-    for number in 0..100 {
-        push(&trio, (number % 3) as usize, number);
-    }
-    let leader = trio.leader();
-    let (lost, through) = ((leader + 1) % 3, (leader + 2) % 3);
+    push_in_turn(&trio, 0..100);
+    let [leader, lost, through] = trio.leader_first();
     let pusher = Writer::through(vec![trio.http(leader), trio.http(through)], 100);
 
     let left = changed(&trio, through, "DELETE", &format!("/members/{}", lost + 1), &Value::Null);
@@ -106,10 +104,8 @@ fn a_node_that_lost_its_disk_is_replaced_and_can_stand_alone() {
 
 #[test]
 fn the_leader_can_be_removed_and_comes_back_as_a_learner_of_the_next() {
-    let trio = Trio::start(&[]);
-    push(&trio, 0, 0);
-    let first = trio.leader();
-    let through = (first + 1) % 3;
+    let trio = Trio::with_message(&[]);
+    let [first, through, _] = trio.leader_first();
     let left = changed(&trio, through, "DELETE", &format!("/members/{}", first + 1), &Value::Null);
     assert!(!left["voters"].as_array().unwrap().contains(&json!(first + 1)), "{left}");
     push(&trio, through, 1);
@@ -127,10 +123,8 @@ fn the_leader_can_be_removed_and_comes_back_as_a_learner_of_the_next() {
 
 #[test]
 fn what_must_not_be_done_is_refused_with_its_code() {
-    let mut trio = Trio::start(&[]);
-    push(&trio, 0, 0);
-    let leader = trio.leader();
-    let (through, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let mut trio = Trio::with_message(&[]);
+    let [leader, through, third] = trio.leader_first();
     let refuse = |trio: &Trio, method: &str, path: &str, body: Value, status: u16, code: &str| {
         let (found, answer) = change(trio, through, method, path, &body);
         assert_eq!((found, &answer["code"]), (status, &json!(code)), "{method} {path}: {answer}");
@@ -211,8 +205,7 @@ fn what_must_not_be_done_is_refused_with_its_code() {
 /// What the lines of the recovery page read, field by field.
 #[test]
 fn the_lines_of_the_recovery_page_find_what_they_read() {
-    let trio = Trio::start(&[]);
-    push(&trio, 0, 0);
+    let trio = Trio::with_message(&[]);
     trio.wait_until_equal();
     let leader = trio.leader() + 1;
     let mut terms = BTreeSet::new();
@@ -230,10 +223,7 @@ fn the_lines_of_the_recovery_page_find_what_they_read() {
     for node in 0..3 {
         let shown = membership(&trio, node);
         let row = |node: u64| json!({"nodeId": node, "live": true, "lag": 0});
-        let read: Vec<Value> = shown["members"]
-            .as_array()
-            .unwrap()
-            .iter()
+        let read: Vec<Value> = rows(&shown["members"])
             .map(|m| json!({"nodeId": m["nodeId"], "live": m["live"], "lag": m["lag"]}))
             .collect();
         assert_eq!(shown["leader"], leader);

@@ -60,8 +60,7 @@ impl Proxied {
 #[test]
 fn a_follower_that_cannot_connect_to_the_leader_says_so_and_refuses_requests() {
     let Proxied { trio, raft, http, direct } = Proxied::start();
-    let leader = trio.leader();
-    let follower = (leader + 1) % 3;
+    let [leader, follower, _] = trio.leader_first();
     let term = || trio.health(follower).1["raft"]["term"].clone();
     let first_term = term();
     for (port, proxy, mode) in [

@@ -33,13 +33,12 @@ fn overwritten_stream_state_is_reclaimed_on_every_node() {
 
 #[test]
 fn a_member_hold_continues_after_a_restart_and_under_another_leader() {
-    let mut trio = Trio::start(&[
+    let mut trio = Trio::with_message(&[
         ("QUEEN_RAFT_LOG_KEEP", "0"),
         ("QUEEN_RAFT_DURABLE_EVERY_MS", "50"),
         ("QUEEN_RAFT_MEMBER_HOLD_S", "3600"),
         ("QUEEN_RAFT_MEMBER_HOLD_DISK_PCT", "100"),
     ]);
-    push(&trio, 0, 0);
     trio.wait_until_equal();
     trio.kill(2);
     push(&trio, 0, 1);

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::trio::{Trio, Writer, wait, wait_or};
 use super::{EAGER, item, push};
-use crate::client::call_at;
+use crate::client::{call_at, send_raw};
 
 const OLD: &str = "the old token";
 const NEW: &str = "the new token";
@@ -79,20 +79,13 @@ fn roll_out(trio: &Trio, line: &str, change: impl FnOnce()) {
     }
 }
 
-/// Kills a node and starts it with other settings.
-fn restart(trio: &mut Trio, node: usize, settings: &[(&str, &str)]) {
-    trio.kill(node);
-    trio.restart_with(node, settings);
-}
-
 #[test]
 fn certificates_the_ca_and_the_token_are_rotated_without_a_failed_write() {
     let authorities = ["old", "new"].map(|name| Authority::new(name).unwrap());
     let [old, new] = authorities.each_ref().map(issue);
     let secrets = Secrets::new(&old, OLD);
     let mut trio = Trio::start(&secrets.settings("require"));
-    let leader = trio.leader();
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let [leader, follower, other] = trio.leader_first();
     trio.wait_until_equal();
     let address = trio.http(follower);
     let writer = Writer::start(0, move |number| {
@@ -120,13 +113,13 @@ fn certificates_the_ca_and_the_token_are_rotated_without_a_failed_write() {
 
     // New connections work with the new secrets only.
     let old_token = Secrets::new(&new, OLD);
-    restart(&mut trio, other, &old_token.settings("require"));
+    trio.crash_and_restart(other, &old_token.settings("require"));
     let different = format!("node {} has a different QUEEN_RAFT_TOKEN", other + 1);
     trio.expect_log(leader, "WARN", &[&different, REFUSED]);
     let old_ca = Secrets::new(&Issued { ca: format!("{}{}", old.ca, new.ca), ..old }, NEW);
-    restart(&mut trio, other, &old_ca.settings("require"));
+    trio.crash_and_restart(other, &old_ca.settings("require"));
     trio.expect_log(leader, "WARN", &["the TLS handshake with", "UnknownIssuer"]);
-    restart(&mut trio, other, &[]);
+    trio.crash_and_restart(other, &[]);
     writer.advance();
     let count = writer.finish();
     trio.wait_until_equal();
@@ -169,7 +162,7 @@ fn both_sides_log_why_tls_fails() {
     trio.restart_with(0, &secrets.settings("require"));
 
     let other_ca = Secrets::new(&issue(&Authority::new("other").unwrap()), OLD);
-    restart(&mut trio, 1, &other_ca.settings("require"));
+    trio.crash_and_restart(1, &other_ca.settings("require"));
     for node in [0, 1] {
         trio.expect_log(
             node,
@@ -183,11 +176,11 @@ fn both_sides_log_why_tls_fails() {
     let other_name = Secrets::new(&authority.issue(&["localhost"]).unwrap(), OLD);
     let peers = format!("2={}/{}", trio.raft(1), trio.http(1)).replace("127.0.0.1", "localhost");
     let listed = [("QUEEN_RAFT_PEERS", &*peers), ("QUEEN_RAFT_JOIN", "true")];
-    restart(&mut trio, 1, &[&other_name.settings("require")[..], &listed].concat());
+    trio.crash_and_restart(1, &[&other_name.settings("require")[..], &listed].concat());
     trio.expect_log(0, "WARN", &["certificate not valid for name", "TLS with node 2"]);
     trio.expect_log(1, "WARN", &["received fatal alert: BadCertificate", REFUSED]);
 
-    restart(&mut trio, 1, &[]);
+    trio.crash_and_restart(1, &[]);
     trio.expect_log(
         0,
         "WARN",
@@ -218,11 +211,7 @@ fn a_snapshot_is_sent_over_tls_while_handshakes_stall() {
     assert_eq!(trio.wait_for_end(away).0, Some(75));
 
     // More than may wait at once: the oldest are closed, and the member gets through.
-    let stall = |_| {
-        let mut stream = TcpStream::connect(trio.raft(leader)).unwrap();
-        stream.write_all(&[0x16, 3, 1, 1, 0]).unwrap();
-        stream
-    };
+    let stall = |_| send_raw(trio.raft(leader), &[0x16, 3, 1, 1, 0]);
     let mut stalled: Vec<TcpStream> = (0..300).map(stall).collect();
     assert_eq!(stalled[0].read(&mut [0]).unwrap_or(0), 0);
     trio.restart(away);

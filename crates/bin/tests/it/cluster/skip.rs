@@ -111,8 +111,7 @@ fn a_cluster_leaves_out_what_every_node_refuses() {
     let mut trio = Trio::start(&[]);
     push_each(&trio, 0, 0..3);
     trio.wait_until_equal();
-    let last = trio.leader();
-    let (next, away) = ((last + 1) % 3, (last + 2) % 3);
+    let [last, next, away] = trio.leader_first();
     // Whoever led last has the longest log, and with one entry more only it can lead.
     for node in [next, away, last] {
         trio.terminate(node);

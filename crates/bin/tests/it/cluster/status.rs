@@ -23,8 +23,7 @@ fn an_outage_stays_visible_after_a_restart() {
     let mut trio = Trio::start(&[]);
     push(&trio, 0, 1);
     trio.wait_until_equal();
-    let leader = trio.leader();
-    let (follower, lost) = ((leader + 1) % 3, (leader + 2) % 3);
+    let [leader, follower, lost] = trio.leader_first();
     let of_lost = |name: &str| format!("queen_raft_peer_{name}{{peer=\"{}\"}}", lost + 1);
     let replicated = |direction: &str| {
         format!(

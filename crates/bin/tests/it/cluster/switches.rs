@@ -16,8 +16,7 @@ fn put(trio: &Trio, node: usize) -> (u16, Value) {
 fn a_switch_that_is_turned_through_a_follower_holds_on_every_node() {
     let mut trio = Trio::start(&[]);
     trio.ask_until_taken(0, "PUT", "/api/v1/kv/n/k", PUT);
-    let leader = trio.leader();
-    let follower = (leader + 1) % 3;
+    let [leader, follower, _] = trio.leader_first();
     trio.ask_until_taken(follower, "POST", SWITCHES, r#"{"kv":false}"#);
     for node in 0..3 {
         let (status, answer) = put(&trio, node);

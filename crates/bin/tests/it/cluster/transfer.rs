@@ -17,10 +17,8 @@ fn is_polling(trio: &Trio, through: usize) -> bool {
 
 #[test]
 fn leadership_moves_to_a_live_voter_through_any_node() {
-    let mut trio = Trio::start(&[]);
-    push(&trio, 0, 0);
-    let first = trio.leader();
-    let (second, third) = ((first + 1) % 3, (first + 2) % 3);
+    let mut trio = Trio::with_message(&[]);
+    let [first, second, third] = trio.leader_first();
     until_taken(&trio.http(second), "GET", "/api/v1/pop/queue/idle?consumerGroup=g", "");
     assert!(is_polling(&trio, third));
     assert_eq!(transfer(&trio, third, 9).1["code"], "not_a_voter");

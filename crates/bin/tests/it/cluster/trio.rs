@@ -79,6 +79,13 @@ impl Trio {
         trio
     }
 
+    /// The same, after [`super::item`] 0 was pushed through node 0.
+    pub(crate) fn with_message(settings: &[(&str, &str)]) -> Self {
+        let trio = Self::start(settings);
+        super::push(&trio, 0, 0);
+        trio
+    }
+
     pub(crate) fn dir(&self, node: usize) -> PathBuf {
         self.cluster.options(node).unwrap().directory.clone()
     }
@@ -136,6 +143,12 @@ impl Trio {
 
     pub(crate) fn kill_all(&mut self) {
         self.cluster.kill_all();
+    }
+
+    /// Kills a node and starts it with more settings.
+    pub(crate) fn crash_and_restart(&mut self, node: usize, settings: &[(&str, &str)]) {
+        self.kill(node);
+        self.restart_with(node, settings);
     }
 
     /// Kills a node and deletes its data.
@@ -254,6 +267,12 @@ impl Trio {
             leaders.next().filter(|_| leaders.next().is_none())
         };
         poll(WAIT_MAX, only_leader).unwrap_or_else(|| panic!("there is no leader"))
+    }
+
+    /// The [leader](Trio::leader), and then the two nodes that follow it in number.
+    pub(crate) fn leader_first(&self) -> [usize; 3] {
+        let leader = self.leader();
+        [leader, (leader + 1) % 3, (leader + 2) % 3]
     }
 
     /// Waits until all nodes have applied the same entries.

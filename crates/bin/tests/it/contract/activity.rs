@@ -31,8 +31,7 @@ fn is_polling(rig: &mut Rig) -> Vec<bool> {
 
 #[test]
 fn each_reason_is_explained() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"retryDelay": 600_000}));
+    let mut rig = Rig::with_queue("q", &json!({"retryDelay": 600_000}));
     rig.pop("q", ALL);
     rig.push("q", "p", 0..3);
     assert_eq!(check(&mut rig, "queue=q", "ready", "Ready")["lag"], 3);

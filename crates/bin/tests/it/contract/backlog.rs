@@ -17,8 +17,7 @@ fn fill_partitions(rig: &mut Rig, queue: &str, partitions: u32) {
 
 #[test]
 fn a_new_group_has_exactly_the_later_messages_pending() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..100);
+    let mut rig = Rig::with_messages("q", 0..100);
     assert_eq!(metric(&rig, r#"queen_queue_waiting_messages{queue="q"}"#), Some(100));
     assert!(rig.pop("q", "consumerGroup=g&subscriptionMode=new").is_empty());
     assert_eq!(rig.client.get("/api/v1/consumer-groups/g")["q"]["partitions"], json!([]));

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed};
-use crate::client::Client;
+use crate::client::{Client, rows};
 use crate::cluster::trio::eventually;
+use crate::dirs::flip;
 use crate::program::Program;
 
 const MIB: usize = 1 << 20;
@@ -104,12 +105,8 @@ fn a_conflating_group_takes_the_newest_also_without_a_lease() {
     rig.push("q", "p", 1..10);
     let answer = rig.client.get("/api/v1/pop/queue/q?consumerGroup=g&autoAck=true&batch=100");
     assert_eq!(answer["conflation"], true, "{answer}");
-    let ids: Vec<&Value> = answer["messages"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|message| &message["data"]["id"])
-        .collect();
+    let ids: Vec<&Value> =
+        rows(&answer["messages"]).map(|message| &message["data"]["id"]).collect();
     assert_eq!(ids, [9]);
     let depth = rig.client.get("/api/v1/resources/queues/q/depth?group=g");
     assert_eq!(depth["pending"], 0, "{depth}");
@@ -117,8 +114,7 @@ fn a_conflating_group_takes_the_newest_also_without_a_lease() {
 
 #[test]
 fn a_page_of_large_dead_letters_is_short_and_the_next_goes_on() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"deadLetterQueue": true}));
+    let mut rig = Rig::with_queue("q", &json!({"deadLetterQueue": true}));
     for id in 0..12 {
         push_large(&mut rig, "p", id, MIB);
     }
@@ -183,8 +179,7 @@ fn a_pop_counts_names_and_ids_as_they_are_written() {
 
 #[test]
 fn a_page_of_letters_counts_reasons_as_they_are_written() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"deadLetterQueue": true}));
+    let mut rig = Rig::with_queue("q", &json!({"deadLetterQueue": true}));
     rig.push("q", "p", 0..500);
     let messages = rig.pop("q", "batch=500");
     let acks: Vec<Value> = messages
@@ -208,8 +203,7 @@ fn a_page_of_letters_counts_reasons_as_they_are_written() {
 
 #[test]
 fn positions_that_would_be_too_much_are_refused() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..1);
+    let mut rig = Rig::with_messages("q", 0..1);
     let position = json!({"queue": "q", "partition": "p", "consumerGroup": "g", "offset": 0,
         "metadata": "\u{1}".repeat(4096)});
     let done = rig.client.post("/api/v1/transaction", &json!({ "positions": [position] }));
@@ -244,8 +238,7 @@ fn changed_partitions_with_long_names_come_page_by_page() {
 
 #[test]
 fn a_long_reason_is_cut_and_a_long_note_refused() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"deadLetterQueue": true}));
+    let mut rig = Rig::with_queue("q", &json!({"deadLetterQueue": true}));
     rig.push("q", "p", 0..1);
     let message = rig.pop("q", "").remove(0);
     let ack = json!({"transactionId": message["transactionId"], "partitionId": message["partitionId"],
@@ -335,9 +328,7 @@ fn damage_that_nobody_reads_is_found_and_said() {
     eventually(|| ["qidx", "qhsh"].iter().all(|side| log.with_extension(side).exists()));
     node.stop();
 
-    let mut bytes = std::fs::read(&log).unwrap();
-    bytes[30_000] ^= 1;
-    std::fs::write(&log, &bytes).unwrap();
+    flip(&log, 30_000, 1);
 
     let unverified = [&small[..], &[("QUEEN_QLOG_VERIFY_BYTES", "0")]].concat();
     let node = Program::start(dir.path(), &unverified).unwrap();

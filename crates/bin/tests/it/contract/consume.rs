@@ -26,8 +26,7 @@ fn up_to(end: u64) -> Vec<u64> {
 
 #[test]
 fn consumer_pops_and_acks() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..1);
+    let mut rig = Rig::with_messages("q", 0..1);
     assert_eq!(drain(&mut rig, "q", None, ""), [0]);
 }
 
@@ -44,8 +43,7 @@ fn consumer_with_partition() {
 
 #[test]
 fn consumer_batch_consume() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..3);
+    let mut rig = Rig::with_messages("q", 0..3);
     assert_eq!(numbers(&rig.pop("q", "batch=10")), [0, 1, 2]);
 }
 
@@ -63,8 +61,7 @@ fn consumer_ordering_one_by_one_and_in_a_batch() {
 #[test]
 fn consumer_ordering_concurrency() {
     for batch in [1, 10] {
-        let mut rig = Rig::new();
-        rig.push("q", "p", 0..100);
+        let rig = Rig::with_messages("q", 0..100);
         let (sender, handled) = std::sync::mpsc::channel();
         let workers: Vec<_> = (0..10)
             .map(|_| {
@@ -97,8 +94,7 @@ fn consumer_ordering_concurrency() {
 
 #[test]
 fn consumer_group() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..100);
+    let mut rig = Rig::with_messages("q", 0..100);
     for group in ["a", "b"] {
         let query = format!("consumerGroup={group}&subscriptionMode=from_beginning&batch=30");
         assert_eq!(drain(&mut rig, "q", Some(group), &query), up_to(100));
@@ -107,8 +103,7 @@ fn consumer_group() {
 
 #[test]
 fn consumer_group_with_partition() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..100);
+    let mut rig = Rig::with_messages("q", 0..100);
     for group in ["a", "b"] {
         let path = format!(
             "/api/v1/pop/queue/q/partition/p?consumerGroup={group}&subscriptionMode=from_beginning&batch=100"
@@ -129,8 +124,7 @@ fn batch_consume_of_ten_thousand() {
 
 #[test]
 fn retries_charge_a_call_once_and_a_group_alone() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"retryLimit": 3}));
+    let mut rig = Rig::with_queue("q", &json!({"retryLimit": 3}));
     rig.push("q", "p", 0..100);
     let query = "consumerGroup=a&subscriptionMode=all&batch=100";
     for attempt in 1..=2 {
@@ -148,8 +142,7 @@ fn retries_charge_a_call_once_and_a_group_alone() {
 
 #[test]
 fn auto_renew_lease() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"leaseTime": 2}));
+    let mut rig = Rig::with_queue("q", &json!({"leaseTime": 2}));
     rig.push("q", "p", 0..1);
     let messages = rig.pop("q", "");
     let lease = messages[0]["leaseId"].as_str().unwrap();
@@ -197,8 +190,7 @@ fn consumer_multi_partition_default_one() {
 #[test]
 fn consumer_trace_errors_do_no_harm() {
     // Clients swallow what a trace answers; it must not end their connection.
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..1);
+    let mut rig = Rig::with_messages("q", 0..1);
     let (status, _) = rig.client.send("POST", "/api/v1/traces", r#"{"transactionId":"p-0"}"#);
     assert!((200..500).contains(&status));
     assert_eq!(numbers(&rig.pop("q", "")), [0]);

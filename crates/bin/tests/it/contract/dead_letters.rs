@@ -47,8 +47,7 @@ fn a_delete_removes_exactly_what_the_same_get_lists() {
 
 #[test]
 fn a_bulk_replay_keeps_the_order_and_reaches_only_the_failed_group() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..5);
+    let mut rig = Rig::with_messages("q", 0..5);
     fail_all(&mut rig);
     assert_eq!(drain(&mut rig, "consumerGroup=done"), [0, 1, 2, 3, 4]);
     assert_eq!(drain(&mut rig, "consumerGroup=late&subscriptionFrom=now"), [0; 0]);
@@ -87,8 +86,7 @@ fn a_bulk_replay_keeps_the_order_and_reaches_only_the_failed_group() {
 
 #[test]
 fn a_replay_to_a_deleted_group_keeps_the_dead_letter() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..2);
+    let mut rig = Rig::with_messages("q", 0..2);
     fail_all(&mut rig);
     rig.client.send("DELETE", "/api/v1/consumer-groups/g", "");
     assert_eq!(
@@ -100,8 +98,7 @@ fn a_replay_to_a_deleted_group_keeps_the_dead_letter() {
 
 #[test]
 fn each_limit_deletes_the_oldest() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..5);
+    let mut rig = Rig::with_messages("q", 0..5);
     fail_all(&mut rig);
     let limits: [(_, &[u64]); 3] = [
         (("QUEEN_DLQ_MAX_ROWS_PER_QUEUE", "3"), &[4, 3, 2]),

@@ -15,8 +15,7 @@ fn assert_warns(rig: &Rig, expected: &str) {
 
 #[test]
 fn a_seek_takes_its_target_from_the_query_string_or_the_body() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..2);
+    let mut rig = Rig::with_messages("q", 0..2);
     for (query, body, expected) in [
         ("timestamp=latest", "", 0),
         ("timestamp=2020-01-01", "", 2),
@@ -35,8 +34,7 @@ fn a_seek_takes_its_target_from_the_query_string_or_the_body() {
 
 #[test]
 fn a_destructive_route_refuses_what_it_would_ignore() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..3);
+    let mut rig = Rig::with_messages("q", 0..3);
     rig.pop("q", &format!("{CONSUME}&batch=1"));
     for (method, path, body) in [
         ("POST", &*format!("{SEEK}?timestmap=2020-01-01"), ""),
@@ -96,8 +94,7 @@ fn input_without_effect_is_named_in_a_warning() {
 
 #[test]
 fn an_ack_is_not_misread() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..1);
+    let mut rig = Rig::with_messages("q", 0..1);
     let pop = "consumerGroup=g&subscriptionMode=all";
     for status in ["nack", "error"] {
         let messages = rig.pop("q", pop);
@@ -121,8 +118,7 @@ fn an_ack_is_not_misread() {
 
 #[test]
 fn an_offset_lookup_takes_earliest_and_latest() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..3);
+    let mut rig = Rig::with_messages("q", 0..3);
     let entries =
         ["earliest", "latest"].map(|at| json!({"queue": "q", "partition": "p", "timestamp": at}));
     let found = rig.client.post("/api/v1/fetch/offsets", &json!({"entries": entries}));
@@ -131,8 +127,7 @@ fn an_offset_lookup_takes_earliest_and_latest() {
 
 #[test]
 fn a_failure_that_a_later_ack_has_overtaken_is_not_confirmed() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..2);
+    let mut rig = Rig::with_messages("q", 0..2);
     let messages = rig.pop("q", "");
     for _repeat in 0..2 {
         assert!(all_succeed(&rig.ack(None, &messages[1..], "dlq")));

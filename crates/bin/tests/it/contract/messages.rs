@@ -44,8 +44,7 @@ fn push_message_with_transaction_id() {
 #[test]
 fn push_buffered_message() {
     // A client's buffer is one push of all its messages: nothing before it, everything after it.
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({}));
+    let mut rig = Rig::with_queue("q", &json!({}));
     assert!(rig.pop("q", "batch=10").is_empty());
     rig.push("q", "p", 0..3);
     assert_eq!(numbers(&rig.pop("q", "batch=10")), [0, 1, 2]);
@@ -53,15 +52,13 @@ fn push_buffered_message() {
 
 #[test]
 fn push_max_queue_size() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"maxSize": 10}));
+    let mut rig = Rig::with_queue("q", &json!({"maxSize": 10}));
     assert_eq!(statuses(&rig.push("q", "p", 0..20)), vec!["queued"; 20]);
 }
 
 #[test]
 fn push_delayed_message() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"delayedProcessing": 2}));
+    let mut rig = Rig::with_queue("q", &json!({"delayedProcessing": 2}));
     rig.push("q", "p", 0..1);
     assert!(rig.pop("q", "").is_empty());
     assert_eq!(numbers(&rig.pop("q", "wait=true&timeout=30000")), [0]);
@@ -69,8 +66,7 @@ fn push_delayed_message() {
 
 #[test]
 fn push_window_buffer() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"windowBuffer": 2}));
+    let mut rig = Rig::with_queue("q", &json!({"windowBuffer": 2}));
     for n in 0..3 {
         rig.push("q", "p", n..n + 1);
     }
@@ -103,8 +99,7 @@ fn push_encrypted_payload() {
 
 #[test]
 fn pop_empty_and_non_empty_queue() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({}));
+    let mut rig = Rig::with_queue("q", &json!({}));
     assert!(rig.pop("q", "wait=false").is_empty());
     rig.push("q", "p", 0..1);
     assert_eq!(numbers(&rig.pop("q", "")), [0]);
@@ -112,8 +107,7 @@ fn pop_empty_and_non_empty_queue() {
 
 #[test]
 fn pop_with_wait() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({}));
+    let mut rig = Rig::with_queue("q", &json!({}));
     let mut other = rig.another();
     let (sender, popped) = channel();
     let waiting = std::thread::spawn(move || {
@@ -127,16 +121,14 @@ fn pop_with_wait() {
 
 #[test]
 fn pop_with_ack() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..1);
+    let mut rig = Rig::with_messages("q", 0..1);
     let messages = rig.pop("q", "wait=false");
     assert!(all_succeed(&rig.ack(None, &messages, "completed")));
 }
 
 #[test]
 fn pop_with_ack_reconsume() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"leaseTime": 1}));
+    let mut rig = Rig::with_queue("q", &json!({"leaseTime": 1}));
     rig.push("q", "p", 0..2);
     for n in 0..2 {
         let messages = rig.pop("q", "batch=1");
@@ -148,8 +140,7 @@ fn pop_with_ack_reconsume() {
 
 #[test]
 fn pop_with_commit_on_delivery() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..1);
+    let mut rig = Rig::with_messages("q", 0..1);
     let messages = rig.pop("q", "autoAck=true");
     assert_eq!(messages[0]["leaseId"], "");
     let path = format!("/api/v1/messages/{}/p-0", messages[0]["partitionId"].as_str().unwrap());

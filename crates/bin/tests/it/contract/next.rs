@@ -29,8 +29,7 @@ fn binary(head: &Value) -> Vec<u8> {
 
 #[test]
 fn each_kind_of_write_returns_the_next_batch_of_its_partition() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..5);
+    let mut rig = Rig::with_messages("q", 0..5);
     let first = rig.pop("q", FIRST).remove(0);
     let acked = rig.client.post(ACK, &ack_of(&first));
     assert_eq!((&acked["result"][0]["success"], numbers(next(&acked))), (&json!(true), vec![1]));
@@ -54,8 +53,7 @@ fn each_kind_of_write_returns_the_next_batch_of_its_partition() {
 
 #[test]
 fn an_invalid_request_applies_nothing() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..2);
+    let mut rig = Rig::with_messages("q", 0..2);
     let named = ack_of(&rig.pop("q", FIRST)[0]);
     let mut unnamed = named.clone();
     unnamed.as_object_mut().unwrap().remove("consumerGroup");
@@ -86,8 +84,7 @@ fn an_invalid_request_applies_nothing() {
 
 #[test]
 fn the_batch_behind_a_dead_letter_is_returned() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..3);
+    let mut rig = Rig::with_messages("q", 0..3);
     let dead = |message: &Value| {
         let mut ack = ack_of(message);
         ack["status"] = json!("dlq");
@@ -102,8 +99,7 @@ fn the_batch_behind_a_dead_letter_is_returned() {
 
 #[test]
 fn a_wrong_name_starts_no_consumer_and_a_rejected_ack_pops_nothing() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..2);
+    let mut rig = Rig::with_messages("q", 0..2);
     rig.push("q", "other", 0..1);
     let ack = ack_of(&rig.pop("q", FIRST)[0]);
     let (mut unnamed, mut expired) = (ack.clone(), ack.clone());
@@ -123,8 +119,7 @@ fn a_wrong_name_starts_no_consumer_and_a_rejected_ack_pops_nothing() {
 
 #[test]
 fn a_rollback_returns_the_lease_without_charging_an_attempt() {
-    let mut rig = Rig::new();
-    rig.push("out", "p", 0..1);
+    let mut rig = Rig::with_messages("out", 0..1);
     rig.push("q", "held", 0..1);
     let ack = ack_of(&rig.pop("q", FIRST)[0]);
     let item = json!({"queue": "out", "partition": "p", "transactionId": "p-0", "payload": 1});

@@ -12,8 +12,7 @@ fn create_queue() {
 
 #[test]
 fn delete_queue() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({}));
+    let mut rig = Rig::with_queue("q", &json!({}));
     let (status, answer) = rig.client.send("DELETE", "/api/v1/resources/queues/q", "");
     assert_eq!((status, &answer["deleted"]), (200, &json!(true)));
 }
@@ -71,8 +70,7 @@ fn a_group_that_is_not_there_is_deleted_too() {
 #[test]
 fn mode_new_skips_the_backlog_and_mode_all_takes_it() {
     for repeated in ["", "&subscriptionMode=new-only"] {
-        let mut rig = Rig::new();
-        rig.push("q", "p", 0..5);
+        let mut rig = Rig::with_messages("q", 0..5);
         assert_eq!(rig.pop("q", "consumerGroup=all&subscriptionMode=all&batch=10").len(), 5);
         assert!(rig.pop("q", "consumerGroup=new&subscriptionMode=new").is_empty());
         rig.push("q", "p", 5..8);
@@ -83,8 +81,7 @@ fn mode_new_skips_the_backlog_and_mode_all_takes_it() {
 
 #[test]
 fn from_now_skips_the_backlog() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..5);
+    let mut rig = Rig::with_messages("q", 0..5);
     assert!(rig.pop("q", "consumerGroup=g&subscriptionFrom=now").is_empty());
     rig.push("q", "r", 5..6);
     assert_eq!(numbers(&rig.pop("q", "consumerGroup=g")), [5]);
@@ -92,8 +89,7 @@ fn from_now_skips_the_backlog() {
 
 #[test]
 fn from_a_timestamp_takes_what_came_at_or_after_it() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..2);
+    let mut rig = Rig::with_messages("q", 0..2);
     let body = json!({"entries": [{"queue": "q"}]});
     let changed = rig.client.post("/api/v1/partitions/changed", &body);
     let safe = changed["safeTime"].as_str().unwrap().to_owned();
@@ -105,8 +101,7 @@ fn from_a_timestamp_takes_what_came_at_or_after_it() {
 
 #[test]
 fn mode_all_serves_two_groups() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..3);
+    let mut rig = Rig::with_messages("q", 0..3);
     for group in ["a", "b"] {
         let query = format!("consumerGroup={group}&subscriptionMode=all&batch=10");
         assert_eq!(numbers(&rig.pop("q", &query)), [0, 1, 2]);
@@ -115,8 +110,7 @@ fn mode_all_serves_two_groups() {
 
 #[test]
 fn the_server_default_is_new_and_a_stored_mode_stays() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..2);
+    let mut rig = Rig::with_messages("q", 0..2);
     let taken = rig.pop("q", "consumerGroup=all&subscriptionMode=all&batch=10");
     rig.ack(Some("all"), &taken, "completed");
     assert!(rig.pop("q", "consumerGroup=new").is_empty());

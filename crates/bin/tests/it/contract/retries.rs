@@ -37,8 +37,7 @@ fn the_delay_comes_from_the_ack_or_the_queue_or_the_node() {
 
 #[test]
 fn a_stuck_partition_is_named() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"leaseTime": 1, "retryLimit": 2}));
+    let mut rig = Rig::with_queue("q", &json!({"leaseTime": 1, "retryLimit": 2}));
     rig.push("q", "p", 0..1);
     for _ in 0..4 {
         assert_eq!(numbers(&rig.pop("q", "wait=true&consumerGroup=g&subscriptionMode=all")), [0]);

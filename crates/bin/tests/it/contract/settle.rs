@@ -7,8 +7,7 @@ use super::{Rig, all_succeed, numbers};
 #[test]
 fn a_nack_or_retry_is_not_skipped_by_a_later_ack_of_the_same_call() {
     for status in ["failed", "retry"] {
-        let mut rig = Rig::new();
-        rig.push("q", "p", 0..5);
+        let mut rig = Rig::with_messages("q", 0..5);
         let messages = rig.pop("q", "batch=5");
         let statuses = ["completed", status, "completed", "completed", "completed"];
         assert!(all_succeed(&rig.ack_each(None, &messages, &statuses)));
@@ -19,8 +18,7 @@ fn a_nack_or_retry_is_not_skipped_by_a_later_ack_of_the_same_call() {
 
 #[test]
 fn below_the_cursor_a_nack_fails_and_an_ack_is_flagged_as_noop() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..3);
+    let mut rig = Rig::with_messages("q", 0..3);
     let messages = rig.pop("q", "batch=3");
     let middle = rig.ack(None, &messages[1..2], "completed");
     assert_eq!((&middle[0]["success"], &middle[0]["noop"]), (&json!(true), &json!(false)));
@@ -36,8 +34,7 @@ fn below_the_cursor_a_nack_fails_and_an_ack_is_flagged_as_noop() {
 
 #[test]
 fn each_stops_a_batch_after_a_nack() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"retryLimit": 1}));
+    let mut rig = Rig::with_queue("q", &json!({"retryLimit": 1}));
     rig.push("q", "p", 0..4);
     let mut delivered = Vec::new();
     loop {
@@ -61,8 +58,7 @@ fn each_stops_a_batch_after_a_nack() {
 
 #[test]
 fn an_ack_of_an_unknown_transaction_must_fail() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..1);
+    let mut rig = Rig::with_messages("q", 0..1);
     let messages = rig.pop("q", "");
     let mut unknown = messages[0].clone();
     unknown["transactionId"] = json!("never");
@@ -76,8 +72,7 @@ fn an_ack_of_an_unknown_transaction_must_fail() {
 
 #[test]
 fn a_batch_ack_under_a_stale_lease_reports_failure() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..2);
+    let mut rig = Rig::with_messages("q", 0..2);
     let messages = rig.pop("q", "batch=2");
     let mut stale = messages.clone();
     for message in &mut stale {
@@ -92,8 +87,7 @@ fn a_batch_ack_under_a_stale_lease_reports_failure() {
 
 #[test]
 fn a_renew_of_a_released_lease_reports_failure() {
-    let mut rig = Rig::new();
-    rig.push("q", "p", 0..1);
+    let mut rig = Rig::with_messages("q", 0..1);
     let messages = rig.pop("q", "");
     let path = format!("/api/v1/lease/{}/extend", messages[0]["leaseId"].as_str().unwrap());
     let live = rig.client.post(&path, &json!({"seconds": 30}));
@@ -107,8 +101,7 @@ fn a_renew_of_a_released_lease_reports_failure() {
 
 #[test]
 fn dlq() {
-    let mut rig = Rig::new();
-    rig.configure("q", &json!({"retryLimit": 2}));
+    let mut rig = Rig::with_queue("q", &json!({"retryLimit": 2}));
     rig.push("q", "p", 0..1);
     for _ in 0..3 {
         let messages = rig.pop("q", "");

@@ -30,8 +30,7 @@ fn committed(rig: &mut Rig, operations: &[Value]) {
 
 #[test]
 fn basic_push_ack() {
-    let mut rig = Rig::new();
-    rig.push("a", "p", 0..1);
+    let mut rig = Rig::with_messages("a", 0..1);
     let taken = rig.pop("a", "");
     committed(&mut rig, &[ack(&taken[0], None, "completed"), push("b", 7)]);
     assert_eq!(numbers(&rig.pop("b", "")), [7]);
@@ -40,8 +39,7 @@ fn basic_push_ack() {
 
 #[test]
 fn complete_through_three_queues() {
-    let mut rig = Rig::new();
-    rig.push("a", "p", 0..1);
+    let mut rig = Rig::with_messages("a", 0..1);
     for (from, to) in [("a", "b"), ("b", "c")] {
         let taken = rig.pop(from, "");
         committed(&mut rig, &[push(to, 0), ack(&taken[0], None, "completed")]);
@@ -67,8 +65,7 @@ fn multiple_pushes_and_queues() {
 
 #[test]
 fn multiple_acks_of_one_lease_are_one_decision() {
-    let mut rig = Rig::new();
-    rig.push("a", "p", 0..3);
+    let mut rig = Rig::with_messages("a", 0..3);
     let taken = rig.pop("a", "batch=3");
     let operations: Vec<Value> =
         taken.iter().map(|message| ack(message, None, "completed")).collect();
@@ -78,8 +75,7 @@ fn multiple_acks_of_one_lease_are_one_decision() {
 
 #[test]
 fn ack_with_status() {
-    let mut rig = Rig::new();
-    rig.configure("a", &json!({"retryLimit": 0}));
+    let mut rig = Rig::with_queue("a", &json!({"retryLimit": 0}));
     rig.push("a", "p", 0..1);
     let taken = rig.pop("a", "");
     committed(&mut rig, &[ack(&taken[0], None, "failed"), push("b", 1)]);
@@ -109,8 +105,7 @@ fn with_partitions() {
 
 #[test]
 fn with_consumer_one_bundle_per_message() {
-    let mut rig = Rig::new();
-    rig.push("a", "p", 0..3);
+    let mut rig = Rig::with_messages("a", 0..3);
     let taken = rig.pop("a", "batch=3");
     for message in &taken {
         let id = message["data"]["id"].as_u64().unwrap();
@@ -135,8 +130,7 @@ fn large_payload() {
 
 #[test]
 fn ack_with_consumer_group_moves_that_group_only() {
-    let mut rig = Rig::new();
-    rig.push("a", "p", 0..2);
+    let mut rig = Rig::with_messages("a", 0..2);
     let mine = "consumerGroup=mine&subscriptionMode=all&batch=2";
     let taken = rig.pop("a", mine);
     let operations: Vec<Value> =
@@ -185,8 +179,7 @@ fn a_bundle_of_two_live_leases_completes_both() {
 
 #[test]
 fn atomicity_and_rollback() {
-    let mut rig = Rig::new();
-    rig.push("a", "p", 0..1);
+    let mut rig = Rig::with_messages("a", 0..1);
     let taken = rig.pop("a", "");
     let item = json!({"type": "push", "items": [
         {"queue": "b", "payload": {"id": 1}, "transactionId": "t"}]});

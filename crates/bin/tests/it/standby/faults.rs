@@ -2,7 +2,7 @@
 
 use super::{configured, linked};
 use crate::cluster::EAGER;
-use crate::{queen, text};
+use crate::succeeds;
 
 #[test]
 fn a_wrong_token_or_key_waits_until_it_is_corrected() {
@@ -56,9 +56,7 @@ fn a_restored_source_halts_the_standby() {
     standby.wait_messages(6);
     source.kill_all();
     std::fs::remove_dir_all(source.dir(0)).unwrap();
-    let restored =
-        queen(&["restore", "--from", backup, "--to", source.dir(0).to_str().unwrap()], &[]);
-    assert!(restored.status.success(), "{}", text(&restored.stderr));
+    succeeds(&["restore", "--from", backup, "--to", source.dir(0).to_str().unwrap()]);
     source.set("QUEEN_RAFT_FORCE_RECOVER", "1");
     source.start_healthy();
     source.push(100..120);

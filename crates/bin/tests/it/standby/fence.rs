@@ -107,8 +107,7 @@ fn a_source_that_reaches_nobody_serves_until_it_is_fenced_by_hand() {
     let leader =
         source.all().find(|node| source.call_json(*node, "GET", LINK, "").1["leader"] == true);
     let leader = leader.unwrap();
-    source.kill(leader);
-    source.restart(leader);
+    source.crash_and_restart(leader, &[]);
     assert_eq!(source.wait_link(is_fenced)["fenced"]["cause"], "operator");
     source.kill_all();
     source.start_healthy();
