@@ -1,7 +1,7 @@
 //! Warnings about the settings. A start logs them and `queen config` prints them.
 
 use queen_auth::SigningAlgorithm;
-use queen_config::{Environment, NodeSettings};
+use queen_config::{Environment, NodeSettings, Replicator};
 use queen_http::SubscribeDefault;
 
 /// Settings that parse but do not have the effect that they suggest.
@@ -26,6 +26,9 @@ pub(crate) fn ineffective(settings: &NodeSettings, environment: &Environment) ->
         warnings.push(
             "QUEEN_KAFKA_ADVERTISED_ADDR has no effect without QUEEN_KAFKA_EMBEDDED=true".into(),
         );
+    }
+    if settings.raft_join && settings.replicator == Replicator::Local {
+        warnings.push("QUEEN_RAFT_JOIN has no effect without QUEEN_RAFT_REPLICATOR=openraft: this is a single node".into());
     }
     warnings.extend(authentication(settings));
     warnings
@@ -76,6 +79,13 @@ mod tests {
         let text = warning(&[("JWT_SECRET", "s3cr3t"), ("JWT_ISSUER", "a")]).unwrap();
         assert!(text.ends_with("JWT_ENABLED=true to use JWT_SECRET, JWT_ISSUER"), "{text}");
         assert_eq!(warning(&[("JWT_SECRET", "s3cr3t"), ("JWT_ENABLED", "true")]), None);
+    }
+
+    #[test]
+    fn joining_without_the_replicator() {
+        let environment = Environment::new([("QUEEN_RAFT_JOIN".into(), "true".into())]).unwrap();
+        let warnings = ineffective(&NodeSettings::read(&environment).unwrap(), &environment);
+        assert!(warnings.concat().contains("without QUEEN_RAFT_REPLICATOR=openraft"));
     }
 
     #[test]

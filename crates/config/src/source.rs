@@ -133,6 +133,13 @@ impl Environment {
                 file: None,
             })
         });
+        if let Some(Found { name, text, .. }) = direct.as_ref().filter(|_| row.is_list)
+            && text.split(',').any(|item| item.trim().contains([';', ' ', '\t', '\n']))
+        {
+            self.warnings.push(format!(
+                "{name} has an item with a space or a semicolon: only commas separate items"
+            ));
+        }
         let file_name = format!("{}_FILE", row.name());
         let path = values.get(&file_name).map(|path| normalize::bare(path));
         let Some(path) = path.filter(|path| row.is_secret && !path.is_empty()) else {

@@ -179,7 +179,7 @@ fn the_file_takes_an_array_for_the_lists_and_no_other_setting() {
         crate::file::settings(&path).is_ok_and(|found| found[*name] == "a,b")
     };
     let lists: Vec<_> = crate::TABLE.iter().map(crate::Setting::name).filter(takes_array).collect();
-    let expected = "JWT_SKIP_PATHS QUEEN_ALLOWED_HOSTS QUEEN_LINK_SOURCE QUEEN_DAMAGE_ACCEPTED QUEEN_RAFT_PEERS \
+    let expected = "RUST_LOG JWT_SKIP_PATHS QUEEN_ALLOWED_HOSTS QUEEN_LINK_SOURCE QUEEN_DAMAGE_ACCEPTED QUEEN_RAFT_PEERS \
                     QUEEN_TENANT_GROUPS QUEEN_RAFT_APPLY_SKIP QUEEN_KAFKA_PEERS";
     assert_eq!(lists.join(" "), expected);
 }
@@ -194,4 +194,23 @@ fn the_released_settings_type_keeps_its_values() {
     assert_eq!(table, crate::show::effective(&current, &environment));
     let changed = crate::Settings { jwt_skip_paths: "/a, /b".to_owned(), ..released };
     assert_eq!(crate::auth::options(&changed).skip_paths, ["/a", "/b"]);
+}
+
+#[test]
+fn a_list_with_another_separator_gets_a_warning() {
+    for (text, is_warned) in
+        [("a.test;b.test", true), ("a.test b.test", true), ("a.test, b.test", false)]
+    {
+        assert_eq!(
+            one("QUEEN_ALLOWED_HOSTS", text).unwrap().1.contains("only commas"),
+            is_warned,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn the_log_filter_can_be_a_list() {
+    let (settings, _) = load(&[], &with_file("log_level = ['warn', 'audit=info']").1).unwrap();
+    assert_eq!(settings.log_filter.0, "warn,audit=info");
 }

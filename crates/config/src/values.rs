@@ -257,7 +257,8 @@ impl Parse for Shards {
 pub struct Filter(pub String);
 
 impl Parse for Filter {
-    const ACCEPTS: &'static str = "`error` `warn` `info` `debug` `trace`, or `target=level,…`";
+    const ACCEPTS: &'static str = "`error` `warn` `info` `debug` `trace`, or `target=level`";
+    const IS_LIST: bool = true;
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
         // A bare word that is no level would be taken for a target, and silence everything else.
