@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use queen_broker::api::{PositionSet, Subscribe, TransactionAck};
+use queen_broker::api::{GroupAck, PositionSet, Subscribe};
 use queen_fuzz::{
     Message, PER_BYTE, UNPACKED, UNPACKED_MAX, accepted, ack_json, bounded, check_group, is_json,
     put_groups, put_u32, with_payloads,
@@ -11,8 +11,7 @@ use queen_fuzz::{
 use queen_http::fuzzing::{self, Parts};
 use serde_json::{Value, json};
 
-type Read =
-    (Vec<TransactionAck>, Vec<Message>, Vec<PositionSet>, Vec<queen_broker::api::FramedGroup>);
+type Read = (Vec<GroupAck>, Vec<Message>, Vec<PositionSet>, Vec<queen_broker::api::FramedGroup>);
 
 fuzz_target!(|bytes: &[u8]| {
     let body = Bytes::copy_from_slice(bytes);
@@ -50,7 +49,7 @@ fn read(body: &Bytes) -> Result<Option<Read>, fuzzing::Refused> {
     })
 }
 
-fn ack(ack: &TransactionAck) -> Value {
+fn ack(ack: &GroupAck) -> Value {
     let mut json = ack_json(&ack.item);
     json["consumerGroup"] = json!(ack.group);
     json
