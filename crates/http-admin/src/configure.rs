@@ -37,7 +37,7 @@ routes! {
 ///
 /// With `mode` set to `merge` (the default), omitted options keep their values. With `replace`, they are reset to their defaults.
 /// In both modes, `null` resets an option. An option that is unknown or has no effect produces a [warning](input.md#warnings).
-/// The options are listed [below](#queueoptionsrequest).
+/// The options are listed [below](#queueoptionsrequest). Their numbers have 32 bits, and one outside its range is refused or produces a warning.
 #[utoipa::path(
     post, path = "/api/v1/configure", tag = "queues", operation_id = "Configure",
     request_body = ConfigureRequest,
