@@ -1,4 +1,4 @@
-//! The load of a chaos run: the kit's pushers and consumers, and the threads that work on [state](super::state).
+//! The load of a chaos run: the kit's pushers and consumers, and the threads that work on [state].
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};

@@ -96,7 +96,7 @@ pub(crate) fn operations(body: &[u8]) -> Result<Ops<'_>, String> {
 /// Reads the operations that ride in a transaction.
 ///
 /// # Errors
-/// As [`call`].
+/// As `call`.
 pub fn riders(raw: &RawValue, limits: KvLimits) -> Result<KvOps, ApiError> {
     let ops = serde_json::from_str::<Option<Ops<'_>>>(raw.get())
         .map_err(|error| ApiError::bad_kv("kv_bad_body", format!("kv: {error}")))?;

@@ -71,7 +71,7 @@ pub(super) fn call(body: &[u8], limits: TimerLimits) -> Result<TimerOps, ApiErro
 /// Reads the operations that ride in a transaction.
 ///
 /// # Errors
-/// As [`call`].
+/// As `call`.
 pub fn riders(raw: &RawValue) -> Result<TimerOps, ApiError> {
     let ops = serde_json::from_str::<Option<Ops<'_>>>(raw.get())
         .map_err(|error| ApiError::bad_timers("timers_bad_body", format!("timers: {error}")))?;
