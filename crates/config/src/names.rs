@@ -48,7 +48,10 @@ pub(crate) fn respelled(variable: &str) -> Option<String> {
 
 /// The setting whose name is so like this one that it may be meant.
 pub(crate) fn nearest(name: &str, likeness_min: f64) -> Option<&'static str> {
+    // No caller accepts a name whose length alone differs by a quarter, and that is far cheaper to see.
+    let length = name.chars().count();
     let known = TABLE.iter().flat_map(|row| row.names).copied();
+    let known = known.filter(|known| 4 * known.len().abs_diff(length) <= known.len().max(length));
     let ranked = known.map(|known| (strsim::normalized_damerau_levenshtein(name, known), known));
     let best = ranked.max_by(|(a, _), (b, _)| a.total_cmp(b));
     best.filter(|(likeness, _)| *likeness >= likeness_min).map(|(_, known)| known)

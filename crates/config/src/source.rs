@@ -31,6 +31,8 @@ pub struct Flags {
 #[derive(Default)]
 pub struct Environment {
     figment: Figment,
+    /// The merged values. figment would merge all sources again for each lookup.
+    values: BTreeMap<String, String>,
     /// Environment variables that look like settings but are none.
     unknown: Vec<String>,
     warnings: Vec<String>,
@@ -116,6 +118,7 @@ impl Environment {
                 self.figment = std::mem::take(&mut self.figment).merge(Source { name, values });
             }
         }
+        self.values = self.figment.extract()?;
         Ok(())
     }
 
@@ -208,7 +211,7 @@ impl Environment {
 
     pub(crate) fn text(&self, name: &str) -> String {
         // Every setting has a default.
-        self.figment.extract_inner(name).unwrap_or_default()
+        self.values.get(name).cloned().unwrap_or_default()
     }
 
     /// A setting and its value as they were given. Not for secrets.
