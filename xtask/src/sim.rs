@@ -1,6 +1,7 @@
 //! The programs of `crates/sim`: `cargo xtask age`, `crash`, `damage` and `simulate` in release mode, and the clusters of the
 //! tests.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -30,13 +31,13 @@ pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
 }
 
 /// Runs the clusters of the gate: each counts as one.
-pub(crate) fn clusters() -> anyhow::Result<Tally> {
+pub(crate) fn clusters(program: &Path) -> anyhow::Result<Tally> {
     let linked: &[&str] = &["--linked", "yes"];
     for (seeds, seconds, more) in
         [(GATE_SEEDS, GATE_SECONDS, &[][..]), (LINKED_SEEDS, LINKED_SECONDS, linked)]
     {
         let (seeds, seconds) = (seeds.to_string(), seconds.to_string());
-        let mut command = nice(&Command::new(node::tested("simulate")?));
+        let mut command = nice(&Command::new(program));
         command.args(["--seeds", &seeds, "--seconds", &seconds, "--gate", "yes"]).args(more);
         let done = capture(&mut command, GATE_LIMIT)?;
         if !done.status.success() {

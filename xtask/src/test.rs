@@ -117,11 +117,17 @@ impl Tools {
 fn standard(schedule: &Schedule, binary: &Path, tools: &Tools, is_slow: bool) {
     let python = &tools.python;
     schedule.run(|parts| {
+        if schedule.wants("clusters") {
+            // Built first and run behind the parts that wait, so that its last seed does not run alone at the end.
+            parts.task(Lane::Background, move || {
+                let program = node::tested("simulate");
+                parts.add(Lane::Waiting, "clusters", move || sim::clusters(&program?));
+            });
+        }
         workspace::parts(parts, is_slow);
         parts.add(Lane::Background, "panics", move || {
             panics::run(if is_slow { "dist" } else { "dev" })
         });
-        parts.add(Lane::Background, "clusters", sim::clusters);
         let lines = (!is_slow).then_some(SHORT_DEMO_LINES);
         parts.add(Lane::Waiting, "demo", move || demo::run(binary, python, lines));
         tools.suite(binary).parts(parts);

@@ -37,6 +37,8 @@ pub(super) fn parts(parts: Parts<'_, '_>, is_slow: bool) {
 fn build(built: impl Fn(Executable)) -> anyhow::Result<usize> {
     let mut command = shell::nice(&shell::cargo());
     command.args(["test", "--workspace", "--no-run", "--quiet"]);
+    command.env("RUSTC_WRAPPER", shell::root().join("xtask/rustc-for-tests.sh"));
+    command.env("NEXT_RUSTC_WRAPPER", std::env::var_os("RUSTC_WRAPPER").unwrap_or_default());
     command.arg("--message-format=json-render-diagnostics");
     let mut cargo = command.stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
     let mut count = 0;
