@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Invariants:
-//! - A1: nothing of a token is believed before its signature fits, but for the choice among the operator's keys.
+//! - A1: nothing of a token is believed before its signature fits, but for the choice among the operator's keys, and
+//!   between two kinds of refusal.
 //! - A2: the kind of key follows from the operator's settings: a public key never serves as a secret, and a key or an
 //!   address in the token itself is not looked at.
 //! - A3: no token, secret or claim is logged or answered.
@@ -178,7 +179,7 @@ impl Authenticator {
             token.verify(self.keys.secret().ok_or(Denied::Algorithm)?)?;
             None
         } else {
-            Some(self.signer(&token).await?)
+            Some(self.signer(&token, now_s).await?)
         };
         let claims = self.rules.check(&token.claims()?, now_s)?;
         if claims.times.exp.is_none() && !self.has_warned.swap(true, Ordering::Relaxed) {
@@ -191,21 +192,33 @@ impl Authenticator {
     }
 
     /// Verifies the signature with a published key if the token names one, and otherwise with the configured key.
-    async fn signer(&self, token: &Token<'_>) -> Result<Arc<PublicKey>, Rejected> {
+    async fn signer(&self, token: &Token<'_>, now_s: f64) -> Result<Arc<PublicKey>, Rejected> {
         let id = token.key_id.as_deref();
         let own = self.keys.public(token.algorithm);
-        let published = self.published.as_ref().filter(|_| id.is_some() || own.is_none());
-        let key = match published {
-            Some(published) => published.find(id, token.algorithm).await.or(own),
-            None => own,
-        };
-        let verified = key.ok_or(Denied::KeyId).and_then(|key| {
+        let verify = |key: Option<Arc<PublicKey>>| -> Result<_, Denied> {
+            let key = key.ok_or(Denied::KeyId)?;
             token.verify(&key.decoding_key())?;
             Ok(key)
-        });
-        verified.map_err(|denied| match published.and_then(PublishedKeys::unavailable) {
-            Some(cause) => Rejected::KeysUnavailable(cause),
-            None => denied.into(),
+        };
+        let Some(published) = self.published.as_ref().filter(|_| id.is_some() || own.is_none())
+        else {
+            return Ok(verify(own)?);
+        };
+        let known = published.known(id, token.algorithm);
+        if let Ok(key) = verify(known.clone()) {
+            return Ok(key);
+        }
+        // The provider may have added the key, or replaced it under its old ID.
+        let is_current = published.refresh(id, token.algorithm, known.as_ref()).await;
+        let key = published.known(id, token.algorithm);
+        let verified = if known.is_some() && key == known {
+            Err(Denied::Signature)
+        } else {
+            verify(key.or(own))
+        };
+        verified.map_err(|denied| {
+            let age_s = token.issued_at_s().filter(|_| !is_current).map(|at_s| now_s - at_s);
+            published.unavailable(age_s).map_or(denied.into(), Rejected::KeysUnavailable)
         })
     }
 }

@@ -26,7 +26,7 @@ pub struct Principal {
 pub enum Rejected {
     /// The token is missing or invalid.
     Denied(Denied),
-    /// The token cannot be verified, because no published key is loaded. The cause contains no secret.
+    /// The token cannot be verified, because its key may be among those that are not loaded yet. The cause contains no secret.
     KeysUnavailable(String),
 }
 

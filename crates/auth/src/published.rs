@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Fetches belong to the task and never to a request: a caller that leaves stops none. Tokens with invented key
-//! ids cost one fetch per pause, whoever sends how many; the keys that are there stay until a fetch brings others.
+//! ids or signatures cost one fetch per pause, whoever sends how many; the keys that are there stay until a fetch brings others.
 
 use std::fmt;
 use std::sync::Arc;
@@ -36,13 +36,15 @@ struct State {
     is_fetching: bool,
     /// When the last one began.
     began: Option<Instant>,
+    /// When the last one began that a request asked for. A scheduled fetch does not delay the discovery of a new key.
+    asked: Option<Instant>,
     /// Why the last one failed.
     failure: Option<String>,
 }
 
 impl State {
     fn may_fetch(&self, now: Instant, pause: Duration) -> bool {
-        !self.is_fetching && self.began.is_none_or(|began| now.duration_since(began) >= pause)
+        !self.is_fetching && self.asked.is_none_or(|asked| now.duration_since(asked) >= pause)
     }
 }
 
@@ -105,42 +107,45 @@ impl PublishedKeys {
         self.state.borrow().keys.find(id, algorithm)
     }
 
-    /// The key of a token, after another fetch if it is not known and one is due.
-    pub(super) async fn find(
+    /// Fetches the keys for a token that `tried` does not verify, unless the rate limit forbids it. Returns whether a fetch
+    /// that was asked for during this call has ended.
+    pub(super) async fn refresh(
         &self,
         id: Option<&str>,
         algorithm: SigningAlgorithm,
-    ) -> Option<Arc<PublicKey>> {
-        let known = self.known(id, algorithm);
-        if known.is_some() {
-            return known;
-        }
-        tokio::time::timeout(self.wait_max, self.find_newer(id, algorithm)).await.ok().flatten()
+        tried: Option<&Arc<PublicKey>>,
+    ) -> bool {
+        let has_changed = |keys: &KeySet| keys.find(id, algorithm).as_ref() != tried;
+        let fetched = tokio::time::timeout(self.wait_max, self.fetch_unless(has_changed)).await;
+        fetched.unwrap_or(false)
     }
 
-    /// Why there are no keys, if there are none.
-    pub(super) fn unavailable(&self) -> Option<String> {
+    /// Why the loaded keys do not prove a token invalid, if they do not. `age_s` is the time since the token was issued.
+    pub(super) fn unavailable(&self, age_s: Option<f64>) -> Option<String> {
         let state = self.state.borrow();
-        (state.keys.len() == 0).then(|| match &state.failure {
-            Some(failure) => failure.clone(),
-            None if state.rounds == 0 => "the first JWKS request has not finished".to_owned(),
-            None => "the JWKS contains no usable key".to_owned(),
-        })
+        let is_newer = age_s
+            .zip(state.began)
+            .is_some_and(|(age_s, began)| age_s < began.elapsed().as_secs_f64());
+        let cause = match &state.failure {
+            Some(failure) => failure.as_str(),
+            None if state.rounds == 0 => "the first JWKS request has not finished",
+            None if state.keys.len() == 0 => "the JWKS contains no usable key",
+            None if is_newer => {
+                "the token is newer than the last JWKS request, and the next one is not due yet"
+            }
+            None => return None,
+        };
+        Some(cause.to_owned())
     }
 
-    async fn find_newer(
-        &self,
-        id: Option<&str>,
-        algorithm: SigningAlgorithm,
-    ) -> Option<Arc<PublicKey>> {
+    async fn fetch_unless(&self, is_enough: impl Fn(&KeySet) -> bool) -> bool {
         let mut state = self.state.clone();
         loop {
             let (rounds, is_asked) = {
                 let now = state.borrow_and_update();
                 let is_asked = now.may_fetch(Instant::now(), self.pause);
-                if !is_asked && !now.is_fetching {
-                    // It may have come since the first look.
-                    return now.keys.find(id, algorithm);
+                if is_enough(&now.keys) || !(is_asked || now.is_fetching) {
+                    return false;
                 }
                 (now.rounds, is_asked)
             };
@@ -153,11 +158,10 @@ impl PublishedKeys {
                 });
             }
             // Without its task nothing newer comes.
-            let ended = state.wait_for(|now| now.rounds != rounds).await.ok()?;
-            let found = ended.keys.find(id, algorithm);
+            let has_ended = state.wait_for(|now| now.rounds != rounds).await.is_ok();
             // A fetch that ran already may have begun before the key was there: then one more.
-            if is_asked || found.is_some() {
-                return found;
+            if is_asked || !has_ended {
+                return has_ended;
             }
         }
     }
@@ -168,10 +172,13 @@ impl Keeper {
     pub async fn run(self) {
         let mut retry = RETRY_FIRST;
         loop {
-            let began = Instant::now();
+            let (began, wanted) = (Instant::now(), *self.wanted.borrow());
             self.state.send_modify(|state| {
                 state.is_fetching = true;
                 state.began = Some(began);
+                if wanted > state.rounds {
+                    state.asked = Some(began);
+                }
             });
             let timeout = self.options.timeout;
             let fetched = tokio::time::timeout(timeout, self.fetch()).await;
@@ -269,7 +276,7 @@ mod tests {
         let (now, pause) = (Instant::now(), Duration::from_secs(5));
         let mut state = State::default();
         assert!(state.may_fetch(now, pause));
-        state.began = Some(now);
+        state.asked = Some(now);
         state.is_fetching = true;
         assert!(!state.may_fetch(now + Duration::from_mins(1), pause));
         state.is_fetching = false;

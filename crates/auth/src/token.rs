@@ -65,6 +65,11 @@ impl<'a> Token<'a> {
         }
     }
 
+    /// The `iat` claim, which is not verified.
+    pub(super) fn issued_at_s(&self) -> Option<f64> {
+        self.claims().ok()?.number("iat").ok().flatten()
+    }
+
     /// Call only after [`Token::verify`]. The library's own validation is not used, because it reads the system clock.
     pub(super) fn claims(&self) -> Result<Object, Denied> {
         dangerous::insecure_decode_claims(self.text).map_err(|_| Denied::Claims)

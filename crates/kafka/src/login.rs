@@ -36,20 +36,26 @@ impl Caller {
     /// Ends the connection once its token has expired, or its key is withdrawn.
     pub(crate) async fn check_token<A>(&self, server: &Server<A>) -> Result<(), Closed> {
         let Some(authenticator) = &server.security.authenticator else { return Ok(()) };
-        verify(authenticator, &self.token).await.map(drop).map_err(Closed::Rejected)
+        verify(authenticator, &self.token).await?.map(drop).map_err(Closed::Rejected)
     }
 }
 
+/// The inner error says why the token is invalid.
+///
+/// If that cannot be decided yet, the connection is closed without a response: clients retry after that, while they take every
+/// error code of a login as final.
 async fn verify(
     authenticator: &Authenticator,
     token: &str,
-) -> Result<std::sync::Arc<Principal>, String> {
-    authenticator.authenticate_token(token, SystemTime::now()).await.map_err(|rejected| {
-        match rejected {
-            Rejected::Denied(denied) => denied.text().to_owned(),
-            _ => "the identity provider's keys are not available".to_owned(),
+) -> Result<Result<std::sync::Arc<Principal>, String>, Closed> {
+    match authenticator.authenticate_token(token, SystemTime::now()).await {
+        Ok(principal) => Ok(Ok(principal)),
+        Err(Rejected::Denied(denied)) => Ok(Err(denied.text().to_owned())),
+        Err(Rejected::KeysUnavailable(cause)) => {
+            Err(Closed::because(format_args!("cannot load the identity provider's keys: {cause}")))
         }
-    })
+        Err(_) => Ok(Err("the token cannot be verified".to_owned())),
+    }
 }
 
 /// Serves a connection until it has logged in.
@@ -99,7 +105,13 @@ pub(crate) async fn run<A: Api>(
                 (Response::new(&header, &body, budget), refused)
             }
             Request::SaslAuthenticate(bytes) if has_mechanism => {
-                let caller = authenticate(server, authenticator, &bytes).await;
+                let caller = match password(&bytes) {
+                    Ok(token) => {
+                        let principal = verify(authenticator, token).await?;
+                        principal.and_then(|principal| caller(server, &principal, token))
+                    }
+                    Err(reason) => Err(reason.to_owned()),
+                };
                 let caller =
                     caller.map_err(|reason| Failure::new(Code::SaslAuthenticationFailed, reason));
                 let body = SaslAuthenticateResponse::default()
@@ -128,23 +140,20 @@ pub(crate) async fn run<A: Api>(
 }
 
 /// The user name is ignored: the token says who the caller is.
-async fn authenticate<A: Api>(
-    server: &Server<A>,
-    authenticator: &Authenticator,
-    bytes: &[u8],
-) -> Result<Caller, String> {
+fn password(bytes: &[u8]) -> Result<&str, &'static str> {
     let parts: Vec<&str> = std::str::from_utf8(bytes).unwrap_or_default().splitn(4, '\0').collect();
-    let &[acting_as, user, token] = &*parts else {
-        return Err("the PLAIN message is malformed".to_owned());
-    };
+    let &[acting_as, user, token] = &*parts else { return Err("the PLAIN message is malformed") };
     if !acting_as.is_empty() && acting_as != user {
-        return Err("the authorization ID must be empty or the user name".to_owned());
+        return Err("the authorization ID must be empty or the user name");
     }
-    let principal = verify(authenticator, token.trim()).await?;
-    let (access, token) = (&server.security.access, token.trim().to_owned());
-    let permissions = access.permissions(&principal).map_err(|error| error.to_string())?;
+    Ok(token.trim())
+}
+
+fn caller<A>(server: &Server<A>, principal: &Principal, token: &str) -> Result<Caller, String> {
+    let (access, token) = (&server.security.access, token.to_owned());
+    let permissions = access.permissions(principal).map_err(|error| error.to_string())?;
     let tenant =
-        access.tenant(&principal).map_err(|error| error.to_string())?.unwrap_or(Tenant::DEFAULT);
+        access.tenant(principal).map_err(|error| error.to_string())?.unwrap_or(Tenant::DEFAULT);
     if tenant == queen_api::INTERNAL_TENANT {
         return Err("this tenant ID is reserved".to_owned());
     }
