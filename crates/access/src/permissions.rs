@@ -29,9 +29,9 @@ pub enum Need<'a> {
     Produce(&'a str, i32),
     /// Read a partition by offset. A consumer may, because it can move its cursor anywhere.
     Fetch(&'a str, i32),
-    /// See a group and its members.
+    /// See a group on some queue. Seeing its members also needs [`Need::SeeGroupOn`] for their topics.
     SeeGroup(&'a str),
-    /// Be a member of a group.
+    /// Use a group on some queue. Being a member also needs [`Need::ConsumeAll`] for its topics.
     JoinGroup(&'a str),
     /// Delete a group on all queues.
     DeleteGroup(&'a str),
@@ -41,6 +41,18 @@ pub enum Need<'a> {
     Commit(&'a str, i32, &'a str),
     /// Change the Kafka listener's row with this key, which is what using a transactional ID does.
     WriteKafkaRow(&'a str),
+    /// Produce to every partition of a queue.
+    ProduceToAll(&'a str),
+    /// See a group in every partition of a queue, or with `None` of all queues.
+    SeeGroupOn(Option<&'a str>, &'a str),
+    /// Consume as a group in every partition of a queue, or with `None` of all queues.
+    ConsumeAll(Option<&'a str>, &'a str),
+    /// Consume as a group in every partition of some queue.
+    ConsumeAllOfAny(&'a str),
+    /// Consume as a group in some partition of a queue.
+    ConsumeSome(&'a str, &'a str),
+    /// Consume as a group by a grant that is restricted to certain groups.
+    OwnGroup(&'a str),
 }
 
 impl Need<'_> {
@@ -51,13 +63,19 @@ impl Need<'_> {
                 Self::DescribeQueue(_)
                 | Self::Fetch(..)
                 | Self::SeeGroup(_)
+                | Self::SeeGroupOn(..)
                 | Self::SeeOffset(..) => Level::ReadOnly,
-                Self::ProduceToAny | Self::ProduceToQueue(_) | Self::Produce(..) => {
-                    Level::WriteOnly
-                }
+                Self::ProduceToAny
+                | Self::ProduceToQueue(_)
+                | Self::ProduceToAll(_)
+                | Self::Produce(..) => Level::WriteOnly,
                 Self::ConfigureQueue(_)
                 | Self::JoinGroup(_)
                 | Self::Commit(..)
+                | Self::ConsumeAll(..)
+                | Self::ConsumeAllOfAny(_)
+                | Self::ConsumeSome(..)
+                | Self::OwnGroup(_)
                 | Self::WriteKafkaRow(_) => Level::ReadWrite,
                 Self::DeleteQueue(_) | Self::DeleteGroup(_) => Level::Admin,
             }
@@ -99,6 +117,18 @@ impl Need<'_> {
             }
             Self::Commit(queue, _, group) => any(&[Consume], partition(queue).group(group)),
             Self::WriteKafkaRow(key) => grants.allows_keys(Write, NAMESPACE, Keys::One(key)),
+            Self::ProduceToAll(queue) => any(&[Produce], Resource::queue(queue)),
+            Self::SeeGroupOn(queue, group) => {
+                any(&[Read, Consume], Resource::filtered(queue, None).group(group))
+            }
+            Self::ConsumeAll(queue, group) => {
+                any(&[Consume], Resource::filtered(queue, None).group(group))
+            }
+            Self::ConsumeAllOfAny(group) => {
+                any(&[Consume], Resource { partition: Names::All, ..some }.group(group))
+            }
+            Self::ConsumeSome(queue, group) => any(&[Consume], part_of(queue).group(group)),
+            Self::OwnGroup(group) => grants.names_group(group),
         }
     }
 }

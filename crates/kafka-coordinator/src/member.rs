@@ -62,6 +62,11 @@ impl Member {
         }
     }
 
+    /// The protocols that it offers, each with its metadata.
+    pub fn protocols(&self) -> &[(String, Bytes)] {
+        &self.protocols
+    }
+
     /// Its metadata for a protocol.
     pub fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         self.protocols.iter().find(|(name, _)| name == protocol).map(|(_, metadata)| metadata)

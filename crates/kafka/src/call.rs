@@ -50,14 +50,19 @@ impl<'a, A: Api> Call<'a, A> {
         if self.may(need) {
             return Ok(());
         }
+        Err(self.deny(format_args!("{need:?}"), otherwise))
+    }
+
+    /// Logs what the token lacks, and returns `code`.
+    pub(crate) fn deny(&self, need: std::fmt::Arguments<'_>, code: Code) -> Code {
         // The protocol has no place for the reason. A client that retries must not flood the log.
         if self.caller.denials.fetch_add(1, Ordering::Relaxed) < DENIALS_LOGGED_MAX {
-            let (need, subject) = (format!("{need:?}"), self.caller.subject.as_deref());
+            let (need, subject) = (need.to_string(), self.caller.subject.as_deref());
             let need =
                 need.get(..need.floor_char_boundary(2 * NAMES_BYTES_MAX)).unwrap_or_default();
             tracing::warn!(peer = %self.peer, subject, "a Kafka client's token has no role or grant for {need}");
         }
-        Err(otherwise)
+        code
     }
 
     pub(crate) fn rows(&self) -> Rows<'_, A> {

@@ -1,6 +1,7 @@
 //! `ListGroups`, `DescribeGroups` and `DeleteGroups`. A group of HTTP consumers is a group without members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -16,6 +17,7 @@ use queen_kafka_coordinator::Group;
 
 use crate::call::{Call, is_group_name};
 use crate::error::{Code, Failure, number};
+use crate::group_access::Access;
 use crate::response::text;
 use crate::rows;
 
@@ -27,17 +29,24 @@ fn stored_type<A: Api>(call: &Call<'_, A>, group: &str) -> String {
     row.and_then(|row| KafkaGroup::read(&row, SystemTime::now())).unwrap_or_default().protocol_type
 }
 
-/// Whether a group has a cursor or a subscription.
-pub(crate) async fn is_stored<A: Api>(call: &Call<'_, A>, group: &str) -> Result<bool, Code> {
+/// The queues on which a group has a cursor or a subscription.
+pub(crate) async fn stored_queues<A: Api>(
+    call: &Call<'_, A>,
+    group: &str,
+) -> Result<Vec<Arc<str>>, Code> {
     let queues = call.api.group_limited(call.tenant, group.to_owned(), 1).await;
-    Ok(!queues.map_err(|error| Failure::from(error).of_coordinator())?.is_empty())
+    let queues = queues.map_err(|error| Failure::from(error).of_coordinator())?;
+    Ok(queues.into_iter().map(|found| found.value.queue).collect())
 }
 
 /// Clients ask every broker and join the lists, so a follower's is empty.
 pub(crate) async fn list<A: Api>(call: &Call<'_, A>, states: &[String]) -> ListGroupsResponse {
     let Ok(lead) = call.lead().await else { return ListGroupsResponse::default() };
     let stored = match call.api.groups(call.tenant).await {
-        Ok(rows) => rows.into_iter().map(|row| row.group).collect::<BTreeSet<_>>(),
+        Ok(mut rows) => {
+            rows.retain(|row| call.may(Need::SeeGroupOn(Some(&row.queue), &row.group)));
+            rows.into_iter().map(|row| row.group).collect::<BTreeSet<_>>()
+        }
         Err(error) => {
             return ListGroupsResponse::default()
                 .with_error_code(Failure::from(error).of_coordinator().code());
@@ -48,7 +57,16 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>, states: &[String]) -> ListG
     for ((_, name), group) in
         lead.groups.lock().iter().filter(|((tenant, _), _)| *tenant == call.tenant)
     {
-        groups.insert(name.clone(), (group.protocol_type().to_owned(), group.state()));
+        let is_visible = if group.members().is_empty() {
+            groups.contains_key(name) || call.may(Need::SeeGroupOn(None, name))
+        } else {
+            call.covers_members((Access::See, name), group, "")
+        };
+        if is_visible {
+            groups.insert(name.clone(), (group.protocol_type().to_owned(), group.state()));
+        } else {
+            groups.remove(name);
+        }
     }
     let is_wanted = |state: &str| {
         states.is_empty() || states.iter().any(|wanted| wanted.eq_ignore_ascii_case(state))
@@ -69,24 +87,37 @@ pub(crate) async fn describe<A: Api>(
 ) -> DescribeGroupsResponse {
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     for name in names.iter().filter(|name| seen.insert(*name)) {
-        let described = async {
-            let lead = call.coordinator(name, Need::SeeGroup(name)).await?;
-            let live = lead.groups.lock().get(&call.key(name)).map(described);
-            if let Some(described) = live {
-                return Ok(described);
-            }
-            let state = if is_stored(call, name).await? { EMPTY } else { "Dead" };
-            Ok(DescribedGroup::default()
-                .with_group_state(text(state))
-                .with_protocol_type(text(stored_type(call, name))))
-        };
-        let described: Result<_, Code> = described.await;
+        let described = describe_one(call, name).await;
         let code = number(&described);
         groups.push(
             described.unwrap_or_default().with_error_code(code).with_group_id(GroupId(text(name))),
         );
     }
     DescribeGroupsResponse::default().with_groups(groups)
+}
+
+async fn describe_one<A: Api>(call: &Call<'_, A>, name: &str) -> Result<DescribedGroup, Code> {
+    let lead = call.coordinator(name, Need::SeeGroup(name)).await?;
+    let live = {
+        let groups = lead.groups.lock();
+        let group = groups.get(&call.key(name));
+        call.check_members((Access::See, name), group, "")?;
+        group.map(described)
+    };
+    let idle = match live {
+        Some(group) if !group.members.is_empty() => return Ok(group),
+        idle => idle,
+    };
+    let queues = stored_queues(call, name).await?;
+    let is_visible = |queue: &Arc<str>| call.may(Need::SeeGroupOn(Some(queue), name));
+    if !(queues.is_empty() || queues.iter().any(is_visible) || call.may(Need::OwnGroup(name))) {
+        return Err(call.deny_group(name));
+    }
+    Ok(idle.unwrap_or_else(|| {
+        DescribedGroup::default()
+            .with_group_state(text(if queues.is_empty() { "Dead" } else { EMPTY }))
+            .with_protocol_type(text(stored_type(call, name)))
+    }))
 }
 
 fn described(group: &Group) -> DescribedGroup {

@@ -22,6 +22,7 @@ mod dispatch;
 mod error;
 mod fetch;
 mod frames;
+mod group_access;
 mod group_admin;
 mod lead;
 mod list_offsets;

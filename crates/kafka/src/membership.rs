@@ -9,11 +9,12 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::Api;
-use queen_kafka_coordinator::{Client, Reply};
+use queen_kafka_coordinator::{Client, Joined, Reply};
 use queen_kafka_wire::request::{Identity, Join, Member, Sync};
 
 use crate::call::Call;
 use crate::error::{Code, number};
+use crate::group_access::Access;
 use crate::response::text;
 
 /// The part of a member ID that is taken from its client or instance ID.
@@ -24,25 +25,32 @@ async fn wait<T>(reply: Result<Reply<T>, Code>) -> Result<T, Code> {
     reply?.await.unwrap_or(Err(Code::NotCoordinator))
 }
 
+async fn enter<A: Api>(
+    call: &Call<'_, A>,
+    client_id: &str,
+    request: &Join,
+) -> Result<Reply<Joined>, Code> {
+    let (name, key) = (&*request.group, call.key(&request.group));
+    let lead = call.coordinator(name, Need::JoinGroup(name)).await?;
+    call.check_subscription(request)?;
+    if request.identity.member_id.is_empty() {
+        call.check_idle_group(&lead, name, &[]).await?;
+    }
+    let prefix = request.identity.instance_id.as_deref().unwrap_or(client_id);
+    let prefix = prefix.get(..prefix.floor_char_boundary(ID_PREFIX_BYTES_MAX)).unwrap_or_default();
+    let new_id = format!("{prefix}-{:032x}", rand::random::<u128>());
+    let client = Client { id: client_id.to_owned(), host: format!("/{}", call.peer.ip()) };
+    let mut groups = lead.groups.lock();
+    call.check_members((Access::Consume, name), groups.get(&key), "")?;
+    groups.join(&key, (request, client, new_id), Instant::now())
+}
+
 pub(crate) async fn join<A: Api>(
     call: &Call<'_, A>,
     client_id: &str,
     request: Join,
 ) -> JoinGroupResponse {
-    let reply =
-        call.coordinator(&request.group, Need::JoinGroup(&request.group)).await.and_then(|lead| {
-            let prefix = request.identity.instance_id.as_deref().unwrap_or(client_id);
-            let prefix =
-                prefix.get(..prefix.floor_char_boundary(ID_PREFIX_BYTES_MAX)).unwrap_or_default();
-            let new_id = format!("{prefix}-{:032x}", rand::random::<u128>());
-            let client = Client { id: client_id.to_owned(), host: format!("/{}", call.peer.ip()) };
-            lead.groups.lock().join(
-                &call.key(&request.group),
-                (&request, client, new_id),
-                Instant::now(),
-            )
-        });
-    let joined = match wait(reply).await {
+    let joined = match wait(enter(call, client_id, &request).await).await {
         Ok(joined) => joined,
         Err(code) => {
             if matches!(
@@ -75,8 +83,15 @@ pub(crate) async fn join<A: Api>(
 pub(crate) async fn sync<A: Api>(call: &Call<'_, A>, request: Sync) -> SyncGroupResponse {
     let key = call.key(&request.member.group);
     let lead = call.coordinator(&key.1, Need::JoinGroup(&key.1)).await;
-    let assignment =
-        wait(lead.and_then(|lead| lead.groups.lock().sync(&key, request, Instant::now()))).await;
+    let reply = lead.and_then(|lead| {
+        let mut groups = lead.groups.lock();
+        // A member that sends assignments decides for all of them.
+        let id =
+            if request.assignments.is_empty() { &*request.member.identity.member_id } else { "" };
+        call.check_members((Access::Consume, &key.1), groups.get(&key), id)?;
+        groups.sync(&key, request, Instant::now())
+    });
+    let assignment = wait(reply).await;
     SyncGroupResponse::default()
         .with_error_code(number(&assignment))
         .with_assignment(assignment.unwrap_or_default())
@@ -85,7 +100,10 @@ pub(crate) async fn sync<A: Api>(call: &Call<'_, A>, request: Sync) -> SyncGroup
 pub(crate) async fn heartbeat<A: Api>(call: &Call<'_, A>, member: &Member) -> HeartbeatResponse {
     let lead = call.coordinator(&member.group, Need::JoinGroup(&member.group)).await;
     let result = lead.and_then(|lead| {
-        lead.groups.lock().heartbeat(&call.key(&member.group), member, Instant::now())
+        let (mut groups, key) = (lead.groups.lock(), call.key(&member.group));
+        let id = &member.identity.member_id;
+        call.check_members((Access::Consume, &key.1), groups.get(&key), id)?;
+        groups.heartbeat(&key, member, Instant::now())
     });
     HeartbeatResponse::default().with_error_code(number(&result))
 }
@@ -100,10 +118,13 @@ pub(crate) async fn leave<A: Api>(
         Ok(lead) => lead,
         Err(code) => return LeaveGroupResponse::default().with_error_code(code.code()),
     };
-    let key = call.key(group);
+    let (mut groups, key) = (lead.groups.lock(), call.key(group));
+    if let Err(code) = call.check_members((Access::Consume, group), groups.get(&key), "") {
+        return LeaveGroupResponse::default().with_error_code(code.code());
+    }
     let results = members.into_iter().map(|identity| {
         MemberResponse::default()
-            .with_error_code(number(&lead.groups.lock().leave(&key, &identity, Instant::now())))
+            .with_error_code(number(&groups.leave(&key, &identity, Instant::now())))
             .with_member_id(text(identity.member_id))
             .with_group_instance_id(identity.instance_id.map(text))
     });

@@ -57,6 +57,8 @@ pub(crate) async fn check<A: Api>(
                 .map_err(|failure| failure.of_coordinator()),
         };
         let indexes: Vec<i32> = partitions.iter().map(|partition| partition.index).collect();
+        // A subscription applies to every partition.
+        let subscribes = call.may(Need::ConsumeAll(Some(&name), group));
         let position = |CommittedOffset { index, offset, metadata }, bounds: Bounds| {
             topic.as_ref().map_err(|code| *code)?.check_partition(index)?;
             allowed(index)?;
@@ -78,7 +80,7 @@ pub(crate) async fn check<A: Api>(
                 group,
                 offset,
                 note: Some(metadata),
-                subscribe: offset.map(|_| Subscribe::All),
+                subscribe: offset.filter(|_| subscribes).map(|_| Subscribe::All),
             })
         };
         let partitions =
@@ -88,6 +90,10 @@ pub(crate) async fn check<A: Api>(
         checked.push(Topic { name, partitions });
     }
     checked
+}
+
+pub(crate) fn names<T>(topics: &[Topic<T>]) -> Vec<&str> {
+    topics.iter().map(|topic| &*topic.name).collect()
 }
 
 pub(crate) fn positions(checked: &Checked) -> Vec<PositionSet> {
@@ -130,7 +136,7 @@ pub(crate) async fn commit<A: Api>(
     Commit { member, topics }: Commit,
 ) -> OffsetCommitResponse {
     let (group, key) = (&*member.group, call.key(&member.group));
-    let lead = call.coordinator(group, Need::JoinGroup(group)).await;
+    let lead = call.offset_coordinator((group, &member.identity.member_id), names(&topics)).await;
     let checked = check(call, lead.as_deref().map_err(|code| *code), group, topics).await;
     let written = async {
         let lead = lead?;
@@ -163,7 +169,7 @@ pub(crate) async fn delete<A: Api>(
     topics: Vec<Topic<i32>>,
 ) -> OffsetDeleteResponse {
     let found = async {
-        let lead = call.coordinator(group, Need::JoinGroup(group)).await?;
+        let lead = call.offset_coordinator((group, ""), names(&topics)).await?;
         let subscribed = lead
             .groups
             .lock()
@@ -171,7 +177,7 @@ pub(crate) async fn delete<A: Api>(
             .map(queen_kafka_coordinator::Group::subscriptions);
         match subscribed {
             Some(topics) => Ok((lead, topics.ok_or(Code::NonEmptyGroup)?)),
-            None if group_admin::is_stored(call, group).await? => {
+            None if !group_admin::stored_queues(call, group).await?.is_empty() => {
                 Ok((lead, std::collections::BTreeSet::new()))
             }
             None => Err(Code::GroupIdNotFound),

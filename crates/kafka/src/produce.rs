@@ -243,6 +243,12 @@ async fn check_topic<A: Api>(
     records: &Records,
 ) -> Result<(), Failure> {
     let topic = call.topic_to_produce(lead, &records.topic, records.sequence.is_some()).await?;
+    // A produce response has no place for a warning.
+    if let Some(gap) = call.api.encryption_gap(call.tenant, &records.topic)
+        && call.server.may_warn_of_plain_text()
+    {
+        tracing::warn!(peer = %call.peer, "Kafka topic {:?} {gap}", records.topic);
+    }
     Ok(topic.check_partition(records.index)?)
 }
 

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use metrics::Recorder;
+use parking_lot::Mutex;
 use queen_api::{Api, CallError};
 use queen_record::ids::Tenant;
 use queen_tls::Handshake;
@@ -42,6 +43,7 @@ pub struct Server<A> {
     pub(crate) budgets: Budgets,
     pub(crate) metrics: Metrics,
     pub(crate) stopping: watch::Sender<bool>,
+    plain_text_warned: Mutex<Option<Instant>>,
 }
 
 /// Separate budgets, so that a consumer that does not read its responses cannot stall producers.
@@ -90,7 +92,18 @@ impl<A: Api> Server<A> {
             budgets,
             metrics,
             stopping: watch::Sender::new(false),
+            plain_text_warned: Mutex::default(),
         }
+    }
+
+    /// True at most once a minute.
+    pub(crate) fn may_warn_of_plain_text(&self) -> bool {
+        let mut last = self.plain_text_warned.lock();
+        let is_due = last.is_none_or(|at| at.elapsed() >= Duration::from_mins(1));
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
     }
 
     /// Serves until `shutdown` completes, and then finishes the requests in progress.

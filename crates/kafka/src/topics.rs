@@ -175,6 +175,13 @@ impl<A: Api> Call<'_, A> {
         }
         let _changing = lead.topics.lock().await;
         let topic = self.topic(name)?;
+        if needs_window(&topic) && !self.may(Need::ProduceToAll(name)) {
+            // The window would make the other partitions drop repeated transactionIds.
+            let code = self
+                .deny(format_args!("all partitions of {name:?}"), Code::TopicAuthorizationFailed);
+            let reason = "an idempotent producer needs the queue option dedupWindowSeconds, and the token is limited to some partitions";
+            return Err(Failure::new(code, reason));
+        }
         if !topic.has_row || needs_window(&topic) {
             self.save_topic(name, &topic, needs_window(&topic).then(|| self.dedup_patch())).await?;
         }

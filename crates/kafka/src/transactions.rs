@@ -22,6 +22,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::call::Call;
 use crate::error::{Code, Failure, number};
+use crate::group_access::Access;
 use crate::lead::{Lead, StreamKey};
 use crate::records::Records;
 use crate::response::topic_name;
@@ -224,6 +225,7 @@ pub(crate) async fn add_offsets<A: Api>(
 ) -> AddOffsetsToTxnResponse {
     let opened = async {
         let lead = call.coordinator(group, Need::JoinGroup(group)).await?;
+        call.check_members((Access::Consume, group), lead.groups.lock().get(&call.key(group)), "")?;
         let (mut slot, row) = current(call, &lead, producer).await?;
         slot.open(&call.rows(), row).await.map(drop)
     };
@@ -273,7 +275,8 @@ pub(crate) async fn commit_offsets<A: Api>(
     Commit { member, topics }: Commit,
 ) -> TxnOffsetCommitResponse {
     let (group, key) = (&*member.group, call.key(&member.group));
-    let lead = call.coordinator(group, Need::JoinGroup(group)).await;
+    let names = offsets::names(&topics);
+    let lead = call.offset_coordinator((group, &member.identity.member_id), names).await;
     let checked = offsets::check(call, lead.as_deref().map_err(|code| *code), group, topics).await;
     let staged = async {
         let lead = lead?;
