@@ -83,6 +83,16 @@ pub trait EphemeralQueues: Send + Sync + 'static {
         wait: Option<Duration>,
     ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send;
 
+    /// Like [`EphemeralQueues::ephemeral_pop`], for a caller that may consume only the partition that it names. The queue keeps
+    /// no messages of other partitions for the group.
+    fn ephemeral_pop_confined(
+        &self,
+        pop: Pop,
+        wait: Option<Duration>,
+    ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send {
+        self.ephemeral_pop(pop, wait)
+    }
+
     /// Ends the leases of a pop whose response was not delivered, without counting an attempt. `leases` has one message of each
     /// partition.
     fn ephemeral_give_back(&self, _pop: &Pop, _leases: &[Delivered]) {}

@@ -134,12 +134,12 @@ impl Ephemeral {
     /// The inner error is a refusal of the engine.
     pub(crate) async fn pop(
         &self,
-        pop: &Pop,
+        (pop, is_confined): (&Pop, bool),
         wait: Option<Duration>,
     ) -> Result<Result<Vec<Delivered>, Refused>, NotHere> {
         let until = wait.map(|wait| tokio::time::Instant::now() + wait);
         let (wait, notify) = (Wait::default(), Arc::default());
-        let mut waiter = Waiter { queues: self, pop, wait, epoch: None, notify };
+        let mut waiter = Waiter { queues: self, pop, is_confined, wait, epoch: None, notify };
         loop {
             let asked_at = tokio::time::Instant::now();
             let until = until.filter(|until| asked_at < *until);
@@ -203,6 +203,7 @@ impl Ephemeral {
 struct Waiter<'a> {
     queues: &'a Ephemeral,
     pop: &'a Pop,
+    is_confined: bool,
     wait: Wait,
     /// Of the engine that it waits at.
     epoch: Option<u64>,
@@ -225,7 +226,8 @@ impl Waiter<'_> {
             return Err(NotHere);
         }
         let now = self.queues.now();
-        let popped = engine.pop(now, self.pop, may_wait.then_some(&mut self.wait));
+        let pop = if self.is_confined { Engine::pop_confined } else { Engine::pop };
+        let popped = pop(engine, now, self.pop, may_wait.then_some(&mut self.wait));
         if let (Ok(Popped::Parked(_)), Some(ticket)) = (&popped, self.wait.ticket()) {
             table.waiting.insert(ticket, self.notify.clone());
         }

@@ -201,10 +201,32 @@ impl Engine {
         &mut self,
         now: Micros,
         pop: &Pop,
+        wait: Option<&mut Wait>,
+    ) -> Result<Popped, Refused> {
+        self.take(now, (pop, false), wait)
+    }
+
+    /// Like [`Engine::pop`], but the queue keeps no messages of other partitions for the group.
+    ///
+    /// # Errors
+    /// As [`Engine::pop`].
+    pub fn pop_confined(
+        &mut self,
+        now: Micros,
+        pop: &Pop,
+        wait: Option<&mut Wait>,
+    ) -> Result<Popped, Refused> {
+        self.take(now, (pop, true), wait)
+    }
+
+    fn take(
+        &mut self,
+        now: Micros,
+        (pop, is_confined): (&Pop, bool),
         mut wait: Option<&mut Wait>,
     ) -> Result<Popped, Refused> {
         let Pop { tenant, queue, partition, group, batch, commits } = pop;
-        self.check_pop(pop)?;
+        self.check_pop(pop, is_confined)?;
         let epoch = self.epoch;
         let waits = wait.as_deref_mut().map(|wait| {
             let ticket = *wait.ticket.get_or_insert_with(|| {
@@ -216,6 +238,7 @@ impl Engine {
         let ask = Ask {
             group,
             partition: partition.as_deref(),
+            is_confined,
             appetite: Appetite { messages: *batch, bytes: ANSWER_BYTES_MAX },
             commits: *commits,
             waits,
@@ -376,11 +399,12 @@ impl Engine {
     }
 
     /// Pops may take a quarter more than pushes: otherwise a full node could not be emptied.
-    fn check_pop(&self, pop: &Pop) -> Result<(), Refused> {
+    fn check_pop(&self, pop: &Pop, is_confined: bool) -> Result<(), Refused> {
         let queue = self.tenants.get(&pop.tenant).and_then(|queues| queues.get(&*pop.queue));
         let is_known = queue.is_some_and(|queue| queue.knows(&pop.group));
         let bytes_max = self.limits.bytes_max.saturating_add(self.limits.bytes_max / 4);
-        if self.bytes > bytes_max && !(is_known && pop.commits) {
+        // A confined pop may add its partition to a known group.
+        if self.bytes > bytes_max && (is_confined || !(is_known && pop.commits)) {
             return Err(Refused::NodeFull);
         }
         Ok(())

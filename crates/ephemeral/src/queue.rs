@@ -6,6 +6,7 @@
 //! - K2: a group that takes from any partition has in `ready` every partition that has something for it, and no name of a
 //!   partition that is gone.
 
+mod readers;
 mod settle;
 mod take;
 
@@ -20,6 +21,7 @@ use crate::figures::Drops;
 use crate::leases::{Lease, Leases};
 use crate::ring::{Extent, MESSAGE_BYTES, RING_BYTES, Ring};
 use crate::waiters::{Reach, Waiters};
+use readers::Readers;
 pub use settle::{Outcome, Verdict};
 pub(crate) use take::{Ask, Took};
 
@@ -55,6 +57,7 @@ pub(crate) struct Queue {
     names_bytes: u64,
     numbers: BTreeMap<Arc<str>, u32>,
     groups: Vec<Group>,
+    readers: Readers,
     /// Groups that take from any partition.
     roaming: Vec<u32>,
     leases: Leases,
@@ -81,6 +84,7 @@ impl Queue {
             names_bytes: name.len() as u64,
             numbers: BTreeMap::new(),
             groups: Vec::new(),
+            readers: Readers::default(),
             roaming: Vec::new(),
             leases: Leases::default(),
             waiters: Waiters::default(),
@@ -159,7 +163,7 @@ impl Queue {
     pub(crate) fn cost(&self) -> u64 {
         let ready = READY_BYTES * self.roaming.len() as u64 * self.rings.len() as u64;
         let groups = GROUP_BYTES * self.groups.len() as u64;
-        QUEUE_BYTES + self.names_bytes + self.sums.cost + ready + groups
+        QUEUE_BYTES + self.names_bytes + self.sums.cost + ready + groups + self.readers.cost()
     }
 
     /// Whether anybody has taken from it under this name.

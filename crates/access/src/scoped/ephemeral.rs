@@ -27,6 +27,9 @@ impl<A: Api> Scoped<'_, A> {
     pub async fn ephemeral_pop(self, pop: Pop, wait: Option<Duration>) -> Result<Vec<Delivered>> {
         let resource = Resource::filtered(Some(&pop.queue), pop.partition.as_deref());
         self.require(Consume, resource.group(&pop.group))?;
+        if !self.allows(Consume, Resource::queue(&pop.queue).group(&pop.group)) {
+            return Ok(self.api.ephemeral_pop_confined(pop, wait).await?);
+        }
         Ok(self.api.ephemeral_pop(pop, wait).await?)
     }
 

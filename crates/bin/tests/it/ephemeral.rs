@@ -149,3 +149,31 @@ fn a_stop_leaves_declared_queues_and_nothing_in_them() {
     let holders = crate::dirs::holders(dir.path(), "to-be-forgotten");
     assert!(holders.is_empty(), "{holders:?} have what is in memory only");
 }
+
+#[test]
+fn full_ephemeral_queues_leave_room_for_the_durable_pushes_of_others() {
+    let tenancy = [("QUEEN_TENANCY_HEADER", "true"), ("QUEEN_KV_TRUSTED_PROXY", "true")];
+    let greedy = "x-queen-tenant: 00000000-0000-0000-0000-000000000007\r\n";
+    for explicit in [None, Some(("QUEEN_EPHEMERAL_MAX_BYTES", "1073741824"))] {
+        let limit = [("QUEEN_MEMORY_LIMIT_BYTES", "167772160")];
+        let node = Program::fresh(&[&tenancy[..], &limit, explicit.as_slice()].concat());
+        let messages = json!([{"payload": "x".repeat(500_000)}]);
+        let refusal = (0..400).find_map(|n| {
+            let body = format!(r#"{{"queue":"q{}","messages":{messages}}}"#, n / 20);
+            let (status, answer) = node.call_as(greedy, "POST", "/api/v1/ephemeral/push", &body);
+            (status != 201).then_some((status, answer))
+        });
+        assert_eq!(refusal.as_ref().map(|(status, _)| *status), Some(503), "{refusal:?}");
+        node.ask("POST", "/api/v1/push", r#"{"items":[{"queue":"q","payload":1}]}"#);
+    }
+}
+
+#[test]
+fn soft_memory_pressure_refuses_ephemeral_pushes_but_not_durable_ones() {
+    let limits = [("QUEEN_MEMORY_LIMIT_BYTES", "268435456"), ("QUEEN_MEMGUARD_SOFT_PCT", "1")];
+    let node = Program::fresh(&limits);
+    let body = r#"{"queue":"q","messages":[{"payload":1}]}"#;
+    eventually(|| node.call("POST", "/api/v1/ephemeral/push", body).1.contains("memory_pressure"));
+    node.ask("POST", "/api/v1/push", r#"{"items":[{"queue":"q","payload":1}]}"#);
+    pop(&node, "");
+}

@@ -28,6 +28,17 @@ fn act<T>(shared: &Shared, act: impl FnOnce(&mut Engine, Micros) -> T) -> Result
 }
 
 impl Broker {
+    /// The flag says whether the caller is confined to the pop's partition.
+    async fn take_ephemeral(
+        &self,
+        pop: (&Pop, bool),
+        wait: Option<Duration>,
+    ) -> Result<Vec<Delivered>, EphemeralError> {
+        self.shared.check_flag(Flag::Ephemeral)?;
+        let popped = self.shared.ephemeral.pop(pop, wait).await;
+        Ok(popped.map_err(|_| self.shared.lifecycle.gone())??)
+    }
+
     /// Declares a queue, or declares it no more; whether it was.
     async fn declare(
         &self,
@@ -48,6 +59,10 @@ impl Broker {
 impl EphemeralQueues for Broker {
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError> {
         self.shared.check_flag(Flag::Ephemeral)?;
+        // Only a consumer frees this memory, so these pushes stop one level before the durable ones.
+        if self.shared.memory.pressure() != queen_api::MemoryPressure::None {
+            return Err(CallError::memory_pressure().into());
+        }
         let EphemeralPush { tenant, queue, partition, payloads } = push;
         let bytes: usize = payloads.iter().map(|payload| payload.len()).sum();
         // Each in a buffer of its own: one message must not keep the request that it came with.
@@ -62,9 +77,15 @@ impl EphemeralQueues for Broker {
         pop: Pop,
         wait: Option<Duration>,
     ) -> Result<Vec<Delivered>, EphemeralError> {
-        self.shared.check_flag(Flag::Ephemeral)?;
-        let popped = self.shared.ephemeral.pop(&pop, wait).await;
-        Ok(popped.map_err(|_| self.shared.lifecycle.gone())??)
+        self.take_ephemeral((&pop, false), wait).await
+    }
+
+    async fn ephemeral_pop_confined(
+        &self,
+        pop: Pop,
+        wait: Option<Duration>,
+    ) -> Result<Vec<Delivered>, EphemeralError> {
+        self.take_ephemeral((&pop, true), wait).await
     }
 
     fn ephemeral_give_back(&self, pop: &Pop, leases: &[Delivered]) {

@@ -95,7 +95,7 @@ impl Queue {
     /// A group is done with a message that it held.
     fn finish(&mut self, group: u32, partition: &Arc<str>, number: u64) {
         let before = self.extent(partition);
-        let groups = self.groups.len();
+        let groups = self.readers.count(partition);
         if let Some(ring) = self.rings.get_mut(partition) {
             ring.let_go(group, number);
             ring.pass(number, groups);

@@ -19,6 +19,8 @@ pub(crate) struct Ask<'a> {
     pub(crate) group: &'a str,
     /// From this partition only.
     pub(crate) partition: Option<&'a str>,
+    /// Whether the caller may consume no other partition.
+    pub(crate) is_confined: bool,
     pub(crate) appetite: Appetite,
     /// What is delivered is done.
     pub(crate) commits: bool,
@@ -40,6 +42,7 @@ impl Queue {
         self.used = now;
         let group = self.join(ask.group);
         let reach: Reach = ask.partition.map(|name| self.partition(name));
+        self.readers.add(group, reach.as_ref().filter(|_| ask.is_confined));
         if reach.is_none() {
             self.roam(group);
         }
@@ -158,7 +161,12 @@ impl Queue {
                 self.leases.open(key, Lease { group, partition: partition.clone(), numbers });
             }
             Some(_) => {}
-            None => taken.iter().for_each(|(number, ..)| ring.pass(*number, self.groups.len())),
+            None => {
+                let groups = self.readers.count(partition);
+                for (number, ..) in &taken {
+                    ring.pass(*number, groups);
+                }
+            }
         }
         let has_more = ring.left(group) > 0;
         self.changed(partition, before);

@@ -53,6 +53,14 @@ impl EphemeralQueues for Fake {
         self.ephemeral.refusals.lock().unwrap().pop_front().map_or(Ok(()), Err)
     }
 
+    async fn ephemeral_pop_confined(
+        &self,
+        pop: Pop,
+        wait: Option<Duration>,
+    ) -> Ended<Vec<Delivered>> {
+        self.ephemeral_pop(pop, wait).await
+    }
+
     async fn ephemeral_pop(&self, pop: Pop, wait: Option<Duration>) -> Ended<Vec<Delivered>> {
         self.ephemeral.popped.lock().unwrap().push((pop, wait));
         Ok(self.ephemeral.messages.lock().unwrap().clone())
