@@ -10,6 +10,7 @@
 //! - G2: a listing is either filtered to what the caller may read, or refused.
 //! - G3: an error names only what the caller sent, never the names behind an ID.
 //! - G4: the subject is always matched literally, whatever characters it has.
+//! - G5: a request that is allowed changes only what its grant covers. A subscription, for example, needs the whole queue.
 #![forbid(unsafe_code)]
 
 mod caller;

@@ -43,7 +43,7 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.register(tenant, registration, deadline).await?)
     }
 
-    /// Needs `consume` on the partition's queue, and `produce` on each destination.
+    /// Needs `consume` on the query's source and on the partition's queue, and `produce` on each destination.
     pub async fn cycle(
         self,
         tenant: Tenant,
@@ -53,6 +53,14 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<CycleAnswer, Error> {
         self.check_pushes(pushes)?;
+        if self.grants.is_some() {
+            let source = self.api.query_source_by_id(tenant, cycle.query);
+            let Some(source) = source else { return Ok(CycleAnswer::NoQuery) };
+            if !self.allows(Consume, whole(&source)) {
+                let text = "the token has no consume grant for the source of this query";
+                return Err(Forbidden(text.to_owned()).into());
+            }
+        }
         if !self.check_source(tenant, cycle.partition)? {
             return Ok(CycleAnswer::NoPartition);
         }

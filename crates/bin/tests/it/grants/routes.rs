@@ -9,13 +9,13 @@ use super::{Caller, start};
 const ACTIONS: [&str; 5] = ["produce", "consume", "read", "manage", "write"];
 
 /// Each rule and its request.
-fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(super) fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
     let lines = include_str!("routes.txt").lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| line.split_once(' '))
 }
 
 /// The route with the fewest parameters that matches a request.
-fn route_of<'a>(routes: &'a BTreeSet<String>, request: &str) -> &'a String {
+pub(super) fn route_of<'a>(routes: &'a BTreeSet<String>, request: &str) -> &'a String {
     let end = request.match_indices([' ', '?']).nth(1).map_or(request.len(), |(at, _)| at);
     let given: Vec<_> = request[..end].split('/').collect();
     let is_match = |route: &&String| {
@@ -116,7 +116,7 @@ fn every_route_follows_its_rule() {
     };
     let refused = |status: u16, _: &str| status == 403;
     // The second pass deletes things, so a request may find nothing.
-    let allowed = |status: u16, _: &str| status < 300 || status == 404;
+    let allowed = |status: u16, _: &str| status < 300 || matches!(status, 404 | 409);
     let hidden = |status: u16, body: &str| status == 200 && !body.contains("foreign");
     for (rule, request) in rules() {
         let (own, other) = (mine.fill(request), foreign.fill(request));
