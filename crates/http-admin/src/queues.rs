@@ -170,7 +170,8 @@ async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         namespace: &queue.options.namespace,
         task: &queue.options.task,
         created_at: TimeMicros(queue.created),
-        queue_config: option_fields(&queue.options, policy),
+        queue_config: option_fields(&queue.options, policy)
+            .with_warning(queen_http_core::encryption::warning(call, &queue.name)),
         partitions: detail.partitions.iter().map(partition).collect(),
         segments: Segments { segments: queue.log_files, messages: counts.total },
         totals: counts_gross(&counts),

@@ -75,6 +75,7 @@ async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let mut results = Vec::new();
     if !ops.is_empty() {
         let cancels = ops.iter().any(|op| op.action == TimerAction::Cancel);
+        queen_http_core::encryption::check_timers(call, &ops);
         let done = call.api()?.timers(call.tenant, ops, call.request, call.deadline()).await;
         results = done.map_err(|error| refused(error, cancels))?;
     }

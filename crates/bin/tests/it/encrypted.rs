@@ -1,5 +1,7 @@
 //! A real node on a real disk, with LMDB and over HTTP: no byte of a payload at rest, and only its own key serves.
 
+mod warnings;
+
 use std::path::PathBuf;
 
 use crate::cluster::trio::eventually;
@@ -93,7 +95,8 @@ fn an_encrypted_queue_keeps_its_payloads_from_the_disk() {
 #[test]
 fn a_node_without_a_key_says_that_it_stores_plain_text() {
     let dir = tempfile::tempdir().unwrap();
-    let warnings = |log: &str| log.lines().filter(|line| line.contains("plain text")).count();
+    let warnings =
+        |log: &str| log.matches("encryptionEnabled is set, but this node has no").count();
     let node = Program::start(dir.path(), &[]).unwrap();
     for queue in ["q", "r"] {
         let options = format!(r#"{{"queue":"{queue}","options":{{"encryptionEnabled":true}}}}"#);

@@ -15,7 +15,7 @@ use queen_http_core::item::PushRequestItem;
 use queen_http_core::json::Json;
 use queen_http_core::read::{self, List, Object};
 use queen_http_core::shared::{ITEMS_MAX, wide};
-use queen_http_core::{fields, routes};
+use queen_http_core::{encryption, fields, routes};
 use queen_record::frame::Frames;
 use utoipa::ToSchema;
 
@@ -77,6 +77,7 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
             let batch = PushBatch::Framed(&groups, call.sub);
             let (request, deadline) = (call.request, call.push_deadline());
             let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
+            encryption::check_pushes(call, batch);
             warn_of_hidden_partition(call, batch);
             Ok(answer(
                 call,
@@ -102,6 +103,7 @@ async fn store<A: Api>(call: &Call<'_, A>, mut items: Vec<PushItem<'_>>, counts:
     let batch = PushBatch::Items(&items);
     let (request, deadline) = (call.request, call.push_deadline());
     let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
+    encryption::check_pushes(call, batch);
     warn_of_hidden_partition(call, batch);
     Ok(answer(call, named, &answers, room, counts))
 }

@@ -1,0 +1,36 @@
+//! The options of a queue that decide how a request to it is read, or which warning it gets.
+
+use queen_api::Api;
+use queen_api::encryption::EncryptionGap;
+use queen_model::Preset;
+use queen_record::ids::{PartitionId, Tenant};
+
+use super::Scoped;
+use crate::Action::{Consume, Produce, Read};
+use crate::grants::{Names, Resource};
+
+impl<A: Api> Scoped<'_, A> {
+    /// `None` without a grant for some part of the queue.
+    pub fn encryption_gap(self, tenant: Tenant, queue: &str) -> Option<EncryptionGap> {
+        self.api.encryption_gap(tenant, queue).filter(|_| self.uses(queue))
+    }
+
+    /// Whether the queue has `encryptionEnabled`. False without a grant for some part of it.
+    pub fn is_encrypted(self, tenant: Tenant, queue: &str) -> bool {
+        self.uses(queue)
+            && self.api.queue_options(tenant, queue).is_some_and(|it| it.encryption_enabled)
+    }
+
+    /// Whether the partition's queue refuses an unknown ack status. False without a grant for some part of it.
+    pub fn refuses_unknown_status(self, tenant: Tenant, partition: PartitionId) -> bool {
+        let names = self.api.partition_names(tenant, partition);
+        let queue = names.map(|(queue, _)| queue).filter(|queue| self.uses(queue));
+        let policy = queue.and_then(|queue| self.api.retry_policy(tenant, &queue));
+        policy.is_some_and(|policy| policy.options.preset == Preset::Recommended)
+    }
+
+    fn uses(self, queue: &str) -> bool {
+        let resource = Resource { partition: Names::Irrelevant, ..Resource::queue(queue) };
+        [Produce, Consume, Read].into_iter().any(|action| self.allows(action, resource))
+    }
+}

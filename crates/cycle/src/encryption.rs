@@ -1,0 +1,66 @@
+//! Remembers which deleted queues were encrypted, because a pop or a push creates such a queue again without its options.
+//!
+//! Each has a KV row, written in the entry that deletes the queue. The row stays until a request sets `encryptionEnabled`.
+
+use std::ops::Bound;
+
+use queen_api::INTERNAL_TENANT;
+use queen_api::encryption::{DELETED_NAMESPACE, deleted_key};
+use queen_model::EXTENSION_VERSION;
+use queen_planner::draft::Draft;
+use queen_planner::kv::{self, Expiry, KvAction, KvOp};
+use queen_record::ids::Tenant;
+use queen_state::State;
+
+use super::Cycle;
+
+/// Beyond this, the oldest rows are removed.
+const ROWS_MAX: usize = 4096;
+
+impl Cycle {
+    pub(super) fn remember_encrypted(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        (tenant, queue): (Tenant, &str),
+    ) {
+        if self.cluster_version(state) < EXTENSION_VERSION {
+            return;
+        }
+        let key = deleted_key(tenant, queue);
+        let rows = state.kv_from(INTERNAL_TENANT, DELETED_NAMESPACE, Bound::Unbounded);
+        let mut others: Vec<_> = rows.filter(|row| row.key() != key).collect();
+        // Deletions that are planned together remove the same oldest row, so there can be several too many.
+        let excess = (others.len() + 1).saturating_sub(ROWS_MAX);
+        if excess > 0 {
+            others.select_nth_unstable_by_key(excess - 1, |row| (row.updated(), row.key()));
+        }
+        let oldest = others.iter().take(excess);
+        let mut actions: Vec<_> = oldest
+            .map(|row| KvAction::Delete { key: row.key().to_owned(), expect: None })
+            .collect();
+        let value = "true".into();
+        actions.push(KvAction::Put { key, value, expires: Expiry::Never, expect: None });
+        self.change_rows(state, draft, actions);
+    }
+
+    pub(super) fn forget_encrypted(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        (tenant, queue): (Tenant, &str),
+    ) {
+        let key = deleted_key(tenant, queue);
+        self.change_rows(state, draft, vec![KvAction::Delete { key, expect: None }]);
+    }
+
+    fn change_rows(&mut self, state: &State, draft: &mut Draft<'_>, actions: Vec<KvAction>) {
+        let op =
+            |action| KvOp { namespace: DELETED_NAMESPACE.to_owned(), action, is_required: false };
+        let ops: Vec<_> = actions.into_iter().map(op).collect();
+        let Ok(judged) = kv::judge(state, &self.kv, draft, INTERNAL_TENANT, &ops) else {
+            unreachable!("only a required operation can be refused")
+        };
+        judged.carry_out(draft, &mut self.kv, self.proposed + 1, INTERNAL_TENANT);
+    }
+}
