@@ -1,6 +1,8 @@
 //! Bodies of the routes of ephemeral queues, read and checked.
 
+use queen_api::AckStatus;
 use queen_api::ephemeral::{GivenOptions, Verdict};
+use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
 use queen_http_core::fields;
 use queen_http_core::read::{self, Fields, Integer, List, Object, Raw, Text};
@@ -80,6 +82,9 @@ pub(crate) struct EphemeralAckRequest<'a> {
     #[serde(rename = "acks")]
     #[schema(value_type = Vec<EphemeralAck<'static>>)]
     items: Option<List<Object<EphemeralAck<'a>>, ITEMS_MAX>>,
+    #[serde(rename = "status")]
+    #[schema(value_type = Option<String>)]
+    report: Report,
 }
 
 impl<'a> EphemeralAckRequest<'a> {
@@ -95,7 +100,8 @@ impl<'a> EphemeralAckRequest<'a> {
     pub(super) fn verdicts(&self) -> Vec<(&str, Verdict)> {
         let acks = self.items.as_ref().map(|acks| &*acks.items).unwrap_or_default();
         let verdict = |ack: &EphemeralAck<'_>| {
-            if ack.has_failed { Verdict::Failed } else { Verdict::Completed }
+            let status = ack.report.clone().or_batch(&self.report).status();
+            if status == AckStatus::Completed { Verdict::Completed } else { Verdict::Failed }
         };
         let ids =
             acks.iter().map(|Object(ack)| (ack.id.as_ref().map_or("", |id| &*id.0), verdict(ack)));
@@ -103,11 +109,40 @@ impl<'a> EphemeralAckRequest<'a> {
     }
 }
 
-fields!(EphemeralAckRequest<'de>, "an object with \"queue\" and \"acks\"", {
-    "queue" => queue,
-    "group" => group,
-    "acks" => items [required],
-});
+impl<'de> Fields<'de> for EphemeralAckRequest<'de> {
+    const NAME: &'static str = "an object with \"queue\" and \"acks\"";
+
+    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
+        match name {
+            "queue" => self.queue = map.next_value()?,
+            "group" => self.group = map.next_value()?,
+            "acks" => self.items = map.next_value()?,
+            _ => report_field(&mut self.report, name, map)?,
+        }
+        Ok(())
+    }
+
+    fn check<E: Error>(&self) -> Result<(), E> {
+        if self.items.is_none() { Err(E::missing_field("acks")) } else { Ok(()) }
+    }
+}
+
+/// Reads a field that may report the result. An ephemeral queue has no dead letters, and accepts no unknown status.
+fn report_field<'de, A: MapAccess<'de>>(
+    report: &mut Report,
+    name: &str,
+    map: &mut A,
+) -> Result<(), A::Error> {
+    match name {
+        "error" => report.note_error(map.next_value()?),
+        _ if Report::reads(name) => report.field(name, map)?,
+        _ => read::unknown(name, map)?,
+    }
+    if report.unknown_word().is_some() || report.stated() == Some(AckStatus::DeadLetter) {
+        return Err(A::Error::custom("status must be completed, failed or retry"));
+    }
+    Ok(())
+}
 
 /// `status` is `completed` (the default), `failed` or `retry`.
 #[derive(Debug, Default, ToSchema)]
@@ -116,7 +151,7 @@ pub(crate) struct EphemeralAck<'a> {
     id: Option<Text<'a>>,
     #[serde(rename = "status")]
     #[schema(value_type = Option<String>)]
-    has_failed: bool,
+    report: Report,
 }
 
 impl<'de> Fields<'de> for EphemeralAck<'de> {
@@ -125,20 +160,7 @@ impl<'de> Fields<'de> for EphemeralAck<'de> {
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
             "id" => self.id = map.next_value()?,
-            "status" => {
-                let status: Option<Text<'de>> = map.next_value()?;
-                let status = status.map(|status| status.0.to_ascii_lowercase());
-                self.has_failed = match status.as_deref() {
-                    None | Some("completed") => false,
-                    Some("failed" | "retry" | "nack" | "error") => true,
-                    // A word that nobody knows must not consume anything.
-                    Some(_) => {
-                        let text = "status must be completed, failed or retry";
-                        return Err(A::Error::custom(text));
-                    }
-                };
-            }
-            _ => read::unknown(name, map)?,
+            _ => report_field(&mut self.report, name, map)?,
         }
         Ok(())
     }
