@@ -1,0 +1,51 @@
+//! The clock of lease deadlines.
+//!
+//! `std::time::Instant` does not fit: it stands still while a Linux machine is suspended, although the lease keeps
+//! running on the broker, and it cannot be sent to another process.
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
+
+/// A time on a monotonic clock that all processes of the machine share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+pub struct Moment(Duration);
+
+impl Moment {
+    /// A time that has always passed.
+    pub(crate) const PAST: Self = Self(Duration::ZERO);
+
+    /// The current time.
+    pub fn now() -> Self {
+        // The clock is never negative.
+        Self(clock_gettime(CLOCK).try_into().unwrap_or_default())
+    }
+
+    /// A later time. It saturates instead of overflowing.
+    #[must_use]
+    pub fn plus(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(duration))
+    }
+
+    /// An earlier time. It saturates instead of overflowing.
+    #[must_use]
+    pub fn minus(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(duration))
+    }
+
+    /// The time from now until then, or zero.
+    pub fn remaining(self) -> Duration {
+        self.0.saturating_sub(Self::now().0)
+    }
+
+    /// Whether the clock has reached this time.
+    pub fn has_passed(self) -> bool {
+        self.remaining().is_zero()
+    }
+}

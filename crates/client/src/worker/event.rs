@@ -1,0 +1,105 @@
+//! What a worker reports while it runs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use super::job::Message;
+use super::lock;
+use crate::clock::Moment;
+use crate::transport::RequestError;
+
+/// How often a cause that persists is reported.
+const REPEAT_AFTER: Duration = Duration::from_mins(1);
+/// The number of causes that are reported in that time.
+const CAUSES_MAX: usize = 64;
+
+/// Something worth logging. `Display` gives one sentence, which can contain names and errors from other programs.
+#[derive(Debug)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Event<'a> {
+    /// A request failed and will be repeated. Each cause is reported at most once a minute.
+    #[non_exhaustive]
+    Retrying { error: &'a RequestError },
+    /// A request succeeded after [`Event::Retrying`].
+    Recovered,
+    /// The broker has recorded a failure.
+    #[non_exhaustive]
+    Failed { message: &'a Message, error: &'a str, is_dead_letter: bool },
+    /// A job was cancelled or not started, because its lease could not be renewed.
+    #[non_exhaustive]
+    LeaseLost { message: &'a Message },
+    /// An ack or a release was rejected, or did not get through.
+    #[non_exhaustive]
+    Unsettled { message: &'a Message, reason: &'a str },
+    /// A broker without the release route counted a release, and the message reached its delivery limit.
+    #[non_exhaustive]
+    DeliveryLimitReached { message: &'a Message },
+    /// A draining worker waits for messages that cannot be delivered yet. It is reported once.
+    #[non_exhaustive]
+    WaitingForBacklog { reason: &'a str },
+}
+
+impl fmt::Display for Event<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Retrying { error } => write!(f, "{error}; retrying"),
+            Self::Recovered => f.write_str("the broker is responding again"),
+            Self::Failed { message, error, is_dead_letter } => {
+                let result = if *is_dead_letter { " and is now a dead letter" } else { "" };
+                write!(f, "{message} failed{result}: {error}")
+            }
+            Self::LeaseLost { message } => {
+                write!(f, "warning: the lease of {message} was lost, so its job was cancelled")
+            }
+            Self::Unsettled { message, reason } => {
+                write!(
+                    f,
+                    "warning: {message} was not acknowledged and may be redelivered: {reason}"
+                )
+            }
+            Self::DeliveryLimitReached { message } => {
+                write!(f, "warning: {message} reached maxDeliveries and is now a dead letter")
+            }
+            Self::WaitingForBacklog { reason } => {
+                write!(f, "waiting for the remaining messages: {reason}")
+            }
+        }
+    }
+}
+
+/// Limits the reports of failed requests by cause, so that an earlier cause never hides a later one.
+#[derive(Debug, Default)]
+pub(super) struct Outages(Mutex<Reported>);
+
+#[derive(Debug, Default)]
+struct Reported {
+    /// When each cause may be reported again.
+    causes: BTreeMap<String, Moment>,
+    is_ongoing: bool,
+}
+
+impl Outages {
+    pub(super) fn is_new(&self, error: &RequestError) -> bool {
+        // A proxy's page can contain a request ID, and a certificate error contains the current time.
+        let cause = match error.status {
+            Some(status) => format!("{status} {:?}", error.code),
+            None => error.message.replace(|letter: char| letter.is_ascii_digit(), ""),
+        };
+        let mut reported = lock(&self.0);
+        reported.causes.retain(|_, until| !until.has_passed());
+        if reported.causes.contains_key(&cause) || reported.causes.len() >= CAUSES_MAX {
+            return false;
+        }
+        reported.causes.insert(cause, Moment::now().plus(REPEAT_AFTER));
+        reported.is_ongoing = true;
+        true
+    }
+
+    /// Returns whether a failure was reported since the last success.
+    pub(super) fn end(&self) -> bool {
+        std::mem::take(&mut lock(&self.0).is_ongoing)
+    }
+}
