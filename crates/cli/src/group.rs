@@ -147,9 +147,11 @@ fn backlog(node: &Node, group: &str, queue: &str) -> Result<String, Failure> {
         pending: u64,
     }
     let call = Call::get(&["api", "v1", "resources", "queues", queue, "depth"]);
-    match names::if_permitted(node.call(&call.query("group", group).query("limit", 1)))? {
-        Some(reply) => Ok(counted(reply.read::<Depth>()?.pending, "message")),
-        None => Ok("not visible to this token".to_owned()),
+    let reply = node.call(&call.query("group", group).query("limit", 1));
+    match names::if_served(names::if_permitted(reply))? {
+        Some(Some(reply)) => Ok(counted(reply.read::<Depth>()?.pending, "message")),
+        Some(None) => Ok("not visible to this token".to_owned()),
+        None => Ok("unknown while the node is busy".to_owned()),
     }
 }
 
@@ -202,16 +204,33 @@ fn seek(args: &Seek, node: &Node) -> Result<(), Failure> {
 }
 
 fn delete(args: &Delete, node: &Node) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Deleted {
+        queues: Vec<String>,
+    }
     let (group, queue) = (&*args.selection.group, args.selection.queue.as_deref());
-    let rows = names::require_group(node, group, queue)?;
-    let queues: Vec<&str> = rows.iter().map(|row| &*row.queue_name).collect();
-    let scope =
-        format!("{} {}", if rows.len() == 1 { "queue" } else { "queues" }, queues.join(", "));
-    let backlog = counted(rows.iter().map(|row| row.total_lag).sum(), "unacknowledged message");
+    let rows = names::require_group_if_served(node, group, queue)?;
+    let listed = rows.as_ref().map(|rows| scope(rows.iter().map(|row| &*row.queue_name)));
+    let from = listed.clone().or_else(|| queue.map(|queue| scope([queue])));
+    let from = from.unwrap_or_else(|| "all queues".to_owned());
+    let backlog = rows.map_or_else(
+        || "a backlog that the node is too busy to count".to_owned(),
+        |rows| counted(rows.iter().map(|row| row.total_lag).sum(), "unacknowledged message"),
+    );
     args.confirmation
-        .ask(&format!("group {group} would be deleted from {scope}, where it has {backlog}"))?;
+        .ask(&format!("group {group} would be deleted from {from}, where it has {backlog}"))?;
     let mut route = vec!["api", "v1", "consumer-groups", group];
     route.extend(queue.into_iter().flat_map(|queue| ["queues", queue]));
-    node.call(&Call::delete(&route))?;
-    print_line(&format!("deleted group {group} from {scope}"))
+    let Deleted { queues } = node.call(&Call::delete(&route))?.read()?;
+    if listed.is_none() && queues.is_empty() {
+        return Err(Failure::said(format!("group {group} not found: nothing was deleted")));
+    }
+    let from = listed.unwrap_or_else(|| scope(queues.iter().map(String::as_str)));
+    print_line(&format!("deleted group {group} from {from}"))
+}
+
+/// `queue a`, or `queues a, b`.
+fn scope<'a>(queues: impl IntoIterator<Item = &'a str>) -> String {
+    let queues: Vec<&str> = queues.into_iter().collect();
+    format!("{} {}", if queues.len() == 1 { "queue" } else { "queues" }, queues.join(", "))
 }

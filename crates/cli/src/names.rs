@@ -1,6 +1,7 @@
 //! Checks that a queue or consumer group exists, and suggests a similar name if it does not.
 //!
 //! These checks must not need more permissions than the command itself, so a check that the token may not make passes.
+//! A command that relieves memory pressure must not need a listing either, because the node then refuses those.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -52,7 +53,11 @@ pub(crate) fn subscriptions_call() -> Call {
 
 /// All groups, ordered by name and queue.
 pub(crate) fn subscriptions(node: &Node) -> Result<Vec<Subscription>, Failure> {
-    let mut rows: Vec<Subscription> = node.call(&subscriptions_call())?.read()?;
+    read_subscriptions(&node.call(&subscriptions_call())?)
+}
+
+fn read_subscriptions(reply: &Reply) -> Result<Vec<Subscription>, Failure> {
+    let mut rows: Vec<Subscription> = reply.read()?;
     rows.sort_by(|a, b| (&a.name, &a.queue_name).cmp(&(&b.name, &b.queue_name)));
     Ok(rows)
 }
@@ -96,6 +101,19 @@ pub(crate) fn if_permitted(reply: Result<Reply, CallError>) -> Result<Option<Rep
     }
 }
 
+/// `None` if the node is too busy for the request.
+pub(crate) fn if_served<T>(reply: Result<T, CallError>) -> Result<Option<T>, CallError> {
+    match reply {
+        Err(error) if error.is_overloaded() => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Like [`subscriptions`], but `None` if the node is too busy for a listing.
+pub(crate) fn subscriptions_if_served(node: &Node) -> Result<Option<Vec<Subscription>>, Failure> {
+    if_served(node.call(&subscriptions_call()))?.as_ref().map(read_subscriptions).transpose()
+}
+
 /// Whether the token has grants, so that listings may omit rows. No grant allows this route.
 pub(crate) fn is_limited(node: &Node) -> bool {
     node.call(&Call::get(&["api", "v1", "raft", "status"])).is_err_and(|error| error.is_forbidden())
@@ -110,7 +128,27 @@ pub(crate) fn require_group(
     if let Some(queue) = queue {
         require_queue(node, queue)?;
     }
-    let mut rows = subscriptions(node)?;
+    select_group(node, subscriptions(node)?, group, queue)
+}
+
+/// Like [`require_group`], but `None` if the node is too busy for a listing.
+pub(crate) fn require_group_if_served(
+    node: &Node,
+    group: &str,
+    queue: Option<&str>,
+) -> Result<Option<Vec<Subscription>>, Failure> {
+    if let Some(queue) = queue {
+        require_queue(node, queue)?;
+    }
+    subscriptions_if_served(node)?.map(|rows| select_group(node, rows, group, queue)).transpose()
+}
+
+fn select_group(
+    node: &Node,
+    mut rows: Vec<Subscription>,
+    group: &str,
+    queue: Option<&str>,
+) -> Result<Vec<Subscription>, Failure> {
     rows.retain(|row| queue.is_none_or(|queue| row.queue_name == queue));
     if rows.iter().any(|row| row.name == group) {
         rows.retain(|row| row.name == group);
@@ -130,7 +168,11 @@ pub(crate) fn require(
     group: Option<&str>,
 ) -> Result<(), Failure> {
     match (queue, group) {
-        (_, Some(group)) => match require_group(node, group, queue) {
+        (_, Some(group)) => match require_group_if_served(node, group, queue) {
+            Ok(None) => {
+                note(&format!("warning: the node is too busy to check that group {group} exists"));
+                Ok(())
+            }
             Err(_) if is_limited(node) => require(node, queue, None),
             found => found.map(drop),
         },

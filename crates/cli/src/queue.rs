@@ -89,6 +89,13 @@ pub(crate) struct Detail {
     warnings: Vec<String>,
 }
 
+impl Detail {
+    /// Whether the queue has the recommended preset, with which a new group starts at the oldest message.
+    pub(crate) fn has_preset(&self) -> bool {
+        self.config.options.get("preset").is_some_and(|preset| preset == "recommended")
+    }
+}
+
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Totals {
@@ -129,8 +136,20 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 }
 
 pub(crate) fn detail(node: &Node, queue: &str) -> Result<Detail, Failure> {
-    let call = Call::get(&["api", "v1", "resources", "queues", queue]).query("limit", 1);
-    node.call(&call).map_err(|error| queues::missing(node, error, queue))?.read()
+    node.call(&detail_call(queue)).map_err(|error| queues::missing(node, error, queue))?.read()
+}
+
+/// `None` if the queue exists, but the node is too busy to describe it.
+fn detail_if_served(node: &Node, queue: &str) -> Result<Option<Detail>, Failure> {
+    match names::if_served(node.call(&detail_call(queue))) {
+        Ok(Some(reply)) => reply.read().map(Some),
+        Ok(None) => names::require_queue(node, queue).map(|()| None),
+        Err(error) => Err(queues::missing(node, error, queue)),
+    }
+}
+
+fn detail_call(queue: &str) -> Call {
+    Call::get(&["api", "v1", "resources", "queues", queue]).query("limit", 1)
 }
 
 /// Sends options, and returns all settings of the queue afterwards.
@@ -177,7 +196,9 @@ fn configure(
     if changes.is_empty() {
         return Err(Failure::said("no option was given: see `queen queue configure --help`"));
     }
-    let Detail { config, totals, .. } = detail(node, queue)?;
+    let Some(Detail { config, totals, .. }) = detail_if_served(node, queue)? else {
+        return configure_unseen(node, queue, &changes, confirmation);
+    };
     let before = config.settings();
     if let Some(error) = unknown_option(&changes, &before) {
         return Err(Failure::said(error));
@@ -200,6 +221,32 @@ fn configure(
         }
     }
     Ok(())
+}
+
+/// Changes options without knowing the current ones. A shorter retention can be what relieves the node.
+fn configure_unseen(
+    node: &Node,
+    queue: &str,
+    changes: &Map<String, Value>,
+    confirmation: &Confirmation,
+) -> Result<(), Failure> {
+    let retention_on = Map::from_iter([("retentionEnabled".to_owned(), Value::Bool(true))]);
+    if changes.get("retentionEnabled") == Some(&Value::Bool(true))
+        || !options::new_deletions(&retention_on, changes).is_empty()
+    {
+        confirmation.ask(&format!(
+            "the new retention may permanently delete messages from queue {queue}, and the node is too busy to count them"
+        ))?;
+    }
+    let after = apply(node, queue, changes)?;
+    print_line(&format!("configured queue {queue}"))?;
+    for (name, new) in after.iter().filter(|(name, _)| changes.contains_key(*name)) {
+        print_line(&format!("{name}: {new}"))?;
+    }
+    match unknown_option(changes, &after) {
+        Some(error) => Err(Failure::said(format!("the queue was configured without the {error}"))),
+        None => Ok(()),
+    }
 }
 
 fn groups_of(node: &Node, queue: &str) -> Result<Vec<Subscription>, Failure> {
@@ -258,13 +305,19 @@ fn info(node: &Node, queue: &str, json: bool) -> Result<(), Failure> {
 }
 
 fn delete(node: &Node, queue: &str, confirmation: &Confirmation) -> Result<(), Failure> {
-    let Totals { total, pending, dead_letter, .. } = detail(node, queue)?.totals;
-    let contents = format!(
-        "{} ({pending} pending), {} and {}",
-        counted(total, "message"),
-        counted(dead_letter, "dead letter"),
-        counted(groups_of(node, queue)?.len() as u64, "consumer group")
-    );
+    let contents = match (detail_if_served(node, queue)?, names::subscriptions_if_served(node)?) {
+        (Some(Detail { totals, .. }), Some(groups)) => {
+            let groups = groups.iter().filter(|row| row.queue_name == queue);
+            format!(
+                "{} ({} pending), {} and {}",
+                counted(totals.total, "message"),
+                totals.pending,
+                counted(totals.dead_letter, "dead letter"),
+                counted(groups.count() as u64, "consumer group")
+            )
+        }
+        _ => "all its messages, dead letters and consumer groups".to_owned(),
+    };
     confirmation.ask(&format!("queue {queue} would be permanently deleted with {contents}"))?;
     node.call(&Call::delete(&["api", "v1", "resources", "queues", queue]))?;
     print_line(&format!("deleted queue {queue} with {contents}"))
