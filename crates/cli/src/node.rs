@@ -3,17 +3,21 @@
 mod address;
 mod error;
 mod tls;
+mod transport;
 
-use std::cell::{Cell, RefCell};
 use std::fmt::{self, Display};
 use std::io::{self, Read};
 use std::str::FromStr;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use ureq::http::header::{AUTHORIZATION, CONTENT_TYPE, EXPECT, HeaderValue, RETRY_AFTER};
 use ureq::http::{Method, Request, Response};
+use ureq::tls::TlsConfig;
 use ureq::{Agent, Body};
 
 use super::failure::Failure;
@@ -25,6 +29,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(90);
 /// Bytes of an answer at most: far above what a node puts into one.
 const REPLY_BYTES_MAX: u64 = 512 * 1024 * 1024;
+
+/// Idle connections to keep: two for each job of `queen work` at its highest concurrency.
+const IDLE_CONNECTIONS_MAX: usize = 512;
 
 /// Bodies above this are announced first: a node that refuses one closes before it has read it, and its answer would
 /// be lost in the broken connection.
@@ -64,13 +71,15 @@ impl FromStr for Token {
 
 /// A node.
 pub(super) struct Node {
-    agent: Agent,
+    agent: Mutex<Agent>,
+    /// The files to read again after a failure; `None` for plain HTTP.
+    tls: Option<TlsFiles>,
     base: String,
     authorization: Option<HeaderValue>,
     /// Whether anything was ever answered: before that a lost connection is a wrong address.
-    has_answered: Cell<bool>,
+    has_answered: AtomicBool,
     /// The warnings that were printed: a command that repeats a request shows each once.
-    warned: RefCell<Vec<HeaderValue>>,
+    warned: Mutex<Vec<HeaderValue>>,
 }
 
 impl Node {
@@ -101,21 +110,14 @@ impl Node {
 
     fn at(base: String, connection: &Connection, token: Option<&Token>) -> Result<Self, Failure> {
         let token = token.filter(|token| !token.0.is_empty());
-        let mut config = Agent::config_builder()
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .proxy(None)
-            .user_agent(concat!("queen/", env!("CARGO_PKG_VERSION")))
-            .timeout_connect(Some(CONNECT_TIMEOUT));
-        if base.starts_with("https:") {
-            config = config.tls_config(connection.tls.configuration()?);
-        }
+        let tls = base.starts_with("https:").then(|| connection.tls.clone());
         Ok(Self {
-            agent: config.build().new_agent(),
+            agent: Mutex::new(new_agent(tls.as_ref().map(TlsFiles::configuration).transpose()?)),
+            tls,
             base,
             authorization: token.map(header).transpose()?,
-            has_answered: Cell::new(false),
-            warned: RefCell::default(),
+            has_answered: AtomicBool::new(false),
+            warned: Mutex::default(),
         })
     }
 
@@ -126,11 +128,12 @@ impl Node {
     /// The address is invalid.
     pub(super) fn member(&self, address: &str) -> Result<Self, Failure> {
         Ok(Self {
-            agent: self.agent.clone(),
+            agent: Mutex::new(self.agent()),
+            tls: self.tls.clone(),
             base: address::base(&self.url_of(address))?,
             authorization: None,
-            has_answered: Cell::new(false),
-            warned: RefCell::default(),
+            has_answered: AtomicBool::new(false),
+            warned: Mutex::default(),
         })
     }
 
@@ -150,11 +153,13 @@ impl Node {
             Ok((answer, body))
         });
         let (answer, body) = answer.map_err(|error| self.no_answer(&error))?;
-        self.has_answered.set(true);
+        self.has_answered.store(true, SeqCst);
         for warning in answer.headers().get_all("queen-warning") {
-            if !self.warned.borrow().contains(warning) {
+            let mut warned = lock(&self.warned);
+            if !warned.contains(warning) {
+                warned.push(warning.clone());
+                drop(warned);
                 super::note(&format!("warning: {}", String::from_utf8_lossy(warning.as_bytes())));
-                self.warned.borrow_mut().push(warning.clone());
             }
         }
         if answer.status().is_success() {
@@ -166,7 +171,8 @@ impl Node {
         let mut error =
             CallError::of_status(&self.base, answer.status().as_u16(), &body, asked_with_token);
         error.retry_after = retry_after.map(Duration::from_secs);
-        Err(error)
+        // A proxy can report a rejected client certificate with a status.
+        Err(if error.is_foreign { self.reload_tls(error) } else { error })
     }
 
     /// Makes a call without a body whose answer is read as it comes, however long that takes; its first byte may take
@@ -176,11 +182,12 @@ impl Node {
     /// As [`Node::call`].
     pub(super) fn stream(&self, call: &Call) -> Result<impl Read + Send + use<>, CallError> {
         let answer = self.request(call).body(()).map_err(ureq::Error::from).and_then(|request| {
-            let request = self.agent.configure_request(request);
-            self.agent.run(request.timeout_recv_response(Some(CALL_TIMEOUT + call.wait)).build())
+            let agent = self.agent();
+            let request = agent.configure_request(request);
+            agent.run(request.timeout_recv_response(Some(CALL_TIMEOUT + call.wait)).build())
         });
         let mut answer = answer.map_err(|error| self.no_answer(&error))?;
-        self.has_answered.set(true);
+        self.has_answered.store(true, SeqCst);
         if answer.status().is_success() {
             return Ok(answer.into_body().into_with_config().limit(u64::MAX).reader());
         }
@@ -216,8 +223,11 @@ impl Node {
     }
 
     fn request(&self, call: &Call) -> ureq::http::request::Builder {
-        let request =
+        let mut request =
             Request::builder().method(&call.method).uri(format!("{}{}", self.base, call.target));
+        for (name, value) in &call.headers {
+            request = request.header(*name, value);
+        }
         match &self.authorization {
             Some(token) => request.header(AUTHORIZATION, token),
             None => request,
@@ -225,27 +235,63 @@ impl Node {
     }
 
     fn send(&self, call: &Call) -> Result<Response<Body>, ureq::Error> {
-        let mut request = self.request(call);
+        let (agent, mut request) = (self.agent(), self.request(call));
         let limit = Some(call.timeout + call.wait);
         match &call.body {
             None => {
-                let request = self.agent.configure_request(request.body(())?);
-                self.agent.run(request.timeout_global(limit).build())
+                let request = agent.configure_request(request.body(())?);
+                agent.run(request.timeout_global(limit).build())
             }
             Some(body) => {
                 if body.len() > EXPECT_BYTES {
                     request = request.header(EXPECT, "100-continue");
                 }
                 let request = request.header(CONTENT_TYPE, "application/json").body(&**body)?;
-                let request = self.agent.configure_request(request);
-                self.agent.run(request.timeout_global(limit).build())
+                let request = agent.configure_request(request);
+                agent.run(request.timeout_global(limit).build())
             }
         }
     }
 
     fn no_answer(&self, error: &ureq::Error) -> CallError {
-        CallError::no_answer(&self.base, error, self.has_answered.get())
+        self.reload_tls(CallError::no_answer(&self.base, error, self.has_answered.load(SeqCst)))
     }
+
+    fn agent(&self) -> Agent {
+        lock(&self.agent).clone()
+    }
+
+    /// Reads the TLS files again, in case they were rotated, and adds a failure of that to `error`. It follows every
+    /// failure without a response, because a rejected client certificate can look like a reset connection.
+    fn reload_tls(&self, mut error: CallError) -> CallError {
+        match self.tls.as_ref().map(TlsFiles::configuration) {
+            Some(Ok(tls)) => *lock(&self.agent) = new_agent(Some(tls)),
+            Some(Err(Failure::Said(reason))) => {
+                error.text = format!("{}; the TLS files cannot be reloaded ({reason})", error.text);
+            }
+            Some(Err(Failure::ReaderGone)) | None => {}
+        }
+        error
+    }
+}
+
+fn new_agent(tls: Option<TlsConfig>) -> Agent {
+    let config = Agent::config_builder()
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .proxy(None)
+        .user_agent(concat!("queen/", env!("CARGO_PKG_VERSION")))
+        .max_idle_connections(IDLE_CONNECTIONS_MAX)
+        .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
+        .timeout_connect(Some(CONNECT_TIMEOUT));
+    match tls {
+        Some(tls) => config.tls_config(tls).build().new_agent(),
+        None => config.build().new_agent(),
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// What is used of `/health`.
@@ -288,6 +334,7 @@ fn header(token: &Token) -> Result<HeaderValue, Failure> {
 pub(super) struct Call {
     method: Method,
     target: String,
+    headers: Vec<(&'static str, String)>,
     body: Option<Vec<u8>>,
     timeout: Duration,
     wait: Duration,
@@ -301,7 +348,14 @@ impl Call {
             target.push('/');
             target.extend(address::encoded(segment));
         }
-        Self { method, target, body: None, timeout: CALL_TIMEOUT, wait: Duration::ZERO }
+        Self {
+            method,
+            target,
+            headers: Vec::new(),
+            body: None,
+            timeout: CALL_TIMEOUT,
+            wait: Duration::ZERO,
+        }
     }
 
     pub(super) fn get(segments: &[&str]) -> Self {
@@ -340,6 +394,12 @@ impl Call {
             Some(value) => self.query(name, value),
             None => self,
         }
+    }
+
+    /// With a header.
+    pub(super) fn header(mut self, name: &'static str, value: String) -> Self {
+        self.headers.push((name, value));
+        self
     }
 
     /// With another timeout than the default.

@@ -30,7 +30,7 @@ const PARTITIONS_MAX: u32 = 64;
 
 Prints one tab-separated line per message: partition, offset, transactionId, payload. Printed messages are acknowledged
 for the group. To read without consuming, use `queen tail` or --keep. A new consumer group receives only messages pushed
-after its first pop; with --from start, it begins at the oldest message.")]
+after its first pop; with --from start or the queue's recommended preset, it begins at the oldest message.")]
 pub struct Args {
     /// Queue name.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]

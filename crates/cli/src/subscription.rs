@@ -2,15 +2,18 @@
 //!
 //! A pop creates the queue and the group that it names, so a misspelt name can be detected only beforehand.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use queen_client::{CONSUMER_HEADER, consumer_name};
 
 use crate::failure::Failure;
 use crate::names::{self, Subscription};
-use crate::node::{Call, Node};
+use crate::node::{Call, Node, Reply};
 use crate::time::Position;
 use crate::{note, retry};
+
+/// How long a consumer waits for the list of groups, which it needs only for warnings.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The messages that a command consumes.
 #[derive(Clone, Copy, Debug)]
@@ -29,17 +32,8 @@ impl Source<'_> {
             Some(name) => Call::get(&["api", "v1", "pop", "queue", queue, "partition", name]),
             None => Call::get(&["api", "v1", "pop", "queue", queue]),
         };
-        self.subscribed(call)
-    }
-
-    /// An ack request with this body that also pops, without its batch size.
-    pub(crate) fn ack_and_pop(&self, body: &Value) -> Result<Call, Failure> {
-        let call = Call::post(&["api", "v1", "ack", "pop", self.queue], body)?;
-        Ok(self.subscribed(call.query_some("partition", self.partition)))
-    }
-
-    fn subscribed(&self, call: Call) -> Call {
-        let call = call.query_some("consumerGroup", self.group);
+        let call =
+            call.query_some("consumerGroup", self.group).header(CONSUMER_HEADER, consumer_name());
         match self.from {
             None => call,
             Some(Position::Start) => call.query("subscriptionMode", "all"),
@@ -48,26 +42,37 @@ impl Source<'_> {
         }
     }
 
-    /// Warns about a missing queue, a misspelt group and a `--from` without effect. Retries until `deadline`.
+    /// Checks that the node responds, retrying until `deadline`, and then warns as [`Source::warn`] does.
     pub(crate) fn check(&self, node: &Node, deadline: Instant) -> Result<(), Failure> {
-        let queue = self.queue;
-        let probe = names::probe(queue)?;
+        let probe = names::probe(self.queue)?;
         let found = retry::patiently_until(deadline, || names::if_permitted(node.call(&probe)))?;
-        if found.as_ref().map(names::is_found).transpose()? == Some(false) {
+        self.warn(node, found.as_ref()).map(drop)
+    }
+
+    /// Warns about a missing queue, a misspelt group and a `--from` without effect. `probe` is the response to
+    /// [`names::probe`]. Returns whether the group is known to be new on an existing queue.
+    pub(crate) fn warn(&self, node: &Node, probe: Option<&Reply>) -> Result<bool, Failure> {
+        let queue = self.queue;
+        if probe.map(names::is_found).transpose()? == Some(false) {
             let state = match self.partition {
                 Some(_) => "does not exist",
                 None => "did not exist and is now created empty",
             };
             let advice = names::suggest_queue(node, queue).map(|text| format!(": {text}"));
             note(&format!("warning: queue {queue} {state}{}", advice.unwrap_or_default()));
-            return Ok(());
+            return Ok(false);
         }
-        let Some(group) = self.group else { return Ok(()) };
-        let call = names::subscriptions_call();
-        let mut rows: Vec<Subscription> =
-            retry::patiently_until(deadline, || node.call(&call))?.read()?;
+        let Some(group) = self.group else { return Ok(false) };
+        // A node under memory pressure refuses listings, and consuming is what relieves it. Any cause that also prevents
+        // consuming is reported by the pop.
+        let reply = node.call(&names::subscriptions_call().within(LISTING_TIMEOUT));
+        let Some(mut rows) = reply.ok().and_then(|reply| reply.read::<Vec<Subscription>>().ok())
+        else {
+            return Ok(false);
+        };
         rows.retain(|row| row.queue_name == queue);
-        match rows.iter().find(|row| row.name == group) {
+        let row = rows.iter().find(|row| row.name == group);
+        match row {
             Some(row) if self.from.is_some() && row.mode.is_some() => note(&format!(
                 "warning: --from has no effect, because group {group} already exists on queue {queue}: \
                  move it with `queen group seek`"
@@ -80,6 +85,6 @@ impl Source<'_> {
                 }
             }
         }
-        Ok(())
+        Ok(row.is_none())
     }
 }

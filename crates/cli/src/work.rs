@@ -1,30 +1,36 @@
 //! `queen work`: runs a program for each message, and acknowledges the message according to the exit code.
 //!
-//! Each worker is a thread with its own connection. The broker leases a partition to one worker at a time, which keeps
-//! the order within it.
+//! The loop is `queen_client::Worker`. Each of its threads runs programs through a supervisor process:
+//!
+//! ```text
+//!   queen work -- socket -- job-supervisor -- the program -- its descendants
+//! ```
 
-mod acks;
 mod program;
-mod watchdog;
-mod worker;
+mod protocol;
+mod signals;
+mod streams;
+mod supervision;
+mod supervisor;
+mod tree;
 
 use std::ffi::OsString;
-use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::thread;
-use std::time::Instant;
+use std::num::{NonZeroU16, NonZeroU32};
+use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
+use queen_client::{Control, Start, Worker, WorkerOptions};
 
 use crate::failure::Failure;
 use crate::node::{Connection, Node};
 use crate::subscription::Source;
 use crate::time::{self, Position};
-use crate::{names, note};
-use acks::Acks;
-use worker::Worker;
+use crate::{names, note, queue};
+use program::Program;
+use supervision::Supervisors;
+
+/// The longest lease that the API grants.
+const LEASE_SECONDS_MAX: u32 = i32::MAX.cast_unsigned();
 
 /// The arguments of `queen work`.
 #[derive(Debug, clap::Args)]
@@ -36,7 +42,11 @@ The command gets the payload as JSON on standard input, and these variables: QUE
 _OFFSET, _TRANSACTION_ID, _ATTEMPT and _CREATED_AT.
 
 Exit code 0 completes the message. Other codes fail it, and the queue's retry policy applies. If the command cannot be
-started or exits with 126 or 127, the message is released and `queen work` exits with 1.
+started or exits with 126 or 127, or if standard output or error is closed, the message is released without counting
+the attempt, and `queen work` exits with 1.
+
+A job includes all processes that the command starts. Those that remain two seconds after it exits are ended. If the
+lease cannot be renewed, all of them are ended before it expires.
 
 SIGINT or SIGTERM lets running commands finish. A second signal ends them and releases their messages."#)]
 pub struct Args {
@@ -84,85 +94,79 @@ impl Args {
             from: self.from.as_ref(),
         }
     }
-}
 
-/// The state that all workers share.
-#[derive(Debug, Default)]
-struct Shared {
-    /// The number of SIGINT and SIGTERM signals received.
-    signals: AtomicU64,
-    has_failed: AtomicBool,
-    /// Whether `--drain` has reported that it waits.
-    has_waited: AtomicBool,
-    /// Workers that hold a message.
-    busy: AtomicU64,
-    completed: AtomicU64,
-    failed: AtomicU64,
-}
-
-impl Shared {
-    fn is_stopping(&self) -> bool {
-        self.signals.load(SeqCst) > 0 || self.has_failed.load(SeqCst)
+    fn options(&self) -> WorkerOptions {
+        let mut options = WorkerOptions::new(&self.queue, &self.group);
+        options.partition.clone_from(&self.partition);
+        options.start = self.from.as_ref().map(|from| match from {
+            Position::Start => Start::Oldest,
+            Position::End => Start::End,
+            Position::Time(time) => Start::Time(time.to_string()),
+        });
+        // The parser has rejected zero for both.
+        options.concurrency = NonZeroU16::new(self.concurrency).unwrap_or(NonZeroU16::MIN);
+        let lease = u32::try_from(self.lease).unwrap_or(u32::MAX).min(LEASE_SECONDS_MAX);
+        options.lease_seconds = NonZeroU32::new(lease).unwrap_or(NonZeroU32::MIN);
+        options.drain = self.drain;
+        options
     }
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
-    let (program, arguments) =
+    let (name, arguments) =
         args.command.split_first().ok_or_else(|| Failure::said("give a command after --"))?;
-    program::check(program)?;
+    if std::env::var_os(supervisor::VARIABLE).is_some() {
+        return supervisor::run(name, arguments, args.timeout.map(Duration::from_secs))
+            .map_err(|error| Failure::said(format!("cannot supervise jobs: {error}")));
+    }
+    program::check(name)?;
     let node = Node::new(&args.connection)?;
-    args.source().check(&node, Instant::now())?;
-    warn_about_flags(args, &node)?;
-    let mut signals = Signals::new([SIGINT, SIGTERM])
+    let worker = Worker::new(&node, args.options()).on_event(|event| note(&event.to_string()));
+    let control = worker.control();
+    let supervisors = Supervisors::new()
+        .map_err(|error| Failure::said(format!("cannot supervise jobs: {error}")))?;
+    let signals = signals::handle(control.clone())
         .map_err(|error| Failure::said(format!("cannot handle signals: {error}")))?;
-    let signal_handle = signals.handle();
-    let shared = Shared::default();
-    let work = || {
-        Node::new(&args.connection)
-            .and_then(|node| {
-                let acks = Acks::default();
-                Worker { args, program, arguments, shared: &shared, node, acks }.run()
-            })
-            .inspect_err(|_| shared.has_failed.store(true, SeqCst))
-    };
-    let results: Vec<Result<(), Failure>> = thread::scope(|scope| {
-        scope.spawn(|| {
-            for _ in signals.forever() {
-                note(match shared.signals.fetch_add(1, SeqCst) {
-                    0 => "stopping after the running commands; signal again to end them",
-                    _ => "ending the running commands",
-                });
-            }
+    let result = check(args, &node).and_then(|()| {
+        let result = worker.run(|| match supervisors.start() {
+            Ok(it) => Ok(Program { args, name, control: control.clone(), supervisor: Some(it) }),
+            Err(error) => Err(format!("cannot start a job supervisor: {error}")),
         });
-        let workers: Vec<_> = (0..args.concurrency).map(|_| scope.spawn(work)).collect();
-        let results: Vec<_> = workers.into_iter().map(thread::ScopedJoinHandle::join).collect();
-        signal_handle.close();
-        results
-            .into_iter()
-            .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            .collect()
+        // Standard output belongs to the commands.
+        note(&summary(&control));
+        result.map_err(|error| Failure::said(error.to_string()))
     });
-    // Standard output belongs to the commands.
-    note(&format!(
-        "completed {}, failed {}",
-        shared.completed.load(SeqCst),
-        shared.failed.load(SeqCst)
-    ));
-    results.into_iter().collect()
+    signals.close();
+    result
 }
 
-fn warn_about_flags(args: &Args, node: &Node) -> Result<(), Failure> {
+fn summary(control: &Control) -> String {
+    let counts = format!("completed {}, failed {}", control.completed(), control.failed());
+    match control.released() {
+        0 => counts,
+        released => format!("{counts}, released {released}"),
+    }
+}
+
+/// Fails for a wrong address, certificate or token, and warns about names and flags. A node that is only unavailable is
+/// not checked further, because the worker waits for it.
+fn check(args: &Args, node: &Node) -> Result<(), Failure> {
     let Args { queue, group, .. } = args;
     if args.partition.is_some() && args.concurrency > 1 {
         note(
             "warning: --concurrency has no effect with --partition, because a partition is processed in order",
         );
     }
-    if args.from.is_none()
-        && names::subscriptions(node)?
-            .iter()
-            .all(|row| (&row.name, &row.queue_name) != (group, queue))
+    let probe = match names::if_permitted(node.call(&names::probe(queue)?)) {
+        Err(error) if error.is_passing || error.status.is_some_and(|status| status >= 500) => {
+            return Ok(());
+        }
+        probe => probe?,
+    };
+    if args.source().warn(node, probe.as_ref())?
+        && args.from.is_none()
         && !names::is_limited(node)
+        && queue::detail(node, queue).is_ok_and(|detail| !detail.has_preset())
     {
         note(&format!(
             "group {group} is new and starts at the node's default position, normally the end of the queue: \

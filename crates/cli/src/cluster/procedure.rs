@@ -153,6 +153,5 @@ impl<'a> Procedure<'a> {
 
 pub(super) fn is_temporary(error: &CallError) -> bool {
     error.is_passing
-        || error.status == Some(504)
         || error.code.as_deref().is_some_and(|code| TEMPORARY.contains(&code))
 }

@@ -26,6 +26,10 @@ pub(crate) struct CallError {
     /// None when there was no answer.
     pub(crate) status: Option<u16>,
     pub(crate) code: Option<String>,
+    /// Whether the response lacks a node's error format, so that a proxy has probably sent it.
+    pub(crate) is_foreign: bool,
+    /// Whether the request could not be built, so that nothing was sent.
+    pub(crate) is_invalid: bool,
     /// Whether the same call may succeed a little later.
     pub(crate) is_passing: bool,
     /// When, if the node said so.
@@ -42,11 +46,21 @@ struct Refusal {
 }
 
 impl CallError {
+    /// A request that HTTP cannot express.
+    pub(super) fn invalid(reason: &dyn std::error::Error) -> Self {
+        let text = format!("cannot send the request ({reason}): check the names in the arguments");
+        Self { text, reason: reason.to_string(), is_invalid: true, ..Self::default() }
+    }
+
     /// Nothing came back. That passes if this node has answered before.
     pub(super) fn no_answer(base: &str, error: &ureq::Error, has_answered: bool) -> Self {
+        if let ureq::Error::Http(error) = error {
+            return Self::invalid(error);
+        }
         if let Some((reason, advice)) = tls::diagnose(error) {
             let text = format!("the TLS handshake with {base} failed ({reason}): {advice}");
-            return Self { text, reason, ..Self::default() };
+            // After an earlier success, certificates are being rotated.
+            return Self { text, reason, is_passing: has_answered, ..Self::default() };
         }
         let reason = transport(error);
         let text = if has_answered {
@@ -63,8 +77,11 @@ impl CallError {
     pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) -> Self {
         let refusal: Refusal = serde_json::from_slice(body).unwrap_or_default();
         // A node says what it does not find; this one answers for something else.
-        let is_foreign = status == 404 && refusal.error.is_none();
-        let code = if is_foreign { Some(NO_ROUTE.to_owned()) } else { refusal.code };
+        let is_foreign = refusal.error.is_none();
+        // A proxy sends all but 429 and 503 when it cannot reach the node; 520 to 524 are Cloudflare's.
+        let is_passing = matches!(status, 408 | 429 | 502..=504 | 520..=524);
+        let code =
+            if is_foreign && status == 404 { Some(NO_ROUTE.to_owned()) } else { refusal.code };
         let shown = || String::from_utf8_lossy(body).chars().take(SHOWN_MAX).collect();
         // A limit or a disabled feature also has status 403, but with a code or details.
         let is_role_error = code.is_none() && refusal.detail.is_none();
@@ -94,7 +111,7 @@ impl CallError {
             (503, Some(STANDBY)) => format!(
                 "{base} is a standby cluster and rejects writes and pops: set --url to the primary, or see `queen standby status`"
             ),
-            (429 | 503, _) => format!("{base} is temporarily unavailable ({status}: {error})"),
+            _ if is_passing => format!("{base} is temporarily unavailable ({status}: {error})"),
             (507, _) => {
                 format!("{base} has no disk space left ({error}): free disk space on that node")
             }
@@ -103,14 +120,20 @@ impl CallError {
             ),
             _ => format!("{base} rejected the request ({status}: {error})"),
         };
-        let is_passing = matches!(status, 429 | 503);
-        Self { text, reason: error, status: Some(status), code, is_passing, retry_after: None }
+        Self {
+            text,
+            reason: error,
+            status: Some(status),
+            code,
+            is_foreign,
+            is_passing,
+            ..Self::default()
+        }
     }
 
     /// The failure of a write that is not safe to repeat without checking.
     pub(crate) fn into_write_failure(self) -> Failure {
-        let is_unavailable = self.status == Some(503) && !self.is_standby();
-        if is_unavailable || (self.status.is_none() && self.is_passing) {
+        if self.is_passing && !self.is_standby() && !matches!(self.status, Some(408 | 429)) {
             let advice = "the request may have taken effect, so check before you repeat it";
             return Failure::said(format!("{}: {advice}", self.text));
         }
@@ -120,6 +143,11 @@ impl CallError {
     /// Whether a standby refused the request. Nothing was changed.
     pub(crate) fn is_standby(&self) -> bool {
         self.code.as_deref() == Some(STANDBY)
+    }
+
+    /// Whether the node is shedding load, as it does with listings under memory pressure. Other requests may still succeed.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        matches!(self.status, Some(429 | 503)) && !self.is_standby()
     }
 
     /// Whether the token may not send this request.
@@ -165,7 +193,7 @@ mod tests {
         assert!(!check(404, route, false, "not a queen node").is_missing());
         assert!(check(404, bare, false, "(404: E)").is_missing());
         assert!(!check(404, "<html>", false, "not a queen node").is_missing());
-        for status in [429, 503] {
+        for status in [429, 502, 503, 504] {
             assert!(check(status, bare, false, "temporarily unavailable").is_passing);
         }
     }

@@ -103,7 +103,7 @@ fn system_roots() -> Result<Vec<CertificateDer<'static>>, Failure> {
     Ok(found.certs)
 }
 
-/// The cause of a failure that a retry cannot fix, and the advice for it; `None` for other errors.
+/// The cause of a failure that needs other certificates or settings, and the advice for it; `None` for other errors.
 pub(super) fn diagnose(error: &ureq::Error) -> Option<(String, &'static str)> {
     use AlertDescription as Alert;
     let error = match error {

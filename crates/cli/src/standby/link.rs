@@ -261,7 +261,7 @@ pub(super) fn change(node: &Node, call: &Call, timeout: Duration) -> Result<Repl
             Ok(reply) => return Ok(reply),
             Err(error) => error,
         };
-        let may_retry = error.is_passing || error.status == Some(504);
+        let may_retry = error.is_passing;
         if !may_retry || started.elapsed() >= timeout {
             return Err(Failed {
                 is_uncertain: is_uncertain || !is_refusal(&error),

@@ -17,6 +17,8 @@ pub(super) enum Fate {
     Lost,
     /// The node carries it out; the answer is this status, to be tried again at once.
     Busy(u16),
+    /// The node does not get it; the answer is this status, in the format of a node.
+    Refused(u16),
     /// Not for a node: the answer is a page.
     Page(u16),
     /// The node's response, but only after [`Relay::resume`].
@@ -97,7 +99,7 @@ fn serve(
     let Some(to) = to else { return };
     let fate = fate(&request);
     let answer = match fate {
-        Fate::Page(_) => Vec::new(),
+        Fate::Page(_) | Fate::Refused(_) => Vec::new(),
         _ => forward(to, &request),
     };
     let made = |status: u16, body: &str| {
@@ -115,7 +117,9 @@ fn serve(
             return stream.write_all(&answer).unwrap_or_default();
         }
         Fate::Lost => Vec::new(),
-        Fate::Busy(status) => made(status, r#"{"error":"timeout: busy","code":"retry"}"#),
+        Fate::Busy(status) | Fate::Refused(status) => {
+            made(status, r#"{"error":"timeout: busy","code":"retry"}"#)
+        }
         Fate::Page(status) => made(status, "<html>\u{1b}[2J</html>"),
     };
     // The command may be gone, and so may the test.

@@ -1,6 +1,11 @@
 //! `queen work`.
 
+mod outages;
+mod processes;
+mod releases;
+
 use rustix::process::Signal;
+use serde_json::Value;
 
 use super::relay::{Fate, Relay};
 use super::{Fresh, Running, run};
@@ -8,10 +13,26 @@ use crate::cluster::trio::wait;
 
 const ACK_AND_POP: &str = "POST /api/v1/ack/pop/q?";
 const ACK: &str = "POST /api/v1/ack/batch ";
+/// Also the start of a renewal, which is not due in the tests that use it.
+const RELEASE: &str = "POST /api/v1/lease/";
 
 fn arguments<'a>(flags: &[&'a str], script: &'a str) -> Vec<&'a str> {
     [&["work", "q", "--group", "g", "--from", "start"], flags, &["--", "/bin/sh", "-c", script]]
         .concat()
+}
+
+/// Skips the lines of standard error up to one that contains `text`.
+#[track_caller]
+fn remark_with(work: &Running, text: &str) {
+    while !work.remark().contains(text) {}
+}
+
+/// Waits until another consumer of the group receives a message.
+#[track_caller]
+fn next_delivery(fresh: &Fresh) -> Value {
+    let path =
+        "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&batch=1&wait=true&timeout=20000";
+    fresh.node.get(path)["messages"][0].take()
 }
 
 #[test]
@@ -103,10 +124,10 @@ fn a_drain_waits_for_retries() {
     done.warned("completed 1, failed 1");
 }
 
-/// The head of the next ack that passed the relay, on either route.
+/// The head of the next ack or release that passed the relay.
 fn next_ack(relay: &Relay) -> String {
     let mut heads = std::iter::repeat_with(|| relay.next().head);
-    heads.find(|head| head.starts_with("POST /api/v1/ack")).unwrap()
+    heads.find(|head| head.starts_with("POST /api/v1/ack") || head.contains("/release ")).unwrap()
 }
 
 #[test]
@@ -141,7 +162,7 @@ fn a_message_that_arrives_after_a_signal_is_released() {
     relay.resume();
     let (status, lines) = work.end();
     assert!(status.success() && lines == ["1"], "{status}: {lines:?}");
-    assert!(next_ack(&relay).starts_with(ACK));
+    assert!(next_ack(&relay).starts_with(RELEASE));
     assert_eq!(fresh.cli("pop q --group g --json").json()["data"], 2);
 }
 

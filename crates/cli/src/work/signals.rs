@@ -1,0 +1,70 @@
+//! SIGINT and SIGTERM. The first stops the worker, the second ends its jobs, and the third exits at once.
+//!
+//! Nothing here waits without a limit, because the network can be silent and standard error can be a full pipe.
+
+use std::sync::mpsc::channel;
+use std::time::Duration;
+use std::{io, thread};
+
+use queen_client::Control;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::{Handle, Signals};
+use signal_hook::low_level::exit;
+
+use super::protocol::KILL_AFTER;
+use crate::{note, retry};
+
+/// After the second signal, the time for releasing messages once the jobs have ended.
+const RELEASE_TIME: Duration = Duration::from_secs(3);
+const NOTE_TIME: Duration = Duration::from_millis(500);
+
+/// Handles signals until the returned handle is closed. After an exit from here, the supervisors kill the jobs.
+pub(super) fn handle(control: Control) -> io::Result<Handle> {
+    let mut signals = Signals::new([SIGINT, SIGTERM])?;
+    let handle = signals.handle();
+    thread::Builder::new().spawn(move || {
+        let handle = signals.handle();
+        for (earlier, _) in signals.forever().enumerate() {
+            match earlier {
+                0 => {
+                    control.stop();
+                    try_note("stopping after the running commands; signal again to end them");
+                }
+                1 => abort(control.clone(), handle.clone()),
+                _ => exit(1),
+            }
+        }
+    })?;
+    Ok(handle)
+}
+
+fn abort(control: Control, handle: Handle) {
+    try_note("ending the running commands");
+    control.abort();
+    if thread::Builder::new().spawn(move || exit_unless_done(&control, &handle)).is_err() {
+        exit(1);
+    }
+}
+
+fn exit_unless_done(control: &Control, handle: &Handle) {
+    control.wait_for_jobs(KILL_AFTER + Duration::from_secs(1));
+    retry::pause(RELEASE_TIME);
+    if !handle.is_closed() {
+        try_note(
+            "exiting without waiting any longer: unacknowledged messages are redelivered when their leases expire",
+        );
+        exit(1);
+    }
+}
+
+/// Writes a line on another thread, and waits only briefly for it.
+fn try_note(text: &'static str) {
+    let (sender, written) = channel::<()>();
+    let writer = thread::Builder::new().spawn(move || {
+        note(text);
+        drop(sender);
+    });
+    if writer.is_ok() {
+        written.recv_timeout(NOTE_TIME).unwrap_or_default();
+    }
+}

@@ -1,0 +1,118 @@
+//! The worker's side of its supervisors: starts them, exchanges messages, and cleans up after one that dies.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::io::{self, BufRead, BufReader};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
+
+use super::protocol::{self, Order, Report};
+use super::{supervisor, tree};
+use crate::{note, retry};
+
+/// How often a running job's lease and the worker's signals are checked.
+const TICK: Duration = Duration::from_millis(25);
+
+/// The children of this process that belong to no dead supervisor's job.
+pub(super) struct Supervisors(Mutex<BTreeSet<i32>>);
+
+impl Supervisors {
+    pub(super) fn new() -> io::Result<Self> {
+        tree::adopt_orphans()?;
+        // A shell that executes `queen work` passes on its own children.
+        let inherited = tree::descendants(&BTreeSet::new())?;
+        Ok(Self(Mutex::new(inherited.iter().map(|process| process.id.as_raw_pid()).collect())))
+    }
+
+    /// Starts a supervisor in its own process group, where Ctrl-C and Ctrl-Z on the terminal do not reach it.
+    pub(super) fn start(&self) -> io::Result<Supervisor<'_>> {
+        let (socket, other_end) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(TICK))?;
+        let mut known = self.lock();
+        // This link works even after an upgrade has replaced the file.
+        let child = Command::new("/proc/self/exe")
+            .arg0("job-supervisor")
+            .args(env::args_os().skip(1))
+            .env(supervisor::VARIABLE, "1")
+            .stdin(OwnedFd::from(other_end))
+            .process_group(0)
+            .spawn()?;
+        known.insert(Pid::from_child(&child).as_raw_pid());
+        drop(known);
+        let mut supervisor =
+            Supervisor { all: self, child, socket: BufReader::new(socket), line: Vec::new() };
+        while supervisor.receive()?.is_none() {}
+        Ok(supervisor)
+    }
+
+    /// Kills and reaps the processes that this one has adopted from a dead supervisor.
+    fn kill_orphans(&self) -> io::Result<()> {
+        loop {
+            let known = self.lock();
+            let orphans = tree::descendants(&known)?;
+            if orphans.is_empty() {
+                return Ok(());
+            }
+            // All of them get the signal, even if one cannot.
+            let signalled: Vec<_> = orphans.iter().map(|it| it.signal(Signal::KILL)).collect();
+            signalled.into_iter().collect::<Result<(), _>>()?;
+            for orphan in &orphans {
+                match waitpid(Some(orphan.id), WaitOptions::NOHANG) {
+                    // It becomes a child when its parent has ended.
+                    Ok(_) | Err(Errno::CHILD) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            drop(known);
+            retry::pause(TICK);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<i32>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A running supervisor. Dropping it ends the supervisor and whatever remains of its job.
+pub(super) struct Supervisor<'a> {
+    all: &'a Supervisors,
+    child: Child,
+    socket: BufReader<UnixStream>,
+    /// The start of a report that has not arrived completely.
+    line: Vec<u8>,
+}
+
+impl Supervisor<'_> {
+    pub(super) fn send(&self, order: &Order) -> io::Result<()> {
+        protocol::send(self.socket.get_ref(), order)
+    }
+
+    /// Returns the next report, or `None` after a short wait.
+    pub(super) fn receive(&mut self) -> io::Result<Option<Report>> {
+        match self.socket.read_until(b'\n', &mut self.line) {
+            Ok(0) => Err(io::Error::other("the process has ended")),
+            Ok(_) => Ok(Some(serde_json::from_slice(&std::mem::take(&mut self.line))?)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Drop for Supervisor<'_> {
+    fn drop(&mut self) {
+        let result = self.child.kill().and_then(|()| self.child.wait()).and_then(|_| {
+            self.all.lock().remove(&Pid::from_child(&self.child).as_raw_pid());
+            self.all.kill_orphans()
+        });
+        if let Err(error) = result {
+            note(&format!("warning: cannot end the processes of a job: {error}"));
+        }
+    }
+}

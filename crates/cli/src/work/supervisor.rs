@@ -1,0 +1,241 @@
+//! The supervisor: a child process of `queen work` that runs one job at a time, and outlasts all of its processes.
+//!
+//! It is a separate process so that it can end a job on time while `queen work` is stopped, and at once when `queen work`
+//! dies. As a subreaper, it has a child for as long as any process of the job exists, so the job is over exactly when
+//! wait(2) fails with `ECHILD`. It never writes to standard output or error, which could block.
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
+use std::time::Duration;
+
+use queen_client::Moment;
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, wait};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use super::protocol::{self, End, KILL_AFTER, Limits, Order, Report};
+use super::tree;
+
+/// Set in the environment of a supervisor, which has the same arguments as its `queen work`.
+pub(super) const VARIABLE: &str = "QUEEN_WORK_SUPERVISOR";
+/// The time that other processes get to finish after the program has exited, for example to flush a pipe.
+const LINGER: Duration = Duration::from_secs(2);
+/// The longest wait between looks at the clock. The timer of a wait does not count a suspend of the machine.
+const TICK: Duration = Duration::from_millis(100);
+
+enum Input {
+    Order(Order),
+    ChildEnded,
+    WorkerGone,
+}
+
+struct Supervisor<'a> {
+    program: &'a OsStr,
+    arguments: &'a [OsString],
+    timeout: Option<Duration>,
+    socket: UnixStream,
+    inputs: Receiver<Input>,
+}
+
+/// Serves orders from the socket on standard input until it is closed.
+pub(super) fn run(
+    program: &OsStr,
+    arguments: &[OsString],
+    timeout: Option<Duration>,
+) -> io::Result<()> {
+    // Without "queen" in its name, it survives `pkill -9 queen` and kills the job.
+    rustix::thread::set_name(c"job-supervisor")?;
+    tree::adopt_orphans()?;
+    // Handled rather than ignored, because the program would inherit an ignored signal.
+    let is_signalled = Arc::new(AtomicBool::new(false));
+    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
+    }
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let inputs = listen(socket.try_clone()?)?;
+    let supervisor = Supervisor { program, arguments, timeout, socket, inputs };
+    protocol::send(&supervisor.socket, &Report::Ready)?;
+    loop {
+        match supervisor.inputs.recv() {
+            Ok(Input::Order(Order::Start { variables, input, limits })) => {
+                let Some(end) = supervisor.run_job(variables, input, limits) else { return Ok(()) };
+                supervisor
+                    .report(&Report::Finished { end, is_signalled: is_signalled.load(SeqCst) });
+            }
+            Ok(Input::Order(_) | Input::ChildEnded) => {}
+            Ok(Input::WorkerGone) | Err(_) => return Ok(()),
+        }
+    }
+}
+
+fn listen(socket: UnixStream) -> io::Result<Receiver<Input>> {
+    let (orders, inputs) = channel();
+    let (children, mut signals) = (orders.clone(), Signals::new([SIGCHLD])?);
+    thread::Builder::new()
+        .spawn(move || signals.forever().all(|_| children.send(Input::ChildEnded).is_ok()))?;
+    thread::Builder::new().spawn(move || {
+        // A read error or a partial line means that the worker has died.
+        let lines = BufReader::new(socket).lines();
+        let parsed = lines.map_while(|line| serde_json::from_str(&line.ok()?).ok());
+        parsed.map(Input::Order).chain([Input::WorkerGone]).all(|input| orders.send(input).is_ok())
+    })?;
+    Ok(inputs)
+}
+
+impl Supervisor<'_> {
+    /// Returns when no process of the job is left. `None` means that the worker is gone.
+    fn run_job(
+        &self,
+        variables: Vec<(String, String)>,
+        input: String,
+        mut limits: Limits,
+    ) -> Option<End> {
+        if limits.terminate_at.has_passed() {
+            return Some(End::Cancelled);
+        }
+        let mut job = match self.spawn(variables, input) {
+            Ok(program) => Processes { program, is_reaped: false, end: None, has_warned: false },
+            Err(error) => return Some(not_started(&error)),
+        };
+        let timeout_at = self.timeout.map(|timeout| Moment::now().plus(timeout));
+        let (mut linger_until, mut grace_until) = (None::<Moment>, None::<Moment>);
+        let (mut is_interrupted, mut is_worker_gone) = (false, false);
+        while job.reap() {
+            if job.is_reaped {
+                linger_until.get_or_insert_with(|| Moment::now().plus(LINGER));
+            }
+            let is_cancelled = is_interrupted || is_worker_gone || limits.terminate_at.has_passed();
+            let is_late = [timeout_at, linger_until].into_iter().flatten().any(Moment::has_passed);
+            if grace_until.is_none() && (is_cancelled || is_late) {
+                job.end.get_or_insert(if is_cancelled { End::Cancelled } else { End::TimedOut });
+                // A stopped process handles SIGTERM only after SIGCONT.
+                let names = self.signal(&mut job, &[Signal::TERM, Signal::CONT]);
+                if job.is_reaped && !names.is_empty() {
+                    self.report(&Report::Warning(format!(
+                        "the command exited before its child processes ({}), which are now ended: make it wait for them",
+                        Vec::from_iter(names).join(", ")
+                    )));
+                }
+                grace_until = Some(Moment::now().plus(KILL_AFTER));
+            }
+            let next = grace_until.map_or(limits.terminate_at, |until| until.min(limits.kill_at));
+            let mut pause = next.remaining().min(TICK);
+            if grace_until.is_some() && (is_worker_gone || pause.is_zero()) {
+                // Repeated until no child is left, because a scan can miss a new process.
+                self.signal(&mut job, &[Signal::KILL]);
+                pause = TICK;
+            }
+            // All of them, so that a renewal that has arrived is not overlooked.
+            for input in self.inputs.recv_timeout(pause).into_iter().chain(self.inputs.try_iter()) {
+                match input {
+                    Input::Order(Order::Limit(new)) => limits = new,
+                    Input::Order(Order::Interrupt) => is_interrupted = true,
+                    Input::WorkerGone => is_worker_gone = true,
+                    Input::Order(Order::Start { .. }) | Input::ChildEnded => {}
+                }
+            }
+        }
+        job.end.filter(|_| !is_worker_gone)
+    }
+
+    /// Starts the program in its own process group, so that its `kill 0` reaches only the job.
+    fn spawn(&self, variables: Vec<(String, String)>, input: String) -> io::Result<Pid> {
+        let (reader, mut writer) = io::pipe()?;
+        // The write fails only if the program does not read its input, which is allowed.
+        thread::Builder::new().spawn(move || writer.write_all(input.as_bytes()))?;
+        let mut command = Command::new(self.program);
+        command.args(self.arguments).env_remove(VARIABLE).envs(variables);
+        command.stdin(reader).process_group(0).spawn().map(|child| Pid::from_child(&child))
+    }
+
+    /// Signals every process of the job once, and returns their names.
+    fn signal(&self, job: &mut Processes, signals: &[Signal]) -> BTreeSet<String> {
+        let group = job.program.as_raw_pid();
+        // A signal to the group also reaches a process that is being forked.
+        let signal_group = || signals.iter().all(|&it| kill_process_group(job.program, it).is_ok());
+        // The group's ID is reserved only while the program is unreaped or the group has a member.
+        let mut is_group_signalled = !job.is_reaped && signal_group();
+        let (found, mut problem) = match tree::descendants(&BTreeSet::new()) {
+            Ok(found) => (found, None),
+            Err(error) => (Vec::new(), Some(format!("cannot list processes: {error}"))),
+        };
+        if job.is_reaped && found.iter().any(|process| process.group == group) {
+            is_group_signalled = signal_group();
+        }
+        // SIGKILL goes to each process as well, to find those that may not be signalled.
+        let is_covered = is_group_signalled && signals != [Signal::KILL];
+        for process in found.iter().filter(|process| !(is_covered && process.group == group)) {
+            if let Err(error) = signals.iter().try_for_each(|&signal| process.signal(signal)) {
+                problem =
+                    Some(format!("cannot end process {} ({}): {error}", process.id, process.name));
+            }
+        }
+        if let Some(problem) = problem
+            && !std::mem::replace(&mut job.has_warned, true)
+        {
+            self.report(&Report::Warning(format!("{problem}; waiting for the job to end")));
+        }
+        found.into_iter().map(|process| process.name).collect()
+    }
+
+    fn report(&self, report: &Report) {
+        // The write fails only if the worker has died, which arrives as `Input::WorkerGone`.
+        protocol::send(&self.socket, report).unwrap_or_default();
+    }
+}
+
+/// The processes of a running job.
+struct Processes {
+    program: Pid,
+    /// Whether the program itself has been reaped.
+    is_reaped: bool,
+    /// The first cause wins: the program's exit, or the supervisor's reason to end it.
+    end: Option<End>,
+    has_warned: bool,
+}
+
+impl Processes {
+    /// Reaps the children that have ended, and returns whether any are left.
+    fn reap(&mut self) -> bool {
+        loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((id, status))) if id == self.program && !self.is_reaped => {
+                    self.is_reaped = true;
+                    let signal = status.terminating_signal().unwrap_or_default();
+                    self.end.get_or_insert(
+                        status.exit_status().map_or(End::Killed(signal), End::Exited),
+                    );
+                }
+                Ok(Some(_)) | Err(Errno::INTR) => {}
+                Ok(None) => return true,
+                // ECHILD is the only other error of a call with valid options.
+                Err(_) => return false,
+            }
+        }
+    }
+}
+
+fn not_started(error: &io::Error) -> End {
+    match error.kind() {
+        // The supervisor itself started with the same arguments and environment, except for the message's variables.
+        io::ErrorKind::ArgumentListTooLong => {
+            End::Unfit("its partition or transactionId is too long for the environment".to_owned())
+        }
+        // The program itself was found before the first pop.
+        io::ErrorKind::NotFound => End::NotStarted(format!(
+            "{error}; check the interpreter in its #! line, and that it has no Windows line endings"
+        )),
+        _ => End::NotStarted(error.to_string()),
+    }
+}
