@@ -12,6 +12,7 @@ mod csv;
 mod encoding;
 mod json;
 mod lines;
+mod totals;
 
 use std::io::{self, BufReader, Read};
 

@@ -3,6 +3,8 @@
 //! Every message has its transactionId before the first attempt, so a batch that is sent again stores nothing twice.
 
 mod field;
+mod interrupt;
+mod spellings;
 mod tally;
 
 use std::fs::File;
@@ -20,7 +22,9 @@ use crate::input::{Batches, CsvArgs, Format, InputError, Row};
 use crate::node::{Call, Connection, Node};
 use crate::output::print_line;
 use crate::{counted, names, note, payload, queue, retry};
-use tally::{Answer, Progress, Tally};
+use interrupt::Ledger;
+use spellings::Spellings;
+use tally::{Answer, Tally};
 
 /// Messages of one request.
 const BATCH: usize = 100;
@@ -37,7 +41,8 @@ const BATCH: usize = 100;
 The first push creates the queue and the partition. With --id or --id-field, repeated pushes store a message only once
 within the queue's dedupWindowSeconds (one hour by default). Messages are sent in batches of up to 100. If the node is
 busy or restarting, the push is retried for two minutes with the same IDs, and a message stored by an earlier attempt
-counts as a duplicate. The exit code is 0 if every message is in the queue."#)]
+counts as a duplicate. The exit code is 0 if every message is in the queue. After Ctrl-C, the counts so far
+are printed."#)]
 pub struct Args {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -92,21 +97,21 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
         return Err(Failure::said("the CSV options have no effect without --format csv: add it"));
     }
     let node = Node::new(&args.connection)?;
-    let mut push = Push { node: &node, args, tally: Tally::default(), progress: Progress::new() };
+    let ledger = Ledger::start()?;
+    let mut push = Push { node: &node, args, ledger: &ledger, spellings: Spellings::default() };
     let pushed = match &args.payload {
         Some(payload) => push.one(payload),
         None => push.all(open(args)?),
     };
-    push.progress.end();
-    let Tally { pushed: count, duplicates, .. } = push.tally;
+    let tally = ledger.finish();
     // A bad argument has sent nothing and has nothing to count.
     if args.payload.is_none() || pushed.is_ok() {
-        print_line(&format!("pushed {count}, duplicates {duplicates}"))?;
+        print_line(&tally.summary())?;
     }
     if pushed.is_ok() {
-        push.warn();
+        push.warn(&tally);
     }
-    match (pushed, push.tally.refusals()) {
+    match (pushed, tally.refusals()) {
         (Err(error), Err(Failure::Said(refusals))) => {
             note(&refusals);
             Err(error)
@@ -150,8 +155,8 @@ struct Body<'a> {
 struct Push<'a> {
     node: &'a Node,
     args: &'a Args,
-    tally: Tally,
-    progress: Progress,
+    ledger: &'a Ledger,
+    spellings: Spellings,
 }
 
 impl<'a> Push<'a> {
@@ -198,7 +203,7 @@ impl<'a> Push<'a> {
         converted.map_err(stopped)
     }
 
-    fn item(&self, payload: Box<RawValue>, line: Option<u64>) -> Result<Item<'a>, String> {
+    fn item(&mut self, payload: Box<RawValue>, line: Option<u64>) -> Result<Item<'a>, String> {
         let Args { queue, partition, partition_field, id, id_field, .. } = self.args;
         let partition = match partition_field {
             Some(path) => Some(field::text(&payload, path, "--partition-field")?),
@@ -208,11 +213,17 @@ impl<'a> Push<'a> {
             Some(path) => field::text(&payload, path, "--id-field")?,
             None => id.clone().unwrap_or_else(|| Uuid::now_v7().to_string()),
         };
+        if let (Some(_), Some(name)) = (partition_field, &partition)
+            && let Some(warning) = self.spellings.check(name, line.unwrap_or(1))
+        {
+            note(&warning);
+        }
         Ok(Item { queue, partition, transaction_id, payload, line })
     }
 
-    fn send(&mut self, items: &[Item<'_>]) -> Result<(), Failure> {
+    fn send(&self, items: &[Item<'_>]) -> Result<(), Failure> {
         let call = Call::post(&["api", "v1", "push"], &Body { items })?;
+        self.ledger.begin(items.first().and_then(|item| item.line));
         let reply = retry::patiently(|| self.node.call(&call)).map_err(|error| {
             Failure::said(match items.first().and_then(|item| item.line) {
                 Some(line) => {
@@ -229,17 +240,14 @@ impl<'a> Push<'a> {
                 items.len()
             )));
         }
-        for (answer, item) in answers.into_iter().zip(items) {
-            self.tally.count(answer, item.line);
-        }
-        self.progress.show(&self.tally);
+        self.ledger.record(answers.into_iter().zip(items.iter().map(|item| item.line)));
         Ok(())
     }
 
     /// Points out likely mistakes after a successful push.
-    fn warn(&self) {
+    fn warn(&self, tally: &Tally) {
         let Args { queue, id_field, payload, .. } = self.args;
-        let Tally { pushed, duplicates, first_offset, .. } = self.tally;
+        let Tally { pushed, duplicates, first_offset, .. } = *tally;
         if let (Some(field), None, 1..) = (id_field, payload, duplicates) {
             note(&format!(
                 "skipped {} whose {field:?} was already pushed to the same partition",

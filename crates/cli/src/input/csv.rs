@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use serde_json::{Number, Value};
 
 use super::lines::{Line, Lines};
+use super::totals::Totals;
 use super::{InputError, MESSAGE_BYTES_MAX, Parser, Row, Step};
 use crate::names::did_you_mean;
 
@@ -118,12 +119,14 @@ pub(super) struct Rows<'a> {
     splitter: Option<Reader<VecDeque<u8>>>,
     header: Option<Header>,
     unfinished: Option<Record>,
+    totals: Totals,
 }
 
 impl<'a> Rows<'a> {
     pub(super) fn new(lines: Lines<'a>, args: &'a CsvArgs) -> Self {
         let delimiter = args.delimiter;
-        Self { lines, args, delimiter, splitter: None, header: None, unfinished: None }
+        let totals = Totals::default();
+        Self { lines, args, delimiter, splitter: None, header: None, unfinished: None, totals }
     }
 
     /// Whether the line precedes the header and is not a record.
@@ -205,6 +208,9 @@ impl<'a> Rows<'a> {
             }
         };
         let payload = header.object(&fields, self.args).map_err(invalid)?;
+        if let Some(warning) = self.totals.check(&fields, record.line) {
+            crate::note(&warning);
+        }
         Ok(Step::Row(Row { line: record.line, payload }))
     }
 }

@@ -50,6 +50,10 @@ impl Tally {
         }
     }
 
+    pub(super) fn summary(&self) -> String {
+        format!("pushed {}, duplicates {}", self.pushed, self.duplicates)
+    }
+
     /// # Errors
     /// The node refused messages.
     pub(super) fn refusals(&self) -> Result<(), Failure> {

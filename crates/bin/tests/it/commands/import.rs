@@ -38,3 +38,44 @@ fn a_missing_field_stops_the_push_at_its_line() {
     assert_eq!(done.out, "pushed 1, duplicates 0\n");
     assert!(done.failed().starts_with("line 3 has no field \"p\""), "{done:?}");
 }
+
+#[test]
+fn a_row_of_totals_gets_a_warning() {
+    let fresh = Fresh::new(&[]);
+    let push = |last: &str| {
+        let input = format!("id;name;amount\n1;Ann;1.000,50\n2;Bob;20\n{last}\n");
+        run(&fresh.url(), &["push", "q", "--format", "csv"], input.as_bytes())
+    };
+    for last in [
+        "Total;;1.020,50",
+        ";Grand Total:;7",
+        ";;1020.5",
+        "Yhteensä;2;1 020,50 €",
+        "3;x;=SUM(C2:C3)",
+    ] {
+        let done = push(last);
+        assert_eq!(done.warned("line 4 looks like a row of totals"), "pushed 3, duplicates 0\n");
+    }
+    for last in ["3;Total Energy;5", "3;Cy;1020.5", "3;;5"] {
+        push(last).printed();
+    }
+}
+
+#[test]
+fn partition_values_that_look_alike_get_a_warning() {
+    let fresh = Fresh::new(&[]);
+    let push = |values: &[&str]| {
+        let lines: Vec<String> = values.iter().map(|value| format!("{{\"p\":{value}}}")).collect();
+        run(&fresh.url(), &["push", "q", "--partition-field", "p"], lines.join("\n").as_bytes())
+    };
+    for other in [r#""42 ""#, r#""\u00a042""#, r#""42\u200b""#, "42.0", r#""042""#] {
+        let done = push(&["42", other, other]);
+        done.warned("and partition \"42\" on line 1 differ only");
+        assert!(
+            done.said.starts_with("queen: warning: line 2: ") && done.said.lines().count() == 1
+        );
+    }
+    push(&[r#""Acme""#, r#""ACME""#]).warned("line 2: partition \"ACME\" and partition \"Acme\"");
+    push(&[r#""42 ""#]).warned("line 1: partition \"42 \" has white space");
+    push(&["42", r#""42""#, "420", "4.2", "-42", r#""4 2""#]).printed();
+}

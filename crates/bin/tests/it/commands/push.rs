@@ -1,5 +1,8 @@
 //! `queen push`.
 
+use std::os::unix::process::ExitStatusExt;
+
+use rustix::process::Signal;
 use serde_json::Value;
 
 use super::relay::{Fate, Relay};
@@ -86,7 +89,7 @@ fn a_bad_line_stops_with_its_number() {
 
 #[test]
 fn what_is_sent_again_has_the_same_ids_and_is_stored_once() {
-    for fate in [Fate::Busy(429), Fate::Busy(503), Fate::Lost] {
+    for fate in [Fate::Busy(429), Fate::Busy(502), Fate::Busy(503), Fate::Busy(504), Fate::Lost] {
         let fresh = Fresh::new(&[]);
         let relay = Relay::new(fresh.node.address(), &[Fate::Pass, fate]);
         let mut push = Running::start(&relay.url(), &["push", "q"]);
@@ -149,4 +152,25 @@ fn messages_that_the_node_refuses_are_a_failure() {
     let fresh = Fresh::new(&[("QUEEN_MAX_BODY_BYTES", "100000")]);
     let done = run(&fresh.url(), &["push", "q"], "1".repeat(20_000_000).as_bytes());
     assert!(done.failed().contains("(413: the request body is larger"), "{done:?}");
+}
+
+#[test]
+fn an_interrupted_push_prints_its_count() {
+    for (fate, count, remark) in [
+        (Fate::Pass, "pushed 3, duplicates 0", "the last message sent starts on line 3"),
+        (Fate::Held, "pushed 2, duplicates 0", "the lines from 3 on may not be in the queue"),
+    ] {
+        let fresh = Fresh::new(&[]);
+        let relay = Relay::new(fresh.node.address(), &[Fate::Pass, fate]);
+        let mut push = Running::start(&relay.url(), &["push", "q"]);
+        for input in ["1\n2\n", "3\n4"] {
+            push.write(input);
+            relay.next();
+        }
+        push.child.signal(Signal::INT).unwrap();
+        assert_eq!(push.line(), count);
+        assert!(push.remark().ends_with(remark));
+        assert_eq!(push.end().0.signal(), Some(Signal::INT.as_raw()));
+        assert_eq!(payloads(&fresh, "q"), ["1", "2", "3"]);
+    }
 }
