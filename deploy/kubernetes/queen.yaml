@@ -114,6 +114,8 @@ spec:
           env:
             # After a failed write or sync the container exits with code 74, and is restarted.
             - { name: QUEEN_EXIT_ON_STORAGE_FAILURE, value: "true" }
+            # New queues get retries with backoff and a delivery limit; see docs/retries.md.
+            - { name: QUEEN_DEFAULT_PRESET, value: recommended }
             - { name: QUEEN_RAFT_REPLICATOR, value: openraft }
             # Both IP families, or IPv4 on a kernel without IPv6.
             - { name: QUEEN_BIND_ADDR, value: "[::]" }

@@ -10,3 +10,6 @@ spec:
   replicas: 3
   storage:
     size: 50Gi
+  env:
+    # New queues get retries with backoff and a delivery limit; see docs/retries.md.
+    - { name: QUEEN_DEFAULT_PRESET, value: recommended }

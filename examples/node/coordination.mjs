@@ -4,6 +4,7 @@ import { consume, request } from "./queen.mjs";
 
 const queue = "example-reminders";
 await request("DELETE", `resources/queues/${queue}`);
+await request("POST", "configure", { queue, options: { preset: "recommended" } });
 
 const { version } = await request("PUT", "kv/example/cart", { value: { items: 1 }, ttlSeconds: 3600 });
 for (const items of [2, 3]) {

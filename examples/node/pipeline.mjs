@@ -17,7 +17,10 @@ function invoice(order) {
   };
 }
 
-for (const queue of [orders, invoices]) await request("DELETE", `resources/queues/${queue}`);
+for (const queue of [orders, invoices]) {
+  await request("DELETE", `resources/queues/${queue}`);
+  await request("POST", "configure", { queue, options: { preset: "recommended" } });
+}
 await request("DELETE", "kv/example/revenue");
 await push(
   [1, 2, 3].map((n) => ({ queue: orders, partition: "customer-42", transactionId: `order-${n}`, payload: { amount: 10 * n } })),

@@ -49,7 +49,7 @@ export async function push(items) {
  * @returns {Promise<Message[]>}
  */
 export async function pop(queue, consumerGroup, batch = 10) {
-  const query = new URLSearchParams({ consumerGroup, subscriptionMode: "all", batch: String(batch), wait: "true" });
+  const query = new URLSearchParams({ consumerGroup, batch: String(batch), wait: "true" });
   const response = await request("GET", `pop/queue/${encodeURIComponent(queue)}?${query}`);
   return response?.messages ?? [];
 }
@@ -68,10 +68,11 @@ export function delivery({ transactionId, partitionId, leaseId, consumerGroup })
  * @param {string} queue
  * @param {string} group
  * @param {(message: Message) => Promise<void>} handle
+ * @param {number} [batchSize]
  */
-export async function consume(queue, group, handle) {
+export async function consume(queue, group, handle, batchSize = 10) {
   let count = 0;
-  let batch = await pop(queue, group);
+  let batch = await pop(queue, group, batchSize);
   while (batch.length > 0) {
     const [message, ...rest] = batch;
     const outcome = await handle(message).then(
@@ -85,7 +86,7 @@ export async function consume(queue, group, handle) {
       [ack] = await request("POST", "ack", body);
       batch = ack.success ? rest : [];
     } else {
-      const query = new URLSearchParams({ consumerGroup: group, batch: "10" });
+      const query = new URLSearchParams({ consumerGroup: group, batch: String(batchSize) });
       const { result, next } = await request("POST", `ack/pop/${encodeURIComponent(queue)}?${query}`, body);
       [ack] = result;
       batch = next?.messages ?? [];

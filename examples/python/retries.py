@@ -18,7 +18,7 @@ async def charge(message: dict[str, Any]) -> None:
 async def main() -> None:
     async with Queen(os.environ.get("QUEEN_URL", "http://localhost:6632")) as queen:
         await queen.queue(QUEUE).delete()
-        options = {"retry_limit": 2, "retry_delay": 100, "retry_backoff": 2, "max_deliveries": 10}
+        options = {"preset": "recommended", "retry_limit": 2, "retry_delay": 100}
         await queen.queue(QUEUE).config(options).create()
         await queen.queue(QUEUE).push(
             [
@@ -27,7 +27,7 @@ async def main() -> None:
             ]
         )
 
-        worker = queen.queue(QUEUE).group("billing").subscription_mode("all").batch(1).each()
+        worker = queen.queue(QUEUE).group("billing").batch(1).each()
         await worker.limit(4).consume(charge)
 
         page = await queen.queue(QUEUE).dlq("billing").get()

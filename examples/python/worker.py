@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import uuid
 from typing import Any
 
 from queen import Queen
@@ -15,14 +16,14 @@ async def handle(message: dict[str, Any]) -> None:
 
 async def main() -> None:
     async with Queen(os.environ.get("QUEEN_URL", "http://localhost:6632")) as queen:
-        await queen.queue(QUEUE).delete()
-        await queen.queue(QUEUE).config({"lease_time": 30}).create()
+        # create() sends a retry limit of 3 unless it is given another.
+        await queen.queue(QUEUE).config({"preset": "recommended", "retry_limit": 10}).create()
+        run = uuid.uuid4()  # A repeated transactionId would be dropped as a duplicate.
         for number in (1, 2, 3):
-            order = {"transactionId": f"order-{number}", "data": {"id": number}}
+            order = {"transactionId": f"order-{run}-{number}", "data": {"id": number}}
             await queen.queue(QUEUE).partition("customer-42").push([order])
 
-        worker = queen.queue(QUEUE).group("billing").subscription_mode("all")
-        worker = worker.batch(10).each().renew_lease(True, 10_000)
+        worker = queen.queue(QUEUE).group("billing").batch(10).each().renew_lease(True, 60_000)
         # Without limit(), the worker runs until it is stopped.
         await worker.limit(3).consume(handle)
 

@@ -358,8 +358,11 @@ impl QueenCluster {
     }
 }
 
-/// The cluster of the shipped example.
+/// The cluster of the shipped example, without its additional settings.
 #[cfg(test)]
 pub(crate) fn example() -> QueenCluster {
-    serde_saphyr::from_str(include_str!("../../deploy/operator/example.yaml")).unwrap()
+    let mut cluster: QueenCluster =
+        serde_saphyr::from_str(include_str!("../../deploy/operator/example.yaml")).unwrap();
+    cluster.spec.env.clear();
+    cluster
 }

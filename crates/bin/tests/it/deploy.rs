@@ -37,7 +37,7 @@ fn the_settings_of_the_compose_file_are_taken() {
     let all = set(&compose, ": ");
     let (own, mut shared): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|(name, _)| name == "QUEEN_RAFT_NODE_ID");
-    assert_eq!((own.len(), shared.len()), (3, 4), "three nodes, four shared settings");
+    assert_eq!((own.len(), shared.len()), (3, 5), "three nodes, five shared settings");
     for (name, value) in &mut shared {
         if name == "QUEEN_RAFT_TOKEN" {
             "a-secret".clone_into(value);
@@ -88,6 +88,35 @@ fn every_supervisor_restarts_a_node_whose_storage_failed() {
             assert_eq!(values(&file(name), line), [""], "{name}: {line}");
         }
     }
+}
+
+#[test]
+fn every_deployment_gives_new_queues_the_recommended_preset() {
+    let in_list = "- { name: QUEEN_DEFAULT_PRESET, value: recommended }";
+    for (name, line) in [
+        ("queen.env", "QUEEN_DEFAULT_PRESET=recommended"),
+        ("compose.yaml", "QUEEN_DEFAULT_PRESET: recommended"),
+        ("kubernetes/queen.yaml", in_list),
+        ("operator/example.yaml", in_list),
+    ] {
+        assert_eq!(values(&file(name), line), [""], "{name}");
+    }
+}
+
+#[test]
+fn the_worker_unit_signals_only_the_worker_and_has_a_valid_command() {
+    let unit = file("queen-worker@.service");
+    assert_eq!(
+        (values(&unit, "KillMode="), values(&unit, "Restart=")),
+        (vec!["mixed"], vec!["always"])
+    );
+    let line = values(&unit, "ExecStart=/usr/local/bin/queen ")[0];
+    let line = line.replace("${QUEUE}", "q").replace("${GROUP}", "g").replace("$OPTIONS ", "");
+    let line = line.replace("$COMMAND", "./missing");
+    crate::assert_fails(
+        &queen(&line.split(' ').collect::<Vec<_>>(), &[]),
+        "cannot start ./missing",
+    );
 }
 
 #[test]
