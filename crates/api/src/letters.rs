@@ -1,8 +1,9 @@
 //! What can be done with dead letters, and with a group's place.
 
+use queen_model::Preset;
 use queen_record::ids::{Micros, Tenant, Uuid};
 
-use super::{PartitionRef, PushAnswer, Rollback};
+use super::{Api, LetterOrigin, PartitionRef, PushAnswer, Rollback};
 
 /// Which dead letter is meant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,11 +113,28 @@ pub struct ReplayRequest {
     pub to: ReplayTo,
     /// Whether only the group that failed the message receives the copy.
     pub is_group_only: bool,
+    /// Whether the queue's preset decides `is_group_only`; see [`replays_to_failed_group`].
+    pub follows_preset: bool,
 }
 
 impl ReplayRequest {
     /// A replay to every group.
     pub fn new(tenant: Tenant, letter: LetterRef, to: ReplayTo) -> Self {
-        Self { tenant, letter, to, is_group_only: false }
+        Self { tenant, letter, to, is_group_only: false, follows_preset: false }
     }
+
+    /// Decides who receives the copy of this dead letter, if the request leaves that to the preset.
+    pub fn apply_preset(&mut self, api: &impl Api, letter: &LetterOrigin) {
+        if std::mem::take(&mut self.follows_preset) {
+            self.is_group_only = self.to.queue.as_ref().is_none_or(|queue| *queue == letter.queue)
+                && self.to.partition.as_ref().is_none_or(|name| *name == letter.partition)
+                && replays_to_failed_group(api, self.tenant, &letter.queue);
+        }
+    }
+}
+
+/// Whether a replay within a queue goes only to the group that failed the message, unless the request says otherwise.
+pub fn replays_to_failed_group(api: &impl Api, tenant: Tenant, queue: &str) -> bool {
+    api.retry_policy(tenant, queue)
+        .is_some_and(|policy| policy.options.preset == Preset::Recommended)
 }

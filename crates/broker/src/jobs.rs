@@ -180,8 +180,7 @@ pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Resu
 
 fn answer_lookups(reader: &Reader, inbox: &Inbox, questions: &Receiver<Lookup>) {
     while let Ok(question) = questions.recv() {
-        let found = reader.answer(question);
-        if inbox.send_now(Command::Found(found)).is_err() {
+        if inbox.send_now(Command::Answer(reader.look_up(question))).is_err() {
             return;
         }
     }

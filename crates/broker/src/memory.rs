@@ -35,6 +35,16 @@ impl Memory {
         Ok(())
     }
 
+    /// Bytes of new dead letters that make a checkpoint due, which frees their memory. Writing them takes several times as much.
+    pub(crate) fn checkpoint_letter_bytes(&self) -> u64 {
+        self.share(96).clamp(1 << 20, 8 << 20)
+    }
+
+    /// A fraction of the memory limit.
+    pub(crate) fn share(&self, divisor: usize) -> u64 {
+        (self.limit_bytes / divisor) as u64
+    }
+
     pub(crate) fn budgets(&self) -> Budgets {
         Budgets::new(self.limit_bytes, self.pressure())
     }

@@ -77,9 +77,25 @@ struct Replay {
     /// Replay to this partition instead of the original one.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// Deliver it only to the consumer group that failed it.
+    #[command(flatten)]
+    recipients: Recipients,
+}
+
+#[derive(Debug, clap::Args)]
+struct Recipients {
+    /// Deliver only to the consumer group that failed the message. The default with the recommended preset.
     #[arg(long)]
     failed_group_only: bool,
+    /// Deliver to every consumer group. The default without the recommended preset.
+    #[arg(long, conflicts_with = "failed_group_only")]
+    all_groups: bool,
+}
+
+impl Recipients {
+    /// The `failedGroupOnly` of the request; `None` leaves it to the queue.
+    fn is_group_only(&self) -> Option<bool> {
+        (self.failed_group_only || self.all_groups).then_some(self.failed_group_only)
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -175,8 +191,8 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
     struct To<'a> {
         queue: Option<&'a str>,
         partition: Option<&'a str>,
-        #[serde(rename = "failedGroupOnly")]
-        is_group_only: bool,
+        #[serde(rename = "failedGroupOnly", skip_serializing_if = "Option::is_none")]
+        is_group_only: Option<bool>,
     }
     #[derive(Debug, Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -196,7 +212,7 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
     let to = To {
         queue: args.queue.as_deref(),
         partition: args.partition.as_deref(),
-        is_group_only: args.failed_group_only,
+        is_group_only: args.recipients.is_group_only(),
     };
     let call = Call::post(&["api", "v1", "dlq", &args.id, "replay"], &to)?;
     let reply = node.call(&call).map_err(|error| {
@@ -231,8 +247,9 @@ fn purge(args: &Purge, node: &Node) -> Result<(), Failure> {
         failed_at: String,
     }
     let mut filter = args.filter.resolve(Some(&args.queue))?;
-    if !args.confirmation.yes {
-        let reply = node.call(&page_of(&filter, 1))?;
+    if args.confirmation.yes {
+        // Nothing is asked, so nothing is listed.
+    } else if let Some(reply) = names::if_served(node.call(&page_of(&filter, 1)))? {
         let page: Page<'_> = reply.read()?;
         let newest = reply.part::<Vec<Failed>>(page.messages)?.pop();
         if newest.is_none() {
@@ -243,6 +260,10 @@ fn purge(args: &Purge, node: &Node) -> Result<(), Failure> {
         // Dead letters that arrive while the question is open were not confirmed.
         let Some(newest) = newest else { return print_line("deleted 0") };
         filter.range.end_after(&newest.failed_at)?;
+    } else {
+        args.confirmation.ask(&format!(
+            "all dead letters{filter} would be permanently deleted, and the node is too busy to count them"
+        ))?;
     }
     let call = filter.apply(Call::delete(&["api", "v1", "dlq"]));
     let deleted = node.call(&call)?.read::<Answer>()?.deleted;

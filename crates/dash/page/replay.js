@@ -15,6 +15,7 @@ import { button, facts, fill, say } from "./parts.js";
 const BATCH = 1000;
 
 const RECIPIENTS = [
+  ["default", "The queue's default"],
   ["all", "All consumer groups"],
   ["failed", "Only the group that failed"],
 ];
@@ -23,9 +24,16 @@ const RECIPIENTS = [
 export const recipients = () =>
   field(
     "Deliver to",
-    choice("recipients", RECIPIENTS, "all"),
-    "With all groups, those that already processed the message receive it again.",
+    choice("recipients", RECIPIENTS, "default"),
+    "The default is the failed group with the recommended preset, and otherwise all groups. " +
+      "With all groups, those that already processed the message receive it again.",
   );
+
+/**
+ * The `failedGroupOnly` for a value of that field; `undefined` leaves it to the queue.
+ * @param {string} value
+ */
+export const isGroupOnly = (value) => (value === "default" ? undefined : value === "failed");
 
 /**
  * A filter, for the confirmation of a bulk action.
@@ -85,7 +93,7 @@ function confirmation(filter, matched, close, changed) {
     show(status, tally());
   };
 
-  /** @type {(failedGroupOnly: boolean) => Promise<number>} */
+  /** @type {(failedGroupOnly: boolean | undefined) => Promise<number>} */
   const run = async (failedGroupOnly) => {
     for (;;) {
       const result = await request({ ...filter, failedGroupOnly, max: BATCH }).catch((failure) => {
@@ -105,7 +113,7 @@ function confirmation(filter, matched, close, changed) {
     progress.hidden = stop.hidden = false;
     draw();
     try {
-      const remaining = await run(values.recipients === "failed");
+      const remaining = await run(isGroupOnly(values.recipients));
       if (remaining > 0 && progress.isConnected) {
         return h("p", { class: "fair" }, `Stopped with ${count(remaining)} remaining. Select Replay to continue.`);
       }

@@ -151,14 +151,15 @@ pub(crate) struct DeadLetterRow<'a> {
 /// Replay a dead letter.
 ///
 /// Atomically pushes a copy of the message and deletes the dead letter. The copy is appended to the original partition, or to the queue
-/// and partition in the request body. Its `transactionId` is `dlq:<dead letter id>`.
+/// and partition in the request body. It has the original's `transactionId`, `traceId` and `producerSub`.
 ///
-/// The result `duplicate` means that this copy already exists. In that case nothing is written and the dead letter is kept.
+/// If the dead letter of another group has already been replayed to all groups, this one is deleted and `replayedAs` is that copy.
+/// `failedGroupOnly` defaults to true in a queue with the `recommended` preset, and otherwise to false.
 #[utoipa::path(
     post, path = "/api/v1/dlq/{id}/replay", tag = "dead letters", operation_id = "ReplayLetter",
     request_body = Option<ReplayRequest<'static>>,
     responses(
-        (status = 200, body = ReplayResponse<'static>, description = "The message was replayed, or its copy already exists"),
+        (status = 200, body = ReplayResponse<'static>, description = "The message was replayed"),
         (status = 400, body = ErrorResponse, description = "The queue or partition name is empty"),
         (status = 404, body = ReplayGone, description = "The dead letter does not exist"),
         (status = 409, body = ReplayRefused<'static>, description = "The replay was rejected"),
@@ -181,7 +182,7 @@ async fn replay<A: Api>(
     } else {
         read::body::<Lenient<ReplayRequest<'_>>>(body)?.0
     };
-    let is_group_only = to.is_group_only == Some(true);
+    let is_group_only = to.is_group_only;
     let to = ReplayTo {
         queue: ReplayRequest::half("queue", to.queue.as_ref())?,
         partition: ReplayRequest::half("partition", to.partition.as_ref())?,
@@ -189,7 +190,8 @@ async fn replay<A: Api>(
     let found = match letter {
         Some(letter) => {
             let mut request = queen_api::ReplayRequest::new(call.tenant, letter, to);
-            request.is_group_only = is_group_only;
+            request.is_group_only = is_group_only == Some(true);
+            request.follows_preset = is_group_only.is_none();
             call.api()?.replay_letter(request, call.deadline()).await?
         }
         None => None,
@@ -198,6 +200,7 @@ async fn replay<A: Api>(
         let gone = ReplayGone { success: false, result: "gone", error: "Message not found" };
         return wire::with_status(StatusCode::NOT_FOUND, &gone);
     };
+    queen_http_core::encryption::check(call, std::iter::once(&*replay.queue));
     render_replay(&replay)
 }
 

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_cipher::{CipherError, Vault};
+use queen_model::MessageMetadata;
 use queen_planner::consume::{AckQuestion, DeadMessage};
 use queen_planner::overlay::Original;
 use queen_planner::push::{HashQuestion, PushFacts};
@@ -186,6 +187,16 @@ pub enum Found {
     },
 }
 
+/// A [`Found`], with what that type has no room for.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Answer {
+    /// The result of the lookup.
+    pub found: Found,
+    /// The metadata of those in [`Found::Messages`] that have any.
+    pub metadata: Vec<(Offset, MessageMetadata)>,
+}
+
 /// Where the cycle's messages are.
 #[derive(Clone)]
 pub struct Reader {
@@ -220,9 +231,15 @@ impl Reader {
         self.qlog.log_of(route, Some(partition))
     }
 
-    /// Answers a question; may wait for the disk.
+    /// Like [`Reader::look_up`], but dead letters that are made from the result lack their metadata.
     pub fn answer(&self, lookup: Lookup) -> Found {
-        match lookup {
+        self.look_up(lookup).found
+    }
+
+    /// Answers a question; may wait for the disk.
+    pub fn look_up(&self, lookup: Lookup) -> Answer {
+        let mut metadata = Vec::new();
+        let found = match lookup {
             Lookup::Originals { push, of, route, questions } => {
                 let facts = self.originals(self.log(route, of.partition), of, &questions);
                 Found::Originals { push, of, facts }
@@ -239,10 +256,11 @@ impl Reader {
             }
             Lookup::Ack { ack, of, question: AckQuestion::Messages { route, offsets } } => {
                 let log = self.log(route, of.partition);
-                let messages = self.dead_messages(log, of.partition, &offsets);
+                let messages = self.dead_messages(log, of.partition, &offsets, &mut metadata);
                 Found::Messages { ack, of, messages }
             }
-        }
+        };
+        Answer { found, metadata }
     }
 
     fn originals(
@@ -317,6 +335,7 @@ impl Reader {
         log: LogId,
         partition: PartitionId,
         offsets: &[Offset],
+        metadata: &mut Vec<(Offset, MessageMetadata)>,
     ) -> Result<Vec<(Offset, DeadMessage)>, LookupError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         self.messages(log, partition, offsets, |offset, frame| {
@@ -328,13 +347,17 @@ impl Reader {
                 encrypted: frame.encrypted,
             };
             found.push((offset, message));
+            metadata.extend(MessageMetadata::of(frame).map(|it| (offset, it)));
             bytes < FILED_AT_ONCE
         })?;
         Ok(found)
     }
 
     /// Many messages, by offsets that ascend, until `take` says that it has enough. Each record is read once.
-    fn messages(
+    ///
+    /// # Errors
+    /// As [`Reader::message`].
+    pub fn messages(
         &self,
         log: LogId,
         partition: PartitionId,

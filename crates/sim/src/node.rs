@@ -391,8 +391,8 @@ impl SimNode {
         }
         self.history.answered.push((self.disk.calls(), self.applied()));
         for lookup in round.lookups {
-            let found = self.machine.reader().answer(lookup);
-            self.inputs.push(Command::Found(found));
+            let found = self.machine.reader().look_up(lookup);
+            self.inputs.push(Command::Answer(found));
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ pub(crate) fn key(id: PartitionId, offset: Offset) -> Vec<u8> {
 
 /// Whether a key of the `cursors` table belongs to an addressed message.
 pub(crate) fn is_key(key: &[u8]) -> bool {
-    key.get(8..12) == Some(&NO_GROUP)
+    key.len() == 20 && key.get(8..12) == Some(&NO_GROUP)
 }
 
 pub(crate) fn row(group: &str) -> Vec<u8> {

@@ -14,7 +14,7 @@ use crate::cursor::GroupNumber;
 use crate::ephemeral::{self, EphemeralName};
 use crate::kv::{Keyed, KvName};
 use crate::partition::QueueNumber;
-use crate::{Keyspace, addressed, flags, rows};
+use crate::{Keyspace, addressed, copies, flags, passed, rows};
 
 /// One stored row by its identity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +24,8 @@ pub(crate) enum RowKey {
     Partition(PartitionId),
     Cursor(PartitionId, GroupNumber),
     Addressed(PartitionId, Offset),
+    Passed(PartitionId, GroupNumber),
+    Copy(PartitionId, Offset),
     Dead(PartitionId, Uuid),
     Keyed(Keyed, KvName),
     Ephemeral(EphemeralName),
@@ -39,6 +41,8 @@ impl RowKey {
             }
             Self::Partition(id) => (Keyspace::Partitions, rows::key_partition(id, &[])),
             Self::Addressed(id, offset) => (Keyspace::Cursors, addressed::key(id, offset)),
+            Self::Passed(id, group) => (Keyspace::Cursors, passed::key(id, group)),
+            Self::Copy(id, original) => (Keyspace::Cursors, copies::key(id, original)),
             Self::Cursor(id, group) => {
                 (Keyspace::Cursors, rows::key_partition(id, &rows::key_u32(group.0.get(), None)))
             }

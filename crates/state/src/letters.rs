@@ -1,46 +1,103 @@
-//! Dead letters whose payloads are only in the store.
+//! Dead letters whose payloads and errors are only in the store.
 //!
-//! After [`State::keep_letters_in_store`], a dead letter is *unloaded* as soon as a checkpoint holds its row: memory keeps the error
-//! text and fixed-size fields, but not the payload, the names or the transaction id. The stored row does not change.
+//! After [`State::keep_letters_in_store`], a dead letter is *unloaded* as soon as a checkpoint holds its row: memory keeps only its
+//! fixed-size fields. The stored row does not change.
 //!
 //! - L1: an unloaded row is never dirty. The only change to a dead letter is its removal, so it is never encoded again.
 //! - L2: memory keeps the row's hash. It stands for the row in a digest, and verifies what is read back.
 
 use std::sync::Arc;
 
-use queen_model::DlqInsert;
+use queen_model::{DlqInsert, MessageMetadata};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{PartitionId, TxHash, Uuid};
 
 use crate::cut::RowKey;
 use crate::digest::row_hash;
 use crate::queue::DeadLetterRow;
-use crate::rows::{self, RowError};
+use crate::rows::{self, PutRow, RowError, TakeRow};
 use crate::tables::State;
+
+/// The version of a row with metadata: flags for the trace ID (1) and the producer (2), those fields, and a row without metadata.
+const VERSION_WITH_METADATA: u8 = 3;
+
+pub(crate) fn row(letter: &DeadLetterRow, metadata: Option<&MessageMetadata>) -> Vec<u8> {
+    let plain = rows::dead_letter_row(letter);
+    let Some(MessageMetadata { trace_id, producer_sub, .. }) = metadata else { return plain };
+    let flags = u8::from(trace_id.is_some()) | u8::from(producer_sub.is_some()) << 1;
+    let mut row = vec![VERSION_WITH_METADATA, flags];
+    row.extend(trace_id.iter().flat_map(|id| id.0));
+    if let Some(sub) = producer_sub {
+        row.put_text(sub);
+    }
+    row.extend_from_slice(&plain);
+    row
+}
+
+pub(crate) fn from_row(row: &[u8]) -> Result<(DeadLetterRow, Option<MessageMetadata>), RowError> {
+    let [VERSION_WITH_METADATA, flags @ 0..=3, rest @ ..] = row else {
+        return Ok((rows::dead_letter_from_row(row)?, None));
+    };
+    let mut take = TakeRow(rest);
+    let trace_id = (flags & 1 != 0).then(|| take.uuid()).transpose()?;
+    let producer_sub = (flags & 2 != 0).then(|| take.text().map(str::to_owned)).transpose()?;
+    Ok((
+        rows::dead_letter_from_row(take.rest())?,
+        Some(MessageMetadata::new(trace_id, producer_sub)),
+    ))
+}
 
 /// A dead letter as memory holds it.
 #[derive(Clone, Debug)]
 pub struct LetterEntry {
     pub(crate) row: DeadLetterRow,
     pub(crate) group: Arc<str>,
+    metadata: Option<Box<MessageMetadata>>,
     transaction: TxHash,
     transaction_bytes: usize,
     payload_bytes: usize,
+    error_json_bytes: usize,
     /// The hash of the stored row, once it is unloaded.
     pub(crate) stored_hash: Option<u64>,
 }
 
 impl LetterEntry {
-    pub(crate) fn new(row: DeadLetterRow, group: Arc<str>) -> Self {
-        let DlqInsert { transaction_id, payload, .. } = &row.letter;
-        let (transaction, transaction_bytes, payload_bytes) =
-            (tx_hash(transaction_id), transaction_id.len(), payload.len());
-        Self { row, group, transaction, transaction_bytes, payload_bytes, stored_hash: None }
+    pub(crate) fn new(
+        row: DeadLetterRow,
+        metadata: Option<MessageMetadata>,
+        group: Arc<str>,
+    ) -> Self {
+        let DlqInsert { transaction_id, payload, error, .. } = &row.letter;
+        let escaped = |byte: u8| match byte {
+            b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+            ..0x20 => 6,
+            _ => 1,
+        };
+        Self {
+            group,
+            metadata: metadata.map(Box::new),
+            transaction: tx_hash(transaction_id),
+            transaction_bytes: transaction_id.len(),
+            payload_bytes: payload.len(),
+            error_json_bytes: error.bytes().map(escaped).sum(),
+            stored_hash: None,
+            row,
+        }
     }
 
-    /// The dead letter. If it is unloaded, `payload`, `queue`, `group` and `transaction_id` are empty.
+    /// The dead letter. If it is unloaded, `payload`, `error`, `queue`, `group` and `transaction_id` are empty.
     pub fn header(&self) -> &DlqInsert {
         &self.row.letter
+    }
+
+    /// The optional fields of the message, unless it is unloaded.
+    pub fn metadata(&self) -> Option<&MessageMetadata> {
+        self.metadata.as_deref()
+    }
+
+    /// The length of the error as the content of a JSON string, at most.
+    pub fn error_json_bytes(&self) -> usize {
+        self.error_json_bytes
     }
 
     /// The name of the group that failed the message.
@@ -73,15 +130,27 @@ impl LetterEntry {
     /// # Errors
     /// The row is not the one that was written.
     pub fn load(&self, row: &[u8]) -> Result<DlqInsert, RowError> {
+        Ok(self.load_with_metadata(row)?.0)
+    }
+
+    /// The same with the optional fields of the message.
+    ///
+    /// # Errors
+    /// As [`LetterEntry::load`].
+    pub fn load_with_metadata(
+        &self,
+        row: &[u8],
+    ) -> Result<(DlqInsert, Option<MessageMetadata>), RowError> {
         if self.stored_key().map(|key| row_hash(&key, row)) != self.stored_hash {
             return Err(RowError("the row differs from the one that was written".to_owned()));
         }
-        Ok(rows::dead_letter_from_row(row)?.letter)
+        from_row(row).map(|(row, metadata)| (row.letter, metadata))
     }
 
     pub(crate) fn unload(&mut self, hash: u64) {
         let letter = &mut self.row.letter;
         (letter.payload, letter.queue, letter.group, letter.transaction_id) = Default::default();
+        (letter.error, self.metadata) = Default::default();
         self.stored_hash = Some(hash);
     }
 }
@@ -92,7 +161,7 @@ impl State {
         self.unloads_letters = true;
     }
 
-    /// Payload bytes that leave memory with the next checkpoints, at most.
+    /// Bytes of dead letters that leave memory with the next checkpoints, at most.
     pub fn letter_bytes_to_unload(&self) -> u64 {
         if self.unloads_letters { self.loaded_letter_bytes } else { 0 }
     }
@@ -100,6 +169,20 @@ impl State {
     /// The dead letter of this id in a partition.
     pub fn letter_entry(&self, partition: PartitionId, id: Uuid) -> Option<&LetterEntry> {
         self.queue_by_number(self.partitions.get(partition)?.queue)?.letter_entry(id)
+    }
+
+    /// Returns `None` unless the dead letter is still loaded.
+    pub(crate) fn set_letter_metadata(
+        &mut self,
+        partition: PartitionId,
+        id: Uuid,
+        metadata: &MessageMetadata,
+    ) -> Option<()> {
+        let entry = self.letter_entry(partition, id).filter(|entry| entry.stored_hash.is_none())?;
+        let (key, queue) = ((entry.header().failed, id), self.partitions.get(partition)?.queue);
+        self.touch(&RowKey::Dead(partition, id));
+        self.queue_mut(queue)?.dead.get_mut(&key)?.metadata = Some(Box::new(metadata.clone()));
+        Some(())
     }
 
     /// The hash of a row that is only in the store.
@@ -123,7 +206,7 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use queen_model::{Effect, NIL};
+    use queen_model::{Effect, ExtensionEffect, NIL};
     use queen_record::ids::{EntryIndex, Micros, Tenant};
 
     use super::*;
@@ -148,10 +231,17 @@ mod tests {
             retries: 0,
             failed: created,
         };
+        let metadata = MessageMetadata::new(Some(id), Some("shop".into()));
         let effects = vec![
             fixtures::queue(NIL, created),
             fixtures::partition(partition, NIL, "q", "p", created),
             Effect::DlqInsert(letter.clone()),
+            ExtensionEffect::LetterMetadata {
+                id: partition,
+                letter: id,
+                metadata: metadata.clone(),
+            }
+            .into(),
         ];
         let (mut written, mut loaded) = (State::new(), State::new());
         written.keep_letters_in_store();
@@ -160,7 +250,7 @@ mod tests {
         let digest = written.digest();
         let rows = [written.begin_cut(&[]), written.next_of_cut(1000)].concat();
         assert_eq!(written.letter_entry(partition, id).unwrap().header(), &letter);
-        assert_eq!(written.letter_bytes_to_unload(), 100_000);
+        assert_eq!(written.letter_bytes_to_unload(), 101_004);
         written.finish_cut();
         assert_eq!(written.letter_bytes_to_unload(), 0);
         for row in &rows {
@@ -176,6 +266,8 @@ mod tests {
                 (0, 0)
             );
             assert_eq!((state.digest(), entry.load(&row)), (digest, Ok(letter.clone())));
+            assert_eq!((entry.header().error.capacity(), entry.metadata()), (0, None));
+            assert_eq!(entry.load_with_metadata(&row).unwrap().1.as_ref(), Some(&metadata));
             row[50_000] ^= 1;
             assert!(entry.load(&row).is_err());
         }

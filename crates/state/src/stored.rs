@@ -14,6 +14,7 @@ use crate::kv::{Keyed, KvName};
 use crate::partition::QueueNumber;
 use crate::rows::{self, RowError};
 use crate::tables::State;
+use crate::{copies, letters, passed};
 
 /// A stored row as this build would store it: rows of an older version differ from it in their bytes only.
 ///
@@ -41,6 +42,8 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
         Keyspace::Cursors if addressed::is_key(key) => {
             addressed::row(addressed::from_row(key, value)?.2)
         }
+        Keyspace::Cursors if passed::is_key(key) => passed::row(&passed::from_row(key, value)?.1),
+        Keyspace::Cursors if copies::is_key(key) => copies::row(&copies::from_row(key, value)?.1),
         Keyspace::Cursors => rows::cursor_row(&rows::cursor_from_row(value)?),
         Keyspace::Kv | Keyspace::Timers | Keyspace::Queries | Keyspace::QueryState => {
             let mut alone = State::new();
@@ -50,7 +53,10 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
                 .unwrap_or_default()
         }
         Keyspace::Ephemeral => ephemeral::row(&ephemeral::from_row(key, value)?.options),
-        Keyspace::DeadLetters => rows::dead_letter_row(&rows::dead_letter_from_row(value)?),
+        Keyspace::DeadLetters => {
+            let (row, metadata) = letters::from_row(value)?;
+            letters::row(&row, metadata.as_ref())
+        }
         Keyspace::Flags => flags::from_row(key, value).map(|_| flags::off_row())?,
     })
 }
@@ -78,6 +84,8 @@ impl RowPlace {
             RowKey::Partition(id)
             | RowKey::Cursor(id, _)
             | RowKey::Addressed(id, _)
+            | RowKey::Passed(id, _)
+            | RowKey::Copy(id, _)
             | RowKey::Dead(id, _) => id.0 < self.partition,
             RowKey::Keyed(table, name) => {
                 self.keyed.as_ref().is_some_and(|(at, last)| (table, name) <= (at, last))
@@ -191,10 +199,16 @@ impl State {
         for (offset, _) in self.addressed_from(id, Offset(0)) {
             shown = show(RowKey::Addressed(id, offset));
         }
+        for (original, _) in self.shared_copies_from(id, Offset(0)) {
+            shown = show(RowKey::Copy(id, original));
+        }
         let Some(queue) = self.queue_by_number(queue) else { return shown };
         for group in queue.groups.keys() {
             if self.cursors.contains_key(&(id, *group)) {
                 shown = show(RowKey::Cursor(id, *group));
+            }
+            if self.passed.contains_key(&(id, *group)) {
+                shown = show(RowKey::Passed(id, *group));
             }
         }
         for letter in queue.dead_letters_at(id, i64::MIN..=i64::MAX) {

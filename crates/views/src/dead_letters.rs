@@ -150,7 +150,7 @@ fn json_len(state: &State, entry: &LetterEntry) -> u64 {
         + escaped_len(entry.group());
     // The payload is shown twice, and an escape has up to six bytes.
     let unloaded = 2 * entry.payload_bytes() + 6 * entry.transaction_bytes();
-    LETTER_JSON_MAX + names + escaped_len(&letter.error) + unloaded as u64
+    LETTER_JSON_MAX + names + (unloaded + entry.error_json_bytes()) as u64
 }
 
 fn matches_query(state: &State, query: &DeadLetterQuery, entry: &LetterEntry) -> bool {

@@ -1,7 +1,10 @@
 //! Whole dead letters, read from the store where memory has only their entries.
 
 use queen_api::CallError;
-use queen_model::DlqInsert;
+use queen_lookup::Known;
+use queen_model::{DlqInsert, MessageMetadata};
+use queen_record::hash::queue_id;
+use queen_record::ids::Offset;
 use queen_state::{LetterEntry, State};
 
 use super::opened::{opened, place};
@@ -23,6 +26,72 @@ pub fn load_letters(
     views: &Views,
     entries: &[LetterEntry],
 ) -> Result<Vec<LoadedLetter>, CallError> {
+    let loaded = load_rows(views, entries)?.into_iter();
+    loaded.map(|(found, _)| decrypt(views, found)).collect()
+}
+
+/// The same with the metadata of each message. The entries must be ordered by partition and offset.
+///
+/// # Errors
+/// As [`load_letters`].
+pub fn load_for_replay(
+    views: &Views,
+    entries: &[LetterEntry],
+) -> Result<Vec<WithMetadata>, CallError> {
+    let mut loaded = load_rows(views, entries)?;
+    for of_partition in
+        loaded.chunk_by_mut(|(a, _), (b, _)| a.letter.partition == b.letter.partition)
+    {
+        read_missing_metadata(views, of_partition);
+    }
+    loaded.into_iter().map(|(found, metadata)| Ok((decrypt(views, found)?, metadata))).collect()
+}
+
+/// The error text of a dead letter; `None` if it has been removed meanwhile.
+pub(crate) fn load_error(views: &Views, entry: &LetterEntry) -> Result<Option<String>, CallError> {
+    Ok(load_rows(views, std::slice::from_ref(entry))?.pop().map(|(found, _)| found.letter.error))
+}
+
+type WithMetadata = (LoadedLetter, Option<MessageMetadata>);
+
+fn decrypt(
+    views: &Views,
+    LoadedLetter { mut letter, partition }: LoadedLetter,
+) -> Result<LoadedLetter, CallError> {
+    let place = || place(&letter.queue, &partition, letter.offset);
+    letter.payload = opened(views, (&letter.payload, letter.encrypted), place)?;
+    Ok(LoadedLetter { letter, partition })
+}
+
+/// Dead letters from before cluster version 8 have no metadata. It is read from their originals, as long as those are stored.
+fn read_missing_metadata(views: &Views, letters: &mut [WithMetadata]) {
+    let _fatal = queen_api::panic::fatal();
+    let Some((LoadedLetter { letter, .. }, _)) = letters.first() else { return };
+    let known = Known::of(&views.state.read(), letter.partition);
+    let log =
+        views.reader.qlog().log_of(queue_id(letter.tenant, &letter.queue), Some(letter.partition));
+    let offset_of = |found: &LoadedLetter| u64::try_from(found.letter.offset).ok().map(Offset);
+    let missing = letters.iter().filter(|(_, metadata)| metadata.is_none());
+    let mut offsets: Vec<Offset> = missing.filter_map(|(found, _)| offset_of(found)).collect();
+    offsets.retain(|offset| *offset >= known.from);
+    offsets.dedup();
+    let mut read = std::collections::BTreeMap::new();
+    let result = views.reader.messages(log, known.partition, &offsets, |offset, frame| {
+        read.extend(MessageMetadata::of(frame).map(|metadata| (offset, metadata)));
+        true
+    });
+    let result = known.unless_overtaken(&views.state.read(), result);
+    if let Err(error) = result {
+        // The damage is reported, but does not stop the replay: the dead letter may be the only sound copy.
+        drop(views.damaged_read(&error));
+    }
+    for (found, metadata) in letters.iter_mut().filter(|(_, metadata)| metadata.is_none()) {
+        *metadata = offset_of(found).and_then(|offset| read.get(&offset)).cloned();
+    }
+}
+
+/// The dead letters with their payloads as they are stored.
+fn load_rows(views: &Views, entries: &[LetterEntry]) -> Result<Vec<WithMetadata>, CallError> {
     let _fatal = queen_api::panic::fatal();
     let keys: Vec<Vec<u8>> = entries.iter().filter_map(LetterEntry::stored_key).collect();
     let damaged = |error: &dyn std::fmt::Display| {
@@ -38,14 +107,12 @@ pub fn load_letters(
         let Some(partition) = partition_if_present(&views.state.read(), entry.header()) else {
             continue;
         };
-        let mut letter = match stored {
-            None => entry.header().clone(),
-            Some(Some(row)) => entry.load(&row).map_err(|error| damaged(&error))?,
+        let (letter, metadata) = match stored {
+            None => (entry.header().clone(), entry.metadata().cloned()),
+            Some(Some(row)) => entry.load_with_metadata(&row).map_err(|error| damaged(&error))?,
             Some(None) => return Err(damaged(&format_args!("{} has no row", entry.header().id))),
         };
-        let place = || place(&letter.queue, &partition, letter.offset);
-        letter.payload = opened(views, (&letter.payload, letter.encrypted), place)?;
-        loaded.push(LoadedLetter { letter, partition });
+        loaded.push((LoadedLetter { letter, partition }, metadata));
     }
     Ok(loaded)
 }

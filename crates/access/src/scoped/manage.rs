@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use queen_api::{
     Api, BulkReplay, BulkReplayed, Configured, DeadLetterQuery, GroupDeleted, LetterRef,
-    LetterSelect, QueueChange, Replay, ReplayRequest, ReplayTo,
+    LetterSelect, QueueChange, Replay, ReplayRequest,
 };
 use queen_model::RetryPolicy;
 use queen_record::ids::Tenant;
@@ -68,34 +68,36 @@ impl<A: Api> Scoped<'_, A> {
         mut request: ReplayRequest,
         deadline: Duration,
     ) -> Result<Option<Replay>, Error> {
-        let check =
-            self.check_replay(request.tenant, request.letter, &request.to, request.is_group_only);
-        let Some(letter) = check.await? else { return Ok(None) };
-        request.letter = letter;
+        if !self.check_replay(&mut request).await? {
+            return Ok(None);
+        }
         Ok(self.api.replay_letter(request, deadline).await?)
     }
 
-    /// Returns the ID of the dead letter that was checked: a reference to a message could select another one later.
-    async fn check_replay(
-        self,
-        tenant: Tenant,
-        letter: LetterRef,
-        to: &ReplayTo,
-        is_group_only: bool,
-    ) -> Result<Option<LetterRef>, Error> {
-        let Some(grants) = self.grants else { return Ok(Some(letter)) };
-        let Some(found) = self.api.locate_letter(tenant, letter).await? else { return Ok(None) };
+    /// Returns whether the dead letter exists. Fixes in the request what was checked: a reference to a message could select another
+    /// dead letter later, and the preset could change.
+    async fn check_replay(self, request: &mut ReplayRequest) -> Result<bool, Error> {
+        let Some(grants) = self.grants else { return Ok(true) };
+        let found = self.api.locate_letter(request.tenant, request.letter.clone()).await?;
+        let Some(found) = found else { return Ok(false) };
+        request.letter = LetterRef::Id(found.id);
+        request.apply_preset(self.api, &found);
         let source = Resource::partition(&found.queue, &found.partition);
-        if !grants.allows(Manage, source.groups(is_group_only.then_some(&*found.group))) {
+        if !grants.allows(Manage, source.groups(request.is_group_only.then_some(&*found.group))) {
             let text = "the token has no manage grant for this dead letter";
             return Err(Forbidden(text.to_owned()).into());
         }
-        let queue = to.queue.as_ref().unwrap_or(&found.queue);
-        let partition = to.partition.as_ref().unwrap_or(&found.partition);
+        let queue = request.to.queue.as_ref().unwrap_or(&found.queue);
+        let partition = request.to.partition.as_ref().unwrap_or(&found.partition);
         if (queue, partition) != (&found.queue, &found.partition) {
             grants.require(Produce, Resource::partition(queue, partition))?;
         }
-        Ok(Some(LetterRef::Id(found.id)))
+        Ok(true)
+    }
+
+    /// The default of `failedGroupOnly` for a queue. Needs no grant, because the replay is checked.
+    pub fn replays_to_failed_group(self, tenant: Tenant, queue: &str) -> bool {
+        queen_api::replays_to_failed_group(self.api, tenant, queue)
     }
 
     /// Needs `manage` on what the filter selects, and for all groups if all of them receive the copies.

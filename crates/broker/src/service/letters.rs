@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use queen_api::{
     AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterOrigin, LetterRef,
-    LetterSelect, PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus, Replay, ReplayEnd,
-    ReplayRequest, Rollback, RollbackReason,
+    LetterSelect, PartitionRef, PushBatch, PushItem, Replay, ReplayEnd, ReplayRequest, Rollback,
+    RollbackReason,
 };
 use queen_cycle::{
     Command, DeleteLettersCommand, PartAnswer, PreparedTransaction, ReplayedLetter,
     TransactionOutcome,
 };
-use queen_model::{DlqInsert, NIL, Refusal};
+use queen_model::{DlqInsert, MessageMetadata, NIL, Refusal};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::LetterEntry;
@@ -25,11 +25,11 @@ use crate::shared::Shared;
 
 /// Dead letters of one command, so that a plan does not hold up other requests.
 const ROWS_PER_COMMAND: usize = 1024;
-/// Payload bytes after which a replay command takes no further dead letter.
+/// Bytes after which a replay command takes no further dead letter.
 const BYTES_PER_COMMAND: usize = 2 << 20;
 
-/// Payload bytes awaiting a checkpoint above which negative acks are slowed down.
-const LOADED_BYTES_MAX: u64 = 32 << 20;
+/// Negative acks are slowed down while the dead letters that await a checkpoint are this many times what makes one due.
+const THROTTLE_FACTOR: u64 = 4;
 const THROTTLE_STEP: Duration = Duration::from_millis(10);
 const THROTTLE_MAX: Duration = Duration::from_millis(500);
 
@@ -42,7 +42,8 @@ impl Broker {
             return;
         }
         let until = Instant::now() + THROTTLE_MAX;
-        while self.shared.state.read().letter_bytes_to_unload() > LOADED_BYTES_MAX
+        let bytes_max = THROTTLE_FACTOR * self.shared.memory.checkpoint_letter_bytes();
+        while self.shared.state.read().letter_bytes_to_unload() > bytes_max
             && Instant::now() < until
         {
             Box::pin(tokio::time::sleep(THROTTLE_STEP)).await;
@@ -51,14 +52,17 @@ impl Broker {
 
     pub(super) async fn replay_one(
         &self,
-        ReplayRequest { tenant, letter: of, to, is_group_only, .. }: ReplayRequest,
+        mut request: ReplayRequest,
         deadline: Duration,
     ) -> Result<Option<Replay>, CallError> {
         ready_to_read(&self.shared, deadline).await?;
+        let (tenant, of) = (request.tenant, request.letter.clone());
         let found = self.read(move |shared| {
-            views::load_letters(&shared.views, find_letter(shared, tenant, of).as_slice())
+            views::load_for_replay(&shared.views, find_letter(shared, tenant, of).as_slice())
         });
-        let Some(mut found) = found.await?.pop() else { return Ok(None) };
+        let Some((mut found, metadata)) = found.await?.pop() else { return Ok(None) };
+        request.apply_preset(self, &origin_of(&found));
+        let ReplayRequest { to, is_group_only, .. } = request;
         let queue = to.queue.unwrap_or_else(|| found.letter.queue.clone());
         let partition = to.partition.unwrap_or_else(|| found.partition.clone());
         if is_group_only && (queue != found.letter.queue || partition != found.partition) {
@@ -66,19 +70,12 @@ impl Broker {
             return Err(Refusal::BadRequest(text.to_owned()).into());
         }
         found.partition.clone_from(&partition);
-        let end = self
-            .send_replay((tenant, &queue), std::slice::from_ref(&found), is_group_only, deadline)
-            .await?;
+        let letters = [(found, metadata)];
+        let end = self.send_replay((tenant, &queue), &letters, is_group_only, deadline).await?;
+        let [(found, _)] = letters;
         let DlqInsert { id, group, transaction_id, .. } = found.letter;
-        Ok(end.map(|end| Replay {
-            id,
-            queue,
-            partition,
-            group,
-            transaction_id,
-            copy_id: copy_id(id),
-            end,
-        }))
+        let copy_id = transaction_id.clone();
+        Ok(end.map(|end| Replay { id, queue, partition, group, transaction_id, copy_id, end }))
     }
 
     /// Replays in chunks, one after the other, and stops at the first refusal so that no partition's order has a gap.
@@ -101,26 +98,21 @@ impl Broker {
         while !is_dry_run && entries.len() > 0 && (done.replayed == 0 || Instant::now() < stop_at) {
             let chunk = next_chunk(&mut entries);
             let letters = self.read(move |shared| {
-                views::load_letters(&shared.views, &chunk).map(|letters| (letters, chunk.len()))
+                views::load_for_replay(&shared.views, &chunk).map(|letters| (letters, chunk.len()))
             });
             let (letters, selected) = letters.await?;
             done.remaining -= selected - letters.len();
             let (mut rest, mut step) = (&letters[..], letters.len().max(1));
-            while let Some((batch @ [first, ..], later)) = rest.split_at_checked(step) {
+            while let Some((batch @ [(first, _), ..], later)) = rest.split_at_checked(step) {
                 match self.send_replay((tenant, &queue), batch, is_group_only, deadline).await? {
-                    Some(ReplayEnd::Moved(_)) => done.replayed += step,
+                    Some(ReplayEnd::Moved(_) | ReplayEnd::Duplicate(_)) => done.replayed += step,
                     // One of them fails the whole chunk: find it.
                     _ if step > 1 => {
                         step = 1;
                         continue;
                     }
                     None => {}
-                    Some(end) => {
-                        let reason = if let ReplayEnd::Refused(rollback) = &end {
-                            &rollback.error
-                        } else {
-                            "its copy already exists"
-                        };
+                    Some(ReplayEnd::Refused(Rollback { error: reason, .. })) => {
                         return Ok(BulkReplayed {
                             refusal: Some(format!("dead letter {}: {reason}", first.letter.id)),
                             ..done
@@ -137,21 +129,19 @@ impl Broker {
     async fn send_replay(
         &self,
         (tenant, queue): (Tenant, &str),
-        letters: &[LoadedLetter],
+        letters: &[(LoadedLetter, Option<MessageMetadata>)],
         is_group_only: bool,
         deadline: Duration,
     ) -> Result<Option<ReplayEnd>, CallError> {
-        let ids: Vec<String> = letters.iter().map(|found| copy_id(found.letter.id)).collect();
         let items: Vec<_> = letters
             .iter()
-            .zip(&ids)
-            .map(|(found, id)| PushItem {
+            .map(|(found, metadata)| PushItem {
                 queue,
                 partition: &found.partition,
-                transaction_id: Some(id),
+                transaction_id: Some(&found.letter.transaction_id),
                 payload: &found.letter.payload,
-                producer_sub: None,
-                trace_id: None,
+                producer_sub: metadata.as_ref().and_then(|it| it.producer_sub.as_deref()),
+                trace_id: metadata.as_ref().and_then(|it| it.trace_id),
             })
             .collect();
         let Handed { parts, minted, places } = match self.prepare(tenant, PushBatch::Items(&items))
@@ -166,23 +156,21 @@ impl Broker {
         transaction.letters = letters
             .iter()
             .zip(&places)
-            .map(|(LoadedLetter { letter, .. }, place)| ReplayedLetter {
+            .map(|((LoadedLetter { letter, .. }, _), place)| ReplayedLetter {
                 queue: letter.queue.clone(),
                 id: letter.id,
                 only_for: is_group_only.then(|| (letter.group.clone(), *place)),
             })
             .collect();
+        transaction.copies.clone_from(&places);
         let command = |reply| Command::Commit(Box::new(transaction), reply);
         Ok(match self.shared.call(deadline, command).await? {
             TransactionOutcome::LetterGone => None,
             TransactionOutcome::KeyRefused(_) | TransactionOutcome::NotThere(_) => {
                 unreachable!("a replay has no keys and no cycle")
             }
-            TransactionOutcome::RolledBack(rollback) => Some(ReplayEnd::Refused(rollback)),
-            TransactionOutcome::Duplicate(_, original) => {
-                let status = PushStatus::Duplicate(original.offset);
-                Some(ReplayEnd::Duplicate(PushAnswer { message_id: original.id, status }))
-            }
+            TransactionOutcome::RolledBack(rollback)
+            | TransactionOutcome::Duplicate(rollback, _) => Some(ReplayEnd::Refused(rollback)),
             TransactionOutcome::Committed { parts, .. } => {
                 let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
                 let place = places.first().copied().unwrap_or_default();
@@ -199,12 +187,7 @@ impl Broker {
         let found = self.read(move |shared| {
             views::load_letters(&shared.views, find_letter(shared, tenant, of).as_slice())
         });
-        Ok(found.await?.pop().map(|LoadedLetter { letter, partition, .. }| LetterOrigin {
-            id: letter.id,
-            queue: letter.queue,
-            partition,
-            group: letter.group,
-        }))
+        Ok(found.await?.first().map(origin_of))
     }
 
     pub(super) async fn remove_letters(
@@ -265,8 +248,9 @@ impl Broker {
     }
 }
 
-fn copy_id(letter: Uuid) -> String {
-    format!("dlq:{letter}")
+fn origin_of(LoadedLetter { letter, partition }: &LoadedLetter) -> LetterOrigin {
+    let (queue, group) = (letter.queue.clone(), letter.group.clone());
+    LetterOrigin { id: letter.id, queue, partition: partition.clone(), group }
 }
 
 fn required_queue(filter: &DeadLetterQuery) -> Result<String, Refusal> {
@@ -279,7 +263,7 @@ fn next_chunk(entries: &mut impl Iterator<Item = LetterEntry>) -> Vec<LetterEntr
         && bytes < BYTES_PER_COMMAND
         && let Some(entry) = entries.next()
     {
-        bytes += entry.payload_bytes() + entry.transaction_bytes();
+        bytes += entry.payload_bytes() + entry.transaction_bytes() + entry.error_json_bytes();
         chunk.push(entry);
     }
     chunk

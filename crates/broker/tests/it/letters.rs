@@ -38,7 +38,7 @@ async fn a_replay_moves_the_letter_and_is_stored_once() {
     let first = letters(&rig).await[1].0;
     let end = replay(&rig, LetterRef::Id(first), ReplayTo::default()).await;
     assert!(matches!(end, Some(ReplayEnd::Moved(_))), "{end:?}");
-    assert_eq!(ids(&rig.pop("q", "g", 9).await), [format!("dlq:{first}")]);
+    assert_eq!(ids(&rig.pop("q", "g", 9).await), ["1"]);
     assert_eq!(replay(&rig, LetterRef::Id(first), ReplayTo::default()).await, None);
     // By its message, to another place; and after a restart it is gone too.
     let by_message = |id: &str| LetterRef::Message {
@@ -156,17 +156,14 @@ async fn more_than_an_entry_holds_is_not_filed_at_once() {
 }
 
 #[tokio::test]
-async fn a_copy_that_is_there_keeps_the_letter() {
+async fn a_refused_replay_keeps_the_letter() {
     let rig = Rig::new();
     bury(&rig, "q", "1").await;
     let letter = letters(&rig).await[0].0;
-    rig.push("q", "p", &[&format!("dlq:{letter}")]).await;
-    let end = replay(&rig, LetterRef::Id(letter), ReplayTo::default()).await;
-    assert!(matches!(end, Some(ReplayEnd::Duplicate(_))), "{end:?}");
-    assert_eq!(letters(&rig).await.len(), 1);
     let to = ReplayTo { queue: Some("n".repeat(500)), partition: None };
     let end = replay(&rig, LetterRef::Id(letter), to).await;
     assert!(matches!(end, Some(ReplayEnd::Refused(_))), "{end:?}");
+    assert_eq!(letters(&rig).await.len(), 1);
 }
 
 #[tokio::test]

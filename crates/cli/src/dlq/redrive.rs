@@ -32,9 +32,8 @@ pub(super) struct Args {
     /// Replay every match, without the limit of --max.
     #[arg(long, conflicts_with = "max")]
     all: bool,
-    /// Deliver each message only to the consumer group that failed it.
-    #[arg(long)]
-    failed_group_only: bool,
+    #[command(flatten)]
+    recipients: super::Recipients,
     /// Count the dead letters without replaying them.
     #[arg(long)]
     dry_run: bool,
@@ -50,6 +49,9 @@ struct Progress {
     replayed: u64,
     remaining: u64,
     to: String,
+    /// Absent in the responses of older nodes.
+    #[serde(rename = "failedGroupOnly")]
+    is_group_only: Option<bool>,
 }
 
 pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
@@ -60,12 +62,15 @@ pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
     let mut filter = args.filter.resolve(queue)?;
     names::require(node, queue, None)?;
     let max = if args.all { u64::MAX } else { args.max };
-    let request = |filter: &Filter<'_>| {
+    let request = |filter: &Filter<'_>, is_group_only: Option<bool>| {
         let call = filter.apply(Call::bare_post(&["api", "v1", "dlq", "replay"]));
-        call.query("failedGroupOnly", args.failed_group_only)
+        is_group_only.into_iter().fold(call, |call, value| call.query("failedGroupOnly", value))
     };
-    let Progress { mut remaining, to, .. } =
-        node.call(&request(&filter).query("dryRun", true))?.read()?;
+    let asked = args.recipients.is_group_only();
+    let Progress { mut remaining, to, is_group_only, .. } =
+        node.call(&request(&filter, asked).query("dryRun", true))?.read()?;
+    // Every step uses what is confirmed below, even if the queue's preset changes.
+    let is_group_only = asked.or(is_group_only).unwrap_or(false);
     if remaining == 0 {
         filter.require_names(node)?;
     }
@@ -74,7 +79,7 @@ pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
     if args.dry_run {
         return print_line(&plan);
     }
-    let receivers = if args.failed_group_only { "only its failed group" } else { "every group" };
+    let receivers = if is_group_only { "only its failed group" } else { "every group" };
     args.confirmation
         .ask(&format!("{plan}{filter}; each message would be delivered to {receivers}"))?;
     // Excludes copies that fail again during the replay.
@@ -82,7 +87,8 @@ pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
     let progress = ProgressBar::new(planned).with_finish(ProgressFinish::AndClear);
     let mut replayed = 0;
     while remaining > 0 && replayed < max {
-        let response = node.call(&request(&filter).query("max", STEP.min(max - replayed)));
+        let response = node
+            .call(&request(&filter, Some(is_group_only)).query("max", STEP.min(max - replayed)));
         let step: Progress = response
             .inspect_err(|_| {
                 progress.finish_and_clear();

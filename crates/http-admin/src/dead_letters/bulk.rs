@@ -24,14 +24,15 @@ routes! {
 
 /// Replay dead letters in bulk.
 ///
-/// Replays the dead letters that match the filters, oldest first within each partition.
+/// Replays the dead letters that match the filters, oldest first within each partition. A message that failed in several groups
+/// gets one copy for each group, and `replayed` counts its dead letters.
 #[utoipa::path(
     post, path = "/api/v1/dlq/replay", tag = "dead letters", operation_id = "ReplayLetters",
     params(
         ("queue" = Option<String>, Query, description = "Queue name. Required"),
         FilterParameters,
         ("max" = Option<i64>, Query, description = "Maximum number of dead letters to replay. Default and maximum: 10000"),
-        ("failedGroupOnly" = Option<bool>, Query, description = "Deliver each copy only to the group in which it failed"),
+        ("failedGroupOnly" = Option<bool>, Query, description = "Deliver each copy only to the group in which it failed. Default: true with the `recommended` preset, otherwise false"),
         ("dryRun" = Option<bool>, Query, description = "Count the matches without replaying them"),
     ),
     responses(
@@ -48,11 +49,12 @@ async fn replay<A: Api>(call: &Call<'_, A>) -> Handled {
         return Err(ApiError::bad_request("max must be at least 1"));
     }
     let is_dry_run = call.query.boolean("dryRun")?.unwrap_or(false);
-    let request = BulkReplay {
-        filter: DeadLetterQuery { limit, ..page_query(call)? },
-        is_group_only: call.query.boolean("failedGroupOnly")?.unwrap_or(false),
-        is_dry_run,
-    };
+    let (api, filter) = (call.api()?, DeadLetterQuery { limit, ..page_query(call)? });
+    let is_group_only = call.query.boolean("failedGroupOnly")?.unwrap_or_else(|| {
+        filter.queue.as_ref().is_some_and(|queue| api.replays_to_failed_group(call.tenant, queue))
+    });
+    queen_http_core::encryption::check(call, filter.queue.as_deref().into_iter());
+    let request = BulkReplay { filter, is_group_only, is_dry_run };
     let done = call.api()?.replay_matching(request, call.deadline()).await?;
     if let Some(queue) = call.query.text("queue")?
         && call.api()?.retry_policy(call.tenant, &queue).is_none()
@@ -66,6 +68,7 @@ async fn replay<A: Api>(call: &Call<'_, A>) -> Handled {
     let response = BulkReplayResponse {
         success: error.is_none(),
         dry_run: is_dry_run,
+        failed_group_only: is_group_only,
         matched: done.matched,
         replayed: done.replayed,
         remaining: done.remaining,
@@ -80,6 +83,7 @@ async fn replay<A: Api>(call: &Call<'_, A>) -> Handled {
 pub(crate) struct BulkReplayResponse {
     success: bool,
     dry_run: bool,
+    failed_group_only: bool,
     matched: usize,
     replayed: usize,
     remaining: usize,

@@ -12,45 +12,36 @@ pub(super) struct Named<'a> {
     keys: &'a [TxHash],
     /// How many of them are committed.
     done: usize,
-    /// Whether deduplication keeps an id from naming several messages.
-    unique: bool,
-    /// Acks mostly come in order, so the message after the last one is tried first.
-    guess: usize,
+    /// The first acks have named the messages from `done` up to here, in order. That is the usual case, and needs no search.
+    in_order: usize,
     /// Hashes that searches have looked at.
     compared: usize,
     /// Places by hash, ascending, once that was much.
     index: Option<HashMap<TxHash, Vec<usize>, FixedState>>,
-    /// With deduplication off: the place that each id named last.
+    /// The place that each id named last, among the acks that were not in order.
     last: HashMap<TxHash, usize, FixedState>,
 }
 
 impl<'a> Named<'a> {
-    pub(super) fn new(keys: &'a [TxHash], done: usize, unique: bool) -> Self {
-        let last = HashMap::default();
-        Self { keys, done, unique, guess: 0, compared: 0, index: None, last }
+    pub(super) fn new(keys: &'a [TxHash], done: usize) -> Self {
+        Self { keys, done, in_order: done, compared: 0, index: None, last: HashMap::default() }
     }
 
     /// The place of the message that the next acknowledgment names: one that is not committed, if there is one.
     ///
-    /// With deduplication off one id may name several messages. Then it means the lowest, and named again, the next of them.
+    /// Several messages can have one id: after a replay, or without deduplication. The id then means the first of them, and each
+    /// repetition the next.
     pub(super) fn next(&mut self, hash: TxHash) -> Option<usize> {
-        let guessed = self.guess >= self.done && self.keys.get(self.guess) == Some(&hash);
-        let found = if self.unique && guessed {
-            Some(self.guess)
-        } else if self.unique {
-            self.find(hash, self.done).or_else(|| self.find(hash, 0))
-        } else {
-            let last = self.last.get(&hash).copied();
-            let after = last.and_then(|last| self.find(hash, last + 1));
-            after.or_else(|| self.find(hash, self.done)).or_else(|| self.find(hash, 0))
-        };
-        if let Some(at) = found {
-            self.guess = at + 1;
-            if !self.unique {
-                self.last.insert(hash, at);
-            }
+        if self.last.is_empty() && self.keys.get(self.in_order) == Some(&hash) {
+            self.in_order += 1;
+            return Some(self.in_order - 1);
         }
-        found
+        let from = self.last.get(&hash).map_or(self.in_order, |last| last + 1);
+        let Some(found) = self.find(hash, from) else {
+            return self.find(hash, self.done).or_else(|| self.find(hash, 0));
+        };
+        self.last.insert(hash, found);
+        Some(found)
     }
 
     /// The first place of a hash from one on.
@@ -82,10 +73,10 @@ mod tests {
     }
 
     /// What each of `asked` names in a batch of which `done` messages are committed; the same with an index.
-    fn check(keys: &[u8], (done, unique): (usize, bool), asked: &[u8], expected: &[Option<usize>]) {
+    fn check(keys: &[u8], done: usize, asked: &[u8], expected: &[Option<usize>]) {
         let keys: Vec<TxHash> = keys.iter().copied().map(hash).collect();
         for compared in [0, usize::MAX] {
-            let mut named = Named { compared, ..Named::new(&keys, done, unique) };
+            let mut named = Named { compared, ..Named::new(&keys, done) };
             let found: Vec<_> = asked.iter().map(|id| named.next(hash(*id))).collect();
             assert_eq!(found, expected, "after {compared}");
         }
@@ -93,15 +84,15 @@ mod tests {
 
     #[test]
     fn an_id_names_its_message() {
-        check(&[1, 2, 3], (0, true), &[1, 2, 3, 4], &[Some(0), Some(1), Some(2), None]);
-        check(&[1, 2, 3], (1, true), &[3, 1, 2], &[Some(2), Some(0), Some(1)]);
-        check(&[1, 2], (0, true), &[1, 1, 2], &[Some(0), Some(0), Some(1)]);
+        check(&[1, 2, 3], 0, &[1, 2, 3, 4], &[Some(0), Some(1), Some(2), None]);
+        check(&[1, 2, 3], 1, &[3, 1, 2], &[Some(2), Some(0), Some(1)]);
+        check(&[1, 2], 0, &[1, 1, 2], &[Some(0), Some(0), Some(1)]);
     }
 
     #[test]
-    fn without_deduplication_it_names_one_after_the_other() {
-        check(&[7, 7, 8, 7], (0, false), &[7, 7, 7], &[Some(0), Some(1), Some(3)]);
-        check(&[7, 7, 8, 7], (1, false), &[8, 7, 7], &[Some(2), Some(1), Some(3)]);
-        check(&[7, 8], (2, false), &[7, 7], &[Some(0), Some(0)]);
+    fn a_shared_id_names_one_message_after_the_other() {
+        check(&[7, 7, 8, 7], 0, &[7, 7, 7], &[Some(0), Some(1), Some(3)]);
+        check(&[7, 7, 8, 7], 1, &[8, 7, 7], &[Some(2), Some(1), Some(3)]);
+        check(&[7, 8], 2, &[7, 7], &[Some(0), Some(0)]);
     }
 }

@@ -103,7 +103,7 @@ pub(crate) fn planned_size(entry: &Entry) -> usize {
             let AppendPayload::Stored { bytes, .. } = &append.payload else { return 128 };
             128 + bytes.len() + 16 * append.hashes.len()
         }
-        Effect::DlqInsert(letter) => 256 + letter.payload.len(),
+        Effect::DlqInsert(letter) => 256 + letter.payload.len() + letter.error.len(),
         Effect::KvPut(put) => 256 + put.value.len(),
         Effect::TimerSet(timer) => 256 + timer.payload.len(),
         Effect::QueryStatePut(put) => 256 + put.value.len(),

@@ -170,8 +170,8 @@ impl Aging {
                 return Err(format!("damage met while serving: {damage}"));
             }
             for lookup in round.lookups {
-                let found = self.machine.reader().answer(lookup);
-                self.inputs.push(Command::Found(found));
+                let found = self.machine.reader().look_up(lookup);
+                self.inputs.push(Command::Answer(found));
             }
         }
         self.clock.set_us(self.now);

@@ -571,8 +571,8 @@ impl Core {
             self.watchers.judge.violated(format!("node {}: damage met: {damage}", self.node));
         }
         for lookup in round.lookups {
-            let found = self.machine.reader().answer(lookup);
-            self.inbox.put(Command::Found(found));
+            let found = self.machine.reader().look_up(lookup);
+            self.inbox.put(Command::Answer(found));
         }
     }
 

@@ -46,6 +46,8 @@ impl State {
             if let Some(queue) = self.queue_mut(queue) {
                 queue.retained_bytes -= freed;
             }
+            self.drop_passed_below(moved.id, moved.log_start);
+            self.prune_copies(moved.id, Offset(0)..moved.log_start);
         }
         Ok(())
     }

@@ -6,9 +6,9 @@ use std::ops::Bound;
 use bytes::Bytes;
 use proptest::prelude::*;
 use queen_model::{
-    Append, AppendPayload, CursorSet, DlqInsert, Effect, EphemeralOptions, EphemeralSet, Flag,
-    FullPolicy, GroupUpsert, KvPut, Lease, QueueOptions, Released, SubscriptionMode, TimerSet,
-    Watermark,
+    Append, AppendPayload, CursorSet, DlqInsert, Effect, EphemeralOptions, EphemeralSet,
+    ExtensionEffect, Flag, FullPolicy, GroupUpsert, KvPut, Lease, PassReason, PassedRange,
+    QueueOptions, Released, SharedCopy, SubscriptionMode, TimerSet, Watermark,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::{Keyspace, KvTotals, RowPlace, State, StoredRow, fixtures, stored_again};
@@ -25,6 +25,8 @@ enum Op {
     Subscribe(u8, u8),
     DeleteGroup(u8, u8, bool),
     Dead(usize, u8),
+    Passed(usize, u8, i64),
+    Copy(usize, u64),
     Sweep(u32),
     Marks(usize, u64, u64),
     DeletePartition(usize),
@@ -51,6 +53,8 @@ fn op() -> impl Strategy<Value = Op> {
         8 => (at.clone(), group.clone(), any::<bool>()).prop_map(|(a, g, l)| Op::Cursor(a, g, l)),
         2 => (queue.clone(), group.clone()).prop_map(|(q, g)| Op::Subscribe(q, g)),
         1 => (queue, group.clone(), any::<bool>()).prop_map(|(q, g, m)| Op::DeleteGroup(q, g, m)),
+        4 => (at.clone(), group.clone(), 0i64..6).prop_map(|(at, g, last)| Op::Passed(at, g, last)),
+        2 => (at.clone(), 0u64..3).prop_map(|(at, original)| Op::Copy(at, original)),
         2 => (at.clone(), group).prop_map(|(at, g)| Op::Dead(at, g)),
         4 => (at.clone(), 0u64..9, 0u64..9).prop_map(|(at, l, t)| Op::Marks(at, l, t)),
         1 => at.prop_map(Op::DeletePartition),
@@ -171,6 +175,20 @@ fn effect(state: &State, op: &Op, now: Micros) -> Option<Effect> {
                 retries: 1,
                 failed: now,
             })
+        }
+        Op::Passed(at, g, last) => {
+            let reason = if last % 2 == 0 { PassReason::Seek } else { PassReason::Dropped };
+            let range = PassedRange::between((last - 2).max(-1), *last, reason)?;
+            let (id, group) = (live_partition(state, *at)?, group_name(*g).into());
+            ExtensionEffect::CursorPassed { id, group, range }.into()
+        }
+        Op::Copy(at, original) => {
+            let id = live_partition(state, *at)?;
+            let newest = u64::try_from(state.partition(id)?.last_offset)
+                .ok()
+                .filter(|newest| newest > original)?;
+            let copy = SharedCopy::new(Offset(newest), uuid);
+            ExtensionEffect::SharedCopy { id, original: Offset(*original), copy }.into()
         }
         Op::Marks(at, log, txns) => {
             let id = live_partition(state, *at)?;

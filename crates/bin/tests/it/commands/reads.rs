@@ -109,8 +109,8 @@ fn dead_letters_are_listed_replayed_and_purged() {
     assert_eq!(unknown.warned("group h not found"), "no dead letters\n");
 
     let replayed = fresh.run(&["dlq", "replay", &id, "--partition", "again"]);
-    let expected = "replayed to queue orders, partition again, offset 0, transactionId dlq:";
-    assert_eq!(replayed.printed(), format!("{expected}{id}\n"));
+    let expected = "replayed to queue orders, partition again, offset 0, transactionId first\n";
+    assert_eq!(replayed.printed(), expected);
     let gone = fresh.run(&["dlq", "replay", &id]);
     assert!(gone.failed().starts_with(&format!("dead letter {id} not found: ")), "{gone:?}");
     let elsewhere = fresh.run(&["dlq", "--json", "other"]).json();
@@ -128,17 +128,4 @@ fn dead_letters_are_listed_replayed_and_purged() {
     assert_eq!(other.warned("group h not found"), "deleted 0\n");
     assert_eq!(fresh.run(&["dlq", "purge", "orders", "--yes"]).printed(), "deleted 1\n");
     assert_eq!(fresh.run(&["dlq"]).printed(), "no dead letters\n");
-}
-
-#[test]
-fn a_copy_that_lies_there_already_is_not_made_again() {
-    let fresh = Fresh::new(&[]);
-    fresh.kill_message("orders", "first", "1");
-    let letter = fresh.run(&["dlq", "--json"]).json();
-    let id = letter[0]["id"].as_str().unwrap();
-    let copy = format!("dlq:{id}");
-    assert_eq!(fresh.run(&["push", "orders", "1", "--id", &copy]).code, Some(0));
-    let replayed = fresh.run(&["dlq", "replay", id]);
-    assert!(replayed.failed().starts_with("a copy already exists (queue orders"), "{replayed:?}");
-    assert_eq!(fresh.run(&["dlq", "--json"]).json().as_array().unwrap().len(), 1);
 }
