@@ -46,7 +46,7 @@ pub struct BusyPartition {
     pub partition: String,
     /// Partition UUID.
     pub uuid: Uuid,
-    /// Its backlog.
+    /// What is ready for the slowest group, and the leases of all groups. `pending` is their sum.
     pub backlog: Backlog,
     /// Age of its oldest message that the slowest group has not consumed.
     pub lag_seconds: Option<u64>,

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use queen_api::{
-    ConsumeMode, Counts, FETCH_ENTRIES_MAX, Message, MessageStatus, PartitionRef, QUEUE_MODE,
+    ConsumeMode, Counts, DeliveryStatus, FETCH_ENTRIES_MAX, Message, PartitionRef, QUEUE_MODE,
     escaped_len,
 };
 use queen_record::ids::{PartitionId, Uuid};
@@ -138,14 +138,31 @@ pub enum ModeKind {
 }
 
 /// A message's status by its name.
-pub fn status(status: MessageStatus) -> MessageState {
-    match status {
-        MessageStatus::Pending => MessageState::Pending,
-        MessageStatus::Processing => MessageState::Processing,
-        MessageStatus::Completed => MessageState::Completed,
-        MessageStatus::DeadLetter => MessageState::DeadLetter,
-    }
+pub fn status(status: DeliveryStatus) -> MessageState {
+    let known = STATUSES.iter().find(|(_, known, _)| *known == status);
+    known.map_or(MessageState::Unknown, |(.., state)| *state)
 }
+
+/// The status with this name.
+pub fn status_named(name: &str) -> Result<DeliveryStatus, ApiError> {
+    let known = STATUSES.iter().find(|(known, ..)| *known == name);
+    known.map(|(_, status, _)| *status).ok_or_else(|| {
+        let names = STATUSES.map(|(name, ..)| name).join(", ");
+        ApiError::bad_request(format!("status must be one of {names}"))
+    })
+}
+
+const STATUSES: [(&str, DeliveryStatus, MessageState); 9] = [
+    ("pending", DeliveryStatus::Pending, MessageState::Pending),
+    ("processing", DeliveryStatus::Processing, MessageState::Processing),
+    ("completed", DeliveryStatus::Completed, MessageState::Completed),
+    ("dead_letter", DeliveryStatus::DeadLetter, MessageState::DeadLetter),
+    ("replayed", DeliveryStatus::Replayed, MessageState::Replayed),
+    ("purged", DeliveryStatus::Purged, MessageState::Purged),
+    ("dropped", DeliveryStatus::Dropped, MessageState::Dropped),
+    ("skipped", DeliveryStatus::Skipped, MessageState::Skipped),
+    ("unknown", DeliveryStatus::Unknown, MessageState::Unknown),
+];
 
 /// A number of rows asked for; below 0 it is 0, beyond the machine's width the largest.
 pub fn count(value: i64) -> usize {
@@ -204,6 +221,11 @@ pub enum MessageState {
     Processing,
     Completed,
     DeadLetter,
+    Replayed,
+    Purged,
+    Dropped,
+    Skipped,
+    Unknown,
 }
 
 pub fn pagination(limit: usize, offset: usize) -> Pagination {
@@ -216,15 +238,14 @@ pub struct Pagination {
     offset: usize,
 }
 
-/// The number in a string of digits, or in a bare number.
-pub fn partition_id(raw: &str) -> Option<PartitionId> {
+/// The partition in a JSON value: a number, a string of digits, or a UUID.
+pub fn partition_id(raw: &str) -> Option<PartitionRef> {
     let text = if raw.contains('\\') {
         serde_json::from_str(raw).ok()?
     } else {
         Text(raw.trim_matches('"').into())
     };
-    let is_number = !text.0.is_empty() && text.0.bytes().all(|byte| byte.is_ascii_digit());
-    if is_number { text.0.parse().ok().map(PartitionId) } else { None }
+    partition_ref(&text.0)
 }
 
 pub fn partition_ref(text: &str) -> Option<PartitionRef> {

@@ -23,8 +23,9 @@ routes! {
 
 /// Get the backlog of a queue.
 ///
-/// With `group`, returns that group's backlog, including partitions that it has never read. Without `group`, returns the largest
-/// backlog of any named group in each partition. The queue-mode backlog is used where no named group consumes.
+/// With `group`, returns that group's [backlog](backlog.md). It includes partitions that the group has never read, unless the group
+/// only pops partitions by name. Without `group`, returns the largest backlog of any named group in each partition, and `processing`
+/// counts that group's leases. The queue-mode backlog is used where no named group consumes.
 #[utoipa::path(
     get, path = "/api/v1/resources/queues/{queue}/depth", tag = "queues", operation_id = "Depth",
     params(

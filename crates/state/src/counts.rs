@@ -17,7 +17,7 @@ pub struct PartitionCounts {
     pub total: u64,
     /// Not consumed by the slowest named group; by queue mode when no named group takes the partition.
     pub pending: u64,
-    /// Under a live lease, at most `pending`.
+    /// Of these, the ones that the same group has under a live lease.
     pub processing: u64,
     /// Messages consumed by all groups.
     pub consumed: u64,
@@ -176,23 +176,24 @@ impl State {
         done_by: impl Fn(&Group) -> Option<i64>,
     ) -> (PartitionCounts, Offset) {
         let (mut named, mut unnamed): (Option<GroupBacklog>, _) = (None, None);
-        let (mut leased, mut consumed) = (0, 0);
+        let mut consumed = 0;
+        // Of two groups with the same backlog, the one that has leased less is the slower.
+        let rank = |backlog: GroupBacklog| (backlog.pending, backlog.pending - backlog.processing);
         for group in groups {
             let Some(done) = done_by(group) else { continue };
             let cursor = self.cursor(id, group.number);
             let lease = cursor.and_then(|cursor| cursor.live_lease(now));
             let backlog = self.group_backlog(&group.name, (id, row), done, lease);
             consumed += cursor.map_or(0, |cursor| cursor.consumed);
-            leased += backlog.processing;
+
             if &*group.name == QUEUE_MODE {
                 unnamed = Some(backlog);
-            } else if named.is_none_or(|slowest| slowest.pending < backlog.pending) {
+            } else if named.is_none_or(|slowest| rank(slowest) < rank(backlog)) {
                 named = Some(backlog);
             }
         }
         let unread = || self.group_backlog(QUEUE_MODE, (id, row), -1, None);
-        let GroupBacklog { pending, first, .. } = named.or(unnamed).unwrap_or_else(unread);
-        let processing = leased.min(pending);
+        let GroupBacklog { pending, processing, first } = named.or(unnamed).unwrap_or_else(unread);
         (PartitionCounts { total: row.retained_count(), pending, processing, consumed }, first)
     }
 }
@@ -263,6 +264,8 @@ mod tests {
         check(vec![cursor(QUEUE_MODE, 3, None), cursor("g", 8, None)], 0, (10, 1, 0));
         check(vec![cursor("h", 2, Some(4)), cursor("g", 8, None)], 0, (10, 7, 2));
         check(vec![cursor("h", 9, None)], 0, (10, 0, 0));
+        check(vec![cursor("busy", 2, Some(4)), cursor("idle", 2, None)], 0, (10, 7, 0));
+        check(vec![cursor("busy", 5, Some(8)), cursor("idle", 2, None)], 0, (10, 7, 0));
     }
 
     #[test]

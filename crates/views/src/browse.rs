@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use queen_api::{
-    CallError, ConsumeMode, Limited, MESSAGES_DEPTH_MAX, MessagePage, MessageQuery, MessageRow,
-    QUEUE_MODE, escaped_len,
+    CallError, ConsumeMode, DeliveryStatus, Limited, MESSAGES_DEPTH_MAX, MessageList, MessagePage,
+    MessageQuery, MessageRow, QUEUE_MODE, escaped_len,
 };
 use queen_model::Refusal;
 use queen_record::ids::{Micros, Offset, PartitionId};
@@ -25,7 +25,7 @@ use super::recent::{self, Newest, Placed, Selection, Write};
 use super::stored::{self, Shown, detach};
 use super::walk::{At, Target};
 use crate::Views;
-use status::Consumed;
+
 use stream::{Budget, Filter, Stream};
 use unread::Unread;
 
@@ -46,6 +46,19 @@ const MINUTE_US: i64 = 60_000_000;
 /// # Errors
 /// A refusal when the page is too deep, or its filter leaves too many partitions to look into.
 pub fn messages(views: &Views, query: &MessageQuery) -> Result<Limited<MessagePage>, CallError> {
+    let Limited { value, truncated } = list_messages(views, query, query.status.map(Into::into))?;
+    Ok(Limited { value: value.page, truncated })
+}
+
+/// The same with every status. `status` replaces the query's own.
+///
+/// # Errors
+/// As [`messages`].
+pub fn list_messages(
+    views: &Views,
+    query: &MessageQuery,
+    status: Option<DeliveryStatus>,
+) -> Result<Limited<MessageList>, CallError> {
     let depth = query.offset.saturating_add(query.limit);
     if depth > MESSAGES_DEPTH_MAX {
         let text = format!(
@@ -59,7 +72,7 @@ pub fn messages(views: &Views, query: &MessageQuery) -> Result<Limited<MessagePa
     let from = query.from.unwrap_or(now.plus_seconds(-3600));
     let next_minute = newest.0.div_euclid(MINUTE_US).saturating_add(1).saturating_mul(MINUTE_US);
     let to = query.to.unwrap_or(Micros(next_minute));
-    let filter = Filter { from, to, status: query.status, now };
+    let filter = Filter { from, to, status, now };
     let (targets, mode) = targets(views, query);
     let range = (query.offset, depth);
     let newest = recent::newest(views, query, &targets);
@@ -77,8 +90,8 @@ pub fn messages(views: &Views, query: &MessageQuery) -> Result<Limited<MessagePa
         let text = format!("the query would scan too many partitions: specify {named}");
         return Err(Refusal::BadRequest(text).into());
     };
-    let Limited { value: rows, truncated } = rows(views, &targets, &places, query, &mut unread)?;
-    let value = MessagePage { rows, damaged: unread.named(views, &targets), mode };
+    let Limited { mut value, truncated } = rows(views, &targets, &places, status, &mut unread)?;
+    (value.page.damaged, value.page.mode) = (unread.named(views, &targets), mode);
     Ok(Limited { value, truncated: truncated || has_more })
 }
 
@@ -222,9 +235,9 @@ fn rows(
     views: &Views,
     targets: &[Target],
     places: &[Place],
-    query: &MessageQuery,
+    status: Option<DeliveryStatus>,
     unread: &mut Unread,
-) -> Result<Limited<Vec<MessageRow>>, CallError> {
+) -> Result<Limited<MessageList>, CallError> {
     let mut wanted: BTreeMap<PartitionId, Vec<u64>> = BTreeMap::new();
     for place in places {
         wanted.entry(place.id).or_default().push(place.offset);
@@ -234,7 +247,7 @@ fn rows(
     }
     let mut read: BTreeMap<(PartitionId, u64), Shown> = BTreeMap::new();
     let (mut bytes, mut read_bytes) = (0_u64, 0);
-    let mut rows = Vec::new();
+    let mut rows = MessageList::default();
     for place in places {
         let Some(target) = targets.get(place.queue) else { continue };
         let key = (place.id, place.offset);
@@ -247,9 +260,10 @@ fn rows(
         }
         // It was removed since it was found.
         let Some(shown) = read.remove(&key) else { continue };
-        if let Some(row) = row(views, target, place.id, shown, query) {
+        if let Some((row, statuses)) = row(views, target, place.id, shown, status) {
             bytes += json_len(&row);
-            rows.push(row);
+            rows.page.rows.push(row);
+            rows.statuses.push(statuses);
         }
         if bytes >= BYTES_MAX || read_bytes >= READ_MAX {
             return Ok(Limited { value: rows, truncated: places.last() != Some(place) });
@@ -299,21 +313,19 @@ fn row(
     target: &Target,
     id: PartitionId,
     shown: Shown,
-    query: &MessageQuery,
-) -> Option<MessageRow> {
+    wanted: Option<DeliveryStatus>,
+) -> Option<(MessageRow, (DeliveryStatus, Option<DeliveryStatus>))> {
     let now = views.clock.now();
     let state = views.state.read();
     let at = At { state: &state, queue: target.queue(&state)?, id, row: state.partition(id)? };
-    let position = i64::try_from(shown.message.offset.0).unwrap_or(i64::MAX);
-    let consumed = Consumed::around(at, now, (position, shown.message.created));
-    let is_dead = at.queue.dead_letters_at(id, position..=position).next().is_some();
-    let status = consumed.status(position, is_dead);
+    let (status, tally) =
+        status::of_message(at, (shown.message.offset, shown.message.created), now);
     // What it does may have changed since it was found.
-    if query.status.is_some_and(|wanted| wanted != status) {
+    if wanted.is_some_and(|wanted| wanted != status) {
         return None;
     }
     let options = &at.queue.options;
-    Some(MessageRow {
+    let row = MessageRow {
         message: shown.message,
         encrypted: shown.encrypted,
         hash: shown.hash,
@@ -324,12 +336,12 @@ fn row(
         priority: options.priority,
         partition: at.name().to_owned(),
         partition_uuid: at.row.uuid,
-        status,
-        queue_status: consumed.queue_status(position, is_dead),
-        consumed_by: consumed.named.iter().filter(|committed| **committed >= position).count(),
-        groups: consumed.named.len(),
-        lease_expires: consumed
-            .lease_expires
-            .filter(|_| status == queen_api::MessageStatus::Processing),
-    })
+        status: status.into(),
+        queue_status: tally.queue_mode.map(Into::into),
+        consumed_by: tally.completed,
+        groups: tally.named_groups,
+        lease_expires: status::lease_expires(at, now)
+            .filter(|_| status == DeliveryStatus::Processing),
+    };
+    Some((row, (status, tally.queue_mode)))
 }

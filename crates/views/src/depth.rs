@@ -68,12 +68,15 @@ fn conflates(views: &Views, target: &Target, group: Option<&str>) -> bool {
     group.and_then(|group| group.subscription.as_ref()).is_some_and(|of| of.conflation)
 }
 
-/// A group that is not there has the whole retained partition before it.
+/// A group that pops only by name has no backlog where it has no cursor. A name that has not consumed the queue has all of it.
 fn of_group(backlogs: Backlogs<'_>, name: &str, now: Micros) -> Backlog {
     let At { state, queue, id, row } = backlogs.at;
-    let known = queue.group(name).and_then(|group| backlogs.of_group(group, now));
-    let left = known.unwrap_or_else(|| state.group_backlog(name, (id, row), -1, None));
-    Backlog { pending: left.pending, processing: left.processing }
+    let left = match queue.group(name).filter(|group| group.is_consumer()) {
+        Some(group) => backlogs.of_group(group, now),
+        None => Some(state.group_backlog(name, (id, row), -1, None)),
+    };
+    left.map(|left| Backlog { pending: left.pending, processing: left.processing })
+        .unwrap_or_default()
 }
 
 /// The named group that is furthest behind; queue mode when the queue has no named group.
@@ -144,9 +147,13 @@ pub fn busy(
 fn busy_of(backlogs: Backlogs<'_>, queue: usize, now: Micros) -> Busy {
     let (at, (counts, first)) = (backlogs.at, backlogs.counts(now));
     let oldest = (counts.pending > 0).then(|| (first, known_time(at.row, first)));
+    // The leases of every group are shown, but only those of the slowest reduce what is ready.
+    let groups = at.state.groups_with_cursor(at.queue, at.id);
+    let leased =
+        groups.filter_map(|group| backlogs.of_group(group, now)).map(|left| left.processing);
     Busy {
         ready: counts.pending - counts.processing,
-        processing: counts.processing,
+        processing: leased.sum::<u64>().min(counts.pending),
         queue: Reverse(queue),
         id: Reverse(at.id),
         oldest,

@@ -1,17 +1,22 @@
-//! One message with its groups.
+//! One message with its status for each group.
+//!
+//! A replay gives a transactionId several offsets. The newest is shown, and each group reports on the newest that it receives.
 
-use queen_api::{CallError, MessageDetail, MessageGroup, MessageStatus, PartitionRef, QUEUE_MODE};
+use queen_api::{
+    CallError, DeliveryStatus, GroupReport, MessageDetail, MessageGroup, MessageReport,
+    PartitionRef, SkipReason,
+};
 use queen_record::hash::tx_hash;
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::Group;
+use queen_record::ids::{LogId, Micros, Offset, PartitionId, Tenant};
+use queen_state::{Group, LetterEntry};
 
 use super::backlog::{self, Backlogs};
+use super::partition_ids::numbered;
+use super::status::Tally;
 use super::stored::{self, Shown};
+use super::stored_letters::load_error;
 use super::walk::{At, Target};
 use crate::Views;
-
-/// Partitions compared under one hold of the state's lock.
-const PARTITIONS_PER_HOLD: usize = 8192;
 
 /// One message by its partition and transactionId.
 pub fn message(
@@ -20,6 +25,16 @@ pub fn message(
     partition: PartitionRef,
     transaction_id: &str,
 ) -> Result<Option<MessageDetail>, CallError> {
+    Ok(message_report(views, tenant, partition, transaction_id)?.map(|report| report.detail))
+}
+
+/// The same with the status for each group.
+pub fn message_report(
+    views: &Views,
+    tenant: Tenant,
+    partition: PartitionRef,
+    transaction_id: &str,
+) -> Result<Option<MessageReport>, CallError> {
     let _fatal = queen_api::panic::fatal();
     let PartitionRef::Number(id) = numbered(views, partition) else { return Ok(None) };
     let target = {
@@ -36,100 +51,106 @@ pub fn message(
     let offsets = offsets.map_err(|error| views.damaged_read(&error))?;
     let Some(offset) = offsets.last().copied() else { return Ok(None) };
     let Some(shown) = stored::message_at(views, log, id, offset)? else { return Ok(None) };
+    let versions = newest_versions(views, (log, id), &offsets)?;
     let (mut shown, mut found) = (Some(shown), None);
     backlog::some(views, &target, &[id], |backlogs| {
-        found = shown.take().and_then(|shown| detail(backlogs, shown, views.clock.now()));
+        found =
+            shown.take().and_then(|shown| report(backlogs, shown, &versions, views.clock.now()));
     })?;
-    Ok(found)
-}
-
-/// A partition by its number; one by a UUID that no partition has stays what it is.
-pub fn numbered(views: &Views, partition: PartitionRef) -> PartitionRef {
-    match partition {
-        PartitionRef::Uuid(uuid) => {
-            partition_of(views, uuid).map_or(partition, PartitionRef::Number)
-        }
-        PartitionRef::Number(_) => partition,
+    let Some((mut report, letter)) = found else { return Ok(None) };
+    if let Some(letter) = letter {
+        report.detail.error = load_error(views, &letter)?;
     }
+    Ok(Some(report))
 }
 
-/// The partition of this UUID. People ask so for a message or two, which is not worth an index.
-fn partition_of(views: &Views, uuid: Uuid) -> Option<PartitionId> {
-    let mut from = PartitionId(0);
-    loop {
-        let state = views.state.read();
-        let mut last = None;
-        for (id, row) in state.partitions_from(from).take(PARTITIONS_PER_HOLD) {
-            if row.uuid == uuid {
-                return Some(id);
-            }
-            last = Some(id);
+/// The offsets and times of a transactionId, newest first, down to the first one that every group receives.
+fn newest_versions(
+    views: &Views,
+    (log, id): (LogId, PartitionId),
+    offsets: &[Offset],
+) -> Result<Vec<(Offset, Micros)>, CallError> {
+    let mut versions = Vec::new();
+    for &offset in offsets.iter().rev().filter(|offset| stored::is_retained(views, id, offset.0)) {
+        let place = views.reader.qlog().place_of(log, id, offset);
+        let place = place.map_err(|error| views.damaged_read(error))?;
+        versions.extend(place.map(|place| (offset, place.created)));
+        if views
+            .state
+            .read()
+            .addressed_from(id, offset)
+            .next()
+            .is_none_or(|(next, _)| next != offset)
+        {
+            break;
         }
-        from = PartitionId(last?.0 + 1);
     }
+    Ok(versions)
 }
 
-fn detail(backlogs: Backlogs<'_>, shown: Shown, now: Micros) -> Option<MessageDetail> {
+/// The report without its error text, and the dead letter that has that text.
+fn report(
+    backlogs: Backlogs<'_>,
+    shown: Shown,
+    versions: &[(Offset, Micros)],
+    now: Micros,
+) -> Option<(MessageReport, Option<LetterEntry>)> {
     let At { state, queue, id, row } = backlogs.at;
-    let offset = shown.message.offset;
-    if offset >= row.next_offset() || offset < row.log_start() {
+    let newest = shown.message.offset;
+    if newest >= row.next_offset() || newest < row.log_start() {
         return None;
     }
-    let position = i64::try_from(offset.0).unwrap_or(i64::MAX);
-    let groups: Vec<MessageGroup> =
-        queue.groups().filter_map(|group| group_view(backlogs, group, position, now)).collect();
-    let letter = queue.dead_letters_at(id, position..=position).next();
-    Some(MessageDetail {
+    let groups: Vec<GroupReport> =
+        queue.groups().filter_map(|group| group_report(backlogs, group, versions, now)).collect();
+    let mut tally = Tally::default();
+    for report in &groups {
+        tally.add(&report.group.name, (report.status, report.skip_reason));
+    }
+    let failed = groups.iter().filter(|report| report.status == DeliveryStatus::DeadLetter);
+    let letter =
+        std::iter::once(newest).chain(failed.map(|report| report.offset)).find_map(|offset| {
+            let position = offset.0.cast_signed();
+            queue.letter_entry(queue.dead_letters_at(id, position..=position).next()?.letter.id)
+        });
+    let status = tally.status(letter.is_some());
+    let detail = MessageDetail {
         message: shown.message,
         encrypted: shown.encrypted,
         partition_uuid: row.uuid,
         partition: state.partition_name(row).to_owned(),
         queue: queue.name.to_string(),
         options: queue.options.clone(),
-        status: status(&groups, letter.is_some()),
-        error: letter.map(|row| row.letter.error.clone()),
-        retries: letter.map_or(0, |row| row.letter.retries),
-        groups,
-    })
+        status: status.into(),
+        error: None,
+        retries: letter.map_or(0, |entry| entry.header().retries),
+        groups: groups.iter().map(|report| report.group.clone()).collect(),
+    };
+    Some((MessageReport::new(detail, status, groups), letter.cloned()))
 }
 
-fn group_view(
+/// `None` if the group does not read the partition.
+fn group_report(
     backlogs: Backlogs<'_>,
     group: &Group,
-    position: i64,
+    versions: &[(Offset, Micros)],
     now: Micros,
-) -> Option<MessageGroup> {
-    let (at, committed) = (backlogs.at, backlogs.done(group)?);
-    let skipped = at.state.addressed_to_others(at.id, &group.name, position - 1).next();
-    let lease = at.state.cursor(at.id, group.number).and_then(|cursor| cursor.live_lease(now));
-    Some(MessageGroup {
+) -> Option<GroupReport> {
+    let (At { state, queue, id, row }, committed) = (backlogs.at, backlogs.done(group)?);
+    let retained = versions.iter().filter(|(offset, _)| *offset >= row.log_start());
+    let mut statuses = retained.map(|version| {
+        (version.0, state.delivery_status((queue, id), (group, committed), *version, now))
+    });
+    let received =
+        statuses.clone().find(|(_, (_, reason))| *reason != Some(SkipReason::OtherGroup));
+    let (offset, (status, skip_reason)) = received.or_else(|| statuses.next())?;
+    let lease = state.cursor(id, group.number).and_then(|cursor| cursor.live_lease(now));
+    let cursor = MessageGroup {
         name: group.name.to_string(),
         committed,
-        consumed: position <= committed || skipped == Some(Offset(position.cast_unsigned())),
+        consumed: status == DeliveryStatus::Completed,
         lease_expires: lease.map(|lease| lease.expires),
-    })
-}
-
-fn status(groups: &[MessageGroup], dead: bool) -> MessageStatus {
-    let named: Vec<&MessageGroup> =
-        groups.iter().filter(|group| group.name != QUEUE_MODE).collect();
-    let completed = if named.is_empty() {
-        groups.iter().any(|group| group.consumed)
-    } else {
-        named.iter().all(|group| group.consumed)
     };
-    status_of(dead, completed, groups.iter().any(|group| group.lease_expires.is_some()))
-}
-
-/// The first status that applies to a message.
-pub(crate) fn status_of(is_dead: bool, is_completed: bool, is_leased: bool) -> MessageStatus {
-    if is_dead {
-        MessageStatus::DeadLetter
-    } else if is_completed {
-        MessageStatus::Completed
-    } else if is_leased {
-        MessageStatus::Processing
-    } else {
-        MessageStatus::Pending
-    }
+    let mut report = GroupReport::new(cursor, offset, status);
+    report.skip_reason = skip_reason;
+    Some(report)
 }

@@ -6,6 +6,7 @@ use queen_api::{
     OffsetQuery, Overview, PartitionLag, PartitionLagQuery, PartitionRef, QueueDepth, QueueDetail,
     QueueTotals, SearchPage, SearchQuery,
 };
+use queen_api::{DeliveryStatus, MessageList, MessageReport};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -82,6 +83,16 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on what the query selects.
+    pub async fn list_messages(
+        self,
+        query: MessageQuery,
+        status: Option<DeliveryStatus>,
+    ) -> Result<Limited<MessageList>, Error> {
+        self.require(Read, Resource::filtered(query.queue.as_deref(), query.partition.as_deref()))?;
+        Ok(self.api.list_messages(query, status).await?)
+    }
+
+    /// Needs `read` on what the query selects.
     pub async fn search(self, query: SearchQuery) -> Result<Option<SearchPage>, Error> {
         self.require(Read, Resource::filtered(query.queue.as_deref(), query.partition.as_deref()))?;
         Ok(self.api.search(query).await?)
@@ -94,15 +105,30 @@ impl<A: Api> Scoped<'_, A> {
         partition: PartitionRef,
         transaction_id: String,
     ) -> Result<Option<MessageDetail>, Error> {
+        Ok(self
+            .message_report(tenant, partition, transaction_id)
+            .await?
+            .map(|report| report.detail))
+    }
+
+    /// Needs the same as [`Scoped::message`].
+    pub async fn message_report(
+        self,
+        tenant: Tenant,
+        partition: PartitionRef,
+        transaction_id: String,
+    ) -> Result<Option<MessageReport>, Error> {
         let check = self.require_by_id((tenant, partition), Read, |queue, name| {
             Resource::partition(queue, name)
         });
         if !check.await? {
             return Ok(None);
         }
-        let mut found = self.api.message(tenant, partition, transaction_id).await?;
-        if let Some(MessageDetail { queue, partition, groups, error, retries, .. }) = &mut found {
+        let mut found = self.api.message_report(tenant, partition, transaction_id).await?;
+        if let Some(MessageReport { detail, groups: reports, .. }) = &mut found {
+            let MessageDetail { queue, partition, groups, error, retries, .. } = detail;
             let resource = Resource::partition(queue, partition);
+            reports.retain(|report| self.allows(Read, resource.group(&report.group.name)));
             groups.retain(|group| self.allows(Read, resource.group(&group.name)));
             // These are from the dead letter of any group.
             if !self.allows(Read, resource.groups(None)) {

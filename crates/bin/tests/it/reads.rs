@@ -167,7 +167,7 @@ fn every_read_answers_about_what_was_pushed_and_popped() {
     let depth = client.get("/api/v1/resources/queues/work.mail/depth?group=g");
     let numbers = ["pending", "processing", "ready", "partitionsPending", "partitionsReady"];
     let numbers: Vec<&Value> = numbers.iter().map(|name| &depth[name]).collect();
-    assert_eq!(json!(numbers), json!([4, 1, 3, 2, 2]), "{depth}");
+    assert_eq!(json!(numbers), json!([3, 1, 2, 1, 1]), "{depth}");
     let busy = client.get("/api/v1/resources/partitions?queue=work.mail");
     let row = &busy["partitions"][0];
     assert_eq!(json!([row["partition"], row["pending"], row["processing"]]), json!(["a", 2, 1]));
@@ -200,7 +200,7 @@ fn every_read_answers_about_what_was_pushed_and_popped() {
     let found: Vec<Value> = rows(&page["messages"])
         .map(|row| json!([row["transactionId"], row["status"], row["payload"]]))
         .collect();
-    let expected = json!([["a3", "processing", {"n":3}], ["a2", "processing", {"n":2}],
+    let expected = json!([["a3", "pending", {"n":3}], ["a2", "pending", {"n":2}],
         ["a1", "processing", {"n":1}]]);
     assert_eq!(json!(found), expected);
     let page = client.get("/api/v1/messages?status=completed");

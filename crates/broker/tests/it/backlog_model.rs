@@ -177,6 +177,8 @@ impl Run {
     async fn reported_for_queue(&self) -> Backlog {
         let api = self.rig.api();
         let depth = api.depth(T, QUEUE.into(), None, 100).await.unwrap().unwrap();
+        let ready =
+            backlog(depth.partitions.iter().map(|(name, left)| (name.clone(), left.ready())));
         let reported =
             backlog(depth.partitions.into_iter().map(|(name, left)| (name, left.pending)));
         let detail = self.rig.detail(QUEUE).await;
@@ -186,8 +188,8 @@ impl Run {
         );
         let busy = api.busy_partitions(T, None, 100).await.unwrap().rows;
         assert_eq!(
-            backlog(busy.into_iter().map(|row| (row.partition, row.backlog.pending))),
-            reported
+            backlog(busy.into_iter().map(|row| (row.partition, row.backlog.ready()))),
+            ready
         );
         let totals = [
             depth.total.pending,
@@ -211,9 +213,8 @@ impl Run {
         let mut lagging = api.lagging_limited(T, 0, LAGGING_DEFAULT).await.unwrap().value;
         lagging.retain(|row| *row.group == *group);
         assert_eq!(backlog(lagging.into_iter().map(|row| (row.partition, row.lag))), reported);
-        let mut depth =
+        let depth =
             api.depth(T, QUEUE.into(), Some(group.into()), 100).await.unwrap().unwrap().partitions;
-        depth.retain(|(name, _)| group != PINNED || name == PINNED);
         assert_eq!(backlog(depth.into_iter().map(|(name, left)| (name, left.pending))), reported);
         reported
     }

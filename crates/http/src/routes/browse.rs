@@ -4,10 +4,11 @@ use std::borrow::Cow;
 use std::ops::Not;
 
 use queen_api::{
-    Api, DamagedMessages, Limited, MessageQuery, MessageRow, MessageStatus, escaped_len,
+    Api, DamagedMessages, DeliveryStatus, Limited, MessageList, MessageQuery, MessageRow,
+    escaped_len,
 };
 use queen_http_core::call::Call;
-use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::error::Handled;
 use queen_http_core::routes;
 use queen_http_core::shared::{self, MessageState, Mode, Pagination, count, wide};
 use queen_http_core::wire::{self, Id, Payload, TimeMicros, TimeMillis};
@@ -51,20 +52,24 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let limit = query.integer("limit")?.map_or(LIMIT_DEFAULT, count);
     let limit = queen_http_core::warning::clamp("limit", limit, 1, LIMIT_MAX);
     let offset = query.integer("offset")?.map_or(0, count);
-    let Limited { value: page, truncated } = call
+    let status = query.filled("status")?.map(|text| shared::status_named(&text)).transpose()?;
+    let Limited { value: MessageList { page, statuses, .. }, truncated } = call
         .api()?
-        .messages_limited(MessageQuery {
-            tenant: call.tenant,
-            queue: owned("queue")?,
-            partition: owned("partition")?,
-            namespace: owned("namespace")?,
-            task: owned("task")?,
-            status: query.filled("status")?.map(|text| status(&text)).transpose()?,
-            from: query.time("from")?,
-            to: query.time("to")?,
-            limit,
-            offset,
-        })
+        .list_messages(
+            MessageQuery {
+                tenant: call.tenant,
+                queue: owned("queue")?,
+                partition: owned("partition")?,
+                namespace: owned("namespace")?,
+                task: owned("task")?,
+                status: None,
+                from: query.time("from")?,
+                to: query.time("to")?,
+                limit,
+                offset,
+            },
+            status,
+        )
         .await?;
     let damaged = page.damaged.iter().map(damaged_len).sum::<u64>();
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + damaged + 256;
@@ -79,7 +84,7 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
         error: &part.reason,
     });
     let response = MessagesResponse {
-        messages: page.rows.iter().map(render).collect(),
+        messages: page.rows.iter().zip(statuses).map(render).collect(),
         total: page.rows.len(),
         truncated,
         pagination: shared::pagination(limit, offset),
@@ -125,20 +130,9 @@ fn damaged_len(part: &DamagedMessages) -> u64 {
     256 + escaped_len(&*part.queue) + escaped_len(&part.partition) + escaped_len(&part.reason)
 }
 
-fn status(text: &str) -> Result<MessageStatus, ApiError> {
-    use MessageStatus::{Completed, DeadLetter, Pending, Processing};
-    match text {
-        "pending" => Ok(Pending),
-        "processing" => Ok(Processing),
-        "completed" => Ok(Completed),
-        "dead_letter" => Ok(DeadLetter),
-        _ => Err(ApiError::bad_request(
-            "status must be pending, processing, completed or dead_letter",
-        )),
-    }
-}
-
-fn render(row: &MessageRow) -> ListedMessage<'_> {
+fn render(
+    (row, (status, queue_status)): (&MessageRow, (DeliveryStatus, Option<DeliveryStatus>)),
+) -> ListedMessage<'_> {
     let message = &row.message;
     ListedMessage {
         id: Id(message.id),
@@ -153,8 +147,8 @@ fn render(row: &MessageRow) -> ListedMessage<'_> {
         queue: &row.queue,
         partition: &row.partition,
         partition_id: Id(row.partition_uuid),
-        status: shared::status(row.status),
-        queue_status: row.queue_status.map(shared::status),
+        status: shared::status(status),
+        queue_status: queue_status.map(shared::status),
         bus_status: BusStatus { consumed_by: row.consumed_by, total_groups: row.groups },
         queue_path: format!("{}/{}", row.queue, row.partition),
         namespace: &row.labels.0,

@@ -58,7 +58,7 @@ impl Engine {
         if let Some(part) = self.parts.get_mut(&key)
             && part.seed_time.take().is_some()
         {
-            part.committed = part.committed.max(found.first.0.cast_signed() - 1);
+            part.start_at(found.first);
             self.mark_dirty(key);
         }
         if let Some(created) = found.too_young {

@@ -1,113 +1,97 @@
-//! What messages of a partition are doing, told from its cursors.
+//! The status of listed messages, and where in a partition the messages with a status can be.
 
-use queen_api::{MessageStatus, QUEUE_MODE};
+use queen_api::{DeliveryStatus, QUEUE_MODE};
+use queen_model::PassReason;
 use queen_record::ids::{Micros, Offset};
 use queen_state::Group;
 
-use super::super::message::status_of;
+use super::super::backlog::Backlogs;
+use super::super::status::Tally;
 use super::super::walk::At;
 
-/// How far the groups are in one partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Consumed {
-    /// Last offset done of each named group.
-    pub(super) named: Vec<i64>,
-    /// The same of queue mode.
-    pub(super) unnamed: Option<i64>,
-    /// When queue mode's live lease ends.
-    pub(super) unnamed_lease: Option<Micros>,
-    /// When the last live lease ends.
-    pub(super) lease_expires: Option<Micros>,
-}
-
-impl Consumed {
-    /// Valid for one message only. Its time tells on which side of a group's start it is, without a lookup.
-    pub(super) fn around(at: At<'_>, now: Micros, (position, created): (i64, Micros)) -> Self {
-        Self::of(at, now, |group| match at.state.unresolved_start(group, (at.id, at.row)) {
+/// The status of one message, and what the groups contribute to it.
+pub(super) fn of_message(
+    at: At<'_>,
+    (offset, created): (Offset, Micros),
+    now: Micros,
+) -> (DeliveryStatus, Tally) {
+    let (At { state, queue, id, row }, position) = (at, offset.0.cast_signed());
+    let mut tally = Tally::default();
+    for group in queue.groups() {
+        // The message's time tells on which side of the group's start it is, without a lookup.
+        let done = match state.unresolved_start(group, (id, row)) {
             Some(start) => Some(position - i64::from(created >= start)),
-            None => at.state.done_by(at.queue, group, (at.id, at.row)),
-        })
-    }
-
-    pub(super) fn of(at: At<'_>, now: Micros, done_by: impl Fn(&Group) -> Option<i64>) -> Self {
-        let mut consumed = Self::default();
-        for group in at.queue.groups() {
-            let Some(done) = done_by(group) else { continue };
-            let wanted = Offset(done.saturating_add(1).cast_unsigned());
-            let done =
-                at.state.next_for_group(&group.name, (at.id, at.row), wanted).0.cast_signed() - 1;
-            let cursor = at.state.cursor(at.id, group.number);
-            let lease = cursor.and_then(|cursor| cursor.live_lease(now)).map(|lease| lease.expires);
-            consumed.lease_expires = consumed.lease_expires.max(lease);
-            if &*group.name == QUEUE_MODE {
-                (consumed.unnamed, consumed.unnamed_lease) = (Some(done), lease);
-            } else {
-                consumed.named.push(done);
-            }
-        }
-        consumed
-    }
-
-    /// The last offset that is completed, -1 for none: of every named group, or of queue mode when there is none.
-    pub(super) fn floor(&self) -> i64 {
-        self.named.iter().min().copied().or(self.unnamed).unwrap_or(-1)
-    }
-
-    pub(super) fn status(&self, position: i64, is_dead: bool) -> MessageStatus {
-        status_of(is_dead, position <= self.floor(), self.lease_expires.is_some())
-    }
-
-    /// The same for queue mode alone.
-    pub(super) fn queue_status(&self, position: i64, is_dead: bool) -> Option<MessageStatus> {
-        Some(status_of(is_dead, position <= self.unnamed?, self.unnamed_lease.is_some()))
-    }
-
-    /// The offsets of a partition, first and last, that have this status but for dead letters; all for those.
-    pub(super) fn offsets(
-        &self,
-        status: Option<MessageStatus>,
-        first: i64,
-        last: i64,
-    ) -> (i64, i64) {
-        let leased = self.lease_expires.is_some();
-        let nothing = (first, first - 1);
-        match status {
-            None | Some(MessageStatus::DeadLetter) => (first, last),
-            Some(MessageStatus::Completed) => (first, last.min(self.floor())),
-            Some(MessageStatus::Processing) if !leased => nothing,
-            Some(MessageStatus::Pending) if leased => nothing,
-            Some(MessageStatus::Processing | MessageStatus::Pending) => {
-                (first.max(self.floor().saturating_add(1)), last)
-            }
+            None => state.done_by(queue, group, (id, row)),
+        };
+        if let Some(done) = done {
+            tally.add(
+                &group.name,
+                state.delivery_status((queue, id), (group, done), (offset, created), now),
+            );
         }
     }
+    (tally.status(queue.dead_letters_at(id, position..=position).next().is_some()), tally)
 }
 
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
+/// When the last live lease on a partition ends.
+pub(super) fn lease_expires(at: At<'_>, now: Micros) -> Option<Micros> {
+    leases(at, now).map(|lease| lease.expires).max()
+}
 
-    use super::*;
+fn leases(at: At<'_>, now: Micros) -> impl Iterator<Item = &queen_model::Lease> {
+    let groups = at.state.groups_with_cursor(at.queue, at.id);
+    groups.filter_map(move |group| at.state.cursor(at.id, group.number)?.live_lease(now))
+}
 
-    proptest! {
-        #[test]
-        fn offsets_are_those_with_the_status(
-            named in proptest::collection::vec(-1i64..9, 0..3),
-            unnamed in proptest::option::of(-1i64..9),
-            leased: bool,
-            (first, count) in (0i64..5, 0i64..6),
-        ) {
-            let lease_expires = leased.then_some(Micros(1));
-            let consumed = Consumed { named, unnamed, unnamed_lease: None, lease_expires };
-            let last = first + count - 1;
-            let all = [MessageStatus::Completed, MessageStatus::Processing, MessageStatus::Pending];
-            for status in all {
-                let (from, to) = consumed.offsets(Some(status), first, last);
-                for position in first..=last {
-                    let is = consumed.status(position, false) == status;
-                    prop_assert_eq!((from..=to).contains(&position), is, "{} {:?}", position, status);
+/// The first and last offset between which all retained messages with this status lie; `None` if there is no such message.
+pub(super) fn candidates(
+    backlogs: Backlogs<'_>,
+    status: Option<DeliveryStatus>,
+    now: Micros,
+) -> Option<(i64, i64)> {
+    let at @ At { state, queue, id, row } = backlogs.at;
+    let (first, last) = (row.log_start().0.cast_signed(), row.last_offset);
+    let done_by = |name: &str| backlogs.done(queue.group(name)?);
+    // The first message that is unfinished, and the last that is finished. A replay to one group depends on that group alone.
+    let boundary = || {
+        let is_named = |group: &&Group| &*group.name != QUEUE_MODE;
+        let named = queue.groups().filter(is_named).filter_map(|group| backlogs.done(group)).min();
+        let floor = named.or_else(|| done_by(QUEUE_MODE)).unwrap_or(-1);
+        state.addressed_from(id, Offset(0)).fold(
+            (floor + 1, floor),
+            |(open, closed), (offset, group)| {
+                let position = offset.0.cast_signed();
+                if done_by(group).is_some_and(|done| done < position) {
+                    (open.min(position), closed)
+                } else {
+                    (open, closed.max(position))
                 }
-            }
+            },
+        )
+    };
+    let passed = |reason| {
+        let ranges =
+            state.groups_with_cursor(queue, id).flat_map(|group| state.passed(id, group.number));
+        let spans = ranges
+            .filter(|range| range.reason == reason)
+            .map(|range| (range.first.0.cast_signed(), range.last.0.cast_signed()));
+        spans.reduce(|all, next| (all.0.min(next.0), all.1.max(next.1)))
+    };
+    let (from, to) = match status {
+        None => (first, last),
+        Some(DeliveryStatus::DeadLetter) => {
+            queue.dead_letters_at(id, first..=last).next().map(|_| (first, last))?
         }
-    }
+        Some(DeliveryStatus::Pending) => (boundary().0, last),
+        Some(DeliveryStatus::Processing) => {
+            let end = leases(at, now).map(|lease| lease.batch_end).max()?;
+            (boundary().0, end.0.cast_signed())
+        }
+        Some(DeliveryStatus::Replayed) => passed(PassReason::Replayed)?,
+        Some(DeliveryStatus::Purged) => passed(PassReason::Purged)?,
+        Some(DeliveryStatus::Dropped) => passed(PassReason::Dropped)?,
+        Some(DeliveryStatus::Unknown) => passed(PassReason::Unknown)?,
+        Some(_) => (first, boundary().1),
+    };
+    Some((from.max(first), to.min(last)))
 }

@@ -4,26 +4,28 @@ use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
-use queen_api::{CallError, MessageStatus};
+use queen_api::{CallError, DeliveryStatus};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
 use super::super::backlog::Backlogs;
 use super::super::recent::{Placed, Write};
 use super::super::stored::check_missing;
 use super::super::walk::{At, Target};
-use super::status::Consumed;
+use super::status;
 use crate::Views;
 
 /// Records looked up at first, and at most.
 const LOOK_UP: (usize, usize) = (1, 128);
 /// Messages taken from the looked-up records at once.
 const READY_MAX: usize = 1024;
+/// Messages times groups that are examined under one hold of the state's lock.
+const STATUSES_PER_HOLD: usize = 4096;
 
 /// What is wanted.
 pub(super) struct Filter {
     pub(super) from: Micros,
     pub(super) to: Micros,
-    pub(super) status: Option<MessageStatus>,
+    pub(super) status: Option<DeliveryStatus>,
     /// Leases that end before are over.
     pub(super) now: Micros,
 }
@@ -74,12 +76,7 @@ impl Stream {
         if row.last_created < filter.from || oldest.is_none_or(|oldest| oldest >= filter.to) {
             return None;
         }
-        let first = i64::try_from(row.log_start().0).unwrap_or(i64::MAX);
-        let consumed = Consumed::of(at, filter.now, |group| backlogs.done(group));
-        let (first, last) = consumed.offsets(filter.status, first, row.last_offset);
-        if filter.status == Some(MessageStatus::DeadLetter) {
-            at.queue.dead_letters_at(at.id, first..=last).next()?;
-        }
+        let (first, last) = status::candidates(backlogs, filter.status, filter.now)?;
         let from = u64::try_from(first).ok()?;
         let end = u64::try_from(last.checked_add(1)?).ok()?;
         (from < end).then(|| Self {
@@ -141,7 +138,7 @@ impl Stream {
                 return Ok(());
             }
         }
-        if filter.status == Some(MessageStatus::DeadLetter) {
+        if filter.status == Some(DeliveryStatus::DeadLetter) {
             return self.fill_dead(views, target, filter, budget);
         }
         let wanted = Offset(self.from)..Offset(self.end);
@@ -170,19 +167,27 @@ impl Stream {
         }
         budget.take(0, self.ready.len());
         if filter.status.is_some() {
-            self.leave_out_dead(views, target);
+            self.keep_wanted(views, target, filter);
         }
         Ok(())
     }
 
-    /// A dead letter has a status of its own.
-    fn leave_out_dead(&mut self, views: &Views, target: &Target) {
-        let (Some((_, last)), Some((_, first))) = (self.ready.front(), self.ready.back()) else {
-            return;
-        };
-        let (first, last) = (*first, *last);
-        let dead = self.dead(views, target, first, last, usize::MAX);
-        self.ready.retain(|(_, offset)| !dead.contains(offset));
+    /// Removes the messages that have another status.
+    fn keep_wanted(&mut self, views: &Views, target: &Target, filter: &Filter) {
+        let mut unchecked = std::mem::take(&mut self.ready).into_iter();
+        while unchecked.len() > 0 {
+            let state = views.state.read();
+            let Some((queue, row)) = target.queue(&state).zip(state.partition(self.id)) else {
+                return;
+            };
+            let at = At { state: &state, queue, id: self.id, row };
+            let is_wanted = |(created, offset): &(Micros, u64)| {
+                Some(status::of_message(at, (Offset(*offset), *created), filter.now).0)
+                    == filter.status
+            };
+            let count = (STATUSES_PER_HOLD / queue.groups().count().max(1)).max(1);
+            self.ready.extend(unchecked.by_ref().take(count).filter(is_wanted));
+        }
     }
 
     /// The newest offsets from `first` to `last` that a dead letter holds.

@@ -1,0 +1,103 @@
+//! Messages with their status for each group. These types extend [`MessageDetail`] and [`MessagePage`], which cannot grow.
+
+use queen_record::ids::Offset;
+pub use queen_state::{DeliveryStatus, SkipReason};
+
+use crate::{MessageDetail, MessageGroup, MessagePage, MessageStatus};
+
+/// One message with its status for each group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MessageReport {
+    /// The newest message with the requested transactionId.
+    pub detail: MessageDetail,
+    /// The status over all groups.
+    pub status: DeliveryStatus,
+    /// One for each of `detail.groups`.
+    pub groups: Vec<GroupReport>,
+}
+
+impl MessageReport {
+    /// The arguments are the fields of the same names.
+    pub fn new(detail: MessageDetail, status: DeliveryStatus, groups: Vec<GroupReport>) -> Self {
+        Self { detail, status, groups }
+    }
+}
+
+/// What has become of a message for one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupReport {
+    /// The group and its cursor.
+    pub group: MessageGroup,
+    /// The offset that the status describes. It is that of an older message if the newest was replayed to another group.
+    pub offset: Offset,
+    /// The status.
+    pub status: DeliveryStatus,
+    /// Why the group skips the message, if it does.
+    pub skip_reason: Option<SkipReason>,
+}
+
+impl GroupReport {
+    /// A report without a skip reason.
+    pub fn new(group: MessageGroup, offset: Offset, status: DeliveryStatus) -> Self {
+        Self { group, offset, status, skip_reason: None }
+    }
+}
+
+/// A page of messages with the status of each.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MessageList {
+    /// The messages.
+    pub page: MessagePage,
+    /// For each row, the status over all groups, and the status for queue mode if that reads the partition.
+    pub statuses: Vec<(DeliveryStatus, Option<DeliveryStatus>)>,
+}
+
+impl From<MessageStatus> for DeliveryStatus {
+    fn from(status: MessageStatus) -> Self {
+        match status {
+            MessageStatus::Pending => Self::Pending,
+            MessageStatus::Processing => Self::Processing,
+            MessageStatus::Completed => Self::Completed,
+            MessageStatus::DeadLetter => Self::DeadLetter,
+        }
+    }
+}
+
+/// Every other status means that the cursors are past the message.
+impl From<DeliveryStatus> for MessageStatus {
+    fn from(status: DeliveryStatus) -> Self {
+        match status {
+            DeliveryStatus::Pending => Self::Pending,
+            DeliveryStatus::Processing => Self::Processing,
+            DeliveryStatus::DeadLetter => Self::DeadLetter,
+            _ => Self::Completed,
+        }
+    }
+}
+
+impl From<MessageDetail> for MessageReport {
+    fn from(detail: MessageDetail) -> Self {
+        let report = |group: &MessageGroup| {
+            let status = match group.lease_expires {
+                _ if group.consumed => DeliveryStatus::Completed,
+                Some(_) => DeliveryStatus::Processing,
+                None => DeliveryStatus::Pending,
+            };
+            GroupReport::new(group.clone(), detail.message.offset, status)
+        };
+        let (status, groups) = (detail.status.into(), detail.groups.iter().map(report).collect());
+        Self::new(detail, status, groups)
+    }
+}
+
+impl From<MessagePage> for MessageList {
+    fn from(page: MessagePage) -> Self {
+        let rows = page.rows.iter();
+        let statuses =
+            rows.map(|row| (row.status.into(), row.queue_status.map(Into::into))).collect();
+        Self { page, statuses }
+    }
+}

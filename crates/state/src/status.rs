@@ -1,0 +1,107 @@
+//! What has become of a message for one consumer group.
+
+use queen_model::PassReason;
+use queen_record::ids::{Micros, Offset, PartitionId};
+
+use crate::queue::{Group, Queue};
+use crate::tables::State;
+
+/// The status of a message, for one group or for all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DeliveryStatus {
+    /// It is waiting to be delivered.
+    Pending,
+    /// A consumer has it under a live lease.
+    Processing,
+    /// It was acknowledged as completed, or committed on delivery.
+    Completed,
+    /// It has a dead letter.
+    DeadLetter,
+    /// Its dead letter was replayed as another message.
+    Replayed,
+    /// Its dead letter was deleted.
+    Purged,
+    /// It ran out of retries in a queue without dead letters.
+    Dropped,
+    /// It is not delivered.
+    Skipped,
+    /// The cursor is past it, and the reason is no longer stored.
+    Unknown,
+}
+
+/// Why a message is not delivered to a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SkipReason {
+    /// The group started after it.
+    BeforeStart,
+    /// A seek moved the group past it.
+    Seek,
+    /// A newer message was delivered in its place.
+    Conflated,
+    /// It is a replay for another group.
+    OtherGroup,
+}
+
+impl SkipReason {
+    /// The name in responses.
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::BeforeStart => "before_start",
+            Self::Seek => "seek",
+            Self::Conflated => "conflated",
+            Self::OtherGroup => "other_group",
+        }
+    }
+}
+
+impl State {
+    /// The status of a retained message for a group whose last consumed offset is `done`, and the reason if it is skipped.
+    pub fn delivery_status(
+        &self,
+        (queue, id): (&Queue, PartitionId),
+        (group, done): (&Group, i64),
+        (offset, created): (Offset, Micros),
+        now: Micros,
+    ) -> (DeliveryStatus, Option<SkipReason>) {
+        let skipped = |reason| (DeliveryStatus::Skipped, Some(reason));
+        let (position, cursor) = (offset.0.cast_signed(), self.cursor(id, group.number));
+        if self.addressed.get(&(id, offset)).is_some_and(|to| *to != group.name) {
+            return skipped(SkipReason::OtherGroup);
+        }
+        if position > done {
+            let lease = cursor.and_then(|cursor| cursor.live_lease(now));
+            let is_leased = lease.is_some_and(|lease| {
+                offset == lease.batch_end || (offset < lease.batch_end && !lease.conflated)
+            });
+            return (
+                if is_leased { DeliveryStatus::Processing } else { DeliveryStatus::Pending },
+                None,
+            );
+        }
+        if queue.dead_letters_at(id, position..=position).any(|letter| letter.group == group.number)
+        {
+            return (DeliveryStatus::DeadLetter, None);
+        }
+        let Some(cursor) = cursor else { return skipped(SkipReason::BeforeStart) };
+        let ranges = self.passed(id, group.number);
+        let range = ranges.get(ranges.partition_point(|range| range.last < offset));
+        match range.filter(|range| range.first <= offset).map(|range| range.reason) {
+            Some(PassReason::BeforeStart) => skipped(SkipReason::BeforeStart),
+            Some(PassReason::Seek) => skipped(SkipReason::Seek),
+            Some(PassReason::Conflated) => skipped(SkipReason::Conflated),
+            Some(PassReason::Dropped) => (DeliveryStatus::Dropped, None),
+            Some(PassReason::Replayed) => (DeliveryStatus::Replayed, None),
+            Some(PassReason::Purged) => (DeliveryStatus::Purged, None),
+            Some(_) => (DeliveryStatus::Unknown, None),
+            // Cursors from before cluster version 8 have no ranges, but their count shows that they did not come this way.
+            None if group.start_time().is_some_and(|start| created < start)
+                && (done - position).cast_unsigned() >= cursor.consumed =>
+            {
+                skipped(SkipReason::BeforeStart)
+            }
+            None => (DeliveryStatus::Completed, None),
+        }
+    }
+}
