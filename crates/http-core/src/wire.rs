@@ -62,6 +62,7 @@ impl Serialize for Digits {
 pub enum PartitionNumber {
     Text(Digits),
     Number(u64),
+    Uuid(Id),
 }
 
 macro_rules! time {

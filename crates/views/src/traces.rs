@@ -8,7 +8,7 @@ use queen_qlog::SeqRange;
 use queen_record::hash::{queue_id, tx_hash};
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, Tenant, TxHash};
 
-use super::message::numbered;
+use super::partition_ids::numbered;
 use super::stored::{self, check_missing, message_at};
 use crate::Views;
 use crate::trace_queue::{QUEUE, keeper, place};

@@ -53,6 +53,9 @@ async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let ids = ids.ok_or_else(|| {
         ApiError::bad_request("partition_ids must be an array of 1 to 1000 partition ids")
     })?;
+    // No partition has the highest number, so an unknown UUID is reported as missing.
+    let ids = call.api()?.partition_numbers(call.tenant, &ids).into_iter();
+    let ids: Vec<_> = ids.map(|id| id.unwrap_or(PartitionId(u64::MAX))).collect();
     let lease_seconds =
         clamp("lease_seconds", body.lease_seconds.map_or(30, |seconds| seconds.0), 1, 600);
     let group = body.group.map(|group| group.0.into_owned()).filter(|group| !group.is_empty());
@@ -132,10 +135,10 @@ pub(crate) enum ClaimStatus {
 )]
 async fn partitions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<StatePartitionsRequest<'_>>>(body)?.0;
-    let after = body
-        .after
-        .filter(|raw| raw.0 != r#""""#)
-        .map_or(Some(PartitionId(0)), |raw| partition_id(raw.0));
+    let api = call.api()?;
+    let after = body.after.filter(|raw| raw.0 != r#""""#).map_or(Some(PartitionId(0)), |raw| {
+        api.partition_number(call.tenant, partition_id(raw.0)?)
+    });
     let query = StatePartitionsQuery {
         tenant: call.tenant,
         after: after.ok_or_else(|| ApiError::bad_request("after must be a partition id"))?,

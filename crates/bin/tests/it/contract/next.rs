@@ -18,7 +18,7 @@ fn next(response: &Value) -> &[Value] {
 }
 
 /// A binary transaction with this head. It pushes the message `x` to the queue `out`.
-fn binary(head: &Value) -> Vec<u8> {
+pub(super) fn binary(head: &Value) -> Vec<u8> {
     let head = head.to_string();
     let length = u32::try_from(head.len()).unwrap().to_le_bytes();
     let group = b"\x01\0\0\0\x03\0out\x07\0Default\x01\0\0\0\x22\0\0\0";
