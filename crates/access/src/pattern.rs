@@ -3,7 +3,7 @@
 use crate::InvalidGrant;
 
 /// The literal parts of a pattern, with a wildcard between each two.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Pattern {
     first: String,
     /// The parts that follow a wildcard.

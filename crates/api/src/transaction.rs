@@ -4,8 +4,8 @@ use queen_model::Refusal;
 use queen_record::ids::{Offset, Tenant};
 
 use super::{
-    Ack, AckDone, KvOp, KvRefused, KvResult, PushAnswer, PushBatch, RequestId, Subscribe, TimerOp,
-    TimerResult,
+    Ack, AckDone, CallError, KvOp, KvRefused, KvResult, PushAnswer, PushBatch, RequestId,
+    Subscribe, TimerOp, TimerResult,
 };
 
 /// One transaction. A new part needs a rule in `queen_access::Scoped::commit`.
@@ -26,13 +26,54 @@ pub struct CommitRequest<'a> {
     pub timers: Vec<TimerOp>,
     /// The request's identity.
     pub request: RequestId,
+    /// Makes a repetition return the first outcome. `queen_access::Scoped::commit` trusts its owner.
+    pub idempotency_key: Option<IdempotencyKey>,
+}
+
+/// The `idempotencyKey` of a transaction, as digests that a caller cannot make collide.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IdempotencyKey {
+    /// The tenant and the caller. Each owner has its own keys.
+    pub owner: [u8; 16],
+    /// The key.
+    pub key: [u8; 16],
+    /// The request, which a repetition must match.
+    pub request: [u8; 16],
+}
+
+impl IdempotencyKey {
+    /// The cluster version from which every node honours keys.
+    pub const CLUSTER_VERSION: u32 = 8;
+    /// How long the outcome of a committed transaction is kept.
+    pub const WINDOW_SECONDS: i64 = 3600;
+
+    /// The arguments are the fields of the same names.
+    pub const fn new(owner: [u8; 16], key: [u8; 16], request: [u8; 16]) -> Self {
+        Self { owner, key, request }
+    }
+
+    /// The refusal of a key that an earlier transaction used with another body.
+    pub fn reused() -> CallError {
+        let text = "this idempotencyKey was already used with a different body: send the same bytes again, or use a new key";
+        Refusal::BadRequest(text.to_owned()).into()
+    }
+
+    /// The refusal of a key below [`Self::CLUSTER_VERSION`].
+    pub fn unsupported() -> CallError {
+        let version = Self::CLUSTER_VERSION;
+        Refusal::BadRequest(format!(
+            "idempotencyKey needs cluster version {version}: upgrade every node first"
+        ))
+        .into()
+    }
 }
 
 impl<'a> CommitRequest<'a> {
     /// A transaction that only pushes.
     pub fn new(tenant: Tenant, pushes: PushBatch<'a>, request: RequestId) -> Self {
         let (acks, positions, kv, timers) = Default::default();
-        Self { tenant, acks, pushes, positions, kv, timers, request }
+        Self { tenant, acks, pushes, positions, kv, timers, request, idempotency_key: None }
     }
 }
 

@@ -278,6 +278,7 @@ fn commit(
         cycle,
         letters,
         request,
+        ..PreparedTransaction::new(tenant, Vec::new())
     };
     Command::Commit(Box::new(transaction), command.reply)
 }

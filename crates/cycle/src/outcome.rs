@@ -25,6 +25,7 @@ use queen_planner::push::PushVerdict;
 use queen_planner::timer::TimerResult;
 use queen_record::ids::Micros;
 
+use crate::TransactionOutcome;
 use crate::acks::AckDoneItem;
 use crate::codec::{
     Read, Unread, blob, flag, list, option, put_blob, put_list, put_option, put_verdict, text,
@@ -55,6 +56,12 @@ pub(super) struct Committed {
     pub(super) kv: Vec<KvResult>,
     pub(super) timers: Vec<TimerResult>,
     pub(super) cycle: Option<Box<CycleDone>>,
+}
+
+impl From<Committed> for TransactionOutcome {
+    fn from(Committed { acks, parts, kv, timers, cycle }: Committed) -> Self {
+        Self::Committed { acks, parts, kv, timers, cycle }
+    }
 }
 
 /// The outcome of a call about keys.
@@ -172,6 +179,11 @@ pub(super) fn transaction(outcome: &Outcome) -> Option<Committed> {
         })?;
         Ok(Committed { acks, parts, kv, timers, cycle })
     })
+}
+
+/// The same from the body alone, as an idempotency key stores it. A new layout must keep reading these.
+pub(super) fn transaction_body(body: Bytes) -> Option<Committed> {
+    transaction(&Outcome { tag: TRANSACTION, version: VERSION, body })
 }
 
 fn read<T>(outcome: &Outcome, tag: u16, of: impl FnOnce(&mut Bytes) -> Read<T>) -> Option<T> {

@@ -3,25 +3,27 @@
 //! What the log must be asked for is collected over the whole transaction; with the facts it is judged anew from the
 //! start, since other commands were planned in between.
 
-use queen_api::{AckDone, CallError, GroupAck, PositionSet, QueryCycle, Rollback, RollbackReason};
+use queen_api::{
+    AckDone, CallError, GroupAck, IdempotencyKey, PositionSet, QueryCycle, Rollback, RollbackReason,
+};
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::{Effect, Refusal};
+use queen_model::Refusal;
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::{
     AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Place, QUEUE_MODE,
 };
-use queen_planner::draft::{Draft, Route};
+use queen_planner::draft::Draft;
 use queen_planner::kv::{self, KvOp};
 use queen_planner::limits::{check_names, check_note};
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushFacts, PushJudged, PushPart};
 use queen_planner::timer::TimerOp;
 use queen_record::hash::queue_id;
-use queen_record::ids::{PartitionId, Tenant, Uuid};
+use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 
 use super::acks::{self, AckGroup};
-use super::outcome::{self, Committed};
+use super::outcome;
 use super::pops::start_of;
 use super::requests::{Arrival, RequestId};
 use super::streams;
@@ -51,15 +53,33 @@ pub struct PreparedTransaction {
     pub cycle: Option<QueryCycle>,
     /// The dead letters whose copies it pushes.
     pub letters: Vec<ReplayedLetter>,
+    /// The part and item of each letter's copy. If they are given, the copies may have transactionIds that are stored already.
+    pub copies: Vec<(u32, u32)>,
     /// The request's identity, if it may arrive twice.
     pub request: Option<RequestId>,
+    /// Its idempotency key, and the bytes that the keys of that owner may take.
+    pub idempotency: Option<(IdempotencyKey, u64)>,
 }
 
 impl PreparedTransaction {
     /// A transaction that only pushes.
     pub fn new(tenant: Tenant, parts: Vec<PushPart>) -> Self {
-        let (is_own, acks, positions, kv, timers, cycle, letters, request) = Default::default();
-        Self { is_own, tenant, acks, parts, positions, kv, timers, cycle, letters, request }
+        let (is_own, acks, positions, kv, timers, cycle, letters, copies, request, idempotency) =
+            Default::default();
+        Self {
+            is_own,
+            tenant,
+            acks,
+            parts,
+            positions,
+            kv,
+            timers,
+            cycle,
+            letters,
+            copies,
+            request,
+            idempotency,
+        }
     }
 }
 
@@ -75,7 +95,9 @@ pub(super) struct PendingTransaction {
     timers: Vec<TimerOp>,
     cycle: Option<QueryCycle>,
     letters: Vec<ReplayedLetter>,
+    copies: Vec<(u32, u32)>,
     request: Option<RequestId>,
+    idempotency: Option<(IdempotencyKey, u64)>,
     /// Answers of the log that are still to come.
     open: usize,
     asked_at: Option<u64>,
@@ -109,17 +131,18 @@ impl Cycle {
             timers,
             cycle,
             letters,
+            copies,
             request,
+            idempotency,
         } = transaction;
+        // A key is remembered for longer than a request, and by every leader.
+        let request = request.filter(|_| idempotency.is_none());
         match self.requests.arrives(request) {
             Arrival::New => {}
             Arrival::Unsure(error) => return self.answer_transaction(draft, reply, Err(error)),
             Arrival::Done(done) => {
-                let done = outcome::transaction(&done).ok_or(CallError::Forgotten);
-                let answer = done.map(|done| {
-                    let Committed { acks, parts, kv, timers, cycle } = done;
-                    TransactionOutcome::Committed { acks, parts, kv, timers, cycle }
-                });
+                let answer =
+                    outcome::transaction(&done).map(Into::into).ok_or(CallError::Forgotten);
                 return self.answer_transaction(draft, reply, answer);
             }
         }
@@ -127,6 +150,10 @@ impl Cycle {
         let acks = acks.into_iter().map(|ack| (Some(ack.group), ack.item));
         let (groups, strays) = acks::group_items(tenant, self.is_full, acks);
         if !strays.is_empty() {
+            // The partition of a committed transaction may have been deleted since.
+            if let Some(answer) = idempotency.and_then(|key| self.check_key(state, draft, key)) {
+                return self.answer_transaction(draft, reply, answer);
+            }
             self.requests.ended(request);
             let outcome = rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
             return self.answer_transaction(draft, reply, Ok(outcome));
@@ -142,7 +169,9 @@ impl Cycle {
             timers,
             cycle,
             letters,
+            copies,
             request,
+            idempotency,
             open: 0,
             asked_at: None,
             failed: None,
@@ -159,6 +188,12 @@ impl Cycle {
         ticket: u64,
         mut pending: PendingTransaction,
     ) {
+        // Checked again after each lookup, because a duplicate may have committed meanwhile.
+        if let Some(answer) = pending.idempotency.and_then(|key| self.check_key(state, draft, key))
+        {
+            self.decided(pending.asked_at);
+            return self.answer_transaction(draft, pending.reply, answer);
+        }
         // Here, as something may be switched off while the log is asked.
         let allowed =
             self.check_keys(pending.tenant, &pending.kv).and(self.check_timers(&pending.timers));
@@ -187,12 +222,15 @@ impl Cycle {
                 self.carry_out_transaction(state, draft, &mut pending, &acks, steps)
             }
         };
-        match (pending.request, &outcome) {
-            (Some(request), TransactionOutcome::Committed { acks, parts, kv, timers, cycle }) => {
-                let outcome = outcome::of_transaction((acks, parts), kv, timers, cycle.as_deref());
-                draft.remember(request.id, outcome);
+        if let TransactionOutcome::Committed { acks, parts, kv, timers, cycle } = &outcome {
+            let encoded = || outcome::of_transaction((acks, parts), kv, timers, cycle.as_deref());
+            if let Some((key, _)) = pending.idempotency {
+                self.store_outcome(state, draft, key, &encoded());
+            } else if let Some(request) = pending.request {
+                draft.remember(request.id, encoded());
             }
-            (request, _) => self.requests.ended(request),
+        } else {
+            self.requests.ended(pending.request);
         }
         self.decided(pending.asked_at);
         self.answer_transaction(draft, pending.reply, Ok(outcome));
@@ -318,6 +356,9 @@ impl Cycle {
             let rollback = of_refusal(&Refusal::TooLarge { bytes, max });
             return Err(TransactionOutcome::RolledBack(rollback));
         }
+        if !pending.copies.is_empty() {
+            return Ok(());
+        }
         let context = self.push_context(state);
         for (at, (part, facts)) in pending.parts.iter().enumerate() {
             match context.judge(draft.now(), part, facts) {
@@ -409,15 +450,17 @@ impl Cycle {
         for ((group, _), results) in pending.groups.iter().zip(&settled) {
             acks::put_done(&mut done, &group.items, results);
         }
+        let mut letters = std::mem::take(&mut pending.letters);
+        let copies =
+            self.plan_copies(state, (tenant, &mut letters), &pending.copies, &mut pending.parts);
         let mut parts = Vec::with_capacity(pending.parts.len());
-        for (part, _) in &pending.parts {
-            parts.push(self.push_context(state).carry_out(draft, part, &[]));
+        for (at, (part, _)) in (0..).zip(&pending.parts) {
+            parts.push(self.push_context(state).carry_out(draft, part, copies.stored(at)));
         }
         for position in std::mem::take(&mut pending.positions) {
             self.set_position(state, draft, pending.tenant, position);
         }
-        let letters = std::mem::take(&mut pending.letters);
-        self.move_letters(state, draft, (tenant, letters), (&pending.parts, &parts));
+        self.move_letters(state, draft, (tenant, letters), (copies, &parts), &pending.parts);
         let timers = std::mem::take(&mut pending.timers);
         let timers = self.carry_out_timers(state, draft, tenant, timers);
         TransactionOutcome::Committed { acks: done, parts, kv, timers, cycle }
@@ -461,20 +504,6 @@ impl Cycle {
             }
             (None, None) => {}
         }
-    }
-
-    /// Removes a dead letter that is there.
-    pub(super) fn remove_letter(
-        &mut self,
-        draft: &mut Draft<'_>,
-        tenant: Tenant,
-        queue: String,
-        id: Uuid,
-    ) {
-        self.overlay.remove_letter(self.proposed + 1, id);
-        let route = Route::Queue(queue_id(tenant, &queue));
-        let bytes = 80 + queue.len();
-        draft.add(Effect::DlqDelete { tenant, queue, id }, route, bytes);
     }
 
     /// A fact for a transaction arrived; with the last of them it is decided.

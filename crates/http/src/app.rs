@@ -335,6 +335,13 @@ impl<A: Api> App<A> {
         let mut attempt = Attempt::new(&parts.headers);
         loop {
             if let Some(leader) = leader.take() {
+                if route.path.starts_with("/api/v1/transaction") {
+                    Box::pin(crate::routes::transaction::key::check_forwarding(
+                        self.gate.group(group)?,
+                        &body,
+                    ))
+                    .await?;
+                }
                 let forwarded =
                     self.forward(parts, (route, group), &body, (leader, wait), &mut attempt);
                 let handed = Box::pin(forwarded).await;

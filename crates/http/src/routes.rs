@@ -14,7 +14,7 @@ mod positions;
 pub(crate) mod push;
 mod schemas;
 mod search;
-mod transaction;
+pub(crate) mod transaction;
 
 use queen_http_admin as admin;
 use queen_http_monitor as monitor;

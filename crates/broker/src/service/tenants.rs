@@ -1,5 +1,6 @@
 //! The tenants whose data this broker holds, for the placement of tenants on Raft groups.
 
+use queen_cycle::IDEMPOTENCY_NAMESPACE;
 use queen_record::ids::Tenant;
 use queen_state::State;
 use queen_views::trace_queue::QUEUE;
@@ -10,7 +11,9 @@ impl Broker {
     /// The tenants that have durable data here.
     pub fn tenants(&self) -> Vec<Tenant> {
         let state = self.shared.state.read();
-        state.tenants().into_iter().filter(|tenant| !keeps_traces(&state, *tenant)).collect()
+        let is_internal =
+            |tenant| keeps_traces(&state, tenant) || keeps_idempotency_keys(&state, tenant);
+        state.tenants().into_iter().filter(|tenant| !is_internal(*tenant)).collect()
     }
 }
 
@@ -24,4 +27,8 @@ fn keeps_traces(state: &State, tenant: Tenant) -> bool {
         && partitions.all(|partition| is_lane(state.partition_name(partition)))
         && state.kv_namespaces(tenant).all(|(namespace, _)| namespace == QUEUE)
         && state.timer_totals(tenant).rows == 0
+}
+
+fn keeps_idempotency_keys(state: &State, tenant: Tenant) -> bool {
+    state.kv_namespaces(tenant).any(|(namespace, _)| namespace == IDEMPOTENCY_NAMESPACE)
 }
