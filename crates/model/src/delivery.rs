@@ -5,10 +5,12 @@
 //! | 0x8001 | tenant, queue, explicit delay bool, backoff u32, delay cap u32, jitter u32, max deliveries u32 |
 //! | 0x8002 | partition u64, group, opt i64 not before, opt u64 redeliver until, opt u64 final delivery, expired leases u32 |
 //! | 0x8003 | partition u64, offset u64, group |
+//! | 0x8004 | as 0x8001, then onRetriesExhausted u8, preset u8; needs cluster version 8 |
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
 use crate::codec::{DecodeError, Put, Take};
+use crate::extension::ExtensionEffect;
 use crate::retry::{RetryOptions, RetryState};
 
 /// The cluster version from which entries may hold a [`DeliveryEffect`].
@@ -16,7 +18,8 @@ pub const DELIVERY_VERSION: u32 = 7;
 
 pub(crate) const QUEUE_RETRY: u16 = 0x8001;
 const CURSOR_RETRY: u16 = 0x8002;
-pub(crate) const ADDRESS: u16 = 0x8003;
+const ADDRESS: u16 = 0x8003;
+pub(crate) const QUEUE_RETRY_8: u16 = 0x8004;
 
 /// A change to when, or to which group, messages are delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +51,8 @@ pub enum DeliveryEffect {
         /// The only group that receives it.
         group: String,
     },
+    /// An effect of a later cluster version.
+    Extension(ExtensionEffect),
 }
 
 impl DeliveryEffect {
@@ -56,14 +61,17 @@ impl DeliveryEffect {
             Self::QueueRetry { .. } => "queue retry options",
             Self::CursorRetry { .. } => "cursor retry state",
             Self::Address { .. } => "message address",
+            Self::Extension(effect) => effect.name(),
         }
     }
 
     pub(crate) fn kind(&self) -> u16 {
         match self {
+            Self::QueueRetry { options, .. } if options.choices() != [0; 2] => QUEUE_RETRY_8,
             Self::QueueRetry { .. } => QUEUE_RETRY,
             Self::CursorRetry { .. } => CURSOR_RETRY,
             Self::Address { .. } => ADDRESS,
+            Self::Extension(effect) => effect.kind(),
         }
     }
 
@@ -77,6 +85,9 @@ impl DeliveryEffect {
                 out.put_u32(options.delay_max_ms);
                 out.put_u32(options.jitter);
                 out.put_u32(options.max_deliveries);
+                if self.kind() == QUEUE_RETRY_8 {
+                    out.extend(options.choices());
+                }
             }
             Self::CursorRetry { id, group, state } => {
                 out.put_u64(id.0);
@@ -91,22 +102,17 @@ impl DeliveryEffect {
                 out.put_u64(offset.0);
                 out.put_text(group);
             }
+            Self::Extension(effect) => effect.encode(out),
         }
     }
 
     pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
         let offset = |body: &mut Take<'_>| body.u64("offset").map(Offset);
         Ok(match kind {
-            QUEUE_RETRY => Self::QueueRetry {
+            QUEUE_RETRY | QUEUE_RETRY_8 => Self::QueueRetry {
                 tenant: body.tenant()?,
                 queue: body.text("queue")?.to_owned(),
-                options: RetryOptions {
-                    is_delay_explicit: body.bool("explicit delay")?,
-                    backoff: body.u32("retryBackoff")?,
-                    delay_max_ms: body.u32("retryDelayMax")?,
-                    jitter: body.u32("retryJitter")?,
-                    max_deliveries: body.u32("maxDeliveries")?,
-                },
+                options: decode_options(kind, body)?,
             },
             CURSOR_RETRY => Self::CursorRetry {
                 id: PartitionId(body.u64("partition id")?),
@@ -118,11 +124,29 @@ impl DeliveryEffect {
                     expired_leases: body.u32("expired leases")?,
                 },
             },
-            _ => Self::Address {
+            ADDRESS => Self::Address {
                 id: PartitionId(body.u64("partition id")?),
                 offset: offset(body)?,
                 group: body.text("group")?.to_owned(),
             },
+            _ => Self::Extension(ExtensionEffect::decode(kind, body)?),
         })
     }
+}
+
+fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<RetryOptions, DecodeError> {
+    let options = RetryOptions {
+        is_delay_explicit: body.bool("explicit delay")?,
+        backoff: body.u32("retryBackoff")?,
+        delay_max_ms: body.u32("retryDelayMax")?,
+        jitter: body.u32("retryJitter")?,
+        max_deliveries: body.u32("maxDeliveries")?,
+        ..RetryOptions::ZERO
+    };
+    if kind == QUEUE_RETRY {
+        return Ok(options);
+    }
+    let choices = [body.u8("onRetriesExhausted")?, body.u8("preset")?];
+    let found = u16::from_le_bytes(choices).into();
+    options.with_choices(choices).ok_or(DecodeError::Unknown { what: "option value", found })
 }

@@ -12,7 +12,7 @@ use crate::effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
     PartitionCreate, Released, SubscriptionMode, TimerSet,
 };
-use crate::{DeliveryEffect, LinkEffect, QueueOptions, delivery, ephemeral, link};
+use crate::{DeliveryEffect, LinkEffect, QueueOptions, delivery, ephemeral, extension, link};
 
 /// Bytes before an effect's body.
 pub(crate) const EFFECT_HEAD_LEN: usize = 8;
@@ -198,9 +198,11 @@ fn decode_body(kind: u16, version: u16, body: &mut Take<'_>) -> Result<Effect, D
         }
         (7, 1) => Effect::Append(decode_append(body)?),
         (8, 1..=3) => Effect::CursorSet(decode_cursor(version, body)?),
-        (delivery::QUEUE_RETRY..=delivery::ADDRESS, OWN) => {
-            Effect::Delivery(DeliveryEffect::decode(kind, body)?)
-        }
+        (
+            delivery::QUEUE_RETRY..=delivery::QUEUE_RETRY_8
+            | extension::FIRST_KIND..=extension::LAST_KIND,
+            OWN,
+        ) => Effect::Delivery(DeliveryEffect::decode(kind, body)?),
         (9, 1) => Effect::CursorDelete {
             id: PartitionId(body.u64("partition id")?),
             group: body.text("group")?.to_owned(),

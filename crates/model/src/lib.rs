@@ -13,7 +13,10 @@ mod effect;
 mod effect_codec;
 mod entry;
 mod ephemeral;
+mod extension;
+mod failure;
 mod flag;
+mod letter;
 mod link;
 mod options;
 mod refusal;
@@ -37,12 +40,18 @@ pub use ephemeral::{
     BatchWindow, EphemeralOptions, EphemeralSet, FullPolicy, ephemeral_from_bytes,
     ephemeral_to_bytes,
 };
+pub use extension::{
+    EXTENSION_VERSION, EffectOwner, ExtensionEffect, PauseScope, failures_from_bytes,
+    failures_to_bytes,
+};
+pub use failure::{FailedRange, Failure, FailureCounts, Failures};
 pub use flag::{Flag, Flags};
+pub use letter::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 pub use link::{LINK_VERSION, Link, LinkEffect, LinkRole, LogPosition};
 pub use options::{
-    LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OptionChanges, OptionKind, OptionRange, OptionUnit,
-    OptionValue, Patch, QUEUE_OPTIONS, QueueOption, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT,
-    StoredOptions,
+    LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OnRetriesExhausted, OptionChanges, OptionKind,
+    OptionRange, OptionUnit, OptionValue, Patch, Preset, QUEUE_OPTIONS, QueueOption, QueueOptions,
+    SINK_HOLD_MAX_SECONDS_DEFAULT, StoredOptions,
 };
 pub use refusal::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX};
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};

@@ -1,10 +1,12 @@
 //! The stored form of a queue's options. `table.rs` declares each option, and `changes.rs` applies a configure request.
 
 mod changes;
+mod choices;
 mod declaration;
 mod table;
 
 pub use changes::{OptionChanges, Patch};
+pub use choices::{OnRetriesExhausted, Preset};
 pub use declaration::{OptionKind, OptionRange, OptionUnit, OptionValue, QueueOption};
 pub use table::QUEUE_OPTIONS;
 

@@ -2,7 +2,7 @@
 
 use queen_record::ids::{Micros, Offset};
 
-use crate::{QueueOptions, StoredOptions};
+use crate::{OnRetriesExhausted, Preset, QueueOptions, StoredOptions};
 
 /// The default `retryDelay`. The first release stored it for every queue, so it counts only when it was set explicitly.
 pub const RETRY_DELAY_DEFAULT_MS: i32 = 1000;
@@ -25,6 +25,10 @@ pub struct RetryOptions {
     pub jitter: u32,
     /// `maxDeliveries`; 0 is unlimited.
     pub max_deliveries: u32,
+    /// `onRetriesExhausted`.
+    pub on_retries_exhausted: OnRetriesExhausted,
+    /// `preset`.
+    pub preset: Preset,
 }
 
 impl RetryOptions {
@@ -34,7 +38,20 @@ impl RetryOptions {
         delay_max_ms: 0,
         jitter: 0,
         max_deliveries: 0,
+        on_retries_exhausted: OnRetriesExhausted::DeadLetter,
+        preset: Preset::None,
     };
+
+    /// The stored form of the options that need cluster version 8; zeros if none is set.
+    pub fn choices(&self) -> [u8; 2] {
+        [self.on_retries_exhausted as u8, self.preset as u8]
+    }
+
+    /// The reverse of [`RetryOptions::choices`]; `None` if this build does not know a value.
+    pub fn with_choices(self, [on_retries_exhausted, preset]: [u8; 2]) -> Option<Self> {
+        let on_retries_exhausted = OnRetriesExhausted::numbered(on_retries_exhausted)?;
+        Some(Self { on_retries_exhausted, preset: Preset::numbered(preset)?, ..self })
+    }
 }
 
 impl Default for RetryOptions {

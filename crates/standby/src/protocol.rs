@@ -7,11 +7,10 @@
 //! Version 8 adds fields, which version 7 ignores, and [`Request::Watch`], which goes only to a node that reports version 8.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use queen_model::{Effect, Entry, LINK_VERSION, LogPosition};
+use queen_model::{Entry, LINK_VERSION, LogPosition};
 use queen_raft::remote::{Channel, Dialer, LogItem, decode_entry, encode_entry};
 use queen_record::ids::Micros;
 use serde::{Deserialize, Serialize};
@@ -241,7 +240,7 @@ pub(crate) struct Fetched {
     pub(crate) bytes: usize,
 }
 
-pub(crate) fn put_batch(out: &mut Vec<u8>, marks: Marks, items: &[LogItem], is_old: bool) {
+pub(crate) fn put_batch(out: &mut Vec<u8>, marks: Marks, items: &[LogItem]) {
     out.put_u64_le(marks.scanned);
     out.put_u64_le(marks.applied);
     out.put_i64_le(marks.now.0);
@@ -251,21 +250,9 @@ pub(crate) fn put_batch(out: &mut Vec<u8>, marks: Marks, items: &[LogItem], is_o
         {
             out.put_u64_le(item.index);
             out.put_u64_le(item.term);
-            encode_entry(
-                is_old.then(|| for_version_7(entry)).flatten().as_ref().unwrap_or(entry),
-                out,
-            );
+            encode_entry(entry, out);
         }
     }
-}
-
-/// Version 8 adds no effect, so a standby of version 7 can copy every entry except the one that raises the version.
-fn for_version_7(entry: &Entry) -> Option<Arc<Entry>> {
-    let raises = |effect: &Effect| matches!(effect, Effect::CatalogueSet { version: 8 });
-    let at = entry.effects.iter().position(raises)?;
-    let mut entry = entry.clone();
-    *entry.effects.get_mut(at)? = Effect::CatalogueSet { version: LINK_VERSION };
-    Some(Arc::new(entry))
 }
 
 pub(crate) fn read_batch(mut body: Bytes) -> Result<(Marks, Vec<Fetched>), Problem> {

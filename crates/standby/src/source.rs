@@ -267,7 +267,7 @@ impl Session {
     async fn stream(&mut self, after: LogPosition) -> Result<(), Problem> {
         let (mut log, mut applied) = (self.remote.log(), self.remote.applied());
         self.check_position(&mut log, after).await?;
-        let (mut scanned, is_old) = (after.index, self.greeting.node.is_none_or(|it| it.is_old()));
+        let mut scanned = after.index;
         loop {
             let last = applied.borrow_and_update().0;
             let items = log.read(scanned, last, BATCH_BYTES).await.map_err(unreadable)?;
@@ -276,7 +276,7 @@ impl Session {
                 let state = self.standby.state.read();
                 Marks { scanned, applied: state.applied().0, now: state.last_now() }
             };
-            self.channel.send(BATCH, |out| protocol::put_batch(out, marks, &items, is_old)).await?;
+            self.channel.send(BATCH, |out| protocol::put_batch(out, marks, &items)).await?;
             if scanned >= last && matches!(timeout(HEARTBEAT, applied.changed()).await, Ok(Err(_)))
             {
                 return Ok(());

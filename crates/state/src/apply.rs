@@ -110,7 +110,9 @@ impl State {
             Effect::CursorSet(set) => self.set_cursor(set),
             Effect::Delivery(effect) => self.apply_delivery(effect),
             Effect::CursorDelete { id, group } => self.delete_cursor(*id, group),
-            Effect::Watermark(marks) => self.move_marks(marks),
+            Effect::Watermark(marks) => {
+                self.move_marks(marks).map(|()| self.unindex_removed(marks.id))
+            }
             Effect::DlqInsert(letter) => self.file_dead_letter(letter),
             Effect::DlqDelete { tenant, queue, id } => self.remove_dead_letter(*tenant, queue, *id),
             Effect::KvPut(put) => {
@@ -302,7 +304,8 @@ impl State {
         let queue = self.partitions.get(set.id).ok_or("the partition does not exist")?.queue;
         let group = self.group_number(queue, &set.group)?;
         let cursor = Cursor::from_effect(group, set);
-        self.stuck.remove(&(set.id, group));
+        self.drop_passed_above(set.id, group, set.committed);
+        self.unindex_cursor(set.id, group);
         let inline = self.partitions.get(set.id).is_some_and(|row| {
             row.cursor
                 .as_ref()
@@ -342,7 +345,8 @@ impl State {
 
     /// Removes a group's cursor from a partition, wherever it lies; whether there was one.
     fn drop_cursor(&mut self, id: PartitionId, group: GroupNumber) -> bool {
-        self.stuck.remove(&(id, group));
+        self.drop_passed_above(id, group, -1);
+        self.unindex_cursor(id, group);
         let inline = self
             .partitions
             .get(id)
@@ -375,9 +379,10 @@ impl State {
             self.partitions.get(letter.partition).ok_or("the partition does not exist")?.queue;
         let group = self.group_number(queue, &letter.group)?;
         self.touch(&RowKey::Dead(letter.partition, letter.id));
-        self.loaded_letter_bytes += letter.payload.len() as u64;
+        self.loaded_letter_bytes +=
+            (letter.payload.len() + letter.error.len() + letter.transaction_id.len()) as u64;
         if let Some(queue) = self.queue_mut(queue) {
-            queue.put_dead(DeadLetterRow { group, letter: letter.clone() });
+            queue.put_dead(DeadLetterRow { group, letter: letter.clone() }, None);
         }
         Ok(())
     }
@@ -386,10 +391,13 @@ impl State {
         let number = self.live_queue(tenant, queue)?;
         let row = self.queue_by_number(number).and_then(|queue| queue.dead_letter(id));
         let row = row.ok_or_else(|| format!("dead letter {id} does not exist"))?;
-        let (failed, partition) = (row.letter.failed, row.letter.partition);
+        let DlqInsert { failed, partition, offset, .. } = row.letter;
         self.touch(&RowKey::Dead(partition, id));
         if let Some(queue) = self.queue_mut(number) {
             queue.remove_dead(&(failed, id));
+        }
+        if let Ok(offset) = u64::try_from(offset) {
+            self.prune_copies(partition, Offset(offset)..Offset(offset + 1));
         }
         Ok(())
     }
@@ -415,6 +423,7 @@ impl State {
             queue.tally.gone += 1;
         }
         self.partitions.remove(id);
+        self.prune_copies(id, Offset(0)..Offset(u64::MAX));
         Ok(())
     }
 

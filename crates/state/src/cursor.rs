@@ -1,8 +1,9 @@
 //! A group's place in one partition.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
-use queen_model::{CursorSet, Lease, NIL, Released, RetryState};
+use queen_model::{CursorSet, Failures, Lease, NIL, Released, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
 /// Number of a group inside its queue: from 1, never reused; a deleted and re-made group gets a new one.
@@ -18,6 +19,8 @@ pub(crate) struct Busy {
     pub(crate) attempts: u32,
     pub(crate) metadata: String,
     pub(crate) retry: Option<Box<RetryState>>,
+    pub(crate) holder: Option<Arc<str>>,
+    pub(crate) failures: Option<Arc<Failures>>,
 }
 
 /// One cursor row.
@@ -48,7 +51,7 @@ impl Cursor {
             attempt_offset: set.attempt_offset,
             attempts: set.attempts,
             metadata: set.metadata.clone(),
-            retry: None,
+            ..Busy::default()
         };
         Self {
             group,
@@ -99,6 +102,11 @@ impl Cursor {
         let is_next = |offset: Offset| offset >= self.wanted().max(log_start);
         let busy = self.busy.as_ref().filter(|busy| busy.attempt_offset.is_some_and(is_next));
         busy.map_or(0, |busy| busy.attempts)
+    }
+
+    /// The `failed` acks of the blocking message.
+    pub fn retries(&self) -> u32 {
+        self.busy.as_ref().map_or(0, |busy| busy.retries)
     }
 
     /// What a commit of positions left beside the cursor.

@@ -50,6 +50,22 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
             let (id, offset, group) = crate::addressed::from_row(key, row)?;
             Ok(vec![partition_of(id), ("offset", number(offset.0)), ("onlyGroup", text(group))])
         }
+        Keyspace::Cursors if crate::passed::is_key(key) => {
+            let ((id, group), ranges) = crate::passed::from_row(key, row)?;
+            Ok(vec![
+                partition_of(id),
+                ("group", number(group.0.get())),
+                ("passed", text(format_args!("{ranges:?}"))),
+            ])
+        }
+        Keyspace::Cursors if crate::copies::is_key(key) => {
+            let ((id, original), copy) = crate::copies::from_row(key, row)?;
+            Ok(vec![
+                partition_of(id),
+                ("offset", number(original.0)),
+                ("copyOffset", number(copy.offset.0)),
+            ])
+        }
         Keyspace::Cursors => {
             let cursor = rows::cursor_from_row(row)?;
             let mut fields = vec![partition_of(rows::split_partition(key)?.0)];
@@ -221,13 +237,16 @@ fn cursor_fields(cursor: &Cursor, fields: &mut Vec<Field>) {
     }
     fields
         .extend(cursor.busy.as_ref().and_then(|busy| busy.retry.as_ref()).map(crate::retry::field));
+    fields.extend(cursor.holder().map(|holder| ("holder", text(holder))));
+    fields
+        .extend(cursor.failures().map(|failures| ("failures", text(format_args!("{failures:?}")))));
     if !cursor.metadata().is_empty() {
         fields.push(("metadata", text(cursor.metadata())));
     }
 }
 
 fn dead_letter(row: &[u8]) -> Result<Vec<Field>, RowError> {
-    Ok(describe_letter(&rows::dead_letter_from_row(row)?.letter))
+    Ok(describe_letter(&crate::letters::from_row(row)?.0.letter))
 }
 
 /// The fields of a dead letter; its payload is measured, not shown.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
-use queen_model::{DlqInsert, GroupUpsert, QueueOptions};
+use queen_model::{DlqInsert, GroupUpsert, MessageMetadata, QueueOptions};
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, PartitionId, QueueId, Tenant, Uuid};
 use roaring::RoaringTreemap;
@@ -70,6 +70,8 @@ pub struct Queue {
     pub options: QueueOptions,
     /// Its retry options.
     pub retry: queen_model::RetryOptions,
+    /// What is paused in it.
+    pub pauses: crate::Pauses,
     /// When it was made.
     pub created: Micros,
     /// Bytes of the retained appends over its partitions.
@@ -183,6 +185,7 @@ impl Queue {
             id,
             options: QueueOptions::configured(),
             retry: queen_model::RetryOptions::default(),
+            pauses: crate::Pauses::default(),
             created: Micros(0),
             retained_bytes: 0,
             tally: Tally::default(),
@@ -329,7 +332,7 @@ impl Queue {
     }
 
     /// Files a dead letter.
-    pub(crate) fn put_dead(&mut self, row: DeadLetterRow) {
+    pub(crate) fn put_dead(&mut self, row: DeadLetterRow, metadata: Option<MessageMetadata>) {
         let letter = &row.letter;
         self.dead_at.insert((letter.partition, letter.offset, letter.failed, letter.id));
         self.has_untimed_letter |= millis_of(letter.id) != letter.failed.0.div_euclid(1000);
@@ -340,7 +343,8 @@ impl Queue {
         let group = known
             .find(|name| ***name == *letter.group)
             .map_or_else(|| Arc::from(&*letter.group), Arc::clone);
-        self.dead.insert((letter.failed, letter.id), Box::new(LetterEntry::new(row, group)));
+        self.dead
+            .insert((letter.failed, letter.id), Box::new(LetterEntry::new(row, metadata, group)));
     }
 
     /// Removes a dead letter.

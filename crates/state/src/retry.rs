@@ -6,9 +6,10 @@
 use queen_model::{DeliveryEffect, RetryOptions, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
-use crate::cursor::Cursor;
+use crate::cursor::{Cursor, GroupNumber};
 use crate::cut::RowKey;
 use crate::describe::{Field, number, text};
+use crate::partition::QueueNumber;
 use crate::queue::{Group, Queue};
 use crate::rows::{PutRow, RowError, TakeRow};
 use crate::tables::State;
@@ -37,40 +38,63 @@ impl State {
                 .set_retry_state(*id, group, *state)
                 .ok_or_else(|| format!("group {group} has no cursor in partition {id}")),
             DeliveryEffect::Address { id, offset, group } => self.address(*id, *offset, group),
+            DeliveryEffect::Extension(effect) => self.apply_extension(effect),
         }
     }
 
     fn set_retry_state(&mut self, id: PartitionId, group: &str, state: RetryState) -> Option<()> {
-        let group = self.queue_by_number(self.partitions.get(id)?.queue)?.group(group)?.number;
-        let cursor = if self.cursors.contains_key(&(id, group)) {
-            self.touch(&RowKey::Cursor(id, group));
-            self.cursors.get_mut(&(id, group))?
-        } else {
-            self.touch(&RowKey::Partition(id));
-            self.partitions.get_mut(id)?.cursor.as_mut().filter(|cursor| cursor.group == group)?
-        };
+        let cursor = self.cursor_mut(id, group)?;
         cursor.busy.get_or_insert_default().retry = Some(Box::new(state));
+        let group = cursor.group;
         if state.is_stuck() {
             self.stuck.insert((id, group));
         }
         Some(())
     }
 
-    /// Indexes a cursor that was loaded from the checkpoint.
-    pub(crate) fn index_if_stuck(&mut self, id: PartitionId, cursor: &Cursor) {
+    /// A cursor that is about to change.
+    pub(crate) fn cursor_mut(&mut self, id: PartitionId, group: &str) -> Option<&mut Cursor> {
+        let group = self.queue_by_number(self.partitions.get(id)?.queue)?.group(group)?.number;
+        if self.cursors.contains_key(&(id, group)) {
+            self.touch(&RowKey::Cursor(id, group));
+            self.cursors.get_mut(&(id, group))
+        } else {
+            self.touch(&RowKey::Partition(id));
+            self.partitions.get_mut(id)?.cursor.as_mut().filter(|cursor| cursor.group == group)
+        }
+    }
+
+    /// Indexes a cursor that was loaded from the checkpoint, in a partition whose oldest message is at `start`.
+    pub(crate) fn index_cursor(
+        &mut self,
+        (queue, id): (QueueNumber, PartitionId),
+        start: Offset,
+        cursor: &Cursor,
+    ) {
         if cursor.retry_state().is_stuck() {
             self.stuck.insert((id, cursor.group));
         }
+        self.failing.add((queue, id), start, cursor);
+    }
+
+    /// Call before a cursor is replaced or removed.
+    pub(crate) fn unindex_cursor(&mut self, id: PartitionId, group: GroupNumber) {
+        self.stuck.remove(&(id, group));
+        self.unindex_failures(id, group);
     }
 }
 
-pub(crate) fn put_options(options: RetryOptions, row: &mut Vec<u8>) {
-    if options != RetryOptions::default() {
+/// With `is_followed`, all options are written, because the row continues after them.
+pub(crate) fn put_options(options: RetryOptions, is_followed: bool, row: &mut Vec<u8>) {
+    if is_followed || options != RetryOptions::default() {
         row.push(options.is_delay_explicit.into());
         for value in [options.backoff, options.delay_max_ms, options.jitter, options.max_deliveries]
         {
             row.put_number(value.into());
         }
+    }
+    if is_followed || options.choices() != [0; 2] {
+        row.extend(options.choices());
     }
 }
 
@@ -83,7 +107,12 @@ pub(crate) fn take_options(take: &mut TakeRow<'_>) -> Result<RetryOptions, RowEr
         options.jitter = take.narrow("retryJitter")?;
         options.max_deliveries = take.narrow("maxDeliveries")?;
     }
-    Ok(options)
+    if take.is_empty() {
+        return Ok(options);
+    }
+    let unknown =
+        || RowError("a queue option has a value that is newer than this build".to_owned());
+    options.with_choices([take.byte()?, take.byte()?]).ok_or_else(unknown)
 }
 
 pub(crate) fn put_state(state: Option<&RetryState>, row: &mut Vec<u8>) {
@@ -104,7 +133,7 @@ pub(crate) fn take_state(take: &mut TakeRow<'_>) -> Result<Option<Box<RetryState
     state.redeliver_until = take.number()?.checked_sub(1).map(Offset);
     state.final_delivery = take.number()?.checked_sub(1).map(Offset);
     state.expired_leases = take.narrow("expired leases")?;
-    Ok(Some(Box::new(state)))
+    Ok((state != RetryState::default()).then(|| Box::new(state)))
 }
 
 /// The fields of an effect, for the offline tools.
@@ -123,6 +152,7 @@ pub fn describe_delivery(effect: &DeliveryEffect) -> Vec<Field> {
                 ("onlyGroup", text(group)),
             ]
         }
+        DeliveryEffect::Extension(effect) => crate::extension::describe(effect),
     }
 }
 

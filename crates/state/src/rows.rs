@@ -266,7 +266,8 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     row.put_number(u64::from(queue.next_group));
     row.push(u8::from(queue.deleted));
     encode_options(&queue.options, &mut row);
-    crate::retry::put_options(queue.retry, &mut row);
+    crate::retry::put_options(queue.retry, !queue.pauses.is_empty(), &mut row);
+    queue.pauses.put(&mut row);
     row
 }
 
@@ -282,6 +283,7 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
     queue.options = options;
     take.bytes(used)?;
     queue.retry = crate::retry::take_options(&mut take)?;
+    queue.pauses = crate::Pauses::take(&mut take)?;
     take.end()?;
     Ok(queue)
 }
@@ -423,7 +425,12 @@ fn put_cursor(cursor: &Cursor, row: &mut Vec<u8>) {
     row.put_number(busy.attempt_offset.map_or(0, |offset| offset.0 + 1));
     row.put_number(u64::from(busy.attempts));
     row.put_text(&busy.metadata);
-    crate::retry::put_state(busy.retry.as_deref(), row);
+    if crate::failures::is_stored(busy) {
+        crate::retry::put_state(Some(&cursor.retry_state()), row);
+        crate::failures::put(busy, row);
+    } else {
+        crate::retry::put_state(busy.retry.as_deref(), row);
+    }
 }
 
 fn take_cursor(take: &mut TakeRow<'_>) -> Result<Cursor, RowError> {
@@ -458,14 +465,17 @@ fn take_busy(take: &mut TakeRow<'_>, leased: bool) -> Result<Busy, RowError> {
     } else {
         None
     };
-    Ok(Busy {
+    let mut busy = Busy {
         lease,
         retries: take.narrow("retry count")?,
         attempt_offset: take.number()?.checked_sub(1).map(Offset),
         attempts: take.narrow("attempt count")?,
         metadata: take.text()?.to_owned(),
         retry: crate::retry::take_state(take)?,
-    })
+        ..Busy::default()
+    };
+    crate::failures::take(take, &mut busy)?;
+    Ok(busy)
 }
 
 pub(crate) fn dead_letter_row(row: &DeadLetterRow) -> Vec<u8> {

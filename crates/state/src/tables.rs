@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{Flags, KINDS_VERSION};
+use queen_model::{Flags, KINDS_VERSION, PassedRange, SharedCopy};
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 
 use crate::cursor::{Cursor, GroupNumber};
@@ -15,10 +15,10 @@ use crate::digest::{Tally, row_hash};
 use crate::ephemeral::{self, EphemeralTable};
 use crate::kv::{Keyed, KvTable};
 use crate::partition::{Partition, PartitionTable, QueueNumber};
-use crate::queue::{DeadLetterRow, Group, Queue};
+use crate::queue::{Group, Queue};
 use crate::rows::{self, RowError, Scalars};
 use crate::streams::Streams;
-use crate::{Keyspace, addressed, flags, rows::split_partition};
+use crate::{Keyspace, addressed, copies, flags, letters, passed, rows::split_partition};
 
 /// What a row takes beside its value; all of a partition's.
 const ROW_BYTES: u64 = 100;
@@ -45,8 +45,13 @@ pub struct State {
     pub(crate) cursor_keys: BTreeSet<(PartitionId, GroupNumber)>,
     /// Cursors whose retry state is stuck.
     pub(crate) stuck: BTreeSet<(PartitionId, GroupNumber)>,
+    pub(crate) failing: crate::failures::FailureIndex,
     /// The group of each message that only one group receives.
     pub(crate) addressed: BTreeMap<(PartitionId, Offset), Arc<str>>,
+    /// The messages that each cursor has passed without completing them.
+    pub(crate) passed: BTreeMap<(PartitionId, GroupNumber), Box<[PassedRange]>>,
+    /// The copies that all groups received, by the offset of the original.
+    pub(crate) copies: BTreeMap<(PartitionId, Offset), SharedCopy>,
     /// Deleted queues (no group) and deleted groups whose rows are still to be removed.
     pub(crate) garbage: BTreeSet<(QueueNumber, Option<GroupNumber>)>,
     pub(crate) kv: KvTable,
@@ -56,7 +61,7 @@ pub struct State {
     pub(crate) flags: Flags,
     pub(crate) logs: Vec<u8>,
     pub(crate) unloads_letters: bool,
-    /// Payload bytes of the dead letters that were added since the last complete cut began.
+    /// Bytes of the dead letters that were added since the last complete cut began.
     pub(crate) loaded_letter_bytes: u64,
     dirty: RowSet,
     cut: Option<Cut>,
@@ -92,7 +97,10 @@ impl State {
             cursors: HashMap::with_hasher(FixedState::with_seed(0x6375_7273)),
             cursor_keys: BTreeSet::new(),
             stuck: BTreeSet::new(),
+            failing: crate::failures::FailureIndex::default(),
             addressed: BTreeMap::new(),
+            passed: BTreeMap::new(),
+            copies: BTreeMap::new(),
             garbage: BTreeSet::new(),
             kv: KvTable::default(),
             timers: KvTable::default(),
@@ -367,6 +375,10 @@ impl State {
             RowKey::Addressed(id, offset) => {
                 self.addressed.get(&(id, offset)).map(|group| addressed::row(group))
             }
+            RowKey::Passed(id, group) => {
+                self.passed.get(&(id, group)).map(|ranges| passed::row(ranges))
+            }
+            RowKey::Copy(id, original) => self.copies.get(&(id, original)).map(copies::row),
             RowKey::Cursor(id, group) => self.cursors.get(&(id, group)).map(rows::cursor_row),
             RowKey::Dead(id, letter) => {
                 let entry = self.letter_entry(id, letter)?;
@@ -374,7 +386,7 @@ impl State {
                     entry.stored_hash.is_none(),
                     "dead letter {letter} is encoded without its payload"
                 );
-                Some(rows::dead_letter_row(&entry.row))
+                Some(letters::row(&entry.row, entry.metadata()))
             }
             RowKey::Keyed(table, ref name) => self.keyed(table).view(name).map(rows::kv_row),
             RowKey::Ephemeral(ref name) => self.ephemeral.get(name).map(ephemeral::row),
@@ -412,6 +424,15 @@ impl State {
             Keyspace::Cursors if addressed::is_key(key) => {
                 let (id, offset, group) = addressed::from_row(key, value)?;
                 self.put_address(id, offset, group).map_err(RowError)
+            }
+            Keyspace::Cursors if passed::is_key(key) => {
+                let (key, ranges) = passed::from_row(key, value)?;
+                self.passed.insert(key, ranges.into());
+                Ok(())
+            }
+            Keyspace::Cursors if copies::is_key(key) => {
+                self.copies.extend([copies::from_row(key, value)?]);
+                Ok(())
             }
             Keyspace::Cursors => self.load_cursor(key, value),
             Keyspace::DeadLetters => self.load_dead_letter(key, value),
@@ -502,7 +523,7 @@ impl State {
             return Err(missing("queue", row.queue.0.get().into()));
         }
         if let Some(cursor) = &row.cursor {
-            self.index_if_stuck(id, cursor);
+            self.index_cursor((row.queue, id), row.log_start(), cursor);
         }
         if let Some(queue) = self.add_partition(id, row, name) {
             queue.names.index_later(id);
@@ -551,24 +572,24 @@ impl State {
         let (id, _) = split_partition(key)?;
         let cursor = rows::cursor_from_row(value)?;
         let row = self.partitions.get(id).ok_or_else(|| missing("partition", id.0))?;
-        let queue = row.queue;
+        let (queue, start) = (row.queue, row.log_start());
         if let Some(group) =
             self.queue_mut(queue).and_then(|queue| queue.groups.get_mut(&cursor.group))
         {
             group.cursor_count += 1;
         }
-        self.index_if_stuck(id, &cursor);
+        self.index_cursor((queue, id), start, &cursor);
         self.cursor_keys.insert((id, cursor.group));
         self.cursors.insert((id, cursor.group), cursor);
         Ok(())
     }
 
     fn load_dead_letter(&mut self, key: &[u8], value: &[u8]) -> Result<(), RowError> {
-        let row: DeadLetterRow = rows::dead_letter_from_row(value)?;
+        let (row, metadata) = letters::from_row(value)?;
         let (id, letter) = (row.letter.partition, row.letter.id);
         let queue = self.partitions.get(id).ok_or_else(|| missing("partition", id.0))?.queue;
         if let Some(queue) = self.queue_mut(queue) {
-            queue.put_dead(row);
+            queue.put_dead(row, metadata);
         }
         if self.unloads_letters {
             self.unload_letter((id, letter, row_hash(key, value)));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{OptionRange, OptionValue, QUEUE_OPTIONS, QueueOption, StoredOptions};
+use super::{OptionRange, OptionValue, Preset, QUEUE_OPTIONS, QueueOption, StoredOptions};
 use crate::{RETRY_DELAY_DEFAULT_MS, Refusal};
 
 /// What a `configure` call says about one option.
@@ -90,9 +90,14 @@ impl OptionChanges {
 
     /// Applies the changes without checking the result.
     pub(crate) fn merge(&self, mut options: StoredOptions) -> StoredOptions {
+        if let Some(preset) = self.values.get("preset") {
+            let preset = preset.clone().and_then(|name| Preset::try_from(name).ok());
+            options = options.with_preset(preset.unwrap_or_default());
+        }
+        let defaults = options.retry.preset.defaults();
         for option in QUEUE_OPTIONS {
             let Some(value) = self.values.get(option.name) else { continue };
-            let mut value = value.clone().unwrap_or_else(|| option.default_value());
+            let mut value = value.clone().unwrap_or_else(|| (option.get)(&defaults));
             if let (OptionRange::Clamped(min, max), OptionValue::Number(number)) =
                 (option.range, &mut value)
             {

@@ -75,6 +75,8 @@ pub enum OptionRange {
     Label(usize),
     /// At most this many letters, digits, dots, underscores and hyphens.
     Identifier(usize),
+    /// One of these names.
+    OneOf(&'static [&'static str]),
 }
 
 /// The value of an option.
@@ -191,6 +193,9 @@ impl QueueOption {
                 if text.len() > max || !text.bytes().all(is_plain) =>
             {
                 format!("{name} must match [A-Za-z0-9._-]{{0,{max}}}")
+            }
+            (OptionRange::OneOf(names), OptionValue::Text(text)) if !names.contains(&&**text) => {
+                format!("{name} must be \"{}\"", names.join("\" or \""))
             }
             _ => return Ok(()),
         }))

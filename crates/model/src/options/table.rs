@@ -4,13 +4,13 @@
 //! order. A row is `setter: kind = default => stored field { other fields of QueueOption }`, and its comment is the description
 //! that users read. CONTRIBUTING.md has the steps for adding one.
 
-use super::OptionRange::{Between, Clamped, Floor, Identifier, Label};
+use super::OptionRange::{Between, Clamped, Floor, Identifier, Label, OneOf};
 use super::OptionUnit::{Milliseconds, Seconds};
 use super::{
-    LEASE_TIME_DEFAULT, OptionChanges, OptionKind, QueueOption, SINK_HOLD_MAX_SECONDS_DEFAULT,
-    StoredOptions,
+    LEASE_TIME_DEFAULT, OnRetriesExhausted, OptionChanges, OptionKind, Preset, QueueOption,
+    SINK_HOLD_MAX_SECONDS_DEFAULT, StoredOptions,
 };
-use crate::{DELIVERY_VERSION, RETRY_DELAY_DEFAULT_MS};
+use crate::{DELIVERY_VERSION, EXTENSION_VERSION, RETRY_DELAY_DEFAULT_MS};
 
 const DELIVERY: &str = "Delivery";
 const RETENTION: &str = "Retention";
@@ -28,10 +28,20 @@ mod field {
     pub(super) type Text = String;
 }
 
+/// The type of a row's field: that of its kind, or the enum that it names.
+macro_rules! field_type {
+    ($kind:ident) => {
+        field::$kind
+    };
+    ($kind:ident $choice:ident) => {
+        $choice
+    };
+}
+
 macro_rules! queue_options {
     ($(
         $(#[doc = $doc:literal])+
-        $setter:ident: $kind:ident = $default:expr => $part:ident.$field:ident { $($key:ident: $value:expr,)+ }
+        $setter:ident: $kind:ident $(as $choice:ident)? = $default:expr => $part:ident.$field:ident { $($key:ident: $value:expr,)+ }
     )+) => {
         /// Every queue option.
         pub static QUEUE_OPTIONS: &[QueueOption] = &[$(QueueOption {
@@ -61,7 +71,7 @@ macro_rules! queue_options {
         impl OptionChanges {$(
             $(#[doc = $doc])+
             #[must_use]
-            pub fn $setter(self, value: field::$kind) -> Self {
+            pub fn $setter(self, value: field_type!($kind $($choice)?)) -> Self {
                 self.with(Row::$setter as usize, value.into())
             }
         )+}
@@ -69,13 +79,19 @@ macro_rules! queue_options {
 }
 
 queue_options! {
+    /// `recommended` replaces the defaults of the other options with safer ones, starts new groups at the oldest message, replays
+    /// dead letters to the failed group only, and refuses unknown ack words. If it is not set, the node's default applies.
+    preset: Text as Preset = Preset::None => retry.preset {
+        name: "preset", title: "Preset", section: Some(DELIVERY),
+        flag: Some("preset"), range: OneOf(Preset::NAMES), cluster_version: EXTENSION_VERSION,
+    }
     /// How long a consumer has to ack a message before it is redelivered. A queue that is created by its first use starts with
     /// one minute.
     lease_time: Integer = LEASE_TIME_DEFAULT => base.lease_time {
         name: "leaseTime", title: "Lease time", section: Some(DELIVERY),
         flag: Some("lease-time"), unit: Some(Seconds), range: Floor(1),
     }
-    /// Retries after `failed` acks. The next failure dead-letters the message.
+    /// Retries of each message after `failed` acks. Its next failure exhausts the message.
     retry_limit: Integer = 3 => base.retry_limit {
         name: "retryLimit", title: "Retry limit", section: Some(DELIVERY),
         flag: Some("retry-limit"), range: Floor(0),
@@ -104,6 +120,12 @@ queue_options! {
     max_deliveries: Unsigned = 0 => retry.max_deliveries {
         name: "maxDeliveries", title: "Delivery limit", section: Some(DELIVERY),
         flag: Some("max-deliveries"), cluster_version: DELIVERY_VERSION,
+    }
+    /// What happens to a message that runs out of retries or deliveries. With `dlq` it becomes a dead letter, and later messages
+    /// overtake it. With `hold` its partition stops for that group until it is unblocked.
+    on_retries_exhausted: Text as OnRetriesExhausted = OnRetriesExhausted::DeadLetter => retry.on_retries_exhausted {
+        name: "onRetriesExhausted", title: "After the last retry", section: Some(DELIVERY),
+        flag: Some("on-retries-exhausted"), range: OneOf(OnRetriesExhausted::NAMES), cluster_version: EXTENSION_VERSION,
     }
     /// Keep a message that runs out of retries as a dead letter. It is dropped if this option and the next are both off.
     dead_letter_queue: Boolean = true => base.dead_letter_queue {

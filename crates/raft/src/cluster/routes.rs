@@ -113,6 +113,10 @@ impl Routes {
                 };
                 return Ok(self.qlog.log_of(queue, Some(append.id)));
             }
+            Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect.owner().queue() {
+                Some((tenant, queue)) => return Ok(of_queue(tenant, queue)),
+                None => effect.owner().partition(),
+            },
             Effect::CursorSet(set) => set.id,
             Effect::Watermark(marks) => marks.id,
             Effect::PartitionDelete { id }

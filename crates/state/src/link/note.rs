@@ -1,7 +1,5 @@
 //! Facts about the link that an entry carries as the outcome of its last command. They need cluster version 8.
 //!
-//! A build of version 7 ignores outcomes that it does not know, so a standby of that version can copy such an entry.
-//!
 //! | tag | body, in the encoding of rows |
 //! | --- | --- |
 //! | 0xF040 | the fence: 0 if it was set by hand, or 1 + the last entry that the other cluster copied |

@@ -1,0 +1,325 @@
+//! Effects that were added with cluster version 8, and their encoding. Unlike [`crate::Effect`], this enum can grow.
+//!
+//! | kind | body |
+//! | --- | --- |
+//! | 0x8100 | partition u64, group, ranges (first u64, last u64, count u32), opt (offset u64, attempt u32, time i64, error, held bool) |
+//! | 0x8101 | partition u64, group, holder |
+//! | 0x8102 | tenant, queue, opt group, opt partition, opt i64 since |
+//! | 0x8110 | partition u64, group, first u64, last u64, reason u8 |
+//! | 0x8111 | partition u64, dead letter id, opt trace id, opt producer subject |
+//! | 0x8112 | partition u64, original offset u64, copy offset u64, copy's message id |
+
+use std::sync::Arc;
+
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+
+use crate::codec::{DecodeError, Put, Take, length};
+use crate::{DeliveryEffect, Effect, Failure, Failures};
+use crate::{MessageMetadata, PassReason, PassedRange, SharedCopy};
+
+/// The cluster version from which entries may hold an [`ExtensionEffect`].
+pub const EXTENSION_VERSION: u32 = 8;
+
+pub(crate) const FIRST_KIND: u16 = 0x8100;
+pub(crate) const LAST_KIND: u16 = 0x81ff;
+const CURSOR_FAILURES: u16 = 0x8100;
+const LEASE_HOLDER: u16 = 0x8101;
+const PAUSE: u16 = 0x8102;
+const CURSOR_PASSED: u16 = 0x8110;
+const LETTER_METADATA: u16 = 0x8111;
+const SHARED_COPY: u16 = 0x8112;
+
+/// The encoded size of a [`crate::FailedRange`].
+const RANGE_LEN: usize = 20;
+
+/// An effect that needs cluster version 8.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExtensionEffect {
+    /// Sets the failures of a cursor. It follows the cursor's `CursorSet`, which clears them.
+    CursorFailures {
+        /// The partition.
+        id: PartitionId,
+        /// Group name.
+        group: Arc<str>,
+        /// The failures.
+        failures: Arc<Failures>,
+    },
+    /// Names the consumer that has a cursor's lease. It follows the cursor's `CursorSet`, which clears the name.
+    LeaseHolder {
+        /// The partition.
+        id: PartitionId,
+        /// Group name.
+        group: Arc<str>,
+        /// A description for operators.
+        holder: Arc<str>,
+    },
+    /// Pauses or resumes deliveries. Repeating it changes nothing.
+    Pause {
+        /// The tenant.
+        tenant: Tenant,
+        /// Queue name.
+        queue: String,
+        /// What is paused or resumed.
+        scope: PauseScope,
+        /// The time of the pause; `None` resumes.
+        since: Option<Micros>,
+    },
+    /// Records messages that a group did not complete. Offsets above its cursor are ignored, and so is a group without one.
+    CursorPassed {
+        /// The partition.
+        id: PartitionId,
+        /// Group name.
+        group: Arc<str>,
+        /// The messages.
+        range: PassedRange,
+    },
+    /// Completes a dead letter. It follows the letter's `DlqInsert` in the same entry.
+    LetterMetadata {
+        /// The partition.
+        id: PartitionId,
+        /// The dead letter.
+        letter: Uuid,
+        /// The optional fields of its message.
+        metadata: MessageMetadata,
+    },
+    /// Records that a message was replayed to all groups. It follows the copy's `Append`.
+    SharedCopy {
+        /// The partition.
+        id: PartitionId,
+        /// The message that failed.
+        original: Offset,
+        /// Its copy.
+        copy: SharedCopy,
+    },
+}
+
+/// The part of a queue that a pause covers. The default is all of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PauseScope {
+    /// One group, or all. Never empty.
+    pub group: Option<String>,
+    /// One partition, or all. Never empty.
+    pub partition: Option<String>,
+}
+
+impl PauseScope {
+    /// The arguments are the fields of the same names.
+    pub fn new(group: Option<String>, partition: Option<String>) -> Self {
+        Self { group, partition }
+    }
+
+    /// Whether some group and partition are in both scopes.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let meet = |a: &Option<String>, b: &Option<String>| a.is_none() || b.is_none() || a == b;
+        meet(&self.group, &other.group) && meet(&self.partition, &other.partition)
+    }
+}
+
+/// Decides in which log an effect is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EffectOwner<'a> {
+    queue: Option<(Tenant, &'a str)>,
+    partition: PartitionId,
+}
+
+impl<'a> EffectOwner<'a> {
+    /// The queue, if the effect is stored in the queue's own log.
+    pub fn queue(self) -> Option<(Tenant, &'a str)> {
+        self.queue
+    }
+
+    /// Otherwise, the partition whose log stores it.
+    pub fn partition(self) -> PartitionId {
+        self.partition
+    }
+
+    fn of_queue(tenant: Tenant, queue: &'a str) -> Self {
+        Self { queue: Some((tenant, queue)), partition: PartitionId(0) }
+    }
+
+    fn of_partition(partition: PartitionId) -> Self {
+        Self { queue: None, partition }
+    }
+}
+
+impl From<ExtensionEffect> for Effect {
+    fn from(effect: ExtensionEffect) -> Self {
+        Self::Delivery(DeliveryEffect::Extension(effect))
+    }
+}
+
+impl ExtensionEffect {
+    /// What the effect belongs to. It must agree with the route that the planner gives the effect.
+    pub fn owner(&self) -> EffectOwner<'_> {
+        match self {
+            Self::CursorPassed { id, .. }
+            | Self::LetterMetadata { id, .. }
+            | Self::SharedCopy { id, .. }
+            | Self::CursorFailures { id, .. }
+            | Self::LeaseHolder { id, .. } => EffectOwner::of_partition(*id),
+            Self::Pause { tenant, queue, .. } => EffectOwner::of_queue(*tenant, queue),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::CursorFailures { .. } => "cursor failures",
+            Self::LeaseHolder { .. } => "lease holder",
+            Self::Pause { .. } => "pause",
+            Self::CursorPassed { .. } => "passed messages",
+            Self::LetterMetadata { .. } => "dead letter metadata",
+            Self::SharedCopy { .. } => "replayed copy",
+        }
+    }
+
+    pub(crate) fn kind(&self) -> u16 {
+        match self {
+            Self::CursorFailures { .. } => CURSOR_FAILURES,
+            Self::LeaseHolder { .. } => LEASE_HOLDER,
+            Self::Pause { .. } => PAUSE,
+            Self::CursorPassed { .. } => CURSOR_PASSED,
+            Self::LetterMetadata { .. } => LETTER_METADATA,
+            Self::SharedCopy { .. } => SHARED_COPY,
+        }
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::CursorFailures { id, group, failures } => {
+                out.put_u64(id.0);
+                out.put_text(group);
+                failures_to_bytes(failures, out);
+            }
+            Self::LeaseHolder { id, group, holder } => {
+                out.put_u64(id.0);
+                out.put_text(group);
+                out.put_text(holder);
+            }
+            Self::Pause { tenant, queue, scope, since } => {
+                out.put_tenant(*tenant);
+                out.put_text(queue);
+                out.put_opt_text(scope.group.as_deref());
+                out.put_opt_text(scope.partition.as_deref());
+                out.put_opt_i64(since.map(|time| time.0));
+            }
+            Self::CursorPassed { id, group, range } => {
+                out.put_u64(id.0);
+                out.put_text(group);
+                out.put_u64(range.first.0);
+                out.put_u64(range.last.0);
+                out.put_u8(range.reason as u8);
+            }
+            Self::LetterMetadata { id, letter, metadata } => {
+                out.put_u64(id.0);
+                out.put_uuid(*letter);
+                out.put_opt_uuid(metadata.trace_id);
+                out.put_opt_text(metadata.producer_sub.as_deref());
+            }
+            Self::SharedCopy { id, original, copy } => {
+                out.put_u64(id.0);
+                out.put_u64(original.0);
+                out.put_u64(copy.offset.0);
+                out.put_uuid(copy.message_id);
+            }
+        }
+    }
+
+    pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
+        let name = |body: &mut Take<'_>| body.text("name").map(str::to_owned);
+        Ok(match kind {
+            CURSOR_FAILURES => Self::CursorFailures {
+                id: PartitionId(body.u64("partition id")?),
+                group: body.text("group")?.into(),
+                failures: Arc::new(take_failures(body)?),
+            },
+            LEASE_HOLDER => Self::LeaseHolder {
+                id: PartitionId(body.u64("partition id")?),
+                group: body.text("group")?.into(),
+                holder: body.text("holder")?.into(),
+            },
+            PAUSE => Self::Pause {
+                tenant: body.tenant()?,
+                queue: body.text("queue")?.to_owned(),
+                scope: PauseScope::new(
+                    body.option("group", name)?,
+                    body.option("partition", name)?,
+                ),
+                since: body.option("since", |body| body.i64("time").map(Micros))?,
+            },
+            CURSOR_PASSED => Self::CursorPassed {
+                id: PartitionId(body.u64("partition id")?),
+                group: body.text("group")?.into(),
+                range: take_passed(body)?,
+            },
+            LETTER_METADATA => Self::LetterMetadata {
+                id: PartitionId(body.u64("partition id")?),
+                letter: body.uuid("dead letter id")?,
+                metadata: MessageMetadata::new(
+                    body.option("trace id", |body| body.uuid("trace id"))?,
+                    body.option("producer", name)?,
+                ),
+            },
+            SHARED_COPY => Self::SharedCopy {
+                id: PartitionId(body.u64("partition id")?),
+                original: Offset(body.u64("original offset")?),
+                copy: SharedCopy::new(Offset(body.u64("copy offset")?), body.uuid("message id")?),
+            },
+            _ => return Err(DecodeError::Unknown { what: "effect kind", found: kind.into() }),
+        })
+    }
+}
+
+/// Appends the encoding that the log and the checkpoint share.
+pub fn failures_to_bytes(failures: &Failures, out: &mut Vec<u8>) {
+    out.put_u32(length(failures.counts.ranges().len()));
+    for range in failures.counts.ranges() {
+        out.put_u64(range.first.0);
+        out.put_u64(range.last.0);
+        out.put_u32(range.count);
+    }
+    out.put_bool(failures.last.is_some());
+    if let Some(last) = &failures.last {
+        out.put_u64(last.offset.0);
+        out.put_u32(last.attempt);
+        out.put_i64(last.at.0);
+        out.put_text(&last.error);
+        out.put_bool(last.is_held);
+    }
+}
+
+/// Reads what [`failures_to_bytes`] wrote at the start of `bytes`, and returns how many bytes it took.
+///
+/// # Errors
+/// The bytes are short or invalid.
+pub fn failures_from_bytes(bytes: &[u8]) -> Result<(Failures, usize), DecodeError> {
+    let mut take = Take::new(bytes);
+    Ok((take_failures(&mut take)?, take.at()))
+}
+
+fn take_failures(body: &mut Take<'_>) -> Result<Failures, DecodeError> {
+    let mut failures = Failures::default();
+    body.list("failed ranges", RANGE_LEN, |body| {
+        let (first, last) = (Offset(body.u64("first offset")?), Offset(body.u64("last offset")?));
+        failures.counts.push(first, last, body.u32("failures")?);
+        Ok(())
+    })?;
+    failures.last = body.option("last failure", |body| {
+        Ok(Failure {
+            offset: Offset(body.u64("offset")?),
+            attempt: body.u32("attempt")?,
+            at: Micros(body.i64("time")?),
+            error: body.text("error")?.into(),
+            is_held: body.bool("held")?,
+        })
+    })?;
+    Ok(failures)
+}
+
+fn take_passed(body: &mut Take<'_>) -> Result<PassedRange, DecodeError> {
+    let (first, last) = (Offset(body.u64("first offset")?), Offset(body.u64("last offset")?));
+    let found = body.u8("reason")?;
+    let unknown = DecodeError::Unknown { what: "reason", found: found.into() };
+    Ok(PassedRange { first, last, reason: PassReason::numbered(found).ok_or(unknown)? })
+}

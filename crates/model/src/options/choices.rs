@@ -1,0 +1,138 @@
+//! The options whose value is one of a few names.
+
+use super::{LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OptionValue, QUEUE_OPTIONS, StoredOptions};
+
+/// Declares an enum with its names in the API and its stored numbers, which are the positions. The first variant is the default.
+macro_rules! choice {
+    ($(#[doc = $doc:literal])+ $type:ident { $($(#[$attribute:meta])+ $variant:ident = $name:literal,)+ }) => {
+        $(#[doc = $doc])+
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum $type { $($(#[$attribute])+ $variant,)+ }
+
+        impl $type {
+            /// The names in the API.
+            pub const NAMES: &[&str] = &[$($name),+];
+
+            /// The name in the API.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)+ }
+            }
+
+            /// The value with this name.
+            pub fn named(name: &str) -> Option<Self> {
+                [$(Self::$variant),+].into_iter().find(|value| value.name() == name)
+            }
+
+            /// The value that is stored as this number.
+            pub fn numbered(number: u8) -> Option<Self> {
+                [$(Self::$variant),+].get(usize::from(number)).copied()
+            }
+        }
+
+        impl From<$type> for OptionValue {
+            fn from(value: $type) -> Self {
+                Self::Text(value.name().to_owned())
+            }
+        }
+
+        impl TryFrom<OptionValue> for $type {
+            type Error = ();
+
+            fn try_from(value: OptionValue) -> Result<Self, ()> {
+                Self::named(&String::try_from(value)?).ok_or(())
+            }
+        }
+    };
+}
+
+choice! {
+    /// What happens to a message that has run out of retries or deliveries.
+    OnRetriesExhausted {
+        /// It becomes a dead letter, or is dropped, and the partition continues.
+        #[default]
+        DeadLetter = "dlq",
+        /// The partition stops at it.
+        Hold = "hold",
+    }
+}
+
+choice! {
+    /// A set of defaults for a queue.
+    Preset {
+        /// Those of Queen MQ.
+        #[default]
+        None = "none",
+        /// Those that lose no work in a short outage.
+        Recommended = "recommended",
+    }
+}
+
+impl Preset {
+    /// The options of a queue that names only this preset.
+    pub fn defaults(self) -> StoredOptions {
+        let mut options = StoredOptions::default();
+        if self == Self::Recommended {
+            options.base.retry_limit = 10;
+            let retry = &mut options.retry;
+            (retry.backoff, retry.delay_max_ms, retry.jitter) = (2000, 300_000, 200);
+            (retry.max_deliveries, retry.preset) = (20, self);
+        }
+        options
+    }
+}
+
+impl StoredOptions {
+    /// Changes the preset. Options that have the old preset's default get the new one's, and the others keep their values.
+    #[must_use]
+    pub fn with_preset(mut self, preset: Preset) -> Self {
+        if preset == self.retry.preset {
+            return self;
+        }
+        let (old, new) = (self.retry.preset.defaults(), preset.defaults());
+        for option in QUEUE_OPTIONS {
+            if (option.get)(&self) == (option.get)(&old) {
+                (option.set)(&mut self, (option.get)(&new));
+            }
+        }
+        // Only a queue that was created by its first use stores no hold period.
+        let is_implicit = self.base.retention_sink_hold_max_seconds == 0;
+        if preset == Preset::Recommended
+            && is_implicit
+            && self.base.lease_time == LEASE_TIME_IMPLICIT
+        {
+            self.base.lease_time = LEASE_TIME_DEFAULT;
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{KINDS_VERSION, OptionChanges, Patch, QueueOption, QueueOptions, RetryOptions};
+
+    fn applied(changes: &OptionChanges, stored: &StoredOptions) -> StoredOptions {
+        changes.apply(stored, false, KINDS_VERSION).unwrap()
+    }
+
+    #[test]
+    fn a_preset_changes_only_defaults() {
+        let (plain, changes) = (StoredOptions::default(), OptionChanges::default);
+        let own = applied(&changes().retry_limit(5).lease_time(60), &plain);
+        let on = applied(&changes().preset(Preset::Recommended).max_deliveries(0), &own);
+        assert_eq!((on.base.retry_limit, on.base.lease_time), (5, 60));
+        assert_eq!((on.retry.backoff, on.retry.max_deliveries), (2000, 0));
+        assert_eq!(applied(&changes().preset(Preset::Recommended), &on), on);
+        assert_eq!(applied(&changes().preset(Preset::None), &on), own);
+        let mut reset = changes();
+        reset.set(QueueOption::named("retryLimit").unwrap(), Patch::Reset).unwrap();
+        assert_eq!(applied(&reset, &on).base.retry_limit, 10);
+    }
+
+    #[test]
+    fn a_queue_from_a_first_use_gets_the_lease_time_of_a_configured_one() {
+        let implicit = StoredOptions::new(QueueOptions::implicit("q"), RetryOptions::default());
+        assert_eq!(implicit.with_preset(Preset::Recommended).base.lease_time, LEASE_TIME_DEFAULT);
+    }
+}

@@ -1,0 +1,74 @@
+//! Applies and describes the effects of cluster version 8.
+
+use queen_model::ExtensionEffect;
+
+use crate::cut::RowKey;
+use crate::describe::{Field, number, text};
+use crate::tables::State;
+
+impl State {
+    pub(crate) fn apply_extension(&mut self, effect: &ExtensionEffect) -> Result<(), String> {
+        let no_cursor = |id, group| format!("group {group} has no cursor in partition {id}");
+        match effect {
+            ExtensionEffect::CursorFailures { id, group, failures } => {
+                self.set_failures(*id, group, failures).ok_or_else(|| no_cursor(id, group))
+            }
+            ExtensionEffect::LeaseHolder { id, group, holder } => {
+                let cursor = self.cursor_mut(*id, group).ok_or_else(|| no_cursor(id, group))?;
+                cursor.busy.get_or_insert_default().holder = Some(holder.clone());
+                Ok(())
+            }
+            ExtensionEffect::Pause { tenant, queue, scope, since } => {
+                let number = self.queue(*tenant, queue).ok_or("the queue does not exist")?.number;
+                self.touch(&RowKey::Queue(number));
+                self.queue_mut(number).ok_or("the queue does not exist")?.pauses.set(scope, *since);
+                Ok(())
+            }
+            ExtensionEffect::CursorPassed { id, group, range } => {
+                self.add_passed(*id, group, range);
+                Ok(())
+            }
+            ExtensionEffect::LetterMetadata { id, letter, metadata } => self
+                .set_letter_metadata(*id, *letter, metadata)
+                .ok_or_else(|| format!("dead letter {letter} is not new")),
+            ExtensionEffect::SharedCopy { id, original, copy } => {
+                self.add_copy(*id, *original, *copy)
+            }
+            _ => Err("this build cannot apply the effect".to_owned()),
+        }
+    }
+}
+
+pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
+    match effect {
+        ExtensionEffect::CursorFailures { id, group, failures } => vec![
+            ("partition", number(id.0)),
+            ("group", text(group)),
+            ("failures", text(format_args!("{failures:?}"))),
+        ],
+        ExtensionEffect::LeaseHolder { id, group, holder } => {
+            vec![("partition", number(id.0)), ("group", text(group)), ("holder", text(holder))]
+        }
+        ExtensionEffect::Pause { tenant, queue, scope, since } => vec![
+            ("tenant", text(tenant)),
+            ("queue", text(queue)),
+            (if since.is_some() { "paused" } else { "resumed" }, text(format_args!("{scope:?}"))),
+        ],
+        ExtensionEffect::CursorPassed { id, group, range } => vec![
+            ("partition", number(id.0)),
+            ("group", text(group)),
+            ("passed", text(format_args!("{range:?}"))),
+        ],
+        ExtensionEffect::LetterMetadata { id, letter, metadata } => vec![
+            ("partition", number(id.0)),
+            ("id", text(letter)),
+            ("metadata", text(format_args!("{metadata:?}"))),
+        ],
+        ExtensionEffect::SharedCopy { id, original, copy } => vec![
+            ("partition", number(id.0)),
+            ("offset", number(original.0)),
+            ("copyOffset", number(copy.offset.0)),
+        ],
+        _ => Vec::new(),
+    }
+}
