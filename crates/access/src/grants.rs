@@ -92,7 +92,7 @@ impl fmt::Display for Quoted<'_> {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize)]
 struct QueueGrant {
     allow: Vec<Action>,
     queue: Pattern,
@@ -100,7 +100,7 @@ struct QueueGrant {
     group: Pattern,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize)]
 struct KeyGrant {
     may_write: bool,
     namespace: Pattern,
@@ -122,6 +122,11 @@ pub struct Grants {
 }
 
 impl Grants {
+    /// A text that only equal grants share. Stored idempotency keys depend on it, so it must not change between releases.
+    pub fn identity(&self) -> String {
+        serde_json::json!([self.queues, self.keys]).to_string()
+    }
+
     /// Binds grants to the caller's subject.
     ///
     /// # Errors
@@ -161,6 +166,15 @@ impl Grants {
                 && resource.queue.within(&grant.queue)
                 && resource.partition.within(&grant.partition)
                 && resource.group.within(&grant.group)
+        })
+    }
+
+    /// Whether a consume grant has a `group` restriction that this group satisfies.
+    pub(crate) fn names_group(&self, group: &str) -> bool {
+        self.queues.iter().any(|grant| {
+            grant.allow.contains(&Action::Consume)
+                && grant.group.matches(group)
+                && !grant.group.matches_all_from("")
         })
     }
 

@@ -4,11 +4,14 @@
     reason = "each method fails like the broker's method of the same name, or with `Forbidden`"
 )]
 
+mod control;
 mod ephemeral;
 pub(crate) mod kafka;
 mod listings;
 mod manage;
 mod messages;
+mod options;
+mod partition_ids;
 mod reads;
 mod state;
 mod streams;

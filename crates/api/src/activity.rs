@@ -58,6 +58,10 @@ pub struct PartitionLagQuery {
 pub enum LagReason {
     /// A consumer holds the lease until this time.
     Leased(Micros),
+    /// The message has run out of retries, and waits for an operator.
+    Held,
+    /// An operator has paused deliveries.
+    Paused,
     /// A failed message is retried at this time.
     Backoff(Micros),
     /// `delayedProcessing` or `windowBuffer` holds the message until this time.

@@ -79,13 +79,18 @@ pub struct PopRequest {
 pub struct ConsumeRequest {
     /// The basic parameters.
     pub pop: PopRequest,
-    /// A pop by labels skips the queues that this filter does not allow as a whole.
+    /// A pop by labels skips the queues that this filter does not allow as a whole. A pop by partition does not subscribe its
+    /// group to such a queue.
     pub filter: Option<Arc<dyn PartitionFilter>>,
+    /// Whether [`PopRequest::subscribe`] is only the node's default, which a queue's preset overrides.
+    pub is_default_start: bool,
+    /// Describes the consumer to operators while it holds the lease.
+    pub holder: Option<Arc<str>>,
 }
 
 impl From<PopRequest> for ConsumeRequest {
     fn from(pop: PopRequest) -> Self {
-        Self { pop, filter: None }
+        Self { pop, filter: None, is_default_start: false, holder: None }
     }
 }
 
@@ -122,7 +127,7 @@ pub struct Claim {
     pub partition_id: PartitionId,
     /// The partition's name.
     pub partition: Arc<str>,
-    /// 1, or one more than the previous leased delivery that started at the same offset.
+    /// The delivery attempt of the first message, from 1.
     pub attempt: u32,
     /// At least one.
     pub messages: Vec<Message>,
@@ -205,14 +210,18 @@ pub struct Ack {
     pub transaction_id: String,
     /// `None`: what the request sent is not a partition id.
     pub partition_id: Option<PartitionId>,
+    /// The partition, if the request names it by UUID. `queen_access::Scoped` sets `partition_id` from it.
+    pub partition_uuid: Option<Uuid>,
     /// The text as sent; `None` is an unfenced ack. A text that is no UUID fences and matches no lease.
     pub lease: Option<String>,
     /// The verdict.
     pub status: AckStatus,
-    /// Reason, recorded when the message is dead-lettered.
+    /// Why it failed. Operators see it while the message blocks its partition, and in its dead letter.
     pub error: Option<String>,
     /// The redelivery delay that replaces the queue's policy.
     pub delay_ms: Option<u32>,
+    /// The start of the request's status word, if it is not a documented one and [`Ack::status`] was inferred from it.
+    pub unknown_status: Option<String>,
 }
 
 impl Ack {
@@ -223,7 +232,27 @@ impl Ack {
         lease: Option<String>,
         status: AckStatus,
     ) -> Self {
-        Self { transaction_id, partition_id, lease, status, error: None, delay_ms: None }
+        Self {
+            transaction_id,
+            partition_id,
+            partition_uuid: None,
+            lease,
+            status,
+            error: None,
+            delay_ms: None,
+            unknown_status: None,
+        }
+    }
+
+    /// Names the partition in either of its forms.
+    #[must_use]
+    pub fn with_partition(self, partition: Option<crate::PartitionRef>) -> Self {
+        let (partition_id, partition_uuid) = match partition {
+            Some(crate::PartitionRef::Number(id)) => (Some(id), None),
+            Some(crate::PartitionRef::Uuid(uuid)) => (None, Some(uuid)),
+            None => (None, None),
+        };
+        Self { partition_id, partition_uuid, ..self }
     }
 
     /// Sets [`Ack::error`].

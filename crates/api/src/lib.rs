@@ -10,8 +10,10 @@ mod backup;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
 mod consume;
+mod control;
 mod dead_letters;
 mod depth;
+pub mod encryption;
 pub mod ephemeral;
 mod error;
 mod fetch;
@@ -23,6 +25,7 @@ mod health;
 mod kv;
 mod letters;
 mod members;
+mod message_status;
 mod messages;
 mod monitoring;
 pub mod offload;
@@ -54,6 +57,10 @@ pub use consume::{
     ConsumeRequest, Extended, FramedClaim, FramedRecord, LeaseExtension, Message,
     PARTITIONS_DEFAULT, PopAnswer, PopRequest, PopTarget, Subscribe,
 };
+pub use control::{
+    CursorName, CursorStatus, HeldGroup, LeaseRelease, Pause, PauseChange, PauseChanged, StopQuery,
+    Unblock, Unblocked,
+};
 pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetter, DeadLetterPage, DeadLetterQuery};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
 pub use error::CallError;
@@ -72,8 +79,10 @@ pub use health::{Health, MemoryPressure, Place};
 pub use kv::{INTERNAL_TENANT, KvNamespace, KvPage, KvQuery, KvRow};
 pub use letters::{
     LetterRef, LetterSelect, Replay, ReplayEnd, ReplayRequest, ReplayTo, Seek, SeekTo,
+    replays_to_failed_group,
 };
 pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
+pub use message_status::{DeliveryStatus, GroupReport, MessageList, MessageReport, SkipReason};
 pub use messages::{
     ConsumeMode, DamagedMessages, MESSAGES_DEPTH_MAX, MessageDetail, MessageGroup, MessagePage,
     MessageQuery, MessageRow, MessageStatus, PartitionRef,
@@ -86,7 +95,7 @@ pub use queen_cluster_types::{
     LinkChange, LinkDetail, LinkError, LinkStatus, OtherCluster, PeerStats, ReaderStatus, Refused,
     Skipped, Traffic, WriteHold,
 };
-pub use queen_planner::consume::{BatchSettled, BatchStep};
+pub use queen_planner::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
 pub use queen_planner::kafka;
 pub use queen_planner::kv::{
     Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvRefused, KvResult, Number,
@@ -114,7 +123,8 @@ pub use streams::{
 pub use timers::{TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
 pub use transaction::{
-    CommitRequest, GroupAck, PositionSet, Rollback, RollbackReason, TransactionAnswer,
+    CommitRequest, GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason,
+    TransactionAnswer,
 };
 pub use writes::Api;
 

@@ -1,8 +1,9 @@
 //! Reads of the applied state: nothing here changes anything, and nothing waits for the core.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
-use queen_record::ids::{PartitionId, Tenant};
+use queen_record::ids::{PartitionId, Tenant, Uuid};
 
 use super::monitoring::{LagReport, Limited, QueueTotals};
 use super::{
@@ -99,6 +100,20 @@ pub trait Reads: Send + Sync + 'static {
         None
     }
 
+    /// Why a push to this queue would be stored in plain text although encryption was asked for, from memory only.
+    fn encryption_gap(
+        &self,
+        _tenant: Tenant,
+        _queue: &str,
+    ) -> Option<crate::encryption::EncryptionGap> {
+        None
+    }
+
+    /// The source queue of the stream query with this ID, from memory only.
+    fn query_source_by_id(&self, _tenant: Tenant, _id: Uuid) -> Option<String> {
+        None
+    }
+
     /// The source queue of the stream query with this name, from memory only.
     fn query_source(&self, _tenant: Tenant, _name: &str) -> Option<String> {
         None
@@ -141,6 +156,34 @@ pub trait Reads: Send + Sync + 'static {
         partition: PartitionRef,
         transaction_id: String,
     ) -> impl Future<Output = Result<Option<MessageDetail>, CallError>> + Send;
+
+    /// Like [`Reads::message`], with the status for each group.
+    fn message_report(
+        &self,
+        tenant: Tenant,
+        partition: PartitionRef,
+        transaction_id: String,
+    ) -> impl Future<Output = Result<Option<super::MessageReport>, CallError>> + Send {
+        async move { Ok(self.message(tenant, partition, transaction_id).await?.map(Into::into)) }
+    }
+
+    /// Like [`Reads::messages_limited`], with every status. `status` replaces the query's own.
+    fn list_messages(
+        &self,
+        query: MessageQuery,
+        status: Option<super::DeliveryStatus>,
+    ) -> impl Future<Output = Result<Limited<super::MessageList>, CallError>> + Send {
+        fallback::list_messages(self, query, status)
+    }
+
+    /// The numbers of a tenant's partitions with these UUIDs, from memory only. Those that do not exist are left out.
+    fn partition_numbers(
+        &self,
+        _tenant: Tenant,
+        _uuids: &BTreeSet<Uuid>,
+    ) -> BTreeMap<Uuid, PartitionId> {
+        BTreeMap::new()
+    }
 
     /// The namespaces of keys.
     fn kv_namespaces(

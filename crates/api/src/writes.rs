@@ -10,12 +10,14 @@ use queen_record::ids::{Micros, Tenant, Uuid};
 use crate::compat::fallback;
 use crate::{
     AckAnswer, Acks, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
-    CommitRequest, Compared, Configured, ConsumeRequest, CycleAnswer, DeadLetterQuery,
-    DemotionToken, Extended, GroupDeleted, Health, KvOp, KvOutcome, LeaseExtension, LetterSelect,
-    LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Place,
+    CommitRequest, Compared, Configured, ConsumeRequest, CursorName, CursorStatus, CycleAnswer,
+    DeadLetterQuery, DemotionToken, Extended, GroupDeleted, Health, HeldGroup, KvOp, KvOutcome,
+    LeaseExtension, LeaseRelease, LetterSelect, LinkChange, LinkError, LinkStatus, Members,
+    MembersChange, MembersError, MemoryPressure, Pause, PauseChange, PauseChanged, Place,
     PopAnswer, PushAnswer, PushBatch, QueryCycle, QueueChange, QuietClaim, QuietClaimed, Reads,
-    Registered, Registration, Replay, ReplayRequest, RequestId, Seek, StuckPartitions, Switches,
-    TimerOp, TimerResult, Trace, TransactionAnswer, WriteHold, ephemeral,
+    Registered, Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery, StuckPartitions,
+    Switches, TimerOp, TimerResult, Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
+    ephemeral,
 };
 
 /// The broker, as a front end sees it: what changes something, beside the reads.
@@ -106,6 +108,48 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     /// Up to `limit` stuck partitions of one tenant, or of all.
     fn stuck_partitions(&self, _tenant: Option<Tenant>, _limit: usize) -> StuckPartitions {
         StuckPartitions::default()
+    }
+
+    /// What is known about a group's next message in a partition, from memory only; `None` if the partition does not exist.
+    fn cursor_status(&self, _cursor: &CursorName) -> Option<CursorStatus> {
+        None
+    }
+
+    /// The held partitions, from memory only.
+    fn held_partitions(&self, _query: &StopQuery) -> Vec<HeldGroup> {
+        Vec::new()
+    }
+
+    /// The pauses, from memory only.
+    fn pauses(&self, _query: &StopQuery) -> Vec<Pause> {
+        Vec::new()
+    }
+
+    /// Pauses or resumes deliveries; `None` if the queue does not exist.
+    fn pause(
+        &self,
+        _request: PauseChange,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<PauseChanged>, CallError>> + Send {
+        async { Err(fallback::unsupported("pausing")) }
+    }
+
+    /// Retries or dead-letters the message that blocks a partition.
+    fn unblock(
+        &self,
+        _request: Unblock,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Unblocked, CallError>> + Send {
+        async { Err(fallback::unsupported("unblocking")) }
+    }
+
+    /// Ends a lease without counting its delivery; returns how many partitions it had.
+    fn release_lease(
+        &self,
+        _request: LeaseRelease,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<u32, CallError>> + Send {
+        async { Err(fallback::unsupported("releasing a lease")) }
     }
 
     /// Carries out operations on keys, all in one step; a required condition that is lost refuses all of them.

@@ -19,8 +19,6 @@ use crate::shared::Shared;
 /// What is under way when the node stops has this long to end; then its callers get no answer.
 const FINISH_MAX: Duration = Duration::from_secs(20);
 
-/// Bytes of new dead letters that make a checkpoint due: it frees their memory.
-const CHECKPOINT_LETTER_BYTES: u64 = 8 << 20;
 /// An idle core wakes this often to notice a step of the clock.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 
@@ -131,8 +129,8 @@ impl Core {
 
     /// One round; returns how many answers left.
     fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<usize, RoundError> {
-        self.machine
-            .set_default_retry_delay(self.shared.default_retry_delay_ms.load(Ordering::Acquire));
+        let retry_delay_ms = self.shared.default_retry_delay_ms.load(Ordering::Acquire);
+        self.machine.set_queue_defaults((retry_delay_ms, *self.shared.default_preset.lock()));
         let now = self.read_clock();
         let metrics = &self.shared.metrics;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
@@ -247,7 +245,7 @@ impl Core {
         metrics.parked.set(parked as f64);
         metrics.group_logs.set(stats.logs_touched as f64 / stats.groups.max(1) as f64);
         let has_letters = self.shared.state.read().letter_bytes_to_unload()
-            >= CHECKPOINT_LETTER_BYTES
+            >= self.shared.memory.checkpoint_letter_bytes()
             && !self.shared.disk_gate.is_closed();
         if has_letters || stats.appended_bytes - self.seen.checkpoint_at >= self.checkpoint_bytes {
             self.seen.checkpoint_at = stats.appended_bytes;

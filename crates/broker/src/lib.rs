@@ -9,6 +9,7 @@ pub mod compat;
 mod core;
 mod damage;
 mod digest;
+mod encryption;
 mod ephemeral;
 mod inbox;
 mod jobs;

@@ -171,8 +171,12 @@ impl Machine {
         &self.cycle
     }
 
-    pub(crate) fn set_default_retry_delay(&mut self, delay_ms: u32) {
-        self.cycle.set_default_retry_delay(delay_ms);
+    pub(crate) fn set_queue_defaults(
+        &mut self,
+        (retry_delay_ms, preset): (u32, queen_model::Preset),
+    ) {
+        self.cycle.set_default_retry_delay(retry_delay_ms);
+        self.cycle.set_default_preset(preset);
     }
 
     /// Timers that are due wait while the disk is full, as pushes do.

@@ -105,6 +105,7 @@ impl Node {
         if let Some(queue) = opened.state.all_queues().find(wants_key) {
             vault.warn_of_plain_text(&queue.name);
         }
+        let encryption = crate::encryption::EncryptionWatch::new(&opened.state);
         let (last, term) = (opened.state.applied(), opened.state.term());
         let window_s = hash_window_s(&opened.state, options.cycle.hash_window_min_s);
         let series = EphemeralMetrics::new(recorder);
@@ -152,6 +153,7 @@ impl Node {
             applied: AtomicU64::new(last.0),
             durable: Arc::new(opened.durable.0.into()),
             default_retry_delay_ms: 0.into(),
+            default_preset: Mutex::default(),
             apply_us: Arc::default(),
             proposals_waiting: Arc::default(),
             refused: OnceLock::new(),
@@ -168,6 +170,7 @@ impl Node {
             backups: Arc::new(backups),
             disk_gate: Arc::new(disk_gate),
             memory: Memory::new(storage.memory_limit_bytes),
+            encryption,
             slow,
         });
         if options.store_scrub.at_start {

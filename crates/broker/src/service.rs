@@ -25,11 +25,12 @@ use queen_api::offload::offload;
 use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
-    Configured, ConsumeRequest, CycleAnswer, DemotionToken, Extended, GroupDeleted, Health,
-    KvAction, KvOp, KvOutcome, LeaseExtension, LetterSelect, LinkChange, LinkError, LinkStatus,
-    Members, MembersChange, MembersError, Place, PopAnswer, PushAnswer, PushBatch, QueryCycle,
-    QueueChange, Registered, Registration, Replay, ReplayRequest, RequestId, Seek, TimerAction,
-    TimerOp, TimerResult, Trace, TransactionAnswer, WriteHold,
+    Configured, ConsumeRequest, CursorName, CursorStatus, CycleAnswer, DemotionToken, Extended,
+    GroupDeleted, Health, HeldGroup, KvAction, KvOp, KvOutcome, LeaseExtension, LeaseRelease,
+    LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, Pause,
+    PauseChange, PauseChanged, Place, PopAnswer, PushAnswer, PushBatch, QueryCycle, QueueChange,
+    Registered, Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery, TimerAction,
+    TimerOp, TimerResult, Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
 };
 use queen_cycle::{
     Command, DeleteGroupCommand, DeleteQueueCommand, KvCommand, PartAnswer, PreparedTransaction,
@@ -73,6 +74,9 @@ pub struct Broker {
 
 /// Reads that run at once; each may hold some tens of megabytes.
 const READS_MAX: usize = 8;
+
+/// One caller's idempotency keys may take the memory limit divided by this.
+const KEYS_SHARE: usize = 8;
 
 /// Bytes that a timer's queue and key may have together: a store key of 511 less tenant and length.
 const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
@@ -208,6 +212,8 @@ impl Api for Broker {
         request: CommitRequest<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
+        let idempotency =
+            request.idempotency_key.map(|key| (key, self.shared.memory.share(KEYS_SHARE)));
         let CommitRequest { tenant, acks, pushes, positions, kv, mut timers, request, .. } =
             request;
         self.throttle_failures(&acks, |ack| ack.item.status).await;
@@ -224,6 +230,7 @@ impl Api for Broker {
         let mut transaction = PreparedTransaction::new(tenant, parts);
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
+        transaction.idempotency = idempotency;
         let command = |reply| Command::Commit(Box::new(transaction), reply);
         let outcome = self.shared.call(deadline, command).await?;
         Ok(match outcome {
@@ -338,6 +345,38 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<Extended, CallError> {
         self.shared.call(deadline, |reply| Command::ExtendLease(request, reply)).await
+    }
+
+    async fn release_lease(
+        &self,
+        request: LeaseRelease,
+        deadline: Duration,
+    ) -> Result<u32, CallError> {
+        self.shared.call(deadline, |reply| Command::ReleaseLease(request, reply)).await
+    }
+
+    async fn pause(
+        &self,
+        request: PauseChange,
+        deadline: Duration,
+    ) -> Result<Option<PauseChanged>, CallError> {
+        self.shared.call(deadline, |reply| Command::Pause(request, reply)).await
+    }
+
+    async fn unblock(&self, request: Unblock, deadline: Duration) -> Result<Unblocked, CallError> {
+        self.shared.call(deadline, |reply| Command::Unblock(request, reply)).await
+    }
+
+    fn cursor_status(&self, cursor: &CursorName) -> Option<CursorStatus> {
+        queen_views::cursor_status(&self.shared.views, cursor)
+    }
+
+    fn held_partitions(&self, query: &StopQuery) -> Vec<HeldGroup> {
+        queen_views::held_partitions(&self.shared.state.read(), query)
+    }
+
+    fn pauses(&self, query: &StopQuery) -> Vec<Pause> {
+        queen_views::pauses(&self.shared.state.read(), query)
     }
 
     fn retry_policy(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {

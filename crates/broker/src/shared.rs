@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::backup::Backups;
 use crate::damage::DamageReporter;
+use crate::encryption::EncryptionWatch;
 use crate::ephemeral::Ephemeral;
 use crate::inbox::{Inbox, NotTaken};
 use crate::lifecycle::Lifecycle;
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) durable: Arc<AtomicU64>,
     /// The retry delay of queues that have none of their own.
     pub(crate) default_retry_delay_ms: AtomicU32,
+    pub(crate) default_preset: parking_lot::Mutex<queen_model::Preset>,
     /// Time that applying entries took, since the start.
     pub(crate) apply_us: Arc<AtomicU64>,
     /// Proposals of retention that wait to be judged.
@@ -65,6 +67,7 @@ pub(crate) struct Shared {
     /// Whether writes that grow storage are taken.
     pub(crate) disk_gate: Arc<DiskGate>,
     pub(crate) memory: Memory,
+    pub(crate) encryption: EncryptionWatch,
     /// Who wants a backup.
     pub(crate) backups: Arc<Backups>,
     /// What the core did for each queue.
@@ -146,6 +149,7 @@ impl Observer for Shared {
     fn applied(&self, state: &State, entry: &Entry) {
         self.views.applied(state, entry);
         self.arrivals.applied(state, entry);
+        self.encryption.applied(entry);
     }
 
     fn state_unlocked(&self, entry: &Entry) {

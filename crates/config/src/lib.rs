@@ -27,7 +27,7 @@ pub use compat::Settings;
 pub use source::{Environment, Flags};
 pub use values::{
     Algorithm, ByteBudget, Filter, Host, List, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,
-    Percent, Replicator, Secret, ServerId, Shards, SkipList, Threads, is_address,
+    Percent, PresetName, Replicator, Secret, ServerId, Shards, SkipList, Threads, is_address,
 };
 
 use std::net::{IpAddr, SocketAddr};

@@ -109,6 +109,8 @@ settings! {
             "Timeout for acks, lease extensions, configuration changes and deletes";
         Advanced default_timeout_ms: u64 = ["DEFAULT_TIMEOUT", "POP_DEFAULT_TIMEOUT_MS"], "30000",
             (1, 60_000), "ms", "Default wait time of a pop, and timeout of a push";
+        Basic default_preset: values::PresetName = ["QUEEN_DEFAULT_PRESET"], "none", ANY, "",
+            "The `preset` of queues that are created from now on and name none. Use the same value on every node";
         Advanced subscription_mode: String = ["DEFAULT_SUBSCRIPTION_MODE"], "new", ANY, "",
             "Default start position for a new consumer group: `new` or `latest` (also `new-only`, `new_only`, `newonly`, `now`), or `all` or `earliest`. Any other value means `all`, with a warning";
         Advanced dlq_max_rows: u64 = ["QUEEN_DLQ_MAX_ROWS_PER_QUEUE"], "0", ANY, "rows",
@@ -393,7 +395,7 @@ settings! {
     }
     "ephemeral" {
         Advanced ephemeral_bytes_max: u64 = ["QUEEN_EPHEMERAL_MAX_BYTES"], "268435456", (1, 1 << 40), "bytes",
-            "Memory limit for all ephemeral queues, including overhead; pushes beyond it get 503";
+            "Memory limit for all ephemeral queues, including overhead; pushes beyond it get 503. It is lowered to fit the memory limit";
         Advanced ephemeral_queue_bytes_max: u64 = ["QUEEN_EPHEMERAL_QUEUE_MAX_BYTES"], "16777216",
             (1, 1 << 40), "bytes", "Default and maximum total payload size of one ephemeral queue";
         Advanced ephemeral_queue_length_max: u64 = ["QUEEN_EPHEMERAL_QUEUE_MAX_LENGTH"], "10000",

@@ -109,6 +109,25 @@ impl Parse for List {
     }
 }
 
+/// The name of a queue preset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PresetName(pub queen_model::Preset);
+
+impl Parse for PresetName {
+    const ACCEPTS: &'static str = "`none`, `recommended`";
+
+    fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
+        let preset = queen_model::Preset::named(&text.trim().to_ascii_lowercase());
+        preset.map(Self).ok_or_else(|| "is not a preset: use none or recommended".to_owned())
+    }
+}
+
+impl fmt::Display for PresetName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0.name())
+    }
+}
+
 /// A host name or address without a port; an IPv6 address without its brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host(pub String);

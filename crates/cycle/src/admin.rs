@@ -1,6 +1,7 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange};
+use queen_model::PassReason;
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
 use queen_planner::draft::Draft;
@@ -79,15 +80,15 @@ impl Cycle {
         command: DeleteLettersCommand,
     ) {
         let DeleteLettersCommand { tenant, queue, ids, reply } = command;
-        let live = self.overlay.queue(state, tenant, &queue).filter(|view| !view.in_flight);
-        let row = live.and_then(|_| state.queue(tenant, &queue));
         let mut removed = 0;
         for id in ids {
-            let there = row.is_some_and(|row| row.dead_letter(id).is_some());
-            if there && !self.overlay.is_letter_gone(id) {
-                self.remove_letter(draft, tenant, queue.clone(), id);
-                removed += 1;
-            }
+            removed += u64::from(self.remove_letter(
+                state,
+                draft,
+                (tenant, &queue),
+                id,
+                PassReason::Purged,
+            ));
         }
         self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(removed))))));
     }
@@ -121,7 +122,7 @@ impl Cycle {
             let found = self.queue_of_partition(state, tenant, partition);
             let Some((name, view)) = found.filter(|(name, _)| *name == queue) else { continue };
             let id = self.engine.group(tenant, name, &group);
-            self.engine.move_cursor(state, (partition, id), view.route, (place, None), now);
+            self.engine.seek_cursor(state, (partition, id), view.route, place, now);
             moved += 1;
         }
         // Its rows join this plan when it is finished.
@@ -163,6 +164,9 @@ impl Cycle {
             match catalog.configure_queue(draft, (tenant, &queue), &changes, replace, version) {
                 Ok((queue_id, options)) => {
                     self.engine.release_held(tenant, &queue);
+                    if changes.get("encryptionEnabled") != queen_model::Patch::Absent {
+                        self.forget_encrypted(state, draft, (tenant, &queue));
+                    }
                     let answer = Ok(Configured { queue_id, options });
                     Box::new(move || drop(reply.send(answer)))
                 }
@@ -179,6 +183,9 @@ impl Cycle {
         reply: Reply<bool>,
     ) {
         let plan = self.proposed + 1;
+        if self.overlay.queue(state, *tenant, queue).is_some_and(|view| view.encryption_enabled) {
+            self.remember_encrypted(state, draft, (*tenant, queue));
+        }
         let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
         let existed = catalog.delete_queue(draft, *tenant, queue);
         if existed {

@@ -1,10 +1,10 @@
 //! Everything that the cycle accepts.
 
 use queen_api::{
-    Acks, Configured, ConsumeRequest, Extended, LeaseExtension, QueueChange, QuietClaim,
-    QuietClaimed,
+    Acks, Configured, ConsumeRequest, Extended, LeaseExtension, LeaseRelease, PauseChange,
+    PauseChanged, QueueChange, QuietClaim, QuietClaimed, Unblock, Unblocked,
 };
-use queen_lookup::Found;
+use queen_lookup::{Answer, Found};
 use queen_planner::retention::Proposal;
 use queen_record::ids::Uuid;
 
@@ -31,6 +31,12 @@ pub enum Command {
     Acknowledge(Acks, Reply<Vec<AckDoneItem>>),
     /// Extends a lease.
     ExtendLease(LeaseExtension, Reply<Extended>),
+    /// Ends a lease at its consumer's request, without counting an attempt.
+    ReleaseLease(LeaseRelease, Reply<u32>),
+    /// Pauses or resumes deliveries.
+    Pause(PauseChange, Reply<Option<PauseChanged>>),
+    /// Retries or dead-letters the message that blocks a partition.
+    Unblock(Unblock, Reply<Unblocked>),
     /// A transaction.
     Commit(Box<PreparedTransaction>, Reply<TransactionOutcome>),
     /// Leases partitions that a stream query has read to the end.
@@ -60,6 +66,8 @@ pub enum Command {
     /// What retention may remove.
     Retention(Vec<Proposal>),
     /// The result of a lookup in the logs.
+    Answer(Answer),
+    /// The same without the metadata of messages.
     Found(Found),
     /// Every node computes a digest of its state after the next entry.
     Digest,
@@ -111,19 +119,22 @@ impl Command {
         match self {
             Self::Push(_) => "push",
             Self::Consume(..) => "pop",
-            Self::Acknowledge(..) => "ack",
+            Self::Acknowledge(..) | Self::ReleaseLease(..) => "ack",
             Self::ExtendLease(..) => "extend",
             Self::Commit(..) => "transaction",
             Self::Claim(..) => "claim",
             Self::Kv(_) => "kv",
             Self::Timers(_) => "timers",
-            Self::Register(_) | Self::Declare(_) | Self::ConfigureQueue(..) => "configure",
+            Self::Register(_) | Self::Declare(_) | Self::ConfigureQueue(..) | Self::Pause(..) => {
+                "configure"
+            }
             Self::Flags(_) => "flags",
             Self::DeleteQueue(_) | Self::DeleteGroup(_) | Self::DeleteLetters(_) => "delete",
-            Self::Resubscribe(_) | Self::Seek(_) => "seek",
+            Self::Resubscribe(_) | Self::Seek(_) | Self::Unblock(..) => "seek",
             Self::Abandon(_)
             | Self::GiveBack(_)
             | Self::Retention(_)
+            | Self::Answer(_)
             | Self::Found(_)
             | Self::Digest
             | Self::Stop

@@ -18,9 +18,12 @@ pub mod codec;
 mod command;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
+mod control;
 mod duplicates;
+mod encryption;
 mod ephemeral;
 mod flags;
+mod idempotency;
 mod key_versions;
 mod kv;
 mod limits;
@@ -45,9 +48,9 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_api::{CallError, QuietClaimed};
+use queen_api::{CallError, QuietClaimed, Unblock, Unblocked};
 use queen_lookup::{Found, Lookup, Reader};
-use queen_model::{Effect, Entry, Flags};
+use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, Flags};
 use queen_planner::consume::{Engine, EngineGroup, EngineStats};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::ephemeral::EphemeralOverlay;
@@ -77,6 +80,7 @@ pub use compat::{
 pub use duplicates::note_leaders;
 pub use ephemeral::DeclareCommand;
 pub use flags::FlagsCommand;
+pub use idempotency::IDEMPOTENCY_NAMESPACE;
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
 pub use outcome::wants_digest;
@@ -111,7 +115,7 @@ const HANDED_OUT_MAX: usize = 4096;
 pub struct Planned {
     /// The entry to propose, with the route of each effect; its index must be the one that [`Cycle`] expects.
     pub entry: Option<(Entry, Vec<Route>)>,
-    /// Questions to the logs; each answer comes back as [`Command::Found`].
+    /// Questions to the logs; each answer comes back as [`Command::Answer`].
     pub lookups: Vec<Lookup>,
     /// What retention did.
     pub retention: RetentionDone,
@@ -148,6 +152,8 @@ pub struct Cycle {
     acks: Table<u64, PendingAck>,
     transactions: Table<u64, PendingTransaction>,
     pops: Table<u64, PendingPop>,
+    /// Requests whose blocking message is being read.
+    unblocks: Table<u64, (Unblock, Reply<Unblocked>)>,
     /// Pops of each group that are waiting or under way.
     popping: Table<EngineGroup, u32>,
     rotation: pops::Rotation,
@@ -217,6 +223,7 @@ impl Cycle {
             acks: Table::default(),
             transactions: Table::default(),
             pops: Table::default(),
+            unblocks: Table::default(),
             popping: Table::default(),
             rotation: pops::Rotation::default(),
             tickets: 0,
@@ -291,7 +298,7 @@ impl Cycle {
         self.compensate_clock(state, &mut draft);
         self.engine.fire_due(now);
         self.expire_filter(state, now);
-        self.engine.set_retry_context(self.retries.default_delay_ms, self.cluster_version(state));
+        self.apply_defaults(state);
         self.collect_groups(now);
         self.revoke_undelivered(state);
         self.fire_timers(state, reader.vault(), &mut draft);
@@ -310,6 +317,7 @@ impl Cycle {
         self.time_out_pops(state, now);
         self.hand_over_appended(state, reader.vault(), &mut draft);
         self.read_exhausted(state);
+        self.log_held(state, now);
         self.engine.flush(self.proposed + 1, &mut draft);
         let retention = self.judge_retention(state, &mut draft);
         // Once every member reads more than entries may hold, they may hold it; a build that does not must not come back.
@@ -354,6 +362,9 @@ impl Cycle {
             Command::GiveBack(lease) => self.revoke.push(lease),
             Command::Acknowledge(acks, reply) => self.ack(state, draft, acks, reply),
             Command::ExtendLease(request, reply) => self.extend(state, draft, request, reply),
+            Command::ReleaseLease(request, reply) => self.release_lease(state, &request, reply),
+            Command::Pause(request, reply) => self.pause(state, draft, request, reply),
+            Command::Unblock(request, reply) => self.unblock(state, draft, (request, reply), None),
             Command::Commit(request, reply) => self.transaction(state, draft, *request, reply),
             Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
             Command::Kv(command) => self.kv(state, draft, command),
@@ -369,6 +380,7 @@ impl Cycle {
             Command::Seek(command) => self.seek(state, draft, command),
             Command::Retention(proposals) => self.propose_retention(proposals),
             Command::Found(found) => self.found(state, reader, draft, found),
+            Command::Answer(answer) => self.looked_up(state, reader, draft, answer),
             Command::Digest => {
                 let id = draft.mint();
                 draft.remember(id, outcome::of_digest());
@@ -393,6 +405,9 @@ impl Cycle {
             }
             Found::Messages { ack, of, messages } => {
                 let messages = of.unless_overtaken(state, messages);
+                if let Some(pending) = self.unblocks.remove(&ack.0) {
+                    return self.blocker_read(state, draft, pending, messages);
+                }
                 match self.retries.reading.remove(&ack.0) {
                     Some(exhausted) => self.exhausted_read(state, draft, &exhausted, messages),
                     None => self.messages_found(state, draft, ack, messages),
@@ -420,6 +435,12 @@ impl Cycle {
             match effect {
                 Effect::Append(append) => self.engine.appended(state, append.id),
                 Effect::Watermark(marks) => self.engine.messages_removed(state, marks.id),
+                Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Pause {
+                    tenant,
+                    queue,
+                    since: None,
+                    ..
+                })) => self.engine.resumed(*tenant, queue),
                 _ => {}
             }
         }
@@ -458,13 +479,12 @@ impl Cycle {
         let mut requests = std::mem::take(&mut self.requests);
         requests.begin_anew();
         let (timeline, budgets) = (std::mem::take(&mut self.timeline), self.budgets);
-        let (default_delay_ms, skip) = (self.retries.default_delay_ms, self.skip_after_begin());
+        let (defaults, skip) = (self.retries.defaults, self.skip_after_begin());
         let (tallies, confirms_leadership) = (self.tallies.clone(), self.confirms_leadership);
         *self = Self { confirms_leadership, tallies, ..Self::new(state, filter, self.limits) };
         (self.stopping, self.tickets, self.requests) = (is_stopping, tickets, requests);
         (self.timeline, self.budgets) = (timeline.after_role_change(), budgets);
-        self.skip = skip;
-        self.set_default_retry_delay(default_delay_ms);
+        (self.skip, self.retries.defaults) = (skip, defaults);
     }
 
     /// Hands out every answer whose entries are applied; returns how many.
@@ -625,6 +645,7 @@ impl Cycle {
             || !self.acks.is_empty()
             || !self.transactions.is_empty()
             || !self.pops.is_empty()
+            || !self.unblocks.is_empty()
             || self.has_answers()
     }
 

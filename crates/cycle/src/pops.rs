@@ -11,7 +11,7 @@ use queen_api::{
     Subscribe,
 };
 use queen_lookup::Reader;
-use queen_model::Refusal;
+use queen_model::{Preset, Refusal};
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::{EngineGroup, Start};
 use queen_planner::draft::Draft;
@@ -76,6 +76,7 @@ pub struct ClaimData {
 /// A pop that is not answered yet.
 pub(super) struct PendingPop {
     request: PopRequest,
+    holder: Option<Arc<str>>,
     reply: Reply<PopGranted>,
     /// Its group on each queue that it may take from; one but for a pop by labels.
     groups: SmallVec<[EngineGroup; 1]>,
@@ -122,13 +123,20 @@ impl Cycle {
         (token, request): (u64, ConsumeRequest),
         reply: Reply<PopGranted>,
     ) {
-        let ConsumeRequest { pop: request, filter, .. } = request;
+        let ConsumeRequest { pop: mut request, filter, is_default_start, holder, .. } = request;
         if reply.is_closed() {
             return;
         }
+        if let PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } = &request.target
+            && is_default_start
+            && self.is_recommended(state, request.tenant, queue)
+        {
+            request.subscribe = Subscribe::All;
+        }
         let before = draft.is_empty();
         let since = draft.now();
-        let groups = match self.enter(state, draft, &request, filter.as_deref()) {
+        let groups = match self.enter(state, draft, (&request, is_default_start), filter.as_deref())
+        {
             Ok(groups) => groups,
             Err(refusal) => {
                 return self.after_planned(draft, Ready::Done(refuse(reply, refusal.into())));
@@ -143,6 +151,7 @@ impl Cycle {
         }
         let pop = PendingPop {
             request,
+            holder,
             reply,
             groups,
             deadline,
@@ -163,7 +172,7 @@ impl Cycle {
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
-        request: &PopRequest,
+        (request, is_default_start): (&PopRequest, bool),
         filter: Option<&dyn PartitionFilter>,
     ) -> Result<SmallVec<[EngineGroup; 1]>, Refusal> {
         let tenant = request.tenant;
@@ -190,8 +199,15 @@ impl Cycle {
         for queue in &queues {
             check_names(queue, &request.group)?;
             let missing = self.overlay.queue(state, tenant, queue).is_none();
-            if registers && !(is_pinned && missing) {
-                let terms = terms_of(request, draft.now());
+            // A subscription applies to every partition.
+            let is_confined =
+                is_pinned && filter.is_some_and(|it| !it.may_consume(queue, None, &request.group));
+            if registers && !(is_pinned && missing) && !is_confined {
+                let mut terms = terms_of(request, draft.now());
+                let by_labels = matches!(request.target, PopTarget::Labels { .. });
+                if by_labels && is_default_start && self.is_recommended(state, tenant, queue) {
+                    terms.start = Start::All;
+                }
                 let plan = self.proposed + 1;
                 let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
                 catalog.register(draft, (tenant, queue), &request.group, terms)?;
@@ -199,6 +215,16 @@ impl Cycle {
             groups.push(self.engine.group(tenant, queue, &request.group));
         }
         Ok(groups)
+    }
+
+    /// Whether a queue has the recommended preset, or would be created with it.
+    fn is_recommended(
+        &self,
+        state: &State,
+        tenant: queen_record::ids::Tenant,
+        queue: &str,
+    ) -> bool {
+        self.overlay.preset(state, tenant, queue) == Preset::Recommended
     }
 
     /// The names of the applied queues with these labels.
@@ -247,7 +273,7 @@ impl Cycle {
         if let Some(pop) = self.forget_pop(token) {
             let conflates = match (&pop.request.target, pop.groups.first()) {
                 (PopTarget::Labels { .. }, _) | (_, None) => pop.request.conflation == Some(true),
-                (_, Some(group)) => self.conflates(state, *group),
+                (_, Some(group)) => self.conflates(state, *group, &pop.request),
             };
             let (registered, reply, chosen) = (pop.registered, pop.reply, pop.chosen);
             let granted = PopGranted { conflates, chosen, ..PopGranted::default() };
@@ -276,11 +302,11 @@ impl Cycle {
         }
     }
 
-    /// Whether a group's policy is to deliver only the newest message.
-    fn conflates(&self, state: &State, group: EngineGroup) -> bool {
+    /// Whether a pop receives only the newest message: by the group's policy, or as it asks if the group has no subscription.
+    fn conflates(&self, state: &State, group: EngineGroup, request: &PopRequest) -> bool {
         let (tenant, queue, name) = self.engine.names(group);
         let known = self.overlay.registration(state, tenant, &queue, &name);
-        known.is_some_and(|registration| registration.conflation)
+        known.map_or(request.conflation == Some(true), |registration| registration.conflation)
     }
 
     /// Moves the deadlines of the pops that arrived up to `arrived`.

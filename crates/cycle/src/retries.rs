@@ -1,7 +1,7 @@
-//! Retries in the cycle: reads and dead-letters messages that reached `maxDeliveries`, and logs stuck partitions.
+//! Retries in the cycle: reads and dead-letters messages that reached `maxDeliveries`, and logs stuck and held partitions.
 
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::RetryState;
+use queen_model::{EXTENSION_VERSION, OnRetriesExhausted, Preset, RetryState};
 use queen_planner::consume::{AckQuestion, DeadMessage, Exhausted, FILED_FROM_AT_ONCE};
 use queen_planner::draft::Draft;
 use queen_planner::overlay::QueueView;
@@ -13,9 +13,16 @@ use super::{ClaimData, Cycle, Table};
 /// Log lines about single partitions in one second, at most.
 const LINES_PER_SECOND: u32 = 10;
 
+/// The node's settings.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Defaults {
+    delay_ms: u32,
+    preset: Preset,
+}
+
 #[derive(Default)]
 pub(super) struct Retries {
-    pub(super) default_delay_ms: u32,
+    pub(super) defaults: Defaults,
     /// Exhausted messages that are being read, by ticket.
     pub(super) reading: Table<u64, Exhausted>,
     /// The current second, and the lines logged in it.
@@ -33,7 +40,39 @@ impl Retries {
 impl Cycle {
     /// Sets the retry delay of queues that have none of their own.
     pub fn set_default_retry_delay(&mut self, delay_ms: u32) {
-        self.retries.default_delay_ms = delay_ms;
+        self.retries.defaults.delay_ms = delay_ms;
+    }
+
+    /// Sets the preset of queues that are created from now on. It has no effect below cluster version 8.
+    pub fn set_default_preset(&mut self, preset: Preset) {
+        self.retries.defaults.preset = preset;
+    }
+
+    /// Passes the node's settings and the cluster version on to this plan.
+    pub(super) fn apply_defaults(&mut self, state: &State) {
+        let (Defaults { delay_ms, preset }, version) =
+            (self.retries.defaults, self.cluster_version(state));
+        self.engine.set_retry_context(delay_ms, version);
+        self.overlay.set_default_preset(if version >= EXTENSION_VERSION {
+            preset
+        } else {
+            Preset::None
+        });
+    }
+
+    pub(super) fn log_held(&mut self, state: &State, now: Micros) {
+        for ((partition, group), offset) in self.engine.take_newly_held() {
+            if self.retries.may_log(now) {
+                let (_, queue, group) = self.engine.names(group);
+                tracing::warn!(
+                    queue = &*queue,
+                    partition = state.partition(partition).map(|row| state.partition_name(row)),
+                    group = &*group,
+                    offset = offset.0,
+                    "partition is held: a message has run out of retries. See its error with queen lag, then use queen unblock"
+                );
+            }
+        }
     }
 
     /// Starts to read exhausted messages. While the disk is full they wait, because a dead letter is a copy.
@@ -78,6 +117,7 @@ impl Cycle {
         if let Some((offset, message)) = message
             && let Some((queue, view)) = self.live_queue_of(state, exhausted.partition)
             && self.engine.dead_letter_exhausted(state, draft, exhausted, message)
+            && !holds(state, exhausted.partition)
             && self.retries.may_log(draft.now())
         {
             let partition =
@@ -119,4 +159,9 @@ impl Cycle {
         let tenant = state.queue_by_number(state.partition(id)?.queue)?.tenant;
         self.queue_of_partition(state, tenant, id)
     }
+}
+
+fn holds(state: &State, id: PartitionId) -> bool {
+    let queue = state.partition(id).and_then(|row| state.queue_by_number(row.queue));
+    queue.is_some_and(|queue| queue.retry.on_retries_exhausted == OnRetriesExhausted::Hold)
 }

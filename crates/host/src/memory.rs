@@ -48,6 +48,14 @@ fn fit(settings: &mut NodeSettings, environment: &Environment, cgroup_bytes: Opt
             *value = (*value).min(max.max(1));
         }
     }
+    // Ephemeral pushes can overshoot the soft threshold between two samples, and their memory then stays in use. So even an
+    // explicit limit must end below that threshold.
+    let mut ephemeral_max = (limit / 4).max(1);
+    if environment.is_filled("QUEEN_EPHEMERAL_MAX_BYTES") {
+        let soft_bytes = (limit / 100).saturating_mul(settings.memory_soft_pct);
+        ephemeral_max = ephemeral_max.max(soft_bytes.saturating_sub(HEADROOM_MIB << 20));
+    }
+    settings.ephemeral_bytes_max = settings.ephemeral_bytes_max.min(ephemeral_max);
 }
 
 #[derive(Clone, Copy)]
@@ -107,6 +115,8 @@ pub fn spawn_guard(
             queen_memory::release();
         }
     };
+    // Recovery has freed its buffers, and they must not count as pressure.
+    queen_memory::release();
     sample();
     let (running, stopped) = channel();
     std::thread::Builder::new().name("queen-memory".to_owned()).spawn(move || {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use queen_model::FailureCounts;
 use queen_record::ids::Offset;
 
 /// A consumer's verdict about one message, weakest first: on one offset the strongest counts.
@@ -37,7 +38,7 @@ pub struct AckCursor {
     pub committed: i64,
     /// Last offset of the lease that the call acts under; `None` without a live lease.
     pub batch_end: Option<Offset>,
-    /// Retry counter.
+    /// `failed` acks of the message that blocks the cursor.
     pub retries: u32,
     /// Whether the lease stands for its whole span.
     pub conflated: bool,
@@ -69,7 +70,7 @@ pub struct AckDecision {
     pub release: bool,
     /// Whether the lease ended because everything in it is done.
     pub settled: bool,
-    /// Retry counter now.
+    /// `failed` acks of the message that blocks the cursor now.
     pub retries: u32,
     /// Where the next delivery counts as a repeated one; `None` leaves the marker where it is.
     pub marker: Option<Marker>,
@@ -99,6 +100,26 @@ impl AckDecision {
 ///
 /// Shape: `items` are place and verdict in input order. The places were resolved against `cursor.committed`.
 pub fn decide(cursor: &AckCursor, items: &[(Place, Verdict)]) -> AckDecision {
+    decide_counted(cursor, &FailureCounts::default(), items)
+}
+
+/// The earlier `failed` acks of a message. Without `counts`, which cluster version 7 does not store, only those of the message
+/// that blocks the cursor are known: they are `retries`, and no longer apply once a call completes anything.
+pub(crate) fn earlier_failures(
+    counts: &FailureCounts,
+    retries: u32,
+    completes: bool,
+    offset: Offset,
+) -> u32 {
+    if counts.is_empty() && !completes { retries } else { counts.of(offset) }
+}
+
+/// Like [`decide`], with the `failed` acks that each message has had.
+pub(crate) fn decide_counted(
+    cursor: &AckCursor,
+    counts: &FailureCounts,
+    items: &[(Place, Verdict)],
+) -> AckDecision {
     let mut by_offset: BTreeMap<i64, (Verdict, usize)> = BTreeMap::new();
     for (at, (place, verdict)) in items.iter().enumerate() {
         if let Place::InRange(offset) = place {
@@ -113,6 +134,9 @@ pub fn decide(cursor: &AckCursor, items: &[(Place, Verdict)]) -> AckDecision {
     let below_head = head.map_or(i64::MAX, |(offset, ..)| offset);
     let done = by_offset.range(..below_head).next_back().map(|(offset, _)| *offset);
     let new = done.unwrap_or(cursor.committed).max(cursor.committed);
+    let earlier = |offset| {
+        earlier_failures(counts, cursor.retries, new > cursor.committed, offset_of(offset))
+    };
     let mut decision = AckDecision {
         committed: new,
         release: false,
@@ -125,9 +149,8 @@ pub fn decide(cursor: &AckCursor, items: &[(Place, Verdict)]) -> AckDecision {
     match head {
         None => settle_clean(cursor, done.is_some(), &mut decision),
         Some((_, Verdict::Retry | Verdict::Completed, _)) => decision.release = true,
-        Some((_, Verdict::Failed, _)) if cursor.retries < cursor.retry_limit => {
+        Some((offset, Verdict::Failed, _)) if earlier(offset) < cursor.retry_limit => {
             decision.release = true;
-            decision.retries = cursor.retries + 1;
         }
         Some((offset, verdict, item)) => {
             if verdict == Verdict::Dead || cursor.files_exhausted {
@@ -135,11 +158,19 @@ pub fn decide(cursor: &AckCursor, items: &[(Place, Verdict)]) -> AckDecision {
             }
             decision.committed = offset;
             decision.release = true;
-            decision.retries = 0;
             decision.marker = Some(Marker::Reset);
-            settle_above(cursor, &by_offset, &mut decision);
+            settle_above(cursor, &by_offset, earlier, &mut decision);
         }
     }
+    let moves = decision.committed > cursor.committed;
+    let mut left = by_offset.range(decision.committed + 1..);
+    decision.retries = match left.find(|(_, (verdict, _))| *verdict != Verdict::Completed) {
+        Some((offset, (Verdict::Failed, _))) => {
+            earlier_failures(counts, cursor.retries, moves, offset_of(*offset)).saturating_add(1)
+        }
+        _ if moves => counts.of(offset_of(decision.committed + 1)),
+        _ => cursor.retries,
+    };
     decision.items = verdicts(items, &decision);
     decision
 }
@@ -156,7 +187,6 @@ fn settle_clean(cursor: &AckCursor, any: bool, decision: &mut AckDecision) {
     if decision.committed >= signed(end) {
         decision.release = true;
         decision.settled = true;
-        decision.retries = 0;
         decision.marker = Some(Marker::Reset);
     } else {
         let next = offset_of(decision.committed + 1);
@@ -168,9 +198,9 @@ fn settle_clean(cursor: &AckCursor, any: bool, decision: &mut AckDecision) {
 fn settle_above(
     cursor: &AckCursor,
     by_offset: &BTreeMap<i64, (Verdict, usize)>,
+    earlier: impl Fn(i64) -> u32,
     decision: &mut AckDecision,
 ) {
-    let exhausted = cursor.retries >= cursor.retry_limit;
     let highest_completed = by_offset
         .iter()
         .rev()
@@ -181,14 +211,10 @@ fn settle_above(
     while next <= last {
         match by_offset.get(&next) {
             Some((Verdict::Dead, item)) => decision.dead.push((offset_of(next), *item)),
-            Some((Verdict::Failed, item)) if exhausted => {
+            Some((Verdict::Failed, item)) if earlier(next) >= cursor.retry_limit => {
                 if cursor.files_exhausted {
                     decision.dead.push((offset_of(next), *item));
                 }
-            }
-            Some((Verdict::Failed, _)) => {
-                decision.retries = cursor.retries;
-                break;
             }
             Some((Verdict::Completed, _)) => {}
             None if next < highest_completed => {
@@ -198,7 +224,7 @@ fn settle_above(
                 decision.committed = next - 1;
                 continue;
             }
-            Some((Verdict::Retry, _)) | None => break,
+            Some((Verdict::Failed | Verdict::Retry, _)) | None => break,
         }
         decision.committed = next;
         next += 1;

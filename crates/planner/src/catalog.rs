@@ -1,8 +1,8 @@
 //! Queues and groups: configure, delete, register.
 
 use queen_model::{
-    DeliveryEffect, Effect, GroupUpsert, OptionChanges, QueueOptions, Refusal, StoredOptions,
-    SubscriptionMode,
+    DeliveryEffect, Effect, GroupUpsert, OptionChanges, Patch, QueueOptions, Refusal, RetryOptions,
+    StoredOptions, SubscriptionMode,
 };
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -50,14 +50,18 @@ impl Catalog<'_> {
     ) -> Result<(Uuid, QueueOptions), Refusal> {
         check_names(name, "")?;
         let stored = self.stored_options(tenant, name);
+        let takes_default = match changes.get("preset") {
+            Patch::Absent => replace || self.overlay.queue(self.state, tenant, name).is_none(),
+            patch => patch == Patch::Reset,
+        };
+        let with_default =
+            takes_default.then(|| changes.clone().preset(self.overlay.default_preset()));
+        let changes = with_default.as_ref().unwrap_or(changes);
         let StoredOptions { base, retry: options, .. } =
             changes.apply(&stored, replace, cluster_version)?;
         let id = self.upsert(draft, (tenant, name), &stored.base, &base);
         if options != stored.retry {
-            self.overlay.put_retry_options(self.plan, id, options);
-            let effect = DeliveryEffect::QueueRetry { tenant, queue: name.to_owned(), options };
-            let route = Route::Queue(queue_id(tenant, name));
-            draft.add(Effect::Delivery(effect), route, 80 + name.len());
+            set_retry_options(self.overlay, self.plan, draft, (tenant, name, id), options);
         }
         Ok((id, base))
     }
@@ -219,4 +223,17 @@ impl Catalog<'_> {
         draft.add(effect, Route::Queue(view.route), 160 + queue.len() + group.len());
         true
     }
+}
+
+/// Replaces the retry options of the queue with this tenant, name and id.
+pub(crate) fn set_retry_options(
+    overlay: &mut Overlay,
+    plan: u64,
+    draft: &mut Draft<'_>,
+    (tenant, name, id): (Tenant, &str, Uuid),
+    options: RetryOptions,
+) {
+    overlay.put_retry_options(plan, id, options);
+    let effect = DeliveryEffect::QueueRetry { tenant, queue: name.to_owned(), options };
+    draft.add(Effect::Delivery(effect), Route::Queue(queue_id(tenant, name)), 80 + name.len());
 }

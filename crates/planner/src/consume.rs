@@ -18,9 +18,13 @@ mod batch;
 mod bundle;
 mod claim;
 mod clock;
+mod control;
+mod failures;
 mod group;
+mod letter;
 mod named;
 mod part;
+mod passed;
 mod poison;
 mod polls;
 mod position;
@@ -33,7 +37,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
-use queen_model::{DELIVERY_VERSION, DeliveryEffect, Effect, RetryState};
+use queen_model::{DELIVERY_VERSION, DeliveryEffect, EXTENSION_VERSION, Effect, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use smallvec::SmallVec;
@@ -45,16 +49,18 @@ use crate::overlay::Overlay;
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{AckCall, AckDelays, AckItem, BundleAck};
 pub use ack::{
-    AckFacts, AckOutcome, AckQuestion, AckResult, DeadMessage, ItemResult, MessageAck,
-    PartitionAcks,
+    AckFacts, AckOutcome, AckQuestion, AckResult, ItemResult, MessageAck, PartitionAcks,
 };
 use arrivals::QueueGroups;
 pub use batch::{BatchDecision, BatchSettled, BatchStep};
 pub use bundle::{BundleStep, BundleVerdict, FILED_FROM_AT_ONCE, GroupAcks};
 pub use claim::{Claim, ClaimFrom, ClaimRequest, Delivered, Grant, LeaseTerms, Start, Taken};
 pub use clock::LeaseSet;
+pub use control::{NotUnblocked, UnblockAction};
 use group::GroupState;
+pub use letter::DeadMessage;
 use part::Part;
+pub use passed::add_passed;
 pub use poison::Exhausted;
 use polls::Polls;
 pub use position::Place;
@@ -102,6 +108,9 @@ pub struct Engine {
     addressing: Table<PartitionId, u64>,
     /// Messages that may have reached `maxDeliveries`.
     exhausted: BTreeSet<Exhausted>,
+    metadata: letter::Metadata,
+    /// Messages at which a partition was stopped, for the log.
+    newly_held: Vec<(PartKey, Offset)>,
     default_retry_delay_ms: u32,
     cluster_version: u32,
     woken: Vec<(EngineGroup, PartitionId)>,
@@ -370,6 +379,13 @@ impl Engine {
                 };
                 draft.add(Effect::Delivery(effect), route, 56 + name.len());
             }
+            let passed = std::mem::take(&mut part.passed);
+            if self.cluster_version >= EXTENSION_VERSION {
+                part.add_extensions(draft, key.0, &name);
+                for range in passed {
+                    add_passed(draft, (part.route, key.0), name.clone(), range);
+                }
+            }
             flushed.push(key);
         }
         if !flushed.is_empty() {
@@ -570,7 +586,7 @@ impl Engine {
         if let Some(part) = self.parts.get_mut(&key)
             && let Some(lease) = part.lease.take()
         {
-            part.keys = None;
+            (part.keys, part.holder) = (None, None);
             self.due.remove(&(over(lease.expires), key));
             self.forget_lease(lease.worker, key);
         }

@@ -77,6 +77,16 @@ pub fn cut_reason(reason: &str) -> String {
     kept
 }
 
+/// A text without its middle, if it is too long. Stack traces name their error in the first line or in the last.
+pub(crate) fn shorten(text: &str, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        return text.to_owned();
+    }
+    let half = (bytes_max - MORE.len()) / 2;
+    let (start, end) = (text.floor_char_boundary(half), text.ceil_char_boundary(text.len() - half));
+    format!("{}{MORE}{}", &text[..start], &text[end..])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

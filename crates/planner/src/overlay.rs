@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{GroupUpsert, QueueOptions, RetryOptions, SubscriptionMode};
+use queen_model::{GroupUpsert, Preset, QueueOptions, RetryOptions, SubscriptionMode};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::State;
 
@@ -96,6 +96,8 @@ pub struct Original {
 /// Changes in flight.
 #[derive(Default)]
 pub struct Overlay {
+    /// The preset of queues that are created from now on.
+    default_preset: Preset,
     /// `None` marks a queue deleted in flight.
     queues: Table<(Tenant, Arc<str>), Tagged<PlannedQueue>>,
     retry: Table<QueueKey, Tagged<RetryOptions>>,
@@ -111,6 +113,8 @@ pub struct Overlay {
     deleted_groups: Table<GroupKey, u64>,
     /// Dead letters removed in flight.
     letters_gone: Table<Uuid, u64>,
+    /// Copies for all groups that are appended in flight, by their original.
+    copies: Table<(PartitionId, Offset), Tagged<Original>>,
     hashes: Table<(PartitionId, TxHash), Original>,
     /// In the order of their plans, with the time of each: one hash may have been appended by several plans.
     appended: VecDeque<Appended>,
@@ -192,6 +196,23 @@ impl Overlay {
             self.deleted_groups.retain(|(owner, of, _), _| (*owner, &**of) != (tenant, name));
         }
         self.queues.insert((tenant, name.into()), Tagged { plan, value: queue });
+    }
+
+    /// Sets the preset of queues that are created from now on. Any but the default needs cluster version 8.
+    pub fn set_default_preset(&mut self, preset: Preset) {
+        self.default_preset = preset;
+    }
+
+    pub(crate) fn default_preset(&self) -> Preset {
+        self.default_preset
+    }
+
+    /// The preset of the queue of this name, or the one that it would be created with.
+    pub fn preset(&self, state: &State, tenant: Tenant, name: &str) -> Preset {
+        match self.queue(state, tenant, name) {
+            Some(_) => self.retry_options(state, tenant, name).preset,
+            None => self.default_preset,
+        }
     }
 
     /// The retry options of the queue of this name; the defaults if there is none.
@@ -333,6 +354,16 @@ impl Overlay {
         self.letters_gone.insert(id, plan);
     }
 
+    /// Notes that this plan replays a message to all groups.
+    pub fn put_shared_copy(&mut self, plan: u64, original: (PartitionId, Offset), copy: Original) {
+        self.copies.insert(original, Tagged { plan, value: copy });
+    }
+
+    /// The copy in flight of a message that is replayed to all groups.
+    pub fn shared_copy(&self, original: (PartitionId, Offset)) -> Option<Original> {
+        self.copies.get(&original).map(|tagged| tagged.value)
+    }
+
     /// Whether a dead letter of the applied state is removed in flight.
     pub fn is_letter_gone(&self, id: Uuid) -> bool {
         self.letters_gone.contains_key(&id)
@@ -366,6 +397,7 @@ impl Overlay {
         self.groups.retain(|_, tagged| tagged.plan > plan);
         self.deleted_groups.retain(|_, deleted| *deleted > plan);
         self.letters_gone.retain(|_, removed| *removed > plan);
+        self.copies.retain(|_, tagged| tagged.plan > plan);
         self.partitions_gone.retain(|_, removed| *removed > plan);
         self.retained.retain(|_, moved| *moved > plan);
         if self.partitions.capacity() > 16_384 {

@@ -6,7 +6,10 @@
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{Append, AppendPayload, Effect, PartitionCreate, QueueOptions, Refusal};
+use queen_model::{
+    Append, AppendPayload, Effect, PartitionCreate, QueueOptions, Refusal, RetryOptions,
+    StoredOptions,
+};
 use queen_record::frame;
 use queen_record::hash::{checksum, queue_id, tx_hash};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, UUID_TEXT_LEN, Uuid};
@@ -503,12 +506,16 @@ pub(crate) fn create_queue(
     draft: &mut Draft<'_>,
     (tenant, name): (Tenant, &str),
 ) -> QueueView {
-    let options = QueueOptions::implicit(name);
+    let implicit = StoredOptions::new(QueueOptions::implicit(name), RetryOptions::default());
+    let StoredOptions { base: options, retry, .. } = implicit.with_preset(overlay.default_preset());
     let (id, created) = (draft.mint(), draft.now());
     let view = QueueView::new(queue_id(tenant, name), id, created, &options, true);
     overlay.put_queue(plan, tenant, name, Some((view, options.clone())));
     let effect = Effect::QueueUpsert { tenant, queue: name.to_owned(), id, options, created };
     draft.add(effect, Route::Queue(view.route), 200 + name.len());
+    if retry != RetryOptions::default() {
+        crate::catalog::set_retry_options(overlay, plan, draft, (tenant, name, id), retry);
+    }
     view
 }
 

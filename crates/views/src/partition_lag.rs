@@ -31,6 +31,13 @@ fn explain(views: &Views, query: &PartitionLagQuery, row: LaggingCursor) -> Opti
     let retry = cursor.filter(|cursor| cursor.wanted() >= log_start).map(Cursor::retry_state);
     let reason = if let Some(lease) = lease {
         LagReason::Leased(lease.expires)
+    } else if cursor
+        .and_then(|cursor| cursor.last_failure(log_start))
+        .is_some_and(|last| last.is_held)
+    {
+        LagReason::Held
+    } else if queue.pauses.covers(&row.group, Some(&row.partition)) {
+        LagReason::Paused
     } else if let Some(at) = retry.and_then(|retry| retry.not_before).filter(|at| *at > now) {
         LagReason::Backoff(at)
     } else if let Some(at) = Some(deliverable_at(queue, row.oldest)).filter(|at| *at > now) {

@@ -77,6 +77,7 @@ impl<A: Api> Scoped<'_, A> {
         mut acks: Acks,
         deadline: Duration,
     ) -> Result<Vec<AckAnswer>, Error> {
+        self.number_acks(acks.tenant, acks.items.iter_mut());
         self.check_acks(acks.tenant, acks.items.iter_mut().map(|item| (&*acks.group, item)))?;
         Ok(self.api.acknowledge(acks, deadline).await?)
     }
@@ -112,6 +113,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<TransactionAnswer, Error> {
         let CommitRequest { tenant, acks, pushes, positions, kv, timers, .. } = &mut transaction;
+        self.number_acks(*tenant, acks.iter_mut().map(|ack| &mut ack.item));
         self.check_acks(*tenant, acks.iter_mut().map(|ack| (&*ack.group, &mut ack.item)))?;
         self.check_pushes(*pushes)?;
         for set in &*positions {
@@ -119,6 +121,11 @@ impl<A: Api> Scoped<'_, A> {
                 Consume,
                 Resource::partition(&set.queue, &set.partition).group(&set.group),
             )?;
+            if set.subscribe.is_some() {
+                self.require(Consume, Resource::queue(&set.queue).group(&set.group)).map_err(
+                    |Forbidden(text)| Forbidden(format!("{text}, which subscriptionMode affects")),
+                )?;
+            }
         }
         self.check_keys(kv)?;
         self.check_timers(timers)?;

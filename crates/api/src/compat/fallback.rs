@@ -35,7 +35,7 @@ pub(crate) fn no_transfer() -> MembersError {
 
 /// The items, and their delays if any has one.
 fn split(acks: impl IntoIterator<Item = Ack>) -> (Vec<AckItem>, Vec<Option<u32>>) {
-    let split = |Ack { transaction_id, partition_id, lease, status, error, delay_ms }| {
+    let split = |Ack { transaction_id, partition_id, lease, status, error, delay_ms, .. }| {
         (AckItem { transaction_id, partition_id, lease, status, error }, delay_ms)
     };
     let (items, delays): (_, Vec<_>) = acks.into_iter().map(split).unzip();
@@ -47,7 +47,11 @@ pub(crate) async fn commit(
     request: CommitRequest<'_>,
     deadline: Duration,
 ) -> Result<TransactionAnswer, CallError> {
-    let CommitRequest { tenant, acks, pushes, positions, kv, timers, request } = request;
+    let CommitRequest { tenant, acks, pushes, positions, kv, timers, request, idempotency_key } =
+        request;
+    if idempotency_key.is_some() {
+        return Err(unsupported("idempotency keys"));
+    }
     let (groups, acks): (Vec<_>, Vec<_>) =
         acks.into_iter().map(|GroupAck { group, item }| (group, item)).unzip();
     let (items, delays) = split(acks);
@@ -59,7 +63,7 @@ pub(crate) async fn commit(
 
 pub(crate) async fn consume(
     api: &(impl Api + ?Sized),
-    ConsumeRequest { pop, filter }: ConsumeRequest,
+    ConsumeRequest { pop, filter, .. }: ConsumeRequest,
 ) -> Result<PopAnswer, CallError> {
     match filter {
         None => api.pop(pop).await,
@@ -98,7 +102,7 @@ pub(crate) async fn configure_queue(
 
 pub(crate) async fn replay_letter(
     api: &(impl Api + ?Sized),
-    ReplayRequest { tenant, letter, to, is_group_only }: ReplayRequest,
+    ReplayRequest { tenant, letter, to, is_group_only, .. }: ReplayRequest,
     deadline: Duration,
 ) -> Result<Option<Replay>, CallError> {
     if is_group_only {
@@ -106,6 +110,19 @@ pub(crate) async fn replay_letter(
     } else {
         api.replay(tenant, letter, to, deadline).await
     }
+}
+
+pub(crate) async fn list_messages(
+    reads: &(impl Reads + ?Sized),
+    query: MessageQuery,
+    status: Option<crate::DeliveryStatus>,
+) -> Result<Limited<crate::MessageList>, CallError> {
+    let query = MessageQuery { status: status.map(Into::into), ..query };
+    if query.status.map(Into::into) != status {
+        return Err(unsupported("this status filter"));
+    }
+    let Limited { value, truncated } = reads.messages_limited(query).await?;
+    Ok(Limited { value: value.into(), truncated })
 }
 
 pub(crate) async fn lagging_limited(

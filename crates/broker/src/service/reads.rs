@@ -1,5 +1,6 @@
 //! The reads of the front door: each runs off the serving threads, over the applied state.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use queen_api::{
@@ -11,9 +12,9 @@ use queen_api::{
     TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
 };
 use queen_api::{ConsumerActivity, PartitionLag, PartitionLagQuery, SearchPage, SearchQuery};
-use queen_api::{LagReport, Limited, QueueTotals};
+use queen_api::{DeliveryStatus, LagReport, Limited, MessageList, MessageReport, QueueTotals};
 use queen_model::Flag;
-use queen_record::ids::{PartitionId, Tenant};
+use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_views::arrivals::Waiter;
 use queen_views::{self as views, Fetch};
 use tokio::time::{Instant, timeout_at};
@@ -156,6 +157,34 @@ impl Reads for Broker {
         self.read(move |shared| views::messages(&shared.views, &query)).await
     }
 
+    async fn message_report(
+        &self,
+        tenant: Tenant,
+        partition: PartitionRef,
+        transaction_id: String,
+    ) -> Result<Option<MessageReport>, CallError> {
+        self.read(move |shared| {
+            views::message_report(&shared.views, tenant, partition, &transaction_id)
+        })
+        .await
+    }
+
+    async fn list_messages(
+        &self,
+        query: MessageQuery,
+        status: Option<DeliveryStatus>,
+    ) -> Result<Limited<MessageList>, CallError> {
+        self.read(move |shared| views::list_messages(&shared.views, &query, status)).await
+    }
+
+    fn partition_numbers(
+        &self,
+        tenant: Tenant,
+        uuids: &BTreeSet<Uuid>,
+    ) -> BTreeMap<Uuid, PartitionId> {
+        views::partition_numbers(&self.shared.views, tenant, uuids)
+    }
+
     async fn kv_namespaces(&self, tenant: Tenant) -> Result<Vec<KvNamespace>, CallError> {
         self.shared.check_flag(Flag::Kv)?;
         self.read(move |shared| Ok(views::kv_namespaces(&shared.views, tenant))).await
@@ -234,6 +263,20 @@ impl Reads for Broker {
             expires: row.expires(),
             updated: row.updated(),
         })
+    }
+
+    fn encryption_gap(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+    ) -> Option<queen_api::encryption::EncryptionGap> {
+        let shared = &self.shared;
+        shared.encryption.gap(&shared.state, shared.reader.vault(), (tenant, queue))
+    }
+
+    fn query_source_by_id(&self, tenant: Tenant, id: Uuid) -> Option<String> {
+        let state = self.shared.state.read();
+        state.query(id).filter(|query| query.tenant == tenant).map(|query| query.source.to_owned())
     }
 
     fn query_source(&self, tenant: Tenant, name: &str) -> Option<String> {

@@ -1,10 +1,10 @@
-//! The node's default retry delay, and reads of retry policies and stuck partitions.
+//! The node's defaults for queues, and reads of retry policies and stuck partitions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use queen_api::{StuckPartition, StuckPartitions};
-use queen_model::RetryPolicy;
+use queen_model::{Preset, RetryPolicy};
 use queen_record::ids::Tenant;
 
 use super::Broker;
@@ -13,6 +13,11 @@ impl Broker {
     /// Sets the retry delay of queues that have none of their own. It applies while this node is the leader.
     pub fn set_default_retry_delay(&self, delay_ms: u32) {
         self.shared.default_retry_delay_ms.store(delay_ms, Ordering::Release);
+    }
+
+    /// Sets the preset of queues that are created while this node is the leader.
+    pub fn set_default_preset(&self, preset: Preset) {
+        *self.shared.default_preset.lock() = preset;
     }
 
     pub(super) fn policy_of(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {

@@ -28,7 +28,7 @@ const AUTOPILOT_BATCH: std::ops::RangeInclusive<u64> = 100..=1000;
 const AUTOPILOT_PER_SECOND: u64 = 5;
 /// Rounds of claiming and reading for one pop in one plan.
 const ATTEMPTS_MAX: usize = 1024;
-/// Seconds of a lease by labels that names no length.
+/// Seconds of a lease by labels that names no length, unless the queue has the recommended preset.
 const LABELS_LEASE_S: i32 = 60;
 
 /// A partition that a pop has reserved, and what was read of it.
@@ -230,7 +230,7 @@ impl Cycle {
         pop: &mut PendingPop,
     ) -> Sizes {
         let request = &pop.request;
-        let conflates = self.conflates(state, group);
+        let conflates = self.conflates(state, group, request);
         if conflates {
             let messages = request.batch.unwrap_or(BATCH_DEFAULT);
             let partitions = request.partitions.unwrap_or(messages.min(CONFLATED_MAX));
@@ -376,14 +376,19 @@ impl Cycle {
         let Some(pop) = self.pops.get(&token) else { return granted };
         granted.chosen = pop.chosen;
         let commits = pop.request.commit_on_delivery;
-        let asked_s = lease_seconds(pop);
+        let (asked_s, holder) = (pop.request.lease_seconds, pop.holder.clone());
+        let by_labels = matches!(pop.request.target, PopTarget::Labels { .. });
         let now = draft.now();
         granted.lease = (!commits).then(|| draft.mint());
         for PendingClaim { group, claim, sealed, read } in claims {
             let Read::Done(Some(Ok(ClaimRead { delivered, records, .. }))) = read else { continue };
             let view = self.view_of(state, group);
             let (delay_us, own_s) = view.map_or((0, 1), |view| (view.delay_us, view.lease_time_s));
-            let lease_s = asked_s.unwrap_or(own_s).max(1);
+            let takes_own = !by_labels || {
+                let (tenant, queue, _) = self.engine.names(group);
+                self.is_recommended(state, tenant, &queue)
+            };
+            let lease_s = asked_s.unwrap_or(if takes_own { own_s } else { LABELS_LEASE_S }).max(1);
             let terms = match granted.lease {
                 Some(id) => LeaseTerms::Lease { id, expires: now.plus_seconds(lease_s.into()) },
                 None => LeaseTerms::Commit,
@@ -403,14 +408,11 @@ impl Cycle {
                 granted.claims.push(data);
             }
         }
+        if let Some((lease, holder)) = granted.lease.zip(holder) {
+            self.engine.name_holder(lease, &holder);
+        }
         granted
     }
-}
-
-/// Seconds that a pop says; `None` takes the queue's.
-fn lease_seconds(pop: &PendingPop) -> Option<i32> {
-    let by_labels = matches!(pop.request.target, PopTarget::Labels { .. });
-    pop.request.lease_seconds.or(by_labels.then_some(LABELS_LEASE_S))
 }
 
 fn claim_data(

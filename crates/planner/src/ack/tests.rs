@@ -28,7 +28,7 @@ fn completing_moves_the_cursor_over_silent_gaps() {
     check(CURSOR, &[(2, Completed)], (2, false, 0, &[]));
     check(CURSOR, &[(0, Completed), (2, Completed)], (2, false, 0, &[]));
     check(AckCursor { retries: 2, ..CURSOR }, &[(4, Completed)], (4, true, 0, &[]));
-    check(AckCursor { retries: 2, ..CURSOR }, &[(3, Completed)], (3, false, 2, &[]));
+    check(AckCursor { retries: 2, ..CURSOR }, &[(3, Completed)], (3, false, 0, &[]));
 }
 
 #[test]
@@ -42,7 +42,8 @@ fn a_failure_stops_the_cursor_below_it_and_is_charged_once() {
 #[test]
 fn a_retry_is_not_charged() {
     let cursor = AckCursor { retries: 1, ..CURSOR };
-    check(cursor, &[(0, Completed), (1, Retry), (4, Completed)], (0, true, 1, &[]));
+    check(cursor, &[(0, Retry), (4, Completed)], (-1, true, 1, &[]));
+    check(cursor, &[(0, Completed), (1, Retry), (4, Completed)], (0, true, 0, &[]));
 }
 
 #[test]

@@ -1,18 +1,18 @@
 //! Settling messages: resolves what a call names, decides, and moves the cursor.
 
-use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{DlqInsert, Effect, Lease, Refusal, Released};
+use queen_model::{Lease, Refusal, Released};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::{Partition, State};
 
+use super::failures::{FailureRules, Settlement};
+use super::letter::{DeadMessage, check_letters};
 use super::named::Named;
 use super::part::Part;
 use super::{Engine, EngineGroup, PartKey, Start};
-use crate::ack::{AckCursor, AckDecision, ItemVerdict, Marker, Place, Verdict, decide};
-use crate::draft::{Draft, Route};
-use crate::limits::cut_reason;
+use crate::ack::{AckCursor, AckDecision, ItemVerdict, Marker, Place, Verdict, decide_counted};
+use crate::draft::Draft;
 use crate::overlay::QueueView;
 
 /// How far below the cursor a message is still recognised.
@@ -65,19 +65,6 @@ impl PartitionAcks {
     }
 }
 
-/// A message as a dead letter keeps it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeadMessage {
-    /// Its id.
-    pub id: Uuid,
-    /// Its transactionId.
-    pub transaction_id: String,
-    /// Its payload as the log has it.
-    pub payload: Bytes,
-    /// Whether that is an encrypted envelope.
-    pub encrypted: bool,
-}
-
 /// What the log knows about the messages of a call.
 #[derive(Clone, Debug, Default)]
 pub struct AckFacts {
@@ -86,31 +73,6 @@ pub struct AckFacts {
     /// Messages to be dead-lettered.
     pub messages: HashMap<Offset, DeadMessage, FixedState>,
 }
-
-impl AckFacts {
-    /// About how many bytes the dead letters of these messages take, but for their reasons.
-    fn letters_bytes(&self) -> usize {
-        let bytes = |message: &DeadMessage| {
-            LETTER_BYTES + message.payload.len() + message.transaction_id.len()
-        };
-        self.messages.values().map(bytes).sum()
-    }
-}
-
-/// Refuses to file more at once than one command may write. One message is always filed: it was pushed with one command too.
-pub(super) fn check_letters<'a>(
-    facts: impl Iterator<Item = &'a AckFacts> + Clone,
-    max: usize,
-) -> Result<(), Refusal> {
-    let bytes = facts.clone().map(AckFacts::letters_bytes).sum();
-    if bytes > max && facts.map(|facts| facts.messages.len()).sum::<usize>() > 1 {
-        return Err(Refusal::TooLarge { bytes, max });
-    }
-    Ok(())
-}
-
-/// What a dead letter takes beside its texts.
-const LETTER_BYTES: usize = 200;
 
 /// A question to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,7 +132,7 @@ pub enum AckOutcome {
 /// What a call would do to a cursor; nothing has changed yet.
 pub(super) enum Judged {
     /// It moves the cursor as decided.
-    Decided(AckDecision),
+    Decided(Settlement),
     /// It changes nothing: its lease is lost, or it repeats a settled one.
     Unchanged(AckResult),
     /// The log must be asked first.
@@ -195,12 +157,13 @@ impl Engine {
         let Some(row) = state.partition(key.0) else {
             return AckOutcome::Done(vec![ItemResult::Unresolved; call.items.len()]);
         };
+        let rules = self.failure_rules(state, row);
         let Some(part) = self.load_part(state, key.0, group, Start::Stored) else {
             return AckOutcome::Done(vec![ItemResult::Unresolved; call.items.len()]);
         };
         let leased = part.live_lease(now).is_some();
         let is_applied = !part.dirty && part.rows_in_flight == 0;
-        match judge(part, (call, facts), queue, (now, row, max)) {
+        match judge(part, (call, facts), (queue, rules), (now, row, max)) {
             Judged::NeedLog(question) => {
                 self.unload_if_idle(key);
                 AckOutcome::NeedLog(question)
@@ -216,11 +179,9 @@ impl Engine {
                 self.unload_if_idle(key);
                 AckOutcome::Done(result)
             }
-            Judged::Decided(decision) => {
-                self.file(state, draft, key, (call, facts, &decision));
-                let retry_at = self.retry_time(state, draft, (key, queue), call, &decision);
-                self.settle_and_wait(state, key, &decision, now, retry_at);
-                AckOutcome::Done(results(&decision, leased))
+            Judged::Decided(settlement) => {
+                self.carry_out(state, draft, key, (call, facts), &settlement);
+                AckOutcome::Done(results(&settlement.decision, leased))
             }
         }
     }
@@ -269,70 +230,36 @@ impl Engine {
         groups.iter().find(|other| holds(**other)).map(|other| &*self.state_of(*other).name)
     }
 
-    /// Adds the dead letters of a decision to the draft.
-    pub(super) fn file(
-        &self,
+    /// Files the dead letters of a call, moves the cursor, and starts the wait for a retry.
+    pub(super) fn carry_out(
+        &mut self,
         state: &State,
         draft: &mut Draft<'_>,
         key: PartKey,
-        (call, facts, decision): (&PartitionAcks, &AckFacts, &AckDecision),
+        (call, facts): (&PartitionAcks, &AckFacts),
+        settlement: &Settlement,
     ) {
-        let group = self.state_of(key.1);
-        let Some(part) = self.parts.get(&key) else { return };
-        let retries = part.retries;
-        let any_error = call.items.iter().find_map(|item| item.error.as_deref());
-        let failed = draft.now();
-        for (offset, item) in &decision.dead {
-            let Some(message) = facts.messages.get(offset) else { continue };
-            let error = call.items.get(*item).and_then(|item| item.error.as_deref());
-            let error = cut_reason(error.or(any_error).unwrap_or("Retries exhausted"));
-            let letter = DlqInsert {
-                id: draft.mint(),
-                tenant: group.tenant,
-                queue: group.queue.to_string(),
-                partition: key.0,
-                group: group.name.to_string(),
-                offset: signed(*offset),
-                message_id: Some(message.id),
-                transaction_id: message.transaction_id.clone(),
-                payload: message.payload.clone(),
-                encrypted: message.encrypted,
-                error,
-                retries,
-                failed,
-            };
-            let texts = letter.transaction_id.len() + letter.error.len();
-            let bytes = LETTER_BYTES + letter.payload.len() + texts;
-            draft.add(Effect::DlqInsert(letter), Route::Queue(part.route), bytes);
-        }
-        debug_assert!(state.partition(key.0).is_some(), "a dead letter has a partition");
+        self.file(state, draft, key, (call, facts, &settlement.decision));
+        let retry_at = self.retry_time(state, draft, key, settlement);
+        self.settle(state, key, settlement, draft.now(), retry_at);
     }
 
-    /// Moves the cursor as decided.
+    /// Moves the cursor as decided, and keeps the partition back until `retry_at`.
     pub(super) fn settle(
         &mut self,
         state: &State,
         key: PartKey,
-        decision: &AckDecision,
-        now: Micros,
-    ) {
-        self.settle_and_wait(state, key, decision, now, None);
-    }
-
-    /// Moves the cursor as decided, and holds the partition until `retry_at`.
-    pub(super) fn settle_and_wait(
-        &mut self,
-        state: &State,
-        key: PartKey,
-        decision: &AckDecision,
+        settlement: &Settlement,
         now: Micros,
         retry_at: Option<Micros>,
     ) {
+        let decision = &settlement.decision;
+        self.newly_held.extend(settlement.held().map(|offset| (key, offset)));
         let Some(part) = self.parts.get_mut(&key) else { return };
         let progresses = decision.committed > part.committed;
         let held = part.live_lease(now).copied();
         let low = part.lease_low;
-        let moved = advance(part, decision, now);
+        let moved = advance(part, settlement, now);
         if moved == Moved::LeaseEnds {
             self.end_lease(key);
             if !decision.settled {
@@ -367,17 +294,22 @@ pub(super) enum Moved {
 }
 
 /// Carries a decision out on a part.
-pub(super) fn advance(part: &mut Part, decision: &AckDecision, now: Micros) -> Moved {
+pub(super) fn advance(part: &mut Part, settlement: &Settlement, now: Micros) -> Moved {
+    let decision = &settlement.decision;
     let leased = part.live_lease(now).is_some();
     let before = (part.committed, part.retries, part.attempt_offset);
+    part.note_settled(decision, &settlement.dropped);
     part.consumed += u64::try_from(decision.committed - part.committed).unwrap_or(0);
     part.committed = decision.committed;
     part.seed_time = None;
+    if decision.marker == Some(Marker::Reset) {
+        (part.attempt_offset, part.attempts) = (None, 0);
+    } else if leased && decision.committed > before.0 {
+        part.pass_attempts_on();
+    }
     part.retries = decision.retries;
-    match decision.marker {
-        Some(Marker::Reset) => (part.attempt_offset, part.attempts) = (None, 0),
-        Some(Marker::MoveTo(offset)) if leased => part.attempt_offset = Some(offset),
-        Some(Marker::MoveTo(_)) | None => {}
+    if let Some(failures) = &settlement.failures {
+        part.failures = Some(failures.clone());
     }
     let after = (part.committed, part.retries, part.attempt_offset);
     if before.0 != after.0 {
@@ -411,7 +343,7 @@ pub(super) fn advance(part: &mut Part, decision: &AckDecision, now: Micros) -> M
     }
     match ends {
         true => Moved::LeaseEnds,
-        false if before != after => Moved::Cursor,
+        false if before != after || settlement.failures.is_some() => Moved::Cursor,
         false => Moved::Nothing,
     }
 }
@@ -420,7 +352,7 @@ pub(super) fn advance(part: &mut Part, decision: &AckDecision, now: Micros) -> M
 pub(super) fn judge(
     part: &Part,
     (call, facts): (&PartitionAcks, &AckFacts),
-    queue: &QueueView,
+    (queue, rules): (&QueueView, FailureRules),
     (now, row, letters_max): (Micros, &Partition, usize),
 ) -> Judged {
     let live = part.live_lease(now);
@@ -432,9 +364,12 @@ pub(super) fn judge(
     }
     // A lease may cover messages whose entry is still in flight. No consumer has those yet, and the log may not either.
     let end = live.map_or(row.last_offset, |lease| signed(lease.batch_end).min(row.last_offset));
-    let unique = queue.dedup_window_us > 0;
+    // An ack of a later message would complete a held one with it.
+    let held = part.last_failure().filter(|last| last.is_held && last.offset >= row.log_start());
+    let end = held.map_or(end, |held| signed(held.offset).min(end));
+
     let conflated = live.is_some_and(|lease| lease.conflated);
-    let places = match places(part, (call, facts), (known_from, end), (unique, conflated)) {
+    let places = match places(part, (call, facts), (known_from, end), conflated) {
         Ok(places) => places,
         Err(question) => return Judged::NeedLog(question),
     };
@@ -443,12 +378,12 @@ pub(super) fn judge(
         batch_end: live.map(|lease| lease.batch_end),
         retries: part.retries,
         conflated,
-        retry_limit: part.retry_limit(queue),
+        retry_limit: if rules.holds { u32::MAX } else { part.retry_limit(queue) },
         files_exhausted: queue.files_dead_letters,
     };
     let verdicts: Vec<_> =
         places.iter().copied().zip(call.items.iter().map(|item| item.verdict)).collect();
-    let mut decision = decide(&cursor, &verdicts);
+    let mut decision = decide_counted(&cursor, part.failure_counts(), &verdicts);
     if part.seed_time.is_some() && decision.committed == part.committed {
         // Nothing was ever delivered from here, and only the log knows where the group starts: it must not start earlier now.
         return Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
@@ -461,7 +396,7 @@ pub(super) fn judge(
     let missing = |(offset, _): &&(Offset, usize)| !facts.messages.contains_key(offset);
     let offsets: Vec<Offset> = decision.dead.iter().filter(missing).map(|dead| dead.0).collect();
     if offsets.is_empty() {
-        Judged::Decided(decision)
+        Judged::Decided(Settlement::new(part, (call, &places), decision, (queue, rules), now))
     } else {
         Judged::NeedLog(AckQuestion::Messages { route: part.route, offsets })
     }
@@ -528,14 +463,14 @@ fn places(
     part: &Part,
     (call, facts): (&PartitionAcks, &AckFacts),
     (known_from, end): (Offset, i64),
-    (unique, conflated): (bool, bool),
+    conflated: bool,
 ) -> Result<Vec<Place>, AckQuestion> {
     let keys = part.keys.as_deref().unwrap_or_default();
     let low = part.lease_low.0;
     let mut places = Vec::with_capacity(call.items.len());
     let mut unknown = Vec::new();
     let done = part.wanted().0.saturating_sub(low);
-    let mut batch = Named::new(keys, usize::try_from(done).unwrap_or(usize::MAX), unique);
+    let mut batch = Named::new(keys, usize::try_from(done).unwrap_or(usize::MAX));
     // As in the batch: an id that names several messages, named again, means the next of them.
     let mut named: HashMap<TxHash, usize, FixedState> = HashMap::default();
     for item in &call.items {
@@ -551,12 +486,8 @@ fn places(
         } else if let Some(offsets) = facts.offsets.get(&item.hash) {
             let count = |last: i64| offsets.partition_point(|offset| signed(*offset) <= last);
             let open = offsets.get(count(part.committed)..count(end)).unwrap_or_default();
-            let at = if unique {
-                0
-            } else {
-                let times = named.entry(item.hash).or_default();
-                std::mem::replace(times, *times + 1)
-            };
+            let times = named.entry(item.hash).or_default();
+            let at = std::mem::replace(times, *times + 1);
             // A conflated batch is its last message, whichever before it has the same id.
             let newest = open.last().filter(|last| conflated && signed(**last) == end);
             match (newest.or_else(|| open.get(at)).or(open.first()), offsets.first()) {

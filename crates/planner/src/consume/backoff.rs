@@ -7,10 +7,9 @@ use queen_model::RetryPolicy;
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{Queue, State};
 
-use super::{Engine, PartKey, PartitionAcks};
-use crate::ack::{AckDecision, ItemVerdict, Verdict};
+use super::failures::Settlement;
+use super::{Engine, PartKey};
 use crate::draft::Draft;
-use crate::overlay::QueueView;
 
 pub(super) fn queue_of(state: &State, id: PartitionId) -> Option<&Queue> {
     state.queue_by_number(state.partition(id)?.queue)
@@ -22,32 +21,23 @@ impl Engine {
         (self.default_retry_delay_ms, self.cluster_version) = (default_delay_ms, cluster_version);
     }
 
-    /// When the messages that an ack rejects may be delivered again; `None` for at once. Call before the cursor moves.
+    /// When the messages that an ack rejects may be delivered again; `None` for at once.
     pub(super) fn retry_time(
         &self,
         state: &State,
         draft: &mut Draft<'_>,
-        (key, view): (PartKey, &QueueView),
-        call: &PartitionAcks,
-        decision: &AckDecision,
+        key: PartKey,
+        settlement: &Settlement,
     ) -> Option<Micros> {
-        if decision.settled || !decision.release {
+        let decision = &settlement.decision;
+        if decision.settled || !decision.release || settlement.held().is_some() {
             return None;
         }
-        let (part, queue) = (self.parts.get(&key)?, queue_of(state, key.0)?);
-        let has_retries_left = part.retries < part.retry_limit(view);
-        let (mut requested, mut has_failed) = (None, false);
-        for (item, result) in call.items.iter().zip(&decision.items) {
-            let is_failed = item.verdict == Verdict::Failed && has_retries_left;
-            if *result == ItemVerdict::Done && (is_failed || item.verdict == Verdict::Retry) {
-                requested = requested.max(item.delay_ms);
-                has_failed |= is_failed;
-            }
-        }
+        let queue = queue_of(state, key.0)?;
         let policy = RetryPolicy::new(&queue.options, queue.retry, self.default_retry_delay_ms);
-        let delay_us = match requested {
+        let delay_us = match settlement.delay_ms {
             Some(delay_ms) => i64::from(delay_ms) * 1000,
-            None if has_failed => policy.delay_us(decision.retries, || draft.random()),
+            None if settlement.has_failed => policy.delay_us(decision.retries, || draft.random()),
             None => 0,
         };
         (delay_us > 0).then(|| Micros(draft.now().0.saturating_add(delay_us)))

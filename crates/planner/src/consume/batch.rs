@@ -3,8 +3,9 @@
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
 
+use super::failures::Settlement;
 use super::{Engine, EngineGroup, Start};
-use crate::ack::{AckCursor, AckDecision, Place, Verdict, decide};
+use crate::ack::{AckCursor, Place, Verdict, decide};
 
 /// What becomes of a leased batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub struct BatchSettled {
 
 /// A decision about a batch.
 #[derive(Debug)]
-pub struct BatchDecision(AckDecision);
+pub struct BatchDecision(Settlement);
 
 impl Engine {
     /// Judges a step of whoever holds a partition under `lease`; nothing when that lease is not live. Changes nothing.
@@ -61,7 +62,7 @@ impl Engine {
                 BatchStep::Back => Some((next, Verdict::Retry)),
             };
             let item = item.map(|(offset, verdict)| (Place::InRange(offset), verdict));
-            BatchDecision(decide(&cursor, item.as_slice()))
+            BatchDecision(decide(&cursor, item.as_slice()).into())
         });
         self.unload_if_idle(key);
         decision
@@ -75,9 +76,9 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         decision: &BatchDecision,
     ) -> BatchSettled {
-        let BatchDecision(decision) = decision;
+        let BatchDecision(settlement @ Settlement { decision, .. }) = decision;
         let before = self.load_part(state, key.0, key.1, Start::Stored).map(|part| part.committed);
-        self.settle(state, key, decision, now);
+        self.settle(state, key, settlement, now, None);
         let count = before.map_or(0, |before| decision.committed - before);
         BatchSettled { count: u64::try_from(count).unwrap_or(0), released: decision.release }
     }

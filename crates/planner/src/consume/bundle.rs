@@ -7,7 +7,9 @@ use queen_model::Refusal;
 use queen_record::ids::Micros;
 use queen_state::State;
 
-use super::ack::{Judged, Moved, advance, check_letters, judge, results};
+use super::ack::{Judged, Moved, advance, judge, results};
+use super::failures::Settlement;
+use super::letter::check_letters;
 use super::part::Part;
 use super::{
     AckFacts, AckQuestion, AckResult, Engine, EngineGroup, ItemResult, PartKey, PartitionAcks,
@@ -61,7 +63,7 @@ pub enum BundleVerdict {
 #[derive(Debug)]
 pub struct BundleStep {
     key: PartKey,
-    decision: AckDecision,
+    settlement: Settlement,
 }
 
 /// Whether every message of the call was done before it. Such a call in a transaction is the sign of one that committed
@@ -116,9 +118,9 @@ impl Engine {
                     refused = Some((at, result));
                     break;
                 }
-                Judged::Decided(decision) => {
-                    let mut result = results(&decision, false);
-                    if settles_nothing(&decision) && !shadows.contains_key(&key) {
+                Judged::Decided(settlement) => {
+                    let mut result = results(&settlement.decision, false);
+                    if settles_nothing(&settlement.decision) && !shadows.contains_key(&key) {
                         result.fill(ItemResult::Unresolved);
                     }
                     if result.contains(&ItemResult::Unresolved) {
@@ -127,9 +129,9 @@ impl Engine {
                     }
                     // A later call on the same part must see what this one does.
                     if last.get(&key).is_some_and(|last| *last > at) {
-                        self.shadow(key, &decision, now, &mut shadows);
+                        self.shadow(key, &settlement, now, &mut shadows);
                     }
-                    steps.push(BundleStep { key, decision });
+                    steps.push(BundleStep { key, settlement });
                 }
             }
         }
@@ -157,6 +159,7 @@ impl Engine {
         let key = (call.partition, ack.group);
         let unresolved = || Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
         let Some(row) = state.partition(key.0) else { return unresolved() };
+        let rules = self.failure_rules(state, row);
         let part = match shadows.get(&key) {
             Some(part) => part,
             None => match self.load_part(state, key.0, key.1, Start::Stored) {
@@ -170,19 +173,19 @@ impl Engine {
             // A settled lease is not answered again here: a transaction that repeats is a new one.
             return Judged::Unchanged(vec![ItemResult::LeaseLost; call.items.len()]);
         }
-        judge(part, (call, facts), &ack.queue, (now, row, max))
+        judge(part, (call, facts), (&ack.queue, rules), (now, row, max))
     }
 
     fn shadow(
         &self,
         key: PartKey,
-        decision: &AckDecision,
+        settlement: &Settlement,
         now: Micros,
         shadows: &mut Table<PartKey, Part>,
     ) {
         let before = shadows.get(&key).or_else(|| self.parts.get(&key));
         let Some(mut part) = before.cloned() else { return };
-        if advance(&mut part, decision, now) == Moved::LeaseEnds {
+        if advance(&mut part, settlement, now) == Moved::LeaseEnds {
             (part.lease, part.keys) = (None, None);
         }
         shadows.insert(key, part);
@@ -198,13 +201,11 @@ impl Engine {
     ) -> Vec<AckResult> {
         let now = draft.now();
         let mut answers = Vec::with_capacity(steps.len());
-        for ((ack, facts), BundleStep { key, decision }) in acks.iter().zip(steps) {
+        for ((ack, facts), BundleStep { key, settlement }) in acks.iter().zip(steps) {
             let part = self.load_part(state, key.0, key.1, Start::Stored);
             let leased = part.is_some_and(|part| part.live_lease(now).is_some());
-            self.file(state, draft, key, (&ack.call, facts, &decision));
-            let retry_at = self.retry_time(state, draft, (key, &ack.queue), &ack.call, &decision);
-            self.settle_and_wait(state, key, &decision, now, retry_at);
-            answers.push(results(&decision, leased));
+            self.carry_out(state, draft, key, (&ack.call, facts), &settlement);
+            answers.push(results(&settlement.decision, leased));
         }
         answers
     }

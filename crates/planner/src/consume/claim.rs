@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use queen_model::Lease;
+use queen_model::{Lease, PassReason};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash, Uuid};
 use queen_state::{Partition, State};
 
@@ -13,6 +13,9 @@ use super::poison::max_deliveries;
 use super::retention::pass_removed;
 use super::{Engine, EngineGroup, PartKey, QUEUE_MODE};
 use crate::overlay::{Overlay, QueueView, Subscription};
+
+/// A paused or held partition waits like a delayed one. Whatever ends its stop also ends the wait.
+const STOPPED_RECHECK_SECONDS: i64 = 3600;
 
 /// Where a group starts in a partition that it has no cursor in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,6 +160,9 @@ impl Engine {
     ) -> Vec<Claim> {
         self.load_group(state, overlay, group);
         let mut claims = Vec::new();
+        if self.is_group_paused(state, group) {
+            return claims;
+        }
         let mut left = request.messages_max;
         while left > 0
             && claims.len() < request.partitions_max as usize
@@ -215,6 +221,7 @@ impl Engine {
             || request.conflates
             || self.held.contains_key(&key)
             || self.addressing.contains_key(&key.0)
+            || self.is_paused(state, row, key.1)
         {
             return None;
         }
@@ -342,6 +349,9 @@ impl Engine {
             self.pass_to_end(key, row);
             return Readiness::Idle;
         }
+        if self.is_stopped(state, row, key) {
+            return Readiness::Later(request.now.plus_seconds(STOPPED_RECHECK_SECONDS));
+        }
         let later = self.defer_exhausted(state, key, request.now).or(not_before);
         if let Some(later) = later.filter(|later| *later > request.now) {
             return Readiness::Later(later);
@@ -421,7 +431,7 @@ impl Engine {
         let sought = part.seed_time.is_some() && !conflated;
         if sought {
             // What was read does. If the lease comes to nothing, the group starts there again.
-            part.committed = part.committed.max(before(delivered.first));
+            part.start_at(delivered.first);
         }
         if sought || count > 0 {
             part.seed_time = None;
@@ -435,6 +445,9 @@ impl Engine {
         let passed_over = if conflated { newest.saturating_sub(part.wanted().0) } else { 0 };
         let taken = match terms {
             LeaseTerms::Commit => {
+                if conflated {
+                    part.note_passed(last, PassReason::Conflated);
+                }
                 let position = i64::try_from(last.0).unwrap_or(i64::MAX);
                 part.consumed += u64::try_from(position - part.committed).unwrap_or(0);
                 part.committed = position;

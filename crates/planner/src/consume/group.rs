@@ -81,6 +81,11 @@ impl GroupState {
         Some(partition)
     }
 
+    /// The partitions in the list, in order.
+    pub(super) fn ready(&self) -> impl Iterator<Item = PartitionId> {
+        self.ready.iter().copied()
+    }
+
     /// Partitions in the list.
     pub(super) fn ready_count(&self) -> usize {
         self.ready.len()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use queen_model::{CursorSet, Lease, Released, RetryState};
+use queen_model::{CursorSet, Failures, Lease, PassReason, PassedRange, Released, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash};
 use queen_state::{Group, Partition, State};
 
@@ -25,6 +25,11 @@ pub(super) struct Part {
     pub(super) attempt_offset: Option<Offset>,
     pub(super) attempts: u32,
     pub(super) retry: RetryState,
+    pub(super) failures: Option<Arc<Failures>>,
+    /// The consumer that took the lease.
+    pub(super) holder: Option<Arc<str>>,
+    /// What the cursor has passed without completing it, since the last row.
+    pub(super) passed: Vec<PassedRange>,
     pub(super) consumed: u64,
     pub(super) created: Micros,
     pub(super) metadata: String,
@@ -83,6 +88,8 @@ impl Part {
         let redeliver_until = self.retry.redeliver_until.filter(|end| *end >= self.wanted());
         self.retry = RetryState::default();
         self.retry.redeliver_until = redeliver_until;
+        self.failures =
+            self.failures.as_ref().and_then(|all| all.rest_from(self.wanted())).map(Arc::new);
     }
 
     /// The lease is about to end. Records the messages that it leaves, and returns whether there are any.
@@ -111,6 +118,7 @@ impl Part {
             Some(_) if is_repeat => 2,
             _ => 1,
         };
+        self.attempts = self.attempts.max(self.failure_counts().of(first).saturating_add(1));
         self.attempt_offset = Some(start);
         let is_final = first == last && max_deliveries.is_some_and(|max| self.attempts >= max);
         (self.retry.final_delivery, self.retry.not_before) = (is_final.then_some(last), None);
@@ -171,6 +179,8 @@ impl Engine {
             let part = if let Some(cursor) = stored {
                 Part {
                     retry: cursor.retry_state(),
+                    failures: cursor.failures().cloned(),
+                    holder: cursor.holder().cloned(),
                     ..from_row(&cursor.to_effect(id, &name), route)
                 }
             } else {
@@ -200,6 +210,9 @@ fn from_row(row: &CursorSet, route: QueueId) -> Part {
         attempt_offset: row.attempt_offset,
         attempts: row.attempts,
         retry: RetryState::default(),
+        failures: None,
+        holder: None,
+        passed: Vec::new(),
         probe_window_us: None,
         consumed: row.consumed,
         created: row.created,
@@ -221,7 +234,8 @@ fn subscribed(group: Option<&Group>, start: Start) -> Start {
 
 fn fresh(row: &Partition, start: Start, route: QueueId) -> Part {
     let (committed, seed_time) = seed(row, start);
-    Part { seed_time, ..Part::at(route, committed) }
+    let skipped = PassedRange::between(before_start(row), committed, PassReason::BeforeStart);
+    Part { seed_time, passed: Vec::from_iter(skipped), ..Part::at(route, committed) }
 }
 
 impl Part {
@@ -238,6 +252,9 @@ impl Part {
             attempt_offset: None,
             attempts: 0,
             retry: RetryState::default(),
+            failures: None,
+            holder: None,
+            passed: Vec::new(),
             probe_window_us: None,
             consumed: 0,
             created: Micros(0),

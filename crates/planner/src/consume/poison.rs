@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use queen_model::OnRetriesExhausted;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::State;
 
@@ -72,7 +73,12 @@ impl Engine {
 
     /// Queues the message of a final delivery that has ended.
     pub(super) fn queue_if_final(&mut self, key: PartKey) {
-        if let Some(offset) = self.parts.get(&key).and_then(|part| part.retry.final_delivery) {
+        if let Some(offset) = self
+            .parts
+            .get(&key)
+            .filter(|part| !part.is_held())
+            .and_then(|part| part.retry.final_delivery)
+        {
             let group = self.state_of(key.1).name.clone();
             self.exhausted.insert(Exhausted { partition: key.0, group, offset });
         }
@@ -92,7 +98,10 @@ impl Engine {
 
     fn exhausted_offset(&self, state: &State, key: PartKey) -> Option<Offset> {
         let max = max_deliveries(state, key.0)?;
-        let part = self.parts.get(&key).filter(|part| !part.is_taken() && part.attempts >= max)?;
+        let part = self
+            .parts
+            .get(&key)
+            .filter(|part| !part.is_taken() && !part.is_held() && part.attempts >= max)?;
         let start = self.log_start(key.0, state.partition(key.0)?);
         part.retry.final_delivery.filter(|offset| *offset >= start)
     }
@@ -102,7 +111,8 @@ impl Engine {
         self.exhausted.pop_first()
     }
 
-    /// Dead-letters a message if it is still exhausted, or drops it if the queue keeps no dead letters. Returns whether it did.
+    /// Dead-letters a message if it is still exhausted, or drops it if the queue keeps no dead letters, or holds its
+    /// partition if the queue says so. Returns whether it did.
     pub fn dead_letter_exhausted(
         &mut self,
         state: &State,
@@ -125,23 +135,40 @@ impl Engine {
             self.unload_if_idle(key);
             return false;
         }
-        let error =
-            Some(format!("maxDeliveries reached: not completed after {deliveries} deliveries"));
-        let items = vec![MessageAck::new(TxHash([0; 16]), Verdict::Dead, error)];
-        let call = PartitionAcks::new(queue.tenant, partition, None, items);
-        let mut facts = AckFacts::default();
-        facts.messages.insert(offset, message);
+        let error = format!("maxDeliveries reached: not completed after {deliveries} deliveries");
+        if queue.retry.on_retries_exhausted == OnRetriesExhausted::Hold {
+            self.hold_at(state, key, offset, (&error, now));
+        } else {
+            let keeps = queue.options.files_dead_letters();
+            self.give_up(state, draft, key, (offset, keeps.then_some(message)), error);
+        }
+        true
+    }
+
+    /// Moves the cursor past a message that no consumer holds, and makes it a dead letter if its content is given.
+    pub(super) fn give_up(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        key: PartKey,
+        (offset, message): (Offset, Option<DeadMessage>),
+        error: String,
+    ) {
+        let items = vec![MessageAck::new(TxHash([0; 16]), Verdict::Dead, Some(error))];
+        let call = PartitionAcks::new(self.state_of(key.1).tenant, key.0, None, items);
+        self.note_given_up(state, key, offset, message.is_none());
+        let next = Offset(offset.0 + 1);
         let decision = AckDecision {
             committed: offset.0.cast_signed(),
             release: false,
             settled: false,
-            retries: 0,
+            retries: self.parts.get(&key).map_or(0, |part| part.failure_counts().of(next)),
             marker: Some(Marker::Reset),
-            dead: Vec::from_iter(queue.options.files_dead_letters().then_some((offset, 0))),
+            dead: Vec::from_iter(message.is_some().then_some((offset, 0))),
             items: Vec::new(),
         };
-        self.file(state, draft, key, (&call, &facts, &decision));
-        self.settle(state, key, &decision, now);
-        true
+        let mut facts = AckFacts::default();
+        facts.messages.extend(message.map(|message| (offset, message)));
+        self.carry_out(state, draft, key, (&call, &facts), &decision.into());
     }
 }

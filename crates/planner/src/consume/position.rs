@@ -46,7 +46,7 @@ impl Engine {
             part.committed = committed;
             (part.seed_time, part.reserved) = (None, None);
             (part.retries, part.attempt_offset, part.attempts) = (0, None, 0);
-            part.retry = queen_model::RetryState::default();
+            (part.retry, part.failures) = (queen_model::RetryState::default(), None);
             part.metadata = note.unwrap_or_else(|| std::mem::take(&mut part.metadata));
             if part.created == Micros(0) {
                 part.created = now;

@@ -14,7 +14,7 @@ use super::{Engine, EngineGroup, PartKey, Start};
 pub enum QuietStatus {
     /// It is leased to the caller.
     Claimed,
-    /// Another consumer holds it.
+    /// Another consumer holds it, or it is paused.
     Busy,
     /// The group has unread messages in it.
     Backlog,
@@ -46,6 +46,9 @@ impl Engine {
         let row = state.partition(key.0)?;
         let (batch_end, start) =
             (Offset(row.next_offset().0.checked_sub(1)?), self.log_start(key.0, row));
+        if self.is_paused(state, row, key.1) {
+            return Some(QuietStatus::Busy);
+        }
         let part = self.load_part(state, key.0, key.1, Start::Stored)?;
         match part.live_lease(now) {
             Some(lease) if lease.worker == worker => return Some(QuietStatus::Claimed),

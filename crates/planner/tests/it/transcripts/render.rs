@@ -1,6 +1,9 @@
 //! Entries as a person reads them.
 
-use queen_model::{CursorSet, DlqInsert, Effect, Entry, QueueOptions, SubscriptionMode, Watermark};
+use queen_model::{
+    CursorSet, DeliveryEffect, DlqInsert, Effect, Entry, ExtensionEffect, QueueOptions,
+    SubscriptionMode, Watermark,
+};
 use queen_record::frame::Frames;
 
 use super::names::{short, time};
@@ -9,7 +12,7 @@ use super::world::{Says, World};
 impl World {
     pub(crate) fn tell_entry(&mut self, entry: &Entry, says: &mut Says) {
         says.push(format!("entry {} at {}", self.plan(), time(entry.now)));
-        for effect in &entry.effects {
+        for effect in entry.effects.iter().filter(|effect| is_shown(effect)) {
             self.seen.effect(effect);
             let line = self.effect(effect);
             says.push(format!("* {line}"));
@@ -73,6 +76,19 @@ impl World {
                 format!("{partition} at {at}, from offset {}: {}", append.base, messages.join(", "))
             }
             Effect::CursorSet(set) => self.cursor(set),
+            Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::CursorFailures {
+                failures,
+                ..
+            })) => {
+                let ranges = failures.counts.ranges().iter();
+                let counts = ranges
+                    .map(|range| format!("{} of {}..{}", range.count, range.first, range.last));
+                let last = failures
+                    .last
+                    .iter()
+                    .map(|last| format!("last {} in attempt {}", last.offset, last.attempt));
+                format!("its failures: {}", counts.chain(last).collect::<Vec<_>>().join(", "))
+            }
             Effect::CursorDelete { id, group } => {
                 format!("cursor of {group} on {} is gone", self.partition(*id))
             }
@@ -148,4 +164,10 @@ pub(crate) fn changed_options(options: &QueueOptions) -> String {
     }
     with_options!(compare);
     if changed.is_empty() { "as configured by default".to_owned() } else { changed.join(", ") }
+}
+
+/// Of the effects that only annotate a cursor or a dead letter, a transcript shows the failures.
+fn is_shown(effect: &Effect) -> bool {
+    let Effect::Delivery(effect) = effect else { return true };
+    matches!(effect, DeliveryEffect::Extension(ExtensionEffect::CursorFailures { .. }))
 }

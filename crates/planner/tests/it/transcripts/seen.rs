@@ -50,9 +50,9 @@ impl Seen {
             Effect::DeleteChunk { .. } => "effect: rows swept",
             Effect::PartitionDelete { .. } => "effect: partition removed",
             Effect::Watermark(_) => "effect: marks moved",
+            Effect::Delivery(_) => return,
             // Keys have their own tests, `tests/it/kv.rs`.
             Effect::Noop
-            | Effect::Delivery(_)
             | Effect::FlagSet { .. }
             | Effect::Link(_)
             | Effect::LocksExtend { .. }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use queen_model::{Effect, Entry};
+use queen_model::{DeliveryEffect, Effect, Entry, KINDS_VERSION};
 use queen_planner::consume::{Claim, Engine, EngineGroup};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::filter::{Band, DuplicateFilter};
@@ -68,7 +68,7 @@ impl World {
     pub(crate) fn new() -> Self {
         let state = State::new();
         Self {
-            engine: Engine::new(&state),
+            engine: engine(&state),
             state,
             follower: State::new(),
             overlay: Overlay::default(),
@@ -223,7 +223,7 @@ impl World {
     /// A node that starts on the same logs and state.
     fn restart(&mut self) {
         assert!(self.waiting.is_empty(), "a restart forgets who waits");
-        self.engine = Engine::new(&self.state).with_limits(self.limits);
+        self.engine = engine(&self.state).with_limits(self.limits);
         self.overlay = Overlay::default();
         self.order = IdOrder::new(self.state.last_time());
         self.filter = DuplicateFilter::default();
@@ -307,6 +307,12 @@ impl World {
                 }
                 Effect::DeleteChunk { .. } => Route::System,
                 Effect::Watermark(marks) => self.route_of(marks.id),
+                Effect::Delivery(DeliveryEffect::CursorRetry { id, .. }) => self.route_of(*id),
+                Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect.owner().queue()
+                {
+                    Some((_, queue)) => Route::Queue(of_queue(queue)),
+                    None => self.route_of(effect.owner().partition()),
+                },
                 _ => unreachable!("`Seen::effect` has refused {effect:?}"),
             };
             assert_eq!(*route, wanted, "the log of {effect:?}");
@@ -363,4 +369,11 @@ pub(crate) fn split(place: &str) -> (String, String) {
     let (queue, partition) =
         place.split_once('/').unwrap_or_else(|| panic!("{place:?}: queue/partition"));
     (expand(queue), expand(partition))
+}
+
+/// An engine that plans for the current cluster version.
+fn engine(state: &State) -> Engine {
+    let mut engine = Engine::new(state);
+    engine.set_retry_context(0, KINDS_VERSION);
+    engine
 }

@@ -1,0 +1,99 @@
+//! Pausing, unblocking and explaining deliveries.
+
+use std::time::Duration;
+
+use queen_api::{
+    Api, CursorName, CursorStatus, HeldGroup, LeaseRelease, Pause, PauseChange, PauseChanged,
+    StopQuery, Unblock, Unblocked,
+};
+
+use super::Scoped;
+use crate::Action::Manage;
+use crate::Error;
+use crate::grants::{Names, Resource};
+
+/// Rows that are read for a caller with grants, before those of others are removed.
+const EXAMINED_MAX: usize = 10_000;
+
+fn of_cursor(name: &CursorName) -> Resource<'_> {
+    Resource::partition(&name.queue, &name.partition).group(&name.group)
+}
+
+impl<A: Api> Scoped<'_, A> {
+    /// Needs `manage` on everything that the scope covers.
+    pub async fn pause(
+        self,
+        request: PauseChange,
+        deadline: Duration,
+    ) -> Result<Option<PauseChanged>, Error> {
+        let covered = Resource::filtered(Some(&request.queue), request.scope.partition.as_deref());
+        self.require(Manage, covered.groups(request.scope.group.as_deref()))?;
+        Ok(self.api.pause(request, deadline).await?)
+    }
+
+    /// Needs `manage` for the group on the partition.
+    pub async fn unblock(self, request: Unblock, deadline: Duration) -> Result<Unblocked, Error> {
+        self.require(Manage, of_cursor(&request.cursor))?;
+        Ok(self.api.unblock(request, deadline).await?)
+    }
+
+    /// Releases only partitions that the caller may consume. The grants replace the request's filter.
+    pub async fn release_lease(
+        self,
+        mut request: LeaseRelease,
+        deadline: Duration,
+    ) -> Result<u32, Error> {
+        if let Some(grants) = self.grants {
+            request.filter = Some(grants.clone());
+        }
+        Ok(self.api.release_lease(request, deadline).await?)
+    }
+
+    /// `None` without `read` or `consume` for the group on the partition.
+    pub fn cursor_status(self, name: &CursorName) -> Option<CursorStatus> {
+        self.sees_cursors(of_cursor(name)).then(|| self.api.cursor_status(name))?
+    }
+
+    /// The held partitions that the caller may read or consume.
+    pub fn held_partitions(self, query: &StopQuery) -> Vec<HeldGroup> {
+        if self.grants.is_none() {
+            return self.api.held_partitions(query);
+        }
+        let (mut groups, mut left) = (self.api.held_partitions(&widened(query)), query.limit);
+        for HeldGroup { queue, group, count, partitions, .. } in &mut groups {
+            if !self.sees_cursors(Resource::queue(queue).group(group)) {
+                partitions.retain(|(name, _)| {
+                    self.sees_cursors(Resource::partition(queue, name).group(group))
+                });
+                *count = partitions.len();
+            }
+            partitions.truncate(left);
+            left -= partitions.len();
+        }
+        groups.retain(|group| group.count > 0);
+        groups
+    }
+
+    /// The pauses that affect anything that the caller may read or consume.
+    pub fn pauses(self, query: &StopQuery) -> Vec<Pause> {
+        if self.grants.is_none() {
+            return self.api.pauses(query);
+        }
+        let mut pauses = self.api.pauses(&widened(query));
+        pauses.retain(|pause| {
+            self.sees_cursors(Resource {
+                queue: Names::One(&pause.queue),
+                partition: pause.scope.partition.as_deref().map_or(Names::Irrelevant, Names::One),
+                group: pause.scope.group.as_deref().map_or(Names::Irrelevant, Names::One),
+            })
+        });
+        pauses.truncate(query.limit);
+        pauses
+    }
+}
+
+fn widened(query: &StopQuery) -> StopQuery {
+    let mut query = query.clone();
+    query.limit = query.limit.max(EXAMINED_MAX);
+    query
+}

@@ -1,0 +1,184 @@
+//! Requests with which an operator explains and changes deliveries, and their results.
+
+use std::sync::Arc;
+
+use queen_model::{Failure, PauseScope};
+use queen_planner::consume::{NotUnblocked, UnblockAction};
+use queen_record::ids::{Micros, Offset, Tenant, Uuid};
+
+use crate::PartitionFilter;
+
+/// A consumer group's place in one partition, by name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CursorName {
+    /// The tenant.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: String,
+    /// Partition name.
+    pub partition: String,
+    /// Group name.
+    pub group: String,
+}
+
+impl CursorName {
+    /// The arguments are the fields of the same names.
+    pub fn new(tenant: Tenant, queue: &str, partition: &str, group: &str) -> Self {
+        Self { tenant, queue: queue.into(), partition: partition.into(), group: group.into() }
+    }
+}
+
+/// What is known about the next message of a group in one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CursorStatus {
+    /// The message that failed last, or else the first that the group has not completed. `None` if it has no cursor yet.
+    pub offset: Option<Offset>,
+    /// The last failure of that message.
+    pub failure: Option<Failure>,
+    /// When it is delivered again, if it waits for a retry.
+    pub retry_at: Option<Micros>,
+    /// The consumer that has the live lease, if that is known.
+    pub holder: Option<Arc<str>>,
+    /// The last message of the live lease, and its expiry.
+    pub lease: Option<(Offset, Micros)>,
+    /// Leases that have expired since the cursor last moved.
+    pub expired_leases: u32,
+    /// The widest pause that covers it, and its time.
+    pub pause: Option<(PauseScope, Micros)>,
+}
+
+/// A request to end what blocks a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unblock {
+    /// Where.
+    pub cursor: CursorName,
+    /// What to do with the blocking message.
+    pub action: UnblockAction,
+    /// If set, the request is refused unless this message is the blocking one.
+    pub offset: Option<Offset>,
+}
+
+impl Unblock {
+    /// The arguments are the fields of the same names.
+    pub fn new(cursor: CursorName, action: UnblockAction, offset: Option<Offset>) -> Self {
+        Self { cursor, action, offset }
+    }
+}
+
+/// The message that an [`Unblock`] applied to, or why it did nothing.
+pub type Unblocked = Result<Offset, NotUnblocked>;
+
+/// A request to pause or resume deliveries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PauseChange {
+    /// The tenant.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: String,
+    /// A resume ends only the pause of exactly this scope.
+    pub scope: PauseScope,
+    /// False resumes.
+    pub is_paused: bool,
+}
+
+impl PauseChange {
+    /// The arguments are the fields of the same names.
+    pub fn new(tenant: Tenant, queue: String, scope: PauseScope, is_paused: bool) -> Self {
+        Self { tenant, queue, scope, is_paused }
+    }
+}
+
+/// What a [`PauseChange`] found before it took effect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PauseChanged {
+    /// Whether exactly this scope was paused.
+    pub was_paused: bool,
+    /// Whether the request names a group that the queue does not have.
+    pub is_group_unknown: bool,
+    /// Whether it names a partition that the queue does not have.
+    pub is_partition_unknown: bool,
+}
+
+/// One pause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pause {
+    /// The tenant.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: Arc<str>,
+    /// What is paused.
+    pub scope: PauseScope,
+    /// Since when.
+    pub since: Micros,
+}
+
+impl Pause {
+    /// The arguments are the fields of the same names.
+    pub fn new(tenant: Tenant, queue: Arc<str>, scope: PauseScope, since: Micros) -> Self {
+        Self { tenant, queue, scope, since }
+    }
+}
+
+/// The partitions of one queue that are held for one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeldGroup {
+    /// The tenant.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: Arc<str>,
+    /// Group name.
+    pub group: Arc<str>,
+    /// How many partitions are held.
+    pub count: usize,
+    /// The names of the first of them, each with the failure that holds it.
+    pub partitions: Vec<(String, Failure)>,
+}
+
+impl HeldGroup {
+    /// A group without listed partitions.
+    pub fn new(tenant: Tenant, queue: Arc<str>, group: Arc<str>, count: usize) -> Self {
+        Self { tenant, queue, group, count, partitions: Vec::new() }
+    }
+}
+
+/// Selects pauses or held partitions. The default selects those of all tenants, and lists none.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct StopQuery {
+    /// Only this tenant.
+    pub tenant: Option<Tenant>,
+    /// Only this queue.
+    pub queue: Option<String>,
+    /// Only what affects this group.
+    pub group: Option<String>,
+    /// Only what affects partitions with this name.
+    pub partition: Option<String>,
+    /// The most pauses or partitions to list.
+    pub limit: usize,
+}
+
+/// A request to end a lease without counting its delivery.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LeaseRelease {
+    /// The caller's tenant.
+    pub tenant: Tenant,
+    /// The lease.
+    pub lease: Uuid,
+    /// Only partitions that this filter allows are released.
+    pub filter: Option<Arc<dyn PartitionFilter>>,
+}
+
+impl LeaseRelease {
+    /// Releases every partition of the lease.
+    pub fn new(tenant: Tenant, lease: Uuid) -> Self {
+        Self { tenant, lease, filter: None }
+    }
+}

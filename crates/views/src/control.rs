@@ -1,0 +1,89 @@
+//! Reads what stops deliveries: failures, holds, pauses and the holders of leases.
+
+use queen_api::{CursorName, CursorStatus, HeldGroup, Pause, StopQuery};
+use queen_model::PauseScope;
+use queen_state::{Queue, State};
+
+use crate::Views;
+
+/// `None` if the queue or the partition does not exist.
+pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
+    let (now, state) = (views.clock.now(), views.state.read());
+    let queue = state.queue(name.tenant, &name.queue)?;
+    let id = state.partition_named(queue, &name.partition)?;
+    let mut status = CursorStatus::default();
+    status.pause = queue.pauses.covering(&name.group, Some(&name.partition));
+    let cursor = queue.group(&name.group).and_then(|group| state.cursor(id, group.number));
+    let Some(cursor) = cursor else { return Some(status) };
+    let start = state.partition(id)?.log_start();
+    status.failure = cursor.last_failure(start).cloned();
+    status.offset =
+        Some(status.failure.as_ref().map_or(cursor.wanted().max(start), |failure| failure.offset));
+    let lease = cursor.live_lease(now);
+    status.lease = lease.map(|lease| (lease.batch_end, lease.expires));
+    status.holder = lease.and(cursor.holder()).cloned();
+    if cursor.wanted() >= start {
+        let retry = cursor.retry_state();
+        // The row keeps an expired lease until the next delivery.
+        let is_expired = lease.is_none()
+            && cursor.lease().is_some_and(|lease| lease.batch_end >= cursor.wanted());
+        status.expired_leases = retry.expired_leases.saturating_add(is_expired.into());
+        status.retry_at = retry.not_before.filter(|at| *at > now);
+    }
+    Some(status)
+}
+
+/// Every selected group that has held partitions. The groups share the limit evenly.
+pub fn held_partitions(state: &State, query: &StopQuery) -> Vec<HeldGroup> {
+    let selected = || {
+        state.held_partitions().filter(|(queue, group, _)| {
+            is_selected(queue, query)
+                && query.group.as_deref().is_none_or(|name| *name == *group.name)
+        })
+    };
+    let (mut groups_left, mut rows_left) = (selected().count(), query.limit);
+    let mut found = Vec::new();
+    for (queue, group, held) in selected() {
+        let share = rows_left.div_ceil(groups_left.max(1));
+        groups_left = groups_left.saturating_sub(1);
+        let (count, ids) = match &query.partition {
+            None => (held.len(), held.iter().copied().take(share).collect()),
+            Some(name) => match state.partition_named(queue, name).filter(|id| held.contains(id)) {
+                Some(id) => (1, vec![id; share.min(1)]),
+                None => continue,
+            },
+        };
+        let mut row = HeldGroup::new(queue.tenant, queue.name.clone(), group.name.clone(), count);
+        row.partitions.extend(ids.into_iter().filter_map(|id| {
+            let partition = state.partition(id)?;
+            let failure = state.cursor(id, group.number)?.last_failure(partition.log_start())?;
+            Some((state.partition_name(partition).to_owned(), failure.clone()))
+        }));
+        rows_left -= row.partitions.len();
+        found.push(row);
+    }
+    found
+}
+
+/// The pauses that affect the selection, by queue, with wider scopes first.
+pub fn pauses(state: &State, query: &StopQuery) -> Vec<Pause> {
+    let wanted = &PauseScope::new(query.group.clone(), query.partition.clone());
+    // Every Kafka fetch asks for one queue.
+    let queues: Vec<&Queue> = match query.tenant.zip(query.queue.as_deref()) {
+        Some((tenant, name)) => state.queue(tenant, name).into_iter().collect(),
+        None => state
+            .all_queues()
+            .filter(|queue| !queue.pauses.is_empty() && is_selected(queue, query))
+            .collect(),
+    };
+    let pauses = queues.into_iter().flat_map(|queue| {
+        let all = queue.pauses.all().filter(|(scope, _)| scope.overlaps(wanted));
+        all.map(|(scope, since)| Pause::new(queue.tenant, queue.name.clone(), scope, since))
+    });
+    pauses.take(query.limit).collect()
+}
+
+fn is_selected(queue: &Queue, query: &StopQuery) -> bool {
+    query.tenant.is_none_or(|tenant| tenant == queue.tenant)
+        && query.queue.as_deref().is_none_or(|name| *name == *queue.name)
+}
