@@ -193,6 +193,22 @@ tests:
             exp_annotations:
               summary: Leases of g keep expiring on q, partition p
 
+  - name: held partitions, until they are unblocked
+    interval: 1m
+    input_series:
+      - series: queen_held_partitions{queue="q", group="g", instance="a"}
+        values: "2x3 stale"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QueenPartitionHeld
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: q, group: g }
+            exp_annotations:
+              summary: 2 partitions of q are held for g; queen lag shows the errors
+      - eval_time: 5m
+        alertname: QueenPartitionHeld
+        exp_alerts: []
+
   - name: the first dead letters of a queue, and existing ones after a leader change
     interval: 15s
     input_series:

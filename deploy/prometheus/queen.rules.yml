@@ -62,6 +62,13 @@ groups:
         annotations:
           summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}, partition {{ $labels.partition }}"
 
+      - alert: QueenPartitionHeld
+        expr: max without (instance) (queen_held_partitions) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.queue }} are held for {{ $labels.group }}; queen lag shows the errors"
+
       - alert: QueenClockDisagrees
         expr: max without (group) (abs(queen_clock_offset_seconds)) >= 5
         for: 2m

@@ -143,3 +143,18 @@ def test_the_sasl_password_is_a_token(tmp_path):
         stranger = producer(node.bootstrap, error_cb=errors.append, **login("not a token"))
         until(lambda: stranger.poll(0.05) and KafkaError._AUTHENTICATION in [error.code() for error in errors])
         assert "Bad token header" in errors[0].str()
+
+
+def test_a_paused_partition_is_not_fetched(broker):
+    topic = create_topic(broker.bootstrap, partitions=2)
+    scope = {"queue": topic, "partition": "0"}
+    assert broker.http("POST", "/api/v1/pause", scope)[0] == 200
+    client = producer(broker.bootstrap)
+    send(client, topic, [b"paused"], partition=0)
+    with consumer(broker.bootstrap) as reader:
+        reader.assign([TopicPartition(topic, index, 0) for index in (0, 1)])
+        for value in (b"first", b"second"):
+            send(client, topic, [value], partition=1)
+            assert values(take(reader, 1)) == [value]
+        assert broker.http("POST", "/api/v1/resume", scope)[0] == 200
+        assert values(take(reader, 1)) == [b"paused"]

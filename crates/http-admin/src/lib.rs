@@ -11,6 +11,7 @@
 
 mod backup;
 pub mod configure;
+mod control;
 mod dead_letters;
 mod groups;
 pub mod link;
@@ -22,5 +23,5 @@ mod schemas;
 mod switches;
 
 queen_http_core::routes_of! {
-    pub mod backup, configure, dead_letters, dead_letters::bulk, groups, link, members, queues, raft, retries, switches,
+    pub mod backup, configure, control, dead_letters, dead_letters::bulk, groups, link, members, queues, raft, retries, switches,
 }

@@ -86,6 +86,11 @@ impl ApiError {
         }
     }
 
+    /// `{"error","code"}` with any status.
+    pub fn coded(status: StatusCode, code: &'static str, text: impl Into<String>) -> Self {
+        Self::new(status, Shape::Coded(code), text)
+    }
+
     /// 400: the body is not this route's shape.
     pub fn bad_body(text: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, Shape::Coded("bad_body"), text)
@@ -94,6 +99,11 @@ impl ApiError {
     /// 400: a field or parameter is missing or invalid.
     pub fn bad_request(text: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, Shape::Coded("bad_request"), text)
+    }
+
+    /// 409: the request contradicts what is stored.
+    pub fn conflict(code: &'static str, text: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, Shape::Coded(code), text)
     }
 
     /// 400 without a code.

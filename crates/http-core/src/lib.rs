@@ -11,13 +11,17 @@
     reason = "public only for the other HTTP crates"
 )]
 
+pub mod ack_status;
 pub mod answer;
 pub mod attempt;
+pub mod blocker;
 pub mod body;
 pub mod budget;
 pub mod call;
+pub mod encryption;
 pub mod error;
 pub mod guard;
+pub mod holder;
 pub mod item;
 pub mod json;
 pub mod metrics;

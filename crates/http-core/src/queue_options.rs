@@ -124,6 +124,9 @@ fn described(option: &QueueOption, position: usize) -> ObjectBuilder {
         .description(Some(option.description()))
         .default(default(option))
         .extensions(Some(extensions.into_iter().filter(|(_, value)| !value.is_null()).collect()));
+    if let OptionRange::OneOf(names) = option.range {
+        return schema.enum_values(Some(names.iter().map(|name| json!(name)).chain([Value::Null])));
+    }
     let OptionRange::Between(min, max) = option.range else { return schema };
     let number = |bound| to_json(option, OptionValue::Number(bound)).as_f64();
     schema.minimum(number(min)).maximum(number(max))
@@ -153,6 +156,7 @@ fn markdown() -> String {
             OptionRange::Clamped(min, max) | OptionRange::Between(min, max) => {
                 Some(format!("{} to {}", text(min), text(max)))
             }
+            OptionRange::OneOf(names) => Some(format!("`{}`", names.join("`, `"))),
             OptionRange::Label(max) => Some(format!("at most {max} bytes")),
             OptionRange::Identifier(max) => Some(format!("`[A-Za-z0-9._-]{{0,{max}}}`")),
             _ => None,

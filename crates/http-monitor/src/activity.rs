@@ -4,7 +4,10 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 use queen_access::KafkaGroup;
-use queen_api::{Api, LagReason, Limited, PartitionLag, PartitionLagQuery};
+use queen_api::{
+    Api, CursorName, CursorStatus, LagReason, Limited, PartitionLag, PartitionLagQuery,
+};
+use queen_http_core::blocker::Blocker;
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::wire::{ErrorResponse, TimeMicros};
@@ -71,13 +74,16 @@ pub(crate) struct ActivityRow<'a> {
 /// `reason` is the first of these that applies to the oldest pending message:
 ///
 /// - `leased`: a consumer holds the partition until `until`.
+/// - `held`: it has run out of retries, and waits to be unblocked.
+/// - `paused`: an operator has paused the queue, the group or the partition.
 /// - `backoff`: the message failed and is retried at `until`.
 /// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
 /// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds, and the group has no live Kafka members.
 /// - `redelivered`: it can be delivered, and has already been delivered more than once.
 /// - `ready`: it can be delivered, and consumers are polling or the group has live Kafka members.
 ///
-/// `explanation` is the sentence that the command line and the dashboard show.
+/// `explanation` is the sentence that the command line and the dashboard show. `offset` is the message that `lastError` is about, or
+/// else the group's next one; it is null before the group's first delivery from the partition.
 #[utoipa::path(
     get, path = "/api/v1/resources/partition-lag", tag = "consumer groups", operation_id = "PartitionLag",
     params(
@@ -108,13 +114,20 @@ async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
         let kafka = api.kafka_group(call.tenant, &lag.group);
         let is_hidden = kafka.is_some()
             && api.hidden_from_kafka(call.tenant, &lag.queue, &lag.partition).is_some();
-        row(lag, kafka.as_ref(), is_hidden)
+        let status = api.cursor_status(&CursorName::new(
+            call.tenant,
+            &lag.queue,
+            &lag.partition,
+            &lag.group,
+        ));
+        row(lag, &status.unwrap_or_default(), kafka.as_ref(), is_hidden)
     });
     call.respond(&PartitionLagResponse { partitions: rows.collect(), truncated }).await
 }
 
 fn row<'a>(
     lag: &'a PartitionLag,
+    status: &CursorStatus,
     kafka: Option<&KafkaGroup>,
     is_hidden: bool,
 ) -> PartitionLagRow<'a> {
@@ -122,6 +135,17 @@ fn row<'a>(
     let (reason, until, mut explanation) = match lag.reason {
         LagReason::Leased(at) => {
             (Reason::Leased, Some(at), format!("Leased by a consumer until {}.", time(at)))
+        }
+        LagReason::Held => (
+            Reason::Held,
+            None,
+            "Held until it is unblocked: the message has run out of retries.".to_owned(),
+        ),
+        LagReason::Paused
+            if members.is_none()
+                || status.pause.as_ref().is_some_and(|(scope, _)| scope.group.is_none()) =>
+        {
+            (Reason::Paused, None, pause(status))
         }
         LagReason::Backoff(at) => {
             (Reason::Backoff, Some(at), format!("In retry backoff until {}.", time(at)))
@@ -139,7 +163,7 @@ fn row<'a>(
             let text = "The Kafka group has live members, but has not committed these messages.";
             (Reason::Ready, None, text.to_owned())
         }
-        LagReason::NoConsumer if members.is_some() => {
+        LagReason::NoConsumer | LagReason::Paused if members.is_some() => {
             (Reason::NoConsumer, None, "The Kafka group has no live members.".to_owned())
         }
         LagReason::NoConsumer => {
@@ -168,7 +192,21 @@ fn row<'a>(
         redeliveries: lag.redeliveries,
         last_polled_at: lag.last_poll.at.map(TimeMicros),
         explanation,
+        offset: status.offset.map(|offset| offset.0),
+        expired_leases: status.expired_leases,
+        blocker: Blocker::of(status),
     }
+}
+
+fn pause(status: &CursorStatus) -> String {
+    let Some((scope, since)) = &status.pause else { return "Paused.".to_owned() };
+    let subject = match (&scope.group, &scope.partition) {
+        (None, None) => "The queue",
+        (Some(_), None) => "The group",
+        (None, Some(_)) => "The partition",
+        (Some(_), Some(_)) => "This group's partition",
+    };
+    format!("{subject} has been paused since {}.", time(*since))
 }
 
 fn time(at: Micros) -> String {
@@ -199,12 +237,20 @@ pub(crate) struct PartitionLagRow<'a> {
     #[schema(required)]
     last_polled_at: Option<TimeMicros>,
     explanation: String,
+    #[schema(required)]
+    offset: Option<u64>,
+    /// Leases that have expired since the group last completed a message of the partition.
+    expired_leases: u32,
+    #[serde(flatten)]
+    blocker: Blocker,
 }
 
 #[derive(Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum Reason {
     Leased,
+    Held,
+    Paused,
     Backoff,
     Delayed,
     NoConsumer,

@@ -9,14 +9,15 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    Api, CycleAnswer, PushAnswer, PushBatch, PushItem, PushStatus, QueryStateQuery, QueryStateRow,
-    Registered, RollbackReason, escaped_len,
+    AckStatus, Api, CycleAnswer, PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus,
+    QueryStateQuery, QueryStateRow, Registered, RollbackReason, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{self, Digits, ErrorResponse, Id, Payload, TimeMicros};
+use queen_http_core::{ack_status, encryption};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -112,6 +113,7 @@ async fn state<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let Asked { of, keys, prefix, ripe_until } = read::question(body)?;
     let missing = || ApiError::not_found("not found");
     let (query, partition) = of.ok_or_else(missing)?;
+    let partition = call.api()?.partition_number(call.tenant, partition).ok_or_else(missing)?;
     let query = QueryStateQuery { tenant: call.tenant, query, partition, keys, prefix };
     let mut rows = call.api()?.query_state(query).await?.ok_or_else(missing)?;
     if let Some(until) = ripe_until {
@@ -172,17 +174,24 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
         item.producer_sub = call.sub;
     }
     let (ops, count) = (given.ops()?, given.op_count());
-    let (query, partition) = match given.place()? {
+    let ((query, partition), api) = (given.place()?, call.api()?);
+    let partition = partition.and_then(|partition| api.partition_number(call.tenant, partition));
+    let (query, partition) = match (query, partition) {
         (Some(query), Some(partition)) => (query, partition),
         (None, _) => return Err(ApiError::unsuccessful_missing(NO_QUERY)),
         (_, None) => return Err(ApiError::unsuccessful_missing(NO_PARTITION)),
     };
     let cycle = given.cycle((query, partition), ops)?;
+    let unknown = given
+        .unknown_status()
+        .map(|word| (word, AckStatus::Failed, PartitionRef::Number(partition)));
+    ack_status::check_words(api, call.tenant, unknown.as_slice()).map_err(ApiError::bad_request)?;
     let output = |item: &PushItem<'_>| {
         ELEMENT_JSON_MAX + escaped_len(item.queue) + item.transaction_id.map_or(0, escaped_len)
     };
     let room = call.mirror_room(items.iter().map(output).sum()).await?;
     let (pushes, request) = (PushBatch::Items(&items), call.request);
+    encryption::check_pushes(call, pushes);
     let answer = call.api()?.cycle(call.tenant, cycle, pushes, request, call.deadline()).await?;
     let response = match answer {
         CycleAnswer::NoQuery => return Err(ApiError::unsuccessful_missing(NO_QUERY)),

@@ -221,6 +221,10 @@ impl<A: Api> Connection<A> {
             // The client is gone already; the first read says so too.
             debug!(%error, "failed to set TCP_NODELAY");
         }
+        let client = stream.peer_addr().ok().and_then(|address| {
+            let address = std::net::SocketAddr::new(address.ip().to_canonical(), address.port());
+            HeaderValue::try_from(address.to_string()).ok()
+        });
         let activity = Arc::new(Activity::default());
         let deadlines = Deadlines {
             linger_bytes: app.options.body_bytes_max,
@@ -243,7 +247,11 @@ impl<A: Api> Connection<A> {
             if !may_forward {
                 attempt::unmark(request.headers_mut());
             }
-            if of_service.is_new() && attempt::is_forwarded(request.headers()) {
+            if !attempt::is_forwarded(request.headers()) {
+                if let Some(client) = &client {
+                    request.headers_mut().insert(queen_http_core::holder::CLIENT, client.clone());
+                }
+            } else if of_service.is_new() {
                 of_service.is_peer.store(true, Ordering::Relaxed);
             }
             let is_http2 = request.version() == Version::HTTP_2;

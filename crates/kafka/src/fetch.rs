@@ -1,5 +1,6 @@
 //! `Fetch`: waits without holding memory, then reads the partitions that have records.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::select_all;
@@ -9,7 +10,7 @@ use queen_access::Need;
 use queen_api::offload::offload;
 use queen_api::{
     Api, Bounds, FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError,
-    FetchRequest, Fetched,
+    FetchRequest, Fetched, StopQuery,
 };
 use queen_kafka_wire::batch::{HEADER_BYTES, Writer};
 use queen_kafka_wire::envelope::Record;
@@ -40,12 +41,14 @@ struct Part<'a> {
     bytes_max: usize,
     bounds: Bounds,
     status: Result<(), Code>,
+    /// A paused partition has no records for anybody.
+    is_paused: bool,
     batch: Vec<u8>,
 }
 
 impl Part<'_> {
     fn has_records(&self) -> bool {
-        self.status.is_ok() && self.offset < signed(self.bounds.high_watermark)
+        self.status.is_ok() && !self.is_paused && self.offset < signed(self.bounds.high_watermark)
     }
 
     fn entry(&self) -> FetchEntry {
@@ -120,6 +123,7 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a Fetch) -> Vec<Part<
         };
         let indexes: Vec<i32> = asked.partitions.iter().map(|partition| partition.index).collect();
         let bounds = call.api.numbered_bounds(call.tenant, &asked.name, &indexes);
+        let paused = paused(call, &asked.name);
         parts.extend(asked.partitions.iter().zip(bounds).map(|(partition, bounds)| {
             let (index, offset) = (partition.index, partition.offset);
             let allowed =
@@ -130,10 +134,30 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a Fetch) -> Vec<Part<
                 (signed(bounds.log_start)..=signed(bounds.high_watermark)).contains(&offset);
             let status = known.and(is_within.then_some(()).ok_or(Code::OffsetOutOfRange));
             let bytes_max = size(partition.max_bytes);
-            Part { topic: &asked.name, index, offset, bytes_max, bounds, status, batch: Vec::new() }
+            let is_paused = !paused.is_empty()
+                && (paused.contains(&None) || paused.contains(&Some(index.to_string())));
+            Part {
+                topic: &asked.name,
+                index,
+                offset,
+                bytes_max,
+                bounds,
+                status,
+                is_paused,
+                batch: Vec::new(),
+            }
         }));
     }
     parts
+}
+
+/// The partitions of a topic that are paused for every group; `None` stands for all. A fetch names no group.
+fn paused<A: Api>(call: &Call<'_, A>, topic: &str) -> BTreeSet<Option<String>> {
+    let mut query = StopQuery::default();
+    (query.tenant, query.queue, query.limit) =
+        (Some(call.tenant), Some(topic.to_owned()), usize::MAX);
+    let pauses = call.api.pauses(&query).into_iter().filter(|pause| pause.scope.group.is_none());
+    pauses.map(|pause| pause.scope.partition).collect()
 }
 
 /// Waits until about `min_bytes` have arrived. The broker returns what it read meanwhile, which is discarded.
@@ -144,6 +168,7 @@ async fn wait<A: Api>(
     held: &mut [Share; 2],
 ) -> Result<(), Failure> {
     let wait = until.saturating_duration_since(Instant::now());
+    let parts: Vec<_> = parts.iter().filter(|part| !part.is_paused).collect();
     if parts.is_empty() {
         sleep(wait).await;
         return Ok(());
@@ -164,7 +189,7 @@ async fn wait<A: Api>(
         .flatten();
     let bytes = if share.is_some() { as_payloads(min_bytes) } else { 1 };
     let waits = chunks.map(|chunk| {
-        let entries = chunk.iter().map(Part::entry).collect();
+        let entries = chunk.iter().map(|part| part.entry()).collect();
         Box::pin(call.api.fetch(FetchRequest {
             tenant: call.tenant,
             entries,

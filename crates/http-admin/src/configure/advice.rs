@@ -18,6 +18,9 @@ pub(crate) fn problems(
     let retains = options.retention_enabled;
     let has_age = options.retention_seconds > 0 || options.completed_retention_seconds > 0;
     let keeps_letters = options.files_dead_letters();
+    let holds = retry.on_retries_exhausted == queen_model::OnRetriesExhausted::Hold;
+    let removes_unconsumed =
+        retains && options.retention_seconds > 0 || options.max_wait_time_seconds > 0;
     let caps_first_delay =
         retry.delay_max_ms > 0 && i64::from(retry.delay_max_ms) < options.retry_delay.into();
     #[rustfmt::skip]
@@ -41,6 +44,7 @@ pub(crate) fn problems(
         ("retentionEnabled", retains && !has_age, "has no effect without retentionSeconds or completedRetentionSeconds"),
         ("deadLetterQueue", !options.dead_letter_queue && keeps_letters, OTHER_SWITCH),
         ("dlqAfterMaxRetries", !options.dlq_after_max_retries && keeps_letters, OTHER_SWITCH),
+        ("onRetriesExhausted", holds && removes_unconsumed, "does not stop retention from deleting a held message, after which its partition continues"),
         ("retryBackoff", retry.backoff != plain.backoff && is_immediate, NO_DELAY),
         ("retryJitter", retry.jitter != 0 && is_immediate, NO_DELAY),
         ("retryDelayMax", retry.delay_max_ms != 0 && is_immediate, NO_DELAY),

@@ -1,11 +1,15 @@
-//! Series that name stuck partitions.
+//! Series that name stuck, held and paused partitions.
 
-use queen_api::Api;
+use std::collections::BTreeMap;
+
+use queen_api::{Api, StopQuery};
 
 use super::queues::Series;
 
 /// Partitions that get a series. Their names are unbounded, so there are fewer than in other families.
 const NAMED_MAX: usize = 100;
+/// Pauses that one scrape counts.
+const PAUSES_MAX: usize = 100_000;
 
 pub(super) fn add(series: &mut Series, api: &impl Api) {
     let stuck = api.stuck_partitions(None, NAMED_MAX);
@@ -23,4 +27,23 @@ pub(super) fn add(series: &mut Series, api: &impl Api) {
         "Leases that expired without progress, for the first 100 stuck partitions",
         rows.collect(),
     );
+    let mut query = StopQuery::default();
+    let held = api.held_partitions(&query).into_iter().map(|held| {
+        let labels = vec![("queue", held.queue.to_string()), ("group", held.group.to_string())];
+        (held.tenant, labels, held.count)
+    });
+    series.gauge(
+        "queen_held_partitions",
+        "Partitions that have stopped at a message that ran out of retries, for each group that has any",
+        held.collect(),
+    );
+    query.limit = PAUSES_MAX;
+    let mut pauses: BTreeMap<_, usize> = BTreeMap::new();
+    for pause in api.pauses(&query) {
+        *pauses.entry((pause.tenant, pause.queue)).or_default() += 1;
+    }
+    let pauses = pauses
+        .into_iter()
+        .map(|((tenant, queue), count)| (tenant, vec![("queue", queue.to_string())], count));
+    series.gauge("queen_pauses", "Paused scopes, for each queue that has any", pauses.collect());
 }

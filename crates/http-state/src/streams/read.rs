@@ -1,7 +1,11 @@
 //! The bodies of stream processors, read and checked.
 
 use bytes::Bytes;
-use queen_api::{BatchSettle, BatchStep, CallError, PushItem, QueryCycle, Registration, StateOp};
+use queen_api::{
+    AckStatus, BatchSettle, BatchStep, CallError, PartitionRef, PushItem, QueryCycle, Registration,
+    StateOp,
+};
+use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
 use queen_http_core::fields;
 use queen_http_core::item::{self, PushRequestItem, filled};
@@ -16,8 +20,6 @@ use utoipa::ToSchema;
 
 /// Bytes of a query's name, and of what stands for its operators, at most.
 const NAME_BYTES_MAX: usize = 512;
-/// What says that a batch was done.
-const DONE: [&str; 5] = ["completed", "success", "acked", "ok", ""];
 
 fn text_of(text: Option<&Text<'_>>) -> Option<String> {
     filled(text).map(str::to_owned)
@@ -82,7 +84,7 @@ pub(crate) struct StateRequest<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Asked {
     /// Query and partition; `None` when one of the ids is nobody's.
-    pub(super) of: Option<(Uuid, PartitionId)>,
+    pub(super) of: Option<(Uuid, PartitionRef)>,
     pub(super) keys: Option<Vec<String>>,
     pub(super) prefix: String,
     /// Only windows that end then or before, in milliseconds.
@@ -106,7 +108,7 @@ pub(super) fn question(body: &[u8]) -> Result<Asked, ApiError> {
     })
 }
 
-type Ids = (Option<Uuid>, Option<PartitionId>);
+type Ids = (Option<Uuid>, Option<PartitionRef>);
 
 fn ids(query: Option<&Text<'_>>, partition: Option<Raw<'_>>) -> Result<Ids, ApiError> {
     let missing = |name: &str| ApiError::bad_request(format!("{name} is required"));
@@ -200,6 +202,10 @@ impl<'a> CycleRequest<'a> {
             .is_some_and(|ack| ack.0.names_no_message && ack.0.count == Some(Integer(0)))
     }
 
+    pub(super) fn unknown_status(&self) -> Option<&str> {
+        self.ack.as_ref()?.0.report.unknown_word()
+    }
+
     pub(super) fn op_count(&self) -> usize {
         self.ops.as_ref().map_or(0, |ops| ops.items.len())
     }
@@ -290,7 +296,9 @@ impl<'de> Fields<'de> for Output<'de> {
 pub(crate) struct CycleAck<'a> {
     #[serde(rename = "leaseId")]
     lease: Option<Text<'a>>,
-    status: Option<Text<'a>>,
+    #[serde(rename = "status")]
+    #[schema(value_type = Option<String>)]
+    report: Report,
     count: Option<Integer>,
     #[serde(rename = "transactionId")]
     #[schema(value_type = Option<String>)]
@@ -303,9 +311,10 @@ impl<'de> Fields<'de> for CycleAck<'de> {
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
         match name {
             "leaseId" => self.lease = map.next_value()?,
-            "status" => self.status = map.next_value()?,
+            "error" => self.report.note_error(map.next_value()?),
             "transactionId" => self.names_no_message = map.next_value::<Raw<'_>>()?.0 == r#""""#,
             "count" => self.count = map.next_value()?,
+            _ if Report::reads(name) => self.report.field(name, map)?,
             _ => read::unknown(name, map)?,
         }
         Ok(())
@@ -314,8 +323,7 @@ impl<'de> Fields<'de> for CycleAck<'de> {
 
 impl CycleAck<'_> {
     fn step(&self, releases: bool) -> Result<BatchStep, ApiError> {
-        let status = self.status.as_ref().map_or("", |status| &*status.0);
-        if !DONE.iter().any(|done| done.eq_ignore_ascii_case(status)) {
+        if self.report.status() != AckStatus::Completed || self.report.unknown_word().is_some() {
             return Ok(BatchStep::Back);
         }
         if releases {

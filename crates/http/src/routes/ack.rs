@@ -2,14 +2,15 @@
 
 use queen_api::offload::offload;
 use queen_api::{Ack, AckAnswer, AckDone, AckStatus, Acks, Api, escaped_len};
+use queen_http_core::ack_status::{self, Report};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::json::Json;
 use queen_http_core::read::{self, Fields, List, Object, Raw, Text};
+use queen_http_core::routes;
 use queen_http_core::shared::{self, ITEMS_MAX, partition_id, wide};
 use queen_http_core::warning::{quoted, warn};
 use queen_http_core::wire::PartitionNumber;
-use queen_http_core::{fields, routes};
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
 
@@ -20,9 +21,6 @@ use crate::routes::schemas::{AckRequest, AckResponse};
 const ELEMENT_BYTES: usize = 130;
 /// Bytes of an answer's element at most, what it repeats of the acknowledgment aside.
 const ELEMENT_JSON_MAX: u64 = 400;
-
-/// Characters of a batch's status that are copied to each item.
-const STATUS_CHARS_MAX: usize = 32;
 
 routes! {
     ack(body).await {
@@ -45,7 +43,8 @@ routes! {
 ///
 /// - **Check `success` in every result.** A rejected ack also returns 200, with the reason in `error`.
 /// - **Without `leaseId` the lease is not checked**, and the ack applies to whichever lease is current.
-/// - An unknown status produces a [warning](input.md#ack-status).
+/// - An ack that reports no success, for example with an unknown status or with `"success": false`, is
+///   [treated as failed](input.md#ack-status). A queue with the recommended preset refuses an unknown status with 400.
 /// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack.
 /// - A dead letter keeps the first 8 KiB of the ack's `error`.
 /// - In a batch, `"answer":"counts"` returns three counts and the first error instead of the list.
@@ -71,6 +70,8 @@ pub(super) async fn run<A: Api>(
         return Ok(error::ok(if wants_counts { render_counts(&[]) } else { render(&[], &[]) }));
     }
     next::check_group(pop_group, std::iter::once(&*group))?;
+    check_query(call)?;
+    ack_status::check(call.api()?, call.tenant, items.iter()).map_err(ApiError::bad_request)?;
     let listed = if wants_counts { &[] } else { &*items };
     let room = call.mirror_room(listed.iter().map(json_len).sum()).await?;
     let ids: Vec<String> = listed.iter().map(|item| item.transaction_id.clone()).collect();
@@ -87,6 +88,16 @@ pub(super) async fn run<A: Api>(
         response.extensions_mut().insert(next::Rejected);
     }
     Ok(response)
+}
+
+/// Refuses a failure that is reported in the query string, where it would be ignored.
+fn check_query<A>(call: &Call<'_, A>) -> Result<(), ApiError> {
+    let is_result = |name: &str| matches!(name, "status" | "success");
+    if call.query.pairs().any(|(name, word)| is_result(name) && !ack_status::is_success(word)) {
+        let text = "status belongs in the request body, not in the query: nothing was changed";
+        return Err(ApiError::bad_request(text));
+    }
+    Ok(())
 }
 
 /// Counts acknowledgments by what they came to.
@@ -216,7 +227,7 @@ impl<'a> Body<'a> {
                     transaction_id,
                     partition_id,
                     lease,
-                    status,
+                    report,
                     error,
                     delay,
                     ..
@@ -230,13 +241,8 @@ impl<'a> Body<'a> {
                         "ignored top-level transactionId, partitionId, leaseId or error: set them on each item of acknowledgments",
                     );
                 }
-                // A status for the whole batch must not be read as "completed".
                 let with_defaults = |Object(item): Object<Acknowledgment<'a>>| Acknowledgment {
-                    status: item.status.or_else(|| {
-                        status
-                            .as_ref()
-                            .map(|status| Text(status.0.chars().take(STATUS_CHARS_MAX).collect()))
-                    }),
+                    report: item.report.or_batch(report),
                     delay: item.delay.or(*delay),
                     ..item
                 };
@@ -259,7 +265,9 @@ pub(crate) struct Acknowledgment<'a> {
     pub(super) partition_id: Option<Raw<'a>>,
     #[serde(rename = "leaseId")]
     pub(super) lease: Option<Text<'a>>,
-    pub(super) status: Option<Text<'a>>,
+    #[serde(rename = "status")]
+    #[schema(value_type = Option<String>)]
+    pub(super) report: Report,
     pub(super) error: Option<Raw<'a>>,
     #[serde(rename = "consumerGroup")]
     pub(super) group: Option<Text<'a>>,
@@ -268,82 +276,48 @@ pub(crate) struct Acknowledgment<'a> {
     pub(super) delay: Option<Delay>,
 }
 
-fields!(Acknowledgment<'de>, "an acknowledgment", {
-    "transactionId" => transaction_id [required],
-    "partitionId" => partition_id,
-    "leaseId" => lease,
-    "status" => status,
-    "consumerGroup" => group,
-    "delayMs" => delay,
-    "error" => error,
-});
+impl<'de> Fields<'de> for Acknowledgment<'de> {
+    const NAME: &'static str = "an acknowledgment";
+
+    fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
+        match name {
+            "transactionId" => self.transaction_id = map.next_value()?,
+            "partitionId" => self.partition_id = map.next_value()?,
+            "leaseId" => self.lease = map.next_value()?,
+            "consumerGroup" => self.group = map.next_value()?,
+            "delayMs" => self.delay = map.next_value()?,
+            "error" => {
+                self.error = map.next_value()?;
+                self.report.note_error(self.error);
+            }
+            _ if Report::reads(name) => self.report.field(name, map)?,
+            _ => read::unknown(name, map)?,
+        }
+        Ok(())
+    }
+
+    fn check<E: Error>(&self) -> Result<(), E> {
+        if self.transaction_id.is_some() { Ok(()) } else { Err(E::missing_field("transactionId")) }
+    }
+}
 
 impl Acknowledgment<'_> {
     pub(super) fn into_item(self) -> Ack {
         let owned = |text: Text<'_>| text.0.into_owned();
-        let error = self.error.and_then(|raw| reason(raw.0));
-        if error.is_some() && self.status.is_none() {
-            warn(
-                "an ack with error but without status completes the message: set status to failed to retry it",
-            );
-        }
-        let status = self.status.map_or(AckStatus::Completed, |text| status(&text.0));
+        let (error, status) = (self.error.and_then(|raw| reason(raw.0)), self.report.status());
         if self.delay.is_some() && !matches!(status, AckStatus::Failed | AckStatus::Retry) {
             warn("delayMs has no effect unless status is failed or retry");
         }
         let transaction_id = self.transaction_id.map(owned).unwrap_or_default();
         let partition_id = self.partition_id.and_then(|raw| partition_id(raw.0));
         let lease = self.lease.map(owned).filter(|lease| !lease.is_empty());
-        Ack::new(transaction_id, partition_id, lease, status)
+        let mut ack = Ack::new(transaction_id, None, lease, status)
+            .with_partition(partition_id)
             .with_error(error)
-            .with_delay_ms(self.delay.map(|delay| delay.0))
+            .with_delay_ms(self.delay.map(|delay| delay.0));
+        ack.unknown_status = self.report.unknown_word().map(str::to_owned);
+        ack
     }
-}
-
-fn status(text: &str) -> AckStatus {
-    let is_one_of =
-        |words: &[&str]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
-    let known: [(&[&str], _); 4] = [
-        (&["completed", "success", "acked", "ok"], AckStatus::Completed),
-        (&["failed", "nack", "error"], AckStatus::Failed),
-        (&["retry"], AckStatus::Retry),
-        (&["dlq"], AckStatus::DeadLetter),
-    ];
-    if let Some((_, status)) = known.iter().find(|(words, _)| is_one_of(words)) {
-        return *status;
-    }
-    let is_typo = |word| {
-        text.len() <= STATUS_CHARS_MAX
-            && strsim::osa_distance(&text.to_ascii_lowercase(), word) <= 1
-    };
-    let is_failure = ["failed", "retry", "error", "dlq"].into_iter().any(is_typo)
-        || is_one_of(&[
-            "fail",
-            "failure",
-            "false",
-            "errored",
-            "nak",
-            "nacked",
-            "reject",
-            "rejected",
-            "requeue",
-            "timeout",
-            "term",
-            "dead",
-            "deadletter",
-            "dead_letter",
-            "dead-letter",
-        ]);
-    let (status, name) = if is_failure {
-        (AckStatus::Failed, "failed")
-    } else {
-        (AckStatus::Completed, "completed")
-    };
-    warn(format!(
-        "unknown status {} is treated as {name}: use completed, failed, retry or dlq",
-        quoted(text)
-    ));
-    status
 }
 
 /// A reason is a text; any other value is kept as its JSON, since it is shown to a person only. An empty one says nothing.
@@ -373,19 +347,30 @@ mod tests {
             (r#""18446744073709551616""#, None),
             (r#"{"a":1}"#, None),
         ] {
-            assert_eq!(partition_id(raw), expected.map(PartitionId), "{raw}");
+            assert_eq!(
+                partition_id(raw),
+                expected.map(PartitionId).map(queen_api::PartitionRef::Number),
+                "{raw}"
+            );
         }
     }
 
     #[test]
-    fn a_status_that_means_failure_never_completes() {
-        for text in ["nack", "ERROR", " failed ", "rejected", "false", "faild", "retyr"] {
-            assert_eq!(status(text), AckStatus::Failed, "{text}");
+    fn an_item_inherits_what_its_batch_reports() {
+        use AckStatus::{Completed, DeadLetter, Failed, Retry};
+        let items = r#"[{"transactionId":"a"},{"transactionId":"b","error":"x"},{"transactionId":"c","status":"ok"}]"#;
+        for (batch, expected) in [
+            (r#""status":null"#, [Completed, Failed, Completed]),
+            (r#""status":"completed""#, [Completed, Failed, Completed]),
+            (r#""status":"Retry""#, [Retry, Retry, Completed]),
+            (r#""status":"dlq","success":false"#, [DeadLetter, DeadLetter, Completed]),
+            (r#""success":false"#, [Failed, Failed, Completed]),
+            (r#""error":"x""#, [Failed, Failed, Completed]),
+        ] {
+            let body = format!(r#"{{{batch},"acknowledgments":{items}}}"#);
+            let read = request(body.as_bytes()).unwrap().items;
+            assert_eq!(read.iter().map(|ack| ack.status).collect::<Vec<_>>(), expected, "{batch}");
         }
-        assert_eq!(status("FAILED"), AckStatus::Failed);
-        assert_eq!(status("Retry"), AckStatus::Retry);
-        assert_eq!(status("dlq"), AckStatus::DeadLetter);
-        assert_eq!(status("whatever"), AckStatus::Completed);
     }
 
     #[test]

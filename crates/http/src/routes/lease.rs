@@ -1,18 +1,19 @@
-//! `POST /api/v1/lease/:leaseId/extend`.
+//! `POST /api/v1/lease/:leaseId/extend` and `/release`.
 
-use queen_api::{Api, LeaseExtension};
+use queen_api::{Api, LeaseExtension, LeaseRelease};
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::read::{self, Lenient};
 use queen_http_core::routes;
 use queen_http_core::wire::{self, TimeMillis};
+use queen_record::ids::Uuid;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 const SECONDS_DEFAULT: i64 = 60;
 
 routes! {
-    extend(lease, body).await {
+    extend(lease, body).await, release(lease).await {
         access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
     }
 }
@@ -65,4 +66,29 @@ pub(crate) struct ExtendResponse {
 #[serde(expecting = "an object with \"seconds\"")]
 pub(crate) struct ExtendRequest {
     seconds: Option<i64>,
+}
+
+/// Release a lease.
+///
+/// Ends the lease on every partition of a pop. Messages that were not acknowledged are delivered again at once, and this delivery
+/// counts neither as a failure nor as an attempt. Use it when the consumer stops for a reason that has nothing to do with them.
+#[utoipa::path(
+    post, path = "/api/v1/lease/{lease}/release", tag = "messages", operation_id = "Release",
+    responses((status = 200, body = ReleaseResponse, description = "`released` is 0 if the lease is expired, fully acknowledged or unknown")),
+)]
+async fn release<A: Api>(call: &Call<'_, A>, lease: String) -> Handled {
+    let released = match Uuid::parse(&lease) {
+        Some(id) => {
+            call.api()?.release_lease(LeaseRelease::new(call.tenant, id), call.deadline()).await?
+        }
+        None => 0,
+    };
+    wire::ok(&ReleaseResponse { success: true, released })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ReleaseResponse {
+    success: bool,
+    /// The number of partitions.
+    released: u32,
 }

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use queen_api::{Api, ConsumeMode, MessageDetail, QUEUE_MODE};
+use queen_api::{Api, ConsumeMode, CursorName, GroupReport, MessageReport, QUEUE_MODE, SkipReason};
+use queen_http_core::blocker::Blocker;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::queue_options::Options;
@@ -20,7 +21,11 @@ routes! {
 
 /// Get a message.
 ///
-/// Returns one message with its status and related details. `partition` in the path is the partition ID.
+/// Returns one message with its status and related details. `partition` in the path is the partition ID, as a
+/// number or a UUID.
+///
+/// `consumerGroups` has the [status](dead-letters.md#message-status) for each group. After a replay, several messages have the
+/// same `transactionId`. The response shows the newest, and each group's `offset` is the newest that the group receives.
 #[utoipa::path(
     get, path = "/api/v1/messages/{partition}/{transactionId}", tag = "messages", operation_id = "Message",
     responses(
@@ -31,11 +36,25 @@ routes! {
 async fn detail<A: Api>(call: &Call<'_, A>, partition: &str, transaction_id: String) -> Handled {
     let missing = || ApiError::not_found("Message not found");
     let partition = partition_ref(partition).ok_or_else(missing)?;
-    let found = call.api()?.message(call.tenant, partition, transaction_id).await?;
-    wire::ok(&render(&found.ok_or_else(missing)?))
+    let api = call.api()?;
+    let report =
+        api.message_report(call.tenant, partition, transaction_id).await?.ok_or_else(missing)?;
+    let blocker = |group: &GroupReport| {
+        let (detail, offset) = (&report.detail, group.offset.0);
+        let cursor =
+            CursorName::new(call.tenant, &detail.queue, &detail.partition, &group.group.name);
+        let is_open = group.group.committed < offset.cast_signed();
+        let status = api.cursor_status(&cursor).filter(|_| is_open);
+        status.map_or_else(Blocker::default, |status| Blocker::of_message(status, offset))
+    };
+    wire::ok(&render(&report, blocker))
 }
 
-fn render(detail: &MessageDetail) -> MessageResponse<'_> {
+fn render(
+    report: &MessageReport,
+    blocker: impl Fn(&GroupReport) -> Blocker,
+) -> MessageResponse<'_> {
+    let detail = &report.detail;
     let message = &detail.message;
     let named = detail.groups.iter().filter(|group| group.name != QUEUE_MODE).count();
     MessageResponse {
@@ -46,28 +65,37 @@ fn render(detail: &MessageDetail) -> MessageResponse<'_> {
         trace_id: message.trace_id.map(Id),
         producer_sub: message.producer_sub.as_deref().map(String::from_utf8_lossy),
         created_at: TimeMicros(message.created),
+        offset: message.offset.0,
         partition_id: Id(detail.partition_uuid),
         partition: &detail.partition,
         queue: &detail.queue,
         queue_path: format!("{}/{}", detail.queue, detail.partition),
         namespace: &detail.options.namespace,
         task: &detail.options.task,
-        status: shared::status(detail.status),
+        status: shared::status(report.status),
         error_message: detail.error.as_deref(),
         retry_count: detail.retries,
         is_encrypted: detail.encrypted,
         queue_config: Options::of(&detail.options),
         mode: shared::mode(ConsumeMode { queue_mode: named < detail.groups.len(), groups: named }),
-        consumer_groups: detail
+        consumer_groups: report
             .groups
             .iter()
-            .map(|group| MessageGroupRow {
-                name: &group.name,
-                committed: group.committed,
-                consumed: group.consumed,
-                lease_expires_at: group.lease_expires.map(TimeMicros),
-            })
+            .map(|group| group_row(group, blocker(group)))
             .collect(),
+    }
+}
+
+fn group_row(report: &GroupReport, blocker: Blocker) -> MessageGroupRow<'_> {
+    MessageGroupRow {
+        name: &report.group.name,
+        status: shared::status(report.status),
+        skip_reason: report.skip_reason.map(SkipReason::code),
+        offset: report.offset.0,
+        committed: report.group.committed,
+        consumed: report.group.consumed,
+        lease_expires_at: report.group.lease_expires.map(TimeMicros),
+        blocker,
     }
 }
 
@@ -83,6 +111,7 @@ pub(crate) struct MessageResponse<'a> {
     #[schema(required)]
     producer_sub: Option<Cow<'a, str>>,
     created_at: TimeMicros,
+    offset: u64,
     partition_id: Id,
     partition: &'a str,
     queue: &'a str,
@@ -103,8 +132,14 @@ pub(crate) struct MessageResponse<'a> {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MessageGroupRow<'a> {
     name: &'a str,
+    status: MessageState,
+    #[schema(required)]
+    skip_reason: Option<&'static str>,
+    offset: u64,
     committed: i64,
     consumed: bool,
     #[schema(required)]
     lease_expires_at: Option<TimeMicros>,
+    #[serde(flatten)]
+    blocker: Blocker,
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    Api, BATCH_MAX, Chosen, Claim, FramedClaim, MESSAGE_JSON_MAX, PopAnswer, PopRequest, PopTarget,
-    QUEUE_MODE, Subscribe, escaped_len,
+    Api, BATCH_MAX, Chosen, Claim, ConsumeRequest, FramedClaim, MESSAGE_JSON_MAX, PopAnswer,
+    PopRequest, PopTarget, QUEUE_MODE, Subscribe, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
@@ -17,7 +17,7 @@ use queen_http_core::query::{BadQuery, Query};
 use queen_http_core::route::rules::LongPoll;
 use queen_http_core::shared::{self, wide};
 use queen_http_core::wire::ErrorResponse;
-use queen_http_core::{parameters, receipt, routes, time, warning};
+use queen_http_core::{holder, parameters, receipt, routes, time, warning};
 use queen_record::ids::{Micros, Uuid};
 
 use crate::binary::framed_answer;
@@ -63,7 +63,9 @@ routes! {
 ///
 /// - If the queue does not exist, it is created, so that a group can subscribe and wait before the first push.
 /// - A group's first pop stores its start position (`subscriptionMode`, `subscriptionFrom`) and its `conflation` setting. Later pops do
-///   not change them. **By default, a new group receives only messages pushed after its first pop.**
+///   not change them. **By default, a new group receives only messages pushed after its first pop**, unless the queue has
+///   `preset: "recommended"`.
+/// - The header `x-queen-consumer` names the consumer, which operators then see as the holder of the lease.
 /// - A response has at most 8 MiB plus one message, including names and JSON escapes. The rest stays available for the next pop.
 /// - An out-of-range parameter is clamped, with a warning. A malformed number or boolean is rejected.
 #[utoipa::path(
@@ -113,9 +115,13 @@ pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, request: PopRequest) -> 
     call.some_room().await?;
     let queues = &call.options.stats.queues;
     let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
-    let answer = call.api()?.consume(request.into()).await.map_err(ApiError::of_pop)?;
+    let mut request = ConsumeRequest::from(request);
+    request.is_default_start = request.pop.subscribe == Subscribe::New && !names_start(&call.query);
+    request.holder = holder::describe(call);
+    let answer = call.api()?.consume(request).await.map_err(ApiError::of_pop)?;
     let receipt = answer.lease.and_then(|lease| call.receipt(1, move |api| api.give_back(lease)));
     drop(waiting);
+    queen_http_core::encryption::check_pop(call, &queue);
     if answer.records.is_empty() && answer.claims.is_empty() && !queue.is_empty() {
         queues.found_nothing(call.tenant, &queue);
     }
@@ -208,7 +214,7 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
         ("partitions" = Option<i64>, Query, description = "Maximum number of partitions, 1 to 64"),
         ("wait" = Option<bool>, Query, description = "Accepted for compatibility with client libraries. This route does not long-poll"),
         ("timeout" = Option<i64>, Query, description = "Request timeout in milliseconds, up to 60000"),
-        ("leaseSeconds" = Option<i64>, Query, description = "Lease duration in seconds. Default: 60"),
+        ("leaseSeconds" = Option<i64>, Query, description = "Lease duration in seconds. Default: 60, or the `leaseTime` of a queue with the recommended preset"),
         DeliveryParameters,
     ),
     responses(
@@ -295,6 +301,13 @@ fn timeout(millis: Option<i64>, default: Duration) -> Duration {
     Duration::from_millis(
         u64::try_from(warning::clamp("timeout", millis, 0, TIMEOUT_MAX).max(1)).unwrap_or(1),
     )
+}
+
+/// Whether a pop that starts a new group at the newest message asked for that. A `subscriptionFrom` that is ignored did not.
+fn names_start(query: &Query<'_>) -> bool {
+    let from = query.filled("subscriptionFrom").ok().flatten();
+    from.is_some_and(|from| SubscribeDefault::known(&from).is_some())
+        || query.filled("subscriptionMode").is_ok_and(|mode| mode.is_some())
 }
 
 /// Where a group that this pop registers starts: a time that parses, then a keyword, then the mode.

@@ -2,6 +2,7 @@
 
 mod body;
 pub(crate) mod framed;
+pub(crate) mod key;
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -19,6 +20,7 @@ use queen_http_core::json::Json;
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::ErrorResponse;
+use queen_http_core::{ack_status, encryption};
 use queen_http_state::kv::{self, KvOps};
 use queen_http_state::timers;
 use queen_http_state::timers::read::TimerOps;
@@ -48,6 +50,8 @@ routes! {
 ///
 /// - If all acks for a partition refer to messages that are already completed, the transaction fails with `rejected_ack`. Resending a
 ///   committed transaction therefore pushes nothing twice, even while its lease is still active.
+/// - With an `idempotencyKey`, sending the same body again within one hour returns the [first outcome](transactions.md#resending-a-transaction)
+///   instead of committing again.
 /// - **`requiredLeases` is not a condition by itself.** If the body contains exactly one lease ID, acks without a `leaseId` use it. Every
 ///   ack that has a lease ID is checked against that lease.
 /// - An entry in `positions` sets the next offset that a group reads, or clears its position with `null`, and releases the group's
@@ -63,6 +67,7 @@ routes! {
         (status = 200, body = TransactionResponse<'static>, description = "The result. Check `success`: a rolled-back transaction also returns 200"),
         (status = 400, body = ErrorResponse, description = "Invalid operation"),
         (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
+        (status = 409, body = ErrorResponse, description = "`idempotency_key_reused`: the key was used with a different body"),
     ),
 )]
 async fn transaction<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
@@ -79,9 +84,11 @@ pub(super) async fn run<A: Api>(
     if BinaryTransaction::is(body) {
         return framed::transaction(call, body, pop_group).await;
     }
-    let id = call_id();
+
     let limits = call.options.kv;
     let mut bundle = offload(body.len(), || Bundle::read(body, limits))?;
+    let idempotency_key = bundle.key().map(|key| key::of_request(call, key, body));
+    let id = key::transaction_id(idempotency_key);
     let (keys, timers) = bundle.take_riders();
     let has_riders = !keys.ops.is_empty() || !timers.ops.is_empty();
     let Shape { acks, ack_ids, mut items, positions, order } = match bundle.shape(has_riders) {
@@ -92,6 +99,10 @@ pub(super) async fn run<A: Api>(
         }
     };
     next::check_group(pop_group, acks.iter().map(|ack| &*ack.group))?;
+    if let Err(error) = ack_status::check(call.api()?, call.tenant, acks.iter().map(|it| &it.item))
+    {
+        return Ok(rolled_back(&id, &Rollback { reason: RollbackReason::BadRequest, error }));
+    }
     for item in &mut items {
         item.producer_sub = call.sub;
     }
@@ -103,10 +114,13 @@ pub(super) async fn run<A: Api>(
     let (kv, key_names) = Riders::of(keys);
     let (timers, timer_names) = timers::named(timers, call.sub);
     let pushes = PushBatch::Items(&items);
+    encryption::check_pushes(call, pushes);
+    encryption::check_timers(call, &timers);
     let mut request = CommitRequest::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
+    request.idempotency_key = idempotency_key;
     let answer = call.api()?.commit(request, call.deadline()).await;
-    let answer = answer.map_err(ApiError::of_transaction)?;
+    let answer = answer.map_err(key::error)?;
     Ok(match answer {
         TransactionAnswer::RolledBack(rollback) => rolled_back(&id, &rollback),
         TransactionAnswer::KeyRefused(refused) => key_refused(&id, &refused, order.len()),
@@ -181,10 +195,6 @@ async fn outgrown<A>(
 pub(crate) enum Slot {
     Ack(usize),
     Push(usize),
-}
-
-fn call_id() -> Uuid {
-    Uuid(uuid::Uuid::now_v7().into_bytes())
 }
 
 fn rolled_back(id: &Uuid, rollback: &Rollback) -> Answer {

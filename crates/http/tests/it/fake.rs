@@ -458,6 +458,12 @@ impl Api for Fake {
     unscripted! {
         [] cut_off() -> Option<String> = None;
         [] leader_address() -> Option<String> = None;
+        [] cursor_status(&queen_api::CursorName) -> Option<queen_api::CursorStatus> = None;
+        [] held_partitions(&queen_api::StopQuery) -> Vec<queen_api::HeldGroup> = Vec::new();
+        [] pauses(&queen_api::StopQuery) -> Vec<queen_api::Pause> = Vec::new();
+        [async] pause(queen_api::PauseChange, Duration) -> Called<Option<queen_api::PauseChanged>> = Ok(None);
+        [async] unblock(queen_api::Unblock, Duration) -> Called<queen_api::Unblocked> = Ok(Err(queen_api::NotUnblocked::Missing));
+        [async] release_lease(queen_api::LeaseRelease, Duration) -> Called<u32> = Ok(0);
         [] stuck_partitions(Option<Tenant>, usize) -> StuckPartitions = StuckPartitions::default();
         [async] replay_matching(BulkReplay, Duration) -> Called<BulkReplayed> =
             Ok(BulkReplayed { matched: 0, replayed: 0, remaining: 0, before: Micros(0), refusal: None });

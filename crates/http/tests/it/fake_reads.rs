@@ -143,6 +143,33 @@ impl Reads for Fake {
         Ok(self.reads.message.lock().unwrap().clone())
     }
 
+    async fn message_report(
+        &self,
+        tenant: Tenant,
+        partition: PartitionRef,
+        transaction_id: String,
+    ) -> Called<Option<queen_api::MessageReport>> {
+        Ok(self.message(tenant, partition, transaction_id).await?.map(Into::into))
+    }
+
+    async fn list_messages(
+        &self,
+        query: MessageQuery,
+        status: Option<queen_api::DeliveryStatus>,
+    ) -> Called<Limited<queen_api::MessageList>> {
+        let page =
+            self.messages_limited(MessageQuery { status: status.map(Into::into), ..query }).await?;
+        Ok(Limited::whole(page.value.into()))
+    }
+
+    fn partition_numbers(
+        &self,
+        _: Tenant,
+        _: &std::collections::BTreeSet<queen_record::ids::Uuid>,
+    ) -> std::collections::BTreeMap<queen_record::ids::Uuid, PartitionId> {
+        std::collections::BTreeMap::new()
+    }
+
     async fn messages_limited(&self, query: MessageQuery) -> Called<Limited<MessagePage>> {
         self.reads.page_queries.lock().unwrap().push(query);
         Ok(Limited::whole(self.reads.page.lock().unwrap().clone()))
@@ -272,6 +299,8 @@ impl Reads for Fake {
         [] queue_options(Tenant, &str) -> Option<QueueOptions> = None;
         [] kafka_row(Tenant, &str) -> Option<KvRead> = None;
         [] query_source(Tenant, &str) -> Option<String> = None;
+        [] query_source_by_id(Tenant, queen_record::ids::Uuid) -> Option<String> = None;
+        [] encryption_gap(Tenant, &str) -> Option<queen_api::encryption::EncryptionGap> = None;
     }
 
     fn numbered_bounds(&self, _: Tenant, _: &str, numbers: &[i32]) -> Vec<Bounds> {

@@ -148,7 +148,9 @@ async fn a_message_with_its_groups() {
     let answer = node.get(path).await.json();
     assert_eq!(
         answer["consumerGroups"],
-        json!([{"name":QUEUE_MODE,"committed":1,"consumed":true,"leaseExpiresAt":null}])
+        json!([{"name":QUEUE_MODE,"committed":1,"consumed":true,"leaseExpiresAt":null,
+            "status":"completed","skipReason":null,"offset":answer["offset"],
+            "held":false,"paused":false,"lastError":null,"leaseHolder":null}])
     );
     assert_eq!(answer["mode"], json!({"hasQueueMode":true,"busGroupsCount":0,"type":"queue"}));
     assert_eq!((&answer["status"], &answer["queuePath"]), (&json!("completed"), &json!("q/p")));

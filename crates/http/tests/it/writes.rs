@@ -256,7 +256,7 @@ async fn acks_of_both_shapes_on_both_routes() {
     assert_eq!(items[0].lease.as_deref(), Some("L"));
     assert_eq!((items[0].status, items[0].error.as_deref()), (AckStatus::Failed, Some("boom")));
     assert_eq!((items[1].partition_id, &items[1].lease), (None, &None));
-    assert_eq!((items[1].status, &items[1].error), (AckStatus::Completed, &None));
+    assert_eq!((items[1].status, &items[1].error), (AckStatus::Failed, &None));
 
     let body = r#"{"transactionId":"a","partitionId":"4","consumerGroup":null,"error":{"x":1}}"#;
     assert_eq!(node.post("/api/v1/ack/batch", body).await.status, 200);
@@ -305,7 +305,8 @@ async fn configure_merges_or_replaces() {
             "completedRetentionSeconds":0,"retentionEnabled":false,"encryptionEnabled":false,
             "maxWaitTimeSeconds":0,"minPopWaitTime":0,"dedupWindowSeconds":3600,
             "retentionSinkHold":"","retentionSinkHoldMaxSeconds":604_800,
-            "retryBackoff":1,"retryJitter":0,"retryDelayMax":0,"maxDeliveries":0},
+            "retryBackoff":1,"retryJitter":0,"retryDelayMax":0,"maxDeliveries":0,
+            "onRetriesExhausted":"dlq","preset":"none"},
             "retryPolicy":{"delayMs":0,"source":"none","backoff":1,"delayMaxMs":3_600_000,"jitter":0,
             "retryLimit":5,"maxDeliveries":0},
             "warnings":["maxSize has no effect: the size of a queue is not limited"]})

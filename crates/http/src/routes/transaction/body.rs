@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use queen_api::{GroupAck, PositionSet, PushItem, Subscribe};
+use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
 use queen_http_core::options::{KvLimits, SubscribeDefault};
 use queen_http_core::read::{self, Fields, Leading, List, Object, Raw, Text, unknown};
@@ -33,6 +34,7 @@ pub(crate) struct Bundle<'a> {
     positions: Vec<SetPosition<'a>>,
     kv: KvOps,
     timers: TimerOps,
+    key: Option<Text<'a>>,
 }
 
 /// A checked transaction.
@@ -78,7 +80,13 @@ impl<'a> Bundle<'a> {
                 "too many positions: the limit is {POSITIONS_MAX} per transaction"
             )));
         }
-        Ok(Self { operations, required, positions: positions.items, kv, timers })
+        let key = super::key::read(top.key)?;
+        Ok(Self { operations, required, positions: positions.items, kv, timers, key })
+    }
+
+    /// The `idempotencyKey`.
+    pub(crate) fn key(&self) -> Option<&str> {
+        self.key.as_ref().map(|key| &*key.0)
     }
 
     /// The operations on keys and timers that ride in it, taken out.
@@ -201,6 +209,9 @@ pub(crate) struct TransactionRequest<'a> {
     kv: Option<&'a RawValue>,
     #[schema(value_type = Option<Vec<TimerOperation<'static>>>)]
     timers: Option<&'a RawValue>,
+    #[serde(rename = "idempotencyKey")]
+    #[schema(value_type = Option<String>)]
+    key: Option<&'a RawValue>,
 }
 
 fields!(TransactionRequest<'de>, "an object with \"operations\"", {
@@ -209,6 +220,7 @@ fields!(TransactionRequest<'de>, "an object with \"operations\"", {
     "positions" => positions as Some,
     "kv" => kv as Some,
     "timers" => timers as Some,
+    "idempotencyKey" => key as Some,
 });
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -226,7 +238,7 @@ struct Operation<'a> {
     group: Option<Text<'a>>,
     lease: Option<Text<'a>>,
     partition_id: Option<Raw<'a>>,
-    status: Option<Text<'a>>,
+    report: Report,
     error: Option<Raw<'a>>,
     delay: Option<ack::Delay>,
     items: Option<Leading<Item<'a>>>,
@@ -257,10 +269,13 @@ impl<'de> Fields<'de> for Operation<'de> {
             "consumerGroup" => self.group = map.next_value()?,
             "leaseId" => self.lease = map.next_value()?,
             "partitionId" => self.partition_id = map.next_value()?,
-            "status" => self.status = map.next_value()?,
-            "error" => self.error = map.next_value()?,
+            "error" => {
+                self.error = map.next_value()?;
+                self.report.note_error(self.error);
+            }
             "delayMs" => self.delay = map.next_value()?,
             "items" => self.items = map.next_value()?,
+            _ if Report::reads(name) => self.report.field(name, map)?,
             _ => self.inline.get_or_insert_default().field(name, map)?,
         }
         Ok(())
@@ -326,7 +341,7 @@ impl Operation<'_> {
             transaction_id: Some(lent(id)),
             partition_id: self.partition_id,
             lease: self.lease.as_ref().map(lent),
-            status: self.status.as_ref().map(lent),
+            report: self.report.clone(),
             error: self.error,
             group: None,
             delay: self.delay,

@@ -8,12 +8,13 @@ use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::options::KvLimits;
+use queen_http_core::{ack_status, encryption};
 use queen_http_state::{kv, timers};
 use queen_record::frame::Frames;
 
 use super::body::{Bundle, Shape};
 use super::{
-    Results, Riders, USUAL_VALUE, call_id, json_len, key_refused, outgrown, rolled_back,
+    Results, Riders, USUAL_VALUE, json_len, key, key_refused, outgrown, rolled_back,
     timers_json_max,
 };
 use crate::binary::BinaryTransaction;
@@ -25,12 +26,13 @@ pub(super) async fn transaction<A: Api>(
     body: &Bytes,
     pop_group: Option<&str>,
 ) -> Handled {
-    let id = call_id();
     let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies);
     let BinaryTransaction { head, groups, wants_counts } =
         BinaryTransaction::read(body, &mut limits)?;
     let value_bytes_max = call.options.kv.value_bytes_max;
     let mut bundle = read_head(&head, call.options.kv)?;
+    let idempotency_key = bundle.key().map(|key| key::of_request(call, key, body));
+    let id = key::transaction_id(idempotency_key);
     let (keys, timers) = bundle.take_riders();
     let has_riders = !keys.ops.is_empty() || !timers.ops.is_empty();
     let Shape { acks, ack_ids, positions, .. } = match shape(&bundle, &groups, has_riders)? {
@@ -41,6 +43,10 @@ pub(super) async fn transaction<A: Api>(
         }
     };
     next::check_group(pop_group, acks.iter().map(|ack| &*ack.group))?;
+    if let Err(error) = ack_status::check(call.api()?, call.tenant, acks.iter().map(|it| &it.item))
+    {
+        return Ok(rolled_back(&id, &Rollback { reason: RollbackReason::BadRequest, error }));
+    }
     let position_count = positions.len();
     let named = || {
         groups.iter().flat_map(|group| {
@@ -61,10 +67,13 @@ pub(super) async fn transaction<A: Api>(
     let (timers, timer_names) = timers::named(timers, call.sub);
     let before = acks.len();
     let pushes = PushBatch::Framed(&groups, call.sub);
+    encryption::check_pushes(call, pushes);
+    encryption::check_timers(call, &timers);
     let mut request = CommitRequest::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
+    request.idempotency_key = idempotency_key;
     let answer = call.api()?.commit(request, call.deadline()).await;
-    let (acks, pushes, kv, timers) = match answer.map_err(ApiError::of_transaction)? {
+    let (acks, pushes, kv, timers) = match answer.map_err(key::error)? {
         TransactionAnswer::RolledBack(rollback) => return Ok(rolled_back(&id, &rollback)),
         TransactionAnswer::KeyRefused(refused) => {
             let pushed = named().count();

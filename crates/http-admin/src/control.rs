@@ -1,0 +1,366 @@
+//! The routes that pause and resume deliveries, unblock a partition, and list what is stopped.
+
+use std::borrow::Cow;
+
+use hyper::StatusCode;
+use queen_api::{
+    Api, CursorName, NotUnblocked, Pause, PauseChange, StopQuery, Unblock, UnblockAction,
+};
+use queen_http_core::blocker::LastError;
+use queen_http_core::call::Call;
+use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::read::{self, Name, Object, Text};
+use queen_http_core::warning::{quoted, warn};
+use queen_http_core::wire::{self, ErrorResponse, TimeMicros};
+use queen_http_core::{fields, routes, shared, truncation};
+use queen_model::PauseScope;
+use queen_record::ids::Offset;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+const LIMIT_DEFAULT: usize = 100;
+
+routes! {
+    pause(body).await, resume(body).await {
+        access: ReadWrite, scope: Granted, effect: Destroys, retry: Safe, locality: Leader, load: Light,
+    }
+    unblock(body).await {
+        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
+    }
+    pauses().await, held().await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: Light,
+    }
+}
+
+/// Pause deliveries.
+///
+/// Pops get nothing from the paused scope until it is resumed, and neither do Kafka fetches unless it names a group. Pushes, retention
+/// and other reads continue, and open leases can be extended and acknowledged.
+/// A pause also covers groups and partitions that are created later. A queue can have 10,000 pauses.
+#[utoipa::path(
+    post, path = "/api/v1/pause", tag = "consumer groups", operation_id = "Pause",
+    request_body = PauseRequest<'static>,
+    responses(
+        (status = 200, body = PauseResponse<'static>, description = "The scope is paused"),
+        (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
+    ),
+)]
+async fn pause<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+    change(call, body, true).await
+}
+
+/// Resume deliveries.
+///
+/// Ends the pause with exactly this scope. Wider and narrower pauses stay, and the response lists them.
+#[utoipa::path(
+    post, path = "/api/v1/resume", tag = "consumer groups", operation_id = "Resume",
+    request_body = PauseRequest<'static>,
+    responses(
+        (status = 200, body = PauseResponse<'static>, description = "No pause with this scope is left"),
+        (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
+    ),
+)]
+async fn resume<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+    change(call, body, false).await
+}
+
+async fn change<A: Api>(call: &Call<'_, A>, body: &[u8], is_paused: bool) -> Handled {
+    let request = read::body::<Object<PauseRequest<'_>>>(body)?.0;
+    let queue = required("queue", request.queue)?;
+    let scope = PauseScope::new(
+        optional("consumerGroup", request.group)?,
+        optional("partition", request.partition)?,
+    );
+    let api = call.api()?;
+    let change = PauseChange::new(call.tenant, queue.clone(), scope.clone(), is_paused);
+    let found = api
+        .pause(change, call.deadline())
+        .await?
+        .ok_or_else(|| ApiError::not_found("Queue not found"))?;
+    let mut query = StopQuery::default();
+    (query.tenant, query.queue, query.limit) =
+        (Some(call.tenant), Some(queue.clone()), LIMIT_DEFAULT);
+    (query.group, query.partition) = (scope.group.clone(), scope.partition.clone());
+    let pauses = api.pauses(&query);
+    let covers = |outer: &Option<String>, inner: &Option<String>| outer.is_none() || outer == inner;
+    let paused = pauses.iter().any(|it| {
+        covers(&it.scope.group, &scope.group) && covers(&it.scope.partition, &scope.partition)
+    });
+    if is_paused {
+        for (is_unknown, kind, name) in [
+            (found.is_group_unknown, "consumer group", &scope.group),
+            (found.is_partition_unknown, "partition", &scope.partition),
+        ] {
+            if let Some(name) = name.as_deref().filter(|_| is_unknown) {
+                warn(format!(
+                    "the queue has no {kind} {}: the pause applies once it has",
+                    quoted(name)
+                ));
+            }
+        }
+        if scope.group.as_deref().is_some_and(|group| api.kafka_group(call.tenant, group).is_some())
+        {
+            warn(
+                "the group's Kafka consumers are not paused, because a fetch names no group: pause the queue or a partition",
+            );
+        }
+    } else if !pauses.is_empty() {
+        warn(
+            "other pauses still apply to this scope or to a part of it: resume each with the scope that it was paused with",
+        );
+    }
+    wire::ok(&PauseResponse {
+        success: true,
+        queue: &queue,
+        consumer_group: scope.group.as_deref(),
+        partition: scope.partition.as_deref(),
+        changed: found.was_paused != is_paused,
+        paused,
+        pauses: pauses.iter().map(PauseRow::of).collect(),
+    })
+}
+
+/// Unblock a partition.
+///
+/// Acts on the message that blocks a partition for a group: one that is held, waits for a retry, has failed, or whose leases expire.
+///
+/// - `retry` delivers it now. Its count of failures stays, so a held message that fails again is held again.
+/// - `dlq` makes it a dead letter with its last error, and the partition continues. If a consumer has the message, it loses its lease,
+///   and the next message waits until that lease would have expired.
+#[utoipa::path(
+    post, path = "/api/v1/unblock", tag = "consumer groups", operation_id = "Unblock",
+    request_body = UnblockRequest<'static>,
+    responses(
+        (status = 200, body = UnblockResponse<'static>, description = "The action was applied to the message at `offset`"),
+        (status = 400, body = ErrorResponse, description = "Invalid body"),
+        (status = 404, body = ErrorResponse, description = "The queue, partition or group does not exist"),
+        (status = 409, body = ErrorResponse, description = "Nothing was done. `not_blocked`: no message blocks the partition. `leased`: a consumer has the message, so it cannot be retried. `offset_changed`: another message than `offset` blocks it"),
+    ),
+)]
+async fn unblock<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+    let request = read::body::<Object<UnblockRequest<'_>>>(body)?.0;
+    let (queue, partition) =
+        (required("queue", request.queue)?, required("partition", request.partition)?);
+    let group = shared::group(optional("consumerGroup", request.group)?.as_deref());
+    let (action, name) = match request.action.as_ref().map(|action| &*action.0) {
+        Some(name @ "retry") => (UnblockAction::Retry, name),
+        Some(name @ "dlq") => (UnblockAction::DeadLetter, name),
+        _ => return Err(ApiError::bad_request("action must be \"retry\" or \"dlq\"")),
+    };
+    let cursor = CursorName::new(call.tenant, &queue, &partition, &group);
+    let unblock = Unblock::new(cursor, action, request.offset.map(Offset));
+    let offset = call.api()?.unblock(unblock, call.deadline()).await?.map_err(refusal)?;
+    wire::ok(&UnblockResponse {
+        success: true,
+        queue: &queue,
+        consumer_group: &group,
+        partition: &partition,
+        action: name,
+        offset: offset.0,
+    })
+}
+
+fn refusal(reason: NotUnblocked) -> ApiError {
+    let (code, text) = match reason {
+        NotUnblocked::Missing => return ApiError::not_found("Queue, partition or consumer group not found"),
+        NotUnblocked::Leased(until) => {
+            let mut time = Vec::new();
+            queen_http_core::time::iso0(&mut time, until);
+            let until = String::from_utf8_lossy(&time);
+            ("leased", format!("a consumer has the message until {until}: wait for its result, or dead-letter the message"))
+        }
+        NotUnblocked::OtherOffset(offset) => {
+            ("offset_changed", format!("the partition is now blocked by the message at offset {offset}"))
+        }
+        _ => ("not_blocked", "the group's next message has not failed. To dead-letter a message that is leased, give its offset".to_owned()),
+    };
+    ApiError::coded(StatusCode::CONFLICT, code, text)
+}
+
+fn required(field: &str, name: Option<Name<'_>>) -> Result<String, ApiError> {
+    let name = name.map(|name| name.0.into_owned()).filter(|name| !name.is_empty());
+    name.ok_or_else(|| ApiError::bad_request(format!("{field} is required")))
+}
+
+/// An empty name is refused: a template that failed to fill it in must not widen the scope.
+fn optional(field: &str, name: Option<Name<'_>>) -> Result<Option<String>, ApiError> {
+    match name.map(|name| name.0.into_owned()) {
+        Some(name) if name.is_empty() => {
+            Err(ApiError::bad_request(format!("{field} is empty: give a name, or omit it")))
+        }
+        name => Ok(name),
+    }
+}
+
+/// List pauses.
+#[utoipa::path(
+    get, path = "/api/v1/resources/pauses", tag = "consumer groups", operation_id = "Pauses",
+    params(StopFilters),
+    responses((status = 200, body = PausesResponse<'static>, description = "The pauses that affect the selection")),
+)]
+async fn pauses<A: Api>(call: &Call<'_, A>) -> Handled {
+    let mut query = query(call)?;
+    let limit = query.limit;
+    query.limit += 1;
+    let pauses = call.api()?.pauses(&query);
+    let rows = pauses.iter().take(limit).map(PauseRow::of).collect();
+    call.respond(&PausesResponse { pauses: rows, truncated: pauses.len() > limit }).await
+}
+
+/// List held partitions.
+///
+/// A partition is held when a message has run out of retries in a queue with `onRetriesExhausted: "hold"`.
+#[utoipa::path(
+    get, path = "/api/v1/resources/held-partitions", tag = "consumer groups", operation_id = "HeldPartitions",
+    params(StopFilters),
+    responses((status = 200, body = HeldResponse<'static>, description = "The affected groups share the limit evenly")),
+)]
+async fn held<A: Api>(call: &Call<'_, A>) -> Handled {
+    let groups = call.api()?.held_partitions(&query(call)?);
+    let rows = groups.iter().flat_map(|held| {
+        held.partitions.iter().map(|(partition, failure)| HeldRow {
+            queue: &held.queue,
+            consumer_group: &held.group,
+            partition,
+            offset: failure.offset.0,
+            last_error: LastError::of(failure),
+        })
+    });
+    let (partitions, total): (Vec<_>, _) =
+        (rows.collect(), groups.iter().map(|held| held.count).sum());
+    call.respond(&HeldResponse { truncated: total > partitions.len(), partitions, total }).await
+}
+
+queen_http_core::parameters!(StopFilters {
+    "queue": String = "Filter by queue",
+    "consumerGroup": String = "Filter by consumer group",
+    "partition": String = "Filter by partition",
+    "limit": i64 = "Maximum number of rows, 1 to 10,000. Default: 100",
+});
+
+fn query<A>(call: &Call<'_, A>) -> Result<StopQuery, ApiError> {
+    let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
+    let mut query = StopQuery::default();
+    (query.tenant, query.limit) = (Some(call.tenant), truncation::limit(call, LIMIT_DEFAULT)?);
+    (query.queue, query.group, query.partition) =
+        (owned("queue")?, owned("consumerGroup")?, owned("partition")?);
+    Ok(query)
+}
+
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct PauseRequest<'a> {
+    #[schema(required, value_type = Name<'static>)]
+    queue: Option<Name<'a>>,
+    /// Default: every group. Consumers without a group are `__QUEUE_MODE__`.
+    #[serde(rename = "consumerGroup")]
+    #[schema(value_type = Option<Name<'static>>)]
+    group: Option<Name<'a>>,
+    /// Default: every partition.
+    #[schema(value_type = Option<Name<'static>>)]
+    partition: Option<Name<'a>>,
+}
+
+fields!(PauseRequest<'de>, "an object with \"queue\"", {
+    "queue" => queue,
+    "consumerGroup" => group,
+    "partition" => partition,
+});
+
+#[derive(Debug, Default, ToSchema)]
+pub(crate) struct UnblockRequest<'a> {
+    #[schema(required, value_type = Name<'static>)]
+    queue: Option<Name<'a>>,
+    /// Default: queue mode.
+    #[serde(rename = "consumerGroup")]
+    #[schema(value_type = Option<Name<'static>>)]
+    group: Option<Name<'a>>,
+    #[schema(required, value_type = Name<'static>)]
+    partition: Option<Name<'a>>,
+    /// `retry` or `dlq`.
+    #[schema(required, value_type = String)]
+    action: Option<Text<'a>>,
+    /// Act only if this message is the blocking one. It also lets `dlq` take a message that is leased and has not failed.
+    offset: Option<u64>,
+}
+
+fields!(UnblockRequest<'de>, "an object with \"queue\", \"partition\" and \"action\"", {
+    "queue" => queue,
+    "consumerGroup" => group,
+    "partition" => partition,
+    "action" => action,
+    "offset" => offset,
+});
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UnblockResponse<'a> {
+    success: bool,
+    queue: &'a str,
+    consumer_group: &'a str,
+    partition: &'a str,
+    action: &'a str,
+    offset: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PauseResponse<'a> {
+    success: bool,
+    queue: &'a str,
+    #[schema(required)]
+    consumer_group: Option<&'a str>,
+    #[schema(required)]
+    partition: Option<&'a str>,
+    /// False if the scope already was as requested.
+    changed: bool,
+    /// Whether all of the scope is paused now, by its own pause or by a wider one.
+    paused: bool,
+    /// The first 100 pauses that affect any of the scope.
+    pauses: Vec<PauseRow<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct PausesResponse<'a> {
+    pauses: Vec<PauseRow<'a>>,
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PauseRow<'a> {
+    queue: &'a str,
+    /// Null for every group.
+    #[schema(required)]
+    consumer_group: Option<&'a str>,
+    /// Null for every partition.
+    #[schema(required)]
+    partition: Option<&'a str>,
+    since: TimeMicros,
+}
+
+impl<'a> PauseRow<'a> {
+    fn of(pause: &'a Pause) -> Self {
+        let (consumer_group, partition) =
+            (pause.scope.group.as_deref(), pause.scope.partition.as_deref());
+        Self { queue: &pause.queue, consumer_group, partition, since: TimeMicros(pause.since) }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct HeldResponse<'a> {
+    partitions: Vec<HeldRow<'a>>,
+    total: usize,
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct HeldRow<'a> {
+    queue: &'a str,
+    consumer_group: &'a str,
+    partition: &'a str,
+    offset: u64,
+    last_error: LastError,
+}

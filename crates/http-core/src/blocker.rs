@@ -1,0 +1,61 @@
+//! The fields that explain the blocking message of a partition, in every response that has them.
+
+use queen_api::CursorStatus;
+use queen_model::Failure;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::wire::TimeMicros;
+
+/// The last failure of the message that blocks a partition.
+#[derive(Serialize, ToSchema)]
+pub struct LastError {
+    /// The consumer's error text, shortened to 1,024 bytes or fewer. Empty if the ack had none.
+    error: String,
+    /// The delivery that failed, from 1.
+    attempt: u32,
+    at: TimeMicros,
+}
+
+impl LastError {
+    pub fn of(failure: &Failure) -> Self {
+        Self {
+            error: failure.error.to_string(),
+            attempt: failure.attempt,
+            at: TimeMicros(failure.at),
+        }
+    }
+}
+
+#[derive(Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Blocker {
+    #[schema(required)]
+    last_error: Option<LastError>,
+    /// The consumer that has the lease: its `x-queen-consumer` header, its token's subject and its address.
+    #[schema(required)]
+    lease_holder: Option<String>,
+    /// Whether the partition has stopped at this message until it is unblocked.
+    held: bool,
+    /// Whether a pause covers the partition and group.
+    paused: bool,
+}
+
+impl Blocker {
+    /// The fields for the blocking message.
+    pub fn of(status: &CursorStatus) -> Self {
+        Self {
+            last_error: status.failure.as_ref().map(LastError::of),
+            lease_holder: status.holder.as_deref().map(str::to_owned),
+            held: status.failure.as_ref().is_some_and(|failure| failure.is_held),
+            paused: status.pause.is_some(),
+        }
+    }
+
+    /// The fields for a message that the group has not completed, which may lie behind the blocking one.
+    pub fn of_message(mut status: CursorStatus, offset: u64) -> Self {
+        status.failure.take_if(|failure| failure.offset.0 != offset);
+        status.holder.take_if(|_| status.lease.is_none_or(|(last, _)| last.0 < offset));
+        Self::of(&status)
+    }
+}

@@ -1,0 +1,27 @@
+//! Describes the consumer that takes a lease. The text is for operators: a client can claim any name.
+
+use std::sync::Arc;
+
+use hyper::header::HeaderName;
+
+use crate::call::Call;
+
+/// The name that a consumer gives itself.
+const CONSUMER: HeaderName = HeaderName::from_static("x-queen-consumer");
+/// The client's address, as the node that accepted its connection saw it.
+pub const CLIENT: HeaderName = HeaderName::from_static("x-queen-client");
+
+/// Of a name or a subject. The description is stored with every leased partition.
+const PART_BYTES_MAX: usize = 128;
+
+/// `NAME as SUBJECT at ADDRESS`, with the parts that are known.
+pub fn describe<A>(call: &Call<'_, A>) -> Option<Arc<str>> {
+    let header = |name| std::str::from_utf8(call.headers.get(name)?.as_bytes()).ok();
+    let mut text = String::new();
+    for (joint, part) in [("", header(CONSUMER)), (" as ", call.sub), (" at ", header(CLIENT))] {
+        let Some(part) = part.filter(|part| !part.is_empty()) else { continue };
+        text.push_str(if text.is_empty() { "" } else { joint });
+        text.push_str(&part[..part.floor_char_boundary(PART_BYTES_MAX)]);
+    }
+    (!text.is_empty()).then(|| text.into())
+}
