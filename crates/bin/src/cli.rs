@@ -109,7 +109,6 @@ fn command_settings(flags: &Flags) -> anyhow::Result<Environment> {
 }
 
 #[derive(Debug, Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "parsed once per process")]
 enum Command {
     /// Print every setting with its effective value, source, default, unit and description.
     Config {
@@ -141,6 +140,8 @@ enum Command {
     },
     #[command(flatten)]
     Client(client::Command),
+    #[command(flatten)]
+    Delivery(client::DeliveryCommand),
     /// Create tokens, for installations without an identity provider.
     #[command(subcommand)]
     Token(token::Command),
@@ -169,6 +170,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     }
     match command {
         Some(Command::Client(command)) => return Ok(client::run(&command)),
+        Some(Command::Delivery(command)) => return Ok(command.run()),
         Some(Command::Examine(command)) => {
             return Ok(examine::run(&command, &command_settings(&flags)?));
         }

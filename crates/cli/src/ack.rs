@@ -32,9 +32,9 @@ pub struct Args {
     #[arg(value_name = "TRANSACTION_ID", requires = "partition_id",
         value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
-    /// The message's numeric partitionId, as `queen pop --json` prints it.
-    #[arg(long, value_name = "N", requires = "id")]
-    partition_id: Option<u64>,
+    /// The message's partitionId: a number or a UUID, as `queen pop --json` or `queen search --json` prints it.
+    #[arg(long, value_name = "ID", requires = "id", value_parser = partition_id)]
+    partition_id: Option<String>,
     /// Consumer group; defaults to the queue's default group.
     #[arg(long, requires = "id", value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
@@ -42,9 +42,9 @@ pub struct Args {
     #[arg(long, value_name = "LEASE_ID", requires = "id",
         value_parser = NonEmptyStringValueParser::new())]
     lease: Option<String>,
-    /// The outcome.
-    #[arg(long, value_enum, default_value_t = Status::Completed)]
-    status: Status,
+    /// The outcome; defaults to failed with --error, and otherwise to completed.
+    #[arg(long, value_enum)]
+    status: Option<Status>,
     /// Error text to store with a dead letter.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
@@ -104,6 +104,25 @@ struct Delivery {
     partition_id: String,
     lease_id: String,
     consumer_group: String,
+    /// A popped message has none of these. A script may have added them.
+    status: Option<serde_json::Value>,
+    success: Option<serde_json::Value>,
+    error: Option<serde_json::Value>,
+}
+
+impl Delivery {
+    fn reports_no_success(&self) -> bool {
+        let is_success = |value: &serde_json::Value| {
+            *value == true
+                || ["completed", "success", "acked", "ok"].iter().any(|word| value == word)
+        };
+        match (&self.status, &self.success) {
+            (None, None) => {
+                self.error.as_ref().is_some_and(|error| *error != "" && *error != false)
+            }
+            (status, success) => !status.iter().chain(success).all(is_success),
+        }
+    }
 }
 
 pub(crate) fn body(group: Option<&str>, acks: &[Ack<'_>]) -> serde_json::Value {
@@ -115,14 +134,21 @@ pub(crate) fn request(group: Option<&str>, acks: &[Ack<'_>]) -> Result<Call, Fai
 }
 
 impl Args {
+    fn status(&self) -> Status {
+        let has_error = self.error.as_ref().is_some_and(|error| !error.is_empty());
+        self.status.unwrap_or(if has_error { Status::Failed } else { Status::Completed })
+    }
+
     fn ack<'a>(&'a self, id: &'a str, partition_id: &'a str, lease: Option<&'a str>) -> Ack<'a> {
         Ack {
             transaction_id: id,
             partition_id,
             lease_id: lease,
-            status: self.status,
+            status: self.status(),
             error: self.error.as_deref(),
-            delay_ms: self.delay.filter(|_| matches!(self.status, Status::Failed | Status::Retry)),
+            delay_ms: self
+                .delay
+                .filter(|_| matches!(self.status(), Status::Failed | Status::Retry)),
         }
     }
 }
@@ -153,14 +179,14 @@ impl Totals {
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
-    if args.error.is_some() && matches!(args.status, Status::Completed | Status::Retry) {
+    if args.error.is_some() && matches!(args.status(), Status::Completed | Status::Retry) {
         note("warning: --error has no effect without --status failed or --status dlq");
     }
-    if args.delay.is_some() && matches!(args.status, Status::Completed | Status::Dlq) {
+    if args.delay.is_some() && matches!(args.status(), Status::Completed | Status::Dlq) {
         note("warning: --delay has no effect without --status failed or --status retry");
     }
     let mut totals = Totals::default();
-    let result = if let (Some(id), Some(partition_id)) = (&args.id, args.partition_id) {
+    let result = if let (Some(id), Some(partition_id)) = (&args.id, &args.partition_id) {
         // A failure here has acknowledged nothing, so no totals are printed.
         ack_one(args, &node, id, partition_id, &mut totals)?;
         Ok(())
@@ -178,18 +204,30 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }
 }
 
+fn partition_id(text: &str) -> Result<String, &'static str> {
+    let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
+    match text.parse::<u64>() {
+        Ok(number) => Ok(number.to_string()),
+        Err(_) if is_uuid => Ok(text.to_owned()),
+        Err(_) => Err(
+            "use the partitionId of the message, a number or a UUID, not the name of its partition",
+        ),
+    }
+}
+
 fn ack_one(
     args: &Args,
     node: &Node,
     id: &str,
-    partition_id: u64,
+    partition_id: &str,
     totals: &mut Totals,
 ) -> Result<(), Failure> {
     // An acknowledgment for an unknown group would succeed and create that group.
     let group = args.group.as_deref().unwrap_or(DEFAULT_GROUP);
     names::require(node, None, Some(group))?;
     if args.lease.is_none() {
-        let effect = match args.status {
+        let effect = match args.status() {
             Status::Completed => "completed",
             Status::Failed => "marked as failed",
             Status::Retry => "redelivered",
@@ -200,8 +238,7 @@ fn ack_one(
              and all earlier messages of the partition would be completed"
         ))?;
     }
-    let partition_id = partition_id.to_string();
-    let ack = args.ack(id, &partition_id, args.lease.as_deref());
+    let ack = args.ack(id, partition_id, args.lease.as_deref());
     totals.add(node.call(&request(args.group.as_deref(), &[ack])?))
 }
 
@@ -223,6 +260,15 @@ fn ack_input(args: &Args, node: &Node, totals: &mut Totals) -> Result<(), Failur
             })
         });
         let deliveries: Vec<Delivery> = deliveries.collect::<Result<_, _>>()?;
+        if args.status() == Status::Completed
+            && let Some((row, _)) =
+                rows.iter().zip(&deliveries).find(|(_, it)| it.reports_no_success())
+        {
+            return Err(Failure::said(format!(
+                "line {} reports no success, but would be completed: acknowledge such lines separately, with --status failed",
+                row.line
+            )));
+        }
         for run in deliveries.chunk_by(|a, b| a.consumer_group == b.consumer_group) {
             let acks: Vec<Ack<'_>> = run
                 .iter()

@@ -9,10 +9,7 @@ use crate::node::{Call, Connection, Node};
 use crate::output::Output;
 use crate::table::Column::{Number, Text};
 use crate::table::Table;
-use crate::{names, note, retry, time};
-
-/// More rows than a group has leases in practice.
-const UNLEASED_SEARCH_ROWS: u32 = 1000;
+use crate::{names, note, time};
 
 /// The arguments of `queen lag`.
 #[derive(Debug, clap::Args)]
@@ -62,6 +59,37 @@ struct Row {
     lag_seconds: Option<u64>,
     reason: String,
     explanation: String,
+    offset: Option<u64>,
+    last_error: Option<LastError>,
+    lease_holder: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct LastError {
+    error: String,
+    attempt: u32,
+    at: String,
+}
+
+impl Row {
+    /// The node's explanation, with the lease holder and the last error.
+    fn explained(&self) -> String {
+        let holder = self.lease_holder.as_ref().map(|holder| format!("The holder is {holder}."));
+        let failure = self.last_error.as_ref().zip(self.offset).map(
+            |(LastError { error, attempt, at }, offset)| {
+                let at = at
+                    .split_once('.')
+                    .map_or_else(|| at.clone(), |(seconds, _)| format!("{seconds}Z"));
+                let error = if error.is_empty() { ".".to_owned() } else { format!(": {error}") };
+                format!("Offset {offset} failed on attempt {attempt} at {at}{error}")
+            },
+        );
+        [Some(self.explanation.clone()), holder, failure]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
 }
 
 pub(crate) fn request(queue: Option<&str>, group: Option<&str>, limit: u32) -> Call {
@@ -82,27 +110,10 @@ pub(crate) fn fetch(node: &Node, call: &Call) -> Result<(Report, Table), Failure
             Number("LAG").with(row.lag),
             Number("AGE").with(crate::table::or_dash(row.lag_seconds.map(time::span))),
             Text("REASON").with(&row.reason),
-            Text("EXPLANATION").with(&row.explanation),
+            Text("EXPLANATION").with(row.explained()),
         ]
     });
     Ok((report, table))
-}
-
-/// Describes a partition with a backlog that no consumer has leased, if there is one.
-/// Leased partitions count only if `with_leased` is set.
-pub(crate) fn first_remaining(
-    node: &Node,
-    queue: &str,
-    group: &str,
-    partition: Option<&str>,
-    with_leased: bool,
-) -> Result<Option<String>, Failure> {
-    let call =
-        request(Some(queue), Some(group), UNLEASED_SEARCH_ROWS).query_some("partition", partition);
-    let reply = retry::patiently(|| node.call(&call))?;
-    let rows: Vec<Row> = reply.part(&reply.read::<Report>()?.partitions)?;
-    let row = rows.into_iter().find(|row| with_leased || row.reason != "leased");
-    Ok(row.map(|row| format!("partition {}: {}", row.partition, row.explanation)))
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {

@@ -17,6 +17,7 @@ mod activity;
 pub mod backup;
 mod cluster;
 mod confirm;
+mod delivery;
 mod dlq;
 pub mod escape;
 pub mod failure;
@@ -49,6 +50,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+pub use delivery::DeliveryCommand;
 pub use time::positive_seconds;
 
 use failure::Failure;

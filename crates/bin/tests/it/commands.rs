@@ -1,6 +1,7 @@
 //! The command line for people, against a running node.
 
 mod admin;
+mod delivery;
 mod import;
 mod pop;
 mod push;

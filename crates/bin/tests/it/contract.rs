@@ -1,14 +1,20 @@
 //! The behaviour that clients rely on, over plain HTTP. Some of these tests mirror those of the published client.
 
+mod ack_status;
 mod activity;
 mod backlog;
 mod bounds;
 mod consume;
 mod dead_letters;
+mod failures;
+mod idempotency;
 mod input;
+mod message_status;
 mod messages;
 mod next;
+mod partition_ids;
 mod queues;
+mod replay;
 mod retention;
 mod retries;
 mod search;

@@ -1,6 +1,10 @@
 //! Grants, tenant claims, audit lines and `queen token create`, against a real node.
 
 mod commands;
+mod confined;
+mod letters;
+mod outside;
+mod parameters;
 mod routes;
 mod setup;
 mod tokens;

@@ -19,6 +19,7 @@ mod examine;
 mod grants;
 mod groups;
 mod host;
+mod key_rotation;
 mod locks;
 mod logs;
 mod program;

@@ -152,6 +152,5 @@ impl<'a> Procedure<'a> {
 }
 
 pub(super) fn is_temporary(error: &CallError) -> bool {
-    error.is_passing
-        || error.code.as_deref().is_some_and(|code| TEMPORARY.contains(&code))
+    error.is_passing || error.code.as_deref().is_some_and(|code| TEMPORARY.contains(&code))
 }

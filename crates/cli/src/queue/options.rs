@@ -60,6 +60,9 @@ fn flag(option: &QueueOption) -> Option<Arg> {
         ("DURATION", ValueParser::new(move |text: &str| parse(text).map(Value::from)))
     };
     let (value_name, parser) = match (option.unit, option.kind) {
+        _ if let OptionRange::OneOf(names) = option.range => {
+            ("NAME", clap::builder::PossibleValuesParser::new(names).map(Value::from).into())
+        }
         (Some(OptionUnit::Seconds), _) if matches!(option.range, OptionRange::Floor(1..)) => {
             duration(time::positive_seconds)
         }

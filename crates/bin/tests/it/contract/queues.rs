@@ -1,6 +1,6 @@
 //! Queues and groups: made, changed, deleted, begun.
 
-use queen_model::{OptionKind, OptionValue, QUEUE_OPTIONS};
+use queen_model::{OptionKind, OptionRange, OptionValue, QUEUE_OPTIONS};
 use serde_json::{Map, Value, json};
 
 use super::{Rig, numbers};
@@ -39,6 +39,7 @@ fn every_option_of_the_table_is_stored_and_shown() {
                 option.number_text(default + position).parse().unwrap()
             }
             OptionValue::Number(default) => json!(default + 1000 + position),
+            _ if let OptionRange::OneOf([.., last]) = option.range => json!(last),
             OptionValue::Text(_) => json!(option.name),
             other => panic!("choose a value of {} that is not {other:?}", option.name),
         };

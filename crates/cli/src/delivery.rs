@@ -1,0 +1,260 @@
+//! `queen pause`, `queen resume` and `queen unblock`.
+
+use std::process::ExitCode;
+
+use clap::builder::NonEmptyStringValueParser;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::node::{Call, CallError, Connection, Node};
+use crate::output::{Output, print_line};
+use crate::table::Column::Text;
+use crate::table::Table;
+use crate::{counted, ended, note};
+
+/// The most rows that a listing returns.
+const LISTED_MAX: usize = 10_000;
+const QUEUE_MODE: &str = "__QUEUE_MODE__";
+
+/// Commands that stop and restart deliveries.
+#[derive(Debug, clap::Subcommand)]
+#[non_exhaustive]
+pub enum DeliveryCommand {
+    /// Stop deliveries from a queue, to a group or from a partition. Pushes continue.
+    #[command(after_help = "Examples:
+  queen pause orders
+  queen pause orders --group billing --partition customer-42
+
+`queen pauses` lists what is paused. Consumers without a group are __QUEUE_MODE__.")]
+    Pause(Scope),
+    /// End the pause that has exactly this scope.
+    Resume(Scope),
+    /// List what is paused.
+    Pauses(Listing),
+    /// Retry or dead-letter the message that blocks a partition.
+    Unblock(Unblock),
+}
+
+/// The arguments of `queen pause` and `queen resume`.
+#[derive(Debug, clap::Args)]
+pub struct Scope {
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// Only this consumer group.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
+    /// Only this partition.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    partition: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The arguments of `queen pauses`.
+#[derive(Debug, clap::Args)]
+pub struct Listing {
+    /// Only this queue.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The arguments of `queen unblock`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  queen unblock orders --group billing --partition customer-42 retry
+  queen unblock orders --group billing --partition customer-42 --offset 17 dlq
+  queen unblock orders --group billing --all retry
+
+`queen lag` shows the blocking message's offset and last error.")]
+pub struct Unblock {
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// Deliver the message now, or make it a dead letter and continue.
+    #[arg(value_parser = ["retry", "dlq"])]
+    action: String,
+    /// Consumer group; the default is the consumers without a group.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
+    /// Partition name.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new(), required_unless_present = "all")]
+    partition: Option<String>,
+    /// Act only if this message is the blocking one. With it, dlq also takes a message that is leased and has not failed.
+    #[arg(long, value_name = "N")]
+    offset: Option<u64>,
+    /// Every partition that is held for the group, up to 10,000.
+    #[arg(long, conflicts_with_all = ["partition", "offset"])]
+    all: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl DeliveryCommand {
+    /// Runs the command; a failure is one line on standard error.
+    pub fn run(&self) -> ExitCode {
+        let done = match self {
+            Self::Pause(scope) => change(scope, "pause"),
+            Self::Resume(scope) => change(scope, "resume"),
+            Self::Pauses(args) => list(args),
+            Self::Unblock(args) => unblock(args),
+        };
+        ended(done.map(|()| ExitCode::SUCCESS))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Pause {
+    queue: String,
+    consumer_group: Option<String>,
+    partition: Option<String>,
+    since: String,
+}
+
+fn describe(queue: &str, group: Option<&str>, partition: Option<&str>) -> String {
+    let partition = partition.map(|name| format!("partition {name} of ")).unwrap_or_default();
+    let group = group.map(|name| format!(" for group {name}")).unwrap_or_default();
+    format!("{partition}queue {queue}{group}")
+}
+
+fn change(args: &Scope, verb: &str) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Response {
+        changed: bool,
+        paused: bool,
+        pauses: Vec<Pause>,
+    }
+    let node = Node::new(&args.connection)?;
+    let body =
+        json!({"queue": args.queue, "consumerGroup": args.group, "partition": args.partition});
+    let done: Response = node.call(&Call::post(&["api", "v1", verb], &body)?)?.read()?;
+    let scope = describe(&args.queue, args.group.as_deref(), args.partition.as_deref());
+    if verb == "pause" {
+        return print_line(&if done.changed {
+            format!("paused {scope}")
+        } else {
+            format!("{scope} was already paused")
+        });
+    }
+    print_line(&if done.changed {
+        format!("ended the pause of {scope}")
+    } else {
+        format!("{scope} had no pause of its own")
+    })?;
+    match done.pauses.first().filter(|_| done.paused) {
+        Some(wider) => {
+            let wider =
+                describe(&wider.queue, wider.consumer_group.as_deref(), wider.partition.as_deref());
+            Err(Failure::said(format!("deliveries have not resumed, because {wider} is paused")))
+        }
+        None => Ok(()),
+    }
+}
+
+fn list(args: &Listing) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Pauses {
+        pauses: Vec<Pause>,
+        truncated: bool,
+    }
+    let call =
+        Call::get(&["api", "v1", "resources", "pauses"]).query_some("queue", args.queue.as_ref());
+    let listed: Pauses =
+        Node::new(&args.connection)?.call(&call.query("limit", LISTED_MAX))?.read()?;
+    let table = Table::of(&listed.pauses, |row| {
+        [
+            Text("QUEUE").with(&row.queue),
+            Text("GROUP").with(row.consumer_group.as_deref().unwrap_or("(all)")),
+            Text("PARTITION").with(row.partition.as_deref().unwrap_or("(all)")),
+            Text("SINCE").with(&row.since),
+        ]
+    });
+    let mut output = Output::new();
+    output.table(&table, "nothing is paused")?;
+    output.flush()?;
+    if listed.truncated {
+        note("the list is truncated: select a queue");
+    }
+    Ok(())
+}
+
+fn unblock(args: &Unblock) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Unblocked {
+        offset: u64,
+    }
+    let node = Node::new(&args.connection)?;
+    let Some(partition) = &args.partition else { return unblock_all(args, &node) };
+    let reply = node
+        .call(&request(args, partition, args.offset)?)
+        .map_err(CallError::into_write_failure)?;
+    let (offset, scope) = (
+        reply.read::<Unblocked>()?.offset,
+        describe(&args.queue, args.group.as_deref(), Some(partition)),
+    );
+    print_line(&if args.action == "retry" {
+        format!("the message at offset {offset} of {scope} can be delivered now")
+    } else {
+        format!("dead-lettered the message at offset {offset} of {scope}")
+    })
+}
+
+fn request(args: &Unblock, partition: &str, offset: Option<u64>) -> Result<Call, Failure> {
+    let body = json!({"queue": args.queue, "consumerGroup": args.group, "partition": partition, "action": args.action, "offset": offset});
+    Call::post(&["api", "v1", "unblock"], &body)
+}
+
+/// Lists once, so that a partition that is held again meanwhile is not retried forever.
+fn unblock_all(args: &Unblock, node: &Node) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Row {
+        consumer_group: String,
+        partition: String,
+        offset: u64,
+    }
+    #[derive(Deserialize)]
+    struct Held {
+        partitions: Vec<Row>,
+        total: usize,
+    }
+    let listing =
+        Call::get(&["api", "v1", "resources", "held-partitions"]).query("queue", &args.queue);
+    let group = args.group.as_deref().unwrap_or(QUEUE_MODE);
+    let held: Held = node
+        .call(&listing.clone().query("consumerGroup", group).query("limit", LISTED_MAX))?
+        .read()?;
+    if held.total == 0
+        && let Some(other) =
+            node.call(&listing.query("limit", 1))?.read::<Held>()?.partitions.first()
+    {
+        return Err(Failure::said(format!(
+            "no partition is held for group {group}, but some are for {}: select it with --group",
+            other.consumer_group
+        )));
+    }
+    let mut unblocked = 0;
+    let sent = held.partitions.iter().try_for_each(|row| {
+        match node.call(&request(args, &row.partition, Some(row.offset))?) {
+            Ok(_) => unblocked += 1,
+            // It has moved on since it was listed.
+            Err(error) if error.status == Some(409) => {}
+            Err(error) => return Err(error.into_write_failure()),
+        }
+        Ok(())
+    });
+    print_line(&format!(
+        "unblocked {} of {}",
+        counted(unblocked, "held partition"),
+        describe(&args.queue, args.group.as_deref(), None)
+    ))?;
+    sent?;
+    match held.total - held.partitions.len() {
+        0 => Ok(()),
+        left => Err(Failure::said(format!("{left} more are held: run the command again"))),
+    }
+}
