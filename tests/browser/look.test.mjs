@@ -20,6 +20,7 @@ const PAGES = {
   queues: ["queues"],
   queue: ["queues", "shop.orders"],
   "large queue": ["queues", "flights"],
+  partition: ["partitions", "shop.orders", "customer-2"],
   consumers: ["consumers"],
   consumer: ["consumers", "packing"],
   messages: ["messages", "shop.orders"],

@@ -14,8 +14,8 @@ use crate::test::{Lane, Parts, Tally};
 use crate::{demo, npm};
 
 /// Files that want a node alone, the longest first.
-const ALONE: [&str; 7] =
-    ["look", "figures", "names", "troubleshooting", "actions", "keyboard", "cross-site"];
+const ALONE: [&str; 8] =
+    ["look", "figures", "names", "troubleshooting", "actions", "stalled", "keyboard", "cross-site"];
 const TOKENS: &str = "tokens";
 const CLUSTER: &str = "cluster";
 const STANDBY: &str = "standby";

@@ -12,6 +12,7 @@ import * as keys from "./pages/keys.js";
 import * as letters from "./pages/letters.js";
 import * as messages from "./pages/messages.js";
 import * as overview from "./pages/overview.js";
+import * as partition from "./pages/partition.js";
 import * as queue from "./pages/queue.js";
 import * as queues from "./pages/queues.js";
 import * as system from "./pages/system.js";
@@ -44,11 +45,14 @@ const forever = new AbortController().signal;
 /** Ends what the page that is shown has begun. */
 let life;
 
-/** The page that the address names, with the names behind it. */
+/** The page that the address names, with the names and the filters behind it. */
 function place() {
-  const [name, ...names] = location.hash.replace(/^#\/?/, "").split("/").map(decoded);
+  const [path, ...rest] = location.hash.replace(/^#\/?/, "").split("?");
+  const [name, ...names] = path.split("/").map(decoded);
+  const filters = Object.fromEntries(new URLSearchParams(rest.join("?")));
+  if (name === "partitions" && names[0] && names[1]) return { name: "queues", names, filters, page: partition };
   const page = name === "queues" && names.length > 0 ? queue : Object.hasOwn(PAGES, name) ? PAGES[name] : undefined;
-  return { name, names, page };
+  return { name, names, filters, page };
 }
 
 function decoded(segment) {
@@ -60,7 +64,7 @@ function decoded(segment) {
 }
 
 function turn() {
-  const { name, names, page } = place();
+  const { name, names, filters, page } = place();
   const isFirst = !life;
   life?.abort();
   life = new AbortController();
@@ -73,7 +77,7 @@ function turn() {
   }
   fold(false);
   document.title = page ? `${page.title(names)} · Queen` : "Queen";
-  if (page) page.open(main, names, life.signal);
+  if (page) page.open(main, names, life.signal, filters);
   else main.append(head("Page not found"));
   if (isFirst) return;
   window.scrollTo(0, 0);

@@ -1,8 +1,8 @@
 // Looking through what does not change under one's eyes: a page of rows is asked for, not watched.
 
-import { Failure, get } from "./api.js";
+import { Failure, get, query } from "./api.js";
 import { h, show } from "./dom.js";
-import { button, missing } from "./parts.js";
+import { button, missing, to } from "./parts.js";
 
 /** How far back to look. */
 export const SINCES = [
@@ -14,6 +14,12 @@ export const SINCES = [
 
 /** The time that many seconds ago; the beginning of all times for none. */
 export const since = (seconds) => new Date(seconds ? Date.now() - Number(seconds) * 1000 : 0).toISOString();
+
+/** Puts the filters of a page into its address, so that it can be shared or reloaded. */
+export function share(page, names, filters) {
+  const used = names.slice(0, names.findLastIndex(Boolean) + 1);
+  history.replaceState(null, "", to(page, ...used) + query(filters));
+}
 
 /** Names of queues for a field that completes them; a field without them is as good. */
 export async function queueNames(signal, fill) {

@@ -2,6 +2,7 @@
 
 import { groupState, lastPoll } from "./activity.js";
 import { call, segment } from "./api.js";
+import { pause } from "./control.js";
 import { h } from "./dom.js";
 import { about, count, group as named, of } from "./format.js";
 import { choice, confirm, field, form, open, text } from "./forms.js";
@@ -43,6 +44,7 @@ export function groups(rows, { empty, changed, activity, withQueue = true }) {
           h(
             "div",
             { class: "row-actions" },
+            button("Pause", () => pause({ queue: row.queueName, consumerGroup: row.name }, changed), "quiet"),
             button("Seek", () => seek(row, changed), "quiet"),
             button("Delete", () => remove(row, changed), "quiet"),
           ),

@@ -1,6 +1,7 @@
 // Lagging partitions, each with the server's explanation of why it is not moving.
 
 import { get, query } from "./api.js";
+import { blockerNotes, unblockButtons } from "./control.js";
 import { h, show } from "./dom.js";
 import { about, count, group, of } from "./format.js";
 import { badge, button, link, missing, section, table, when } from "./parts.js";
@@ -17,9 +18,13 @@ import { watch } from "./watch.js";
  * @property {string | null} until
  * @property {number} redeliveries
  * @property {string} explanation
+ * @property {number | null} [offset]
+ * @property {import("./control.js").LastError | null} [lastError]
+ * @property {string | null} [leaseHolder]
+ * @property {number} [expiredLeases]
  *
  * @typedef {{ partitions: Row[], truncated: boolean }} LagResponse
- * @typedef {{ queue?: string, consumerGroup?: string }} Scope
+ * @typedef {{ queue?: string, consumerGroup?: string, partition?: string }} Scope
  */
 
 /** Rows shown at first, and after "Show more". */
@@ -28,6 +33,8 @@ const [ROWS_FIRST, ROWS_MAX] = [10, 100];
 /** @type {Record<string, [label: string, kind: string]>} */
 const REASONS = {
   leased: ["leased", ""],
+  held: ["held", "bad"],
+  paused: ["paused", "fair"],
   backoff: ["in backoff", "fair"],
   delayed: ["delayed", ""],
   no_consumer: ["not polling", "bad"],
@@ -36,14 +43,14 @@ const REASONS = {
 };
 
 /**
- * A section that lists the lagging partitions of a queue, of a group, or of all. `look` refreshes it.
+ * A section that lists the lagging partitions of a queue, of a group, of one name, or all. `look` refreshes it.
  * @param {AbortSignal} life
  * @param {Scope} scope
  * @returns {{ element: HTMLElement, look: () => void }}
  */
 export function lagging(life, scope) {
   let limit = ROWS_FIRST;
-  let partition = "";
+  let partition = scope.partition ?? "";
   const list = h("div");
   const name = h("input", {
     type: "search",
@@ -65,15 +72,16 @@ export function lagging(life, scope) {
     limit = ROWS_MAX;
     look();
   };
+  /** @type {() => void} */
   const look = watch(
     life,
     () => get(`api/v1/resources/partition-lag${query({ ...scope, partition, limit })}`, { signal: life }),
     (/** @type {{ data?: LagResponse, failure?: Error }} */ { data, failure }) => {
-      form.hidden = !partition && !data?.partitions.length && name.value === "";
+      form.hidden = scope.partition !== undefined || (!partition && !data?.partitions.length && name.value === "");
       if (failure || !data) return show(list, missing(failure));
       return show(
         list,
-        rows(data.partitions, scope, partition ? `No lag found in ${partition}.` : "No partition is lagging."),
+        rows(data.partitions, scope, partition ? `No lag found in ${partition}.` : "No partition is lagging.", look),
         data.truncated &&
           h(
             "p",
@@ -92,21 +100,22 @@ export function lagging(life, scope) {
  * @param {Row[]} partitions
  * @param {Scope} scope
  * @param {string} empty
+ * @param {() => void} changed
  */
-function rows(partitions, scope, empty) {
+function rows(partitions, scope, empty, changed) {
   /** @type {{ title: string, cell: (row: Row) => unknown, number?: boolean, more?: boolean }[]} */
   const columns = [
     {
       title: "Partition",
       cell: (row) => [
-        link(row.partition, "messages", row.queue, row.partition),
+        link(row.partition, "partitions", row.queue, row.partition),
         scope.queue === undefined && h("small", null, row.queue),
         scope.consumerGroup === undefined && h("small", { class: "less" }, group(row.consumerGroup)),
       ],
     },
     { title: "Lag", number: true, cell: (row) => count(row.lag) },
     { title: "Time lag", number: true, more: true, cell: (row) => about(row.lagSeconds) },
-    { title: "Why is it not moving?", cell: reason },
+    { title: "Why is it not moving?", cell: (row) => [reason(row), blockerNotes(row), unblockButtons(row, changed)] },
   ];
   if (scope.consumerGroup === undefined) {
     columns.splice(1, 0, {

@@ -3,7 +3,7 @@
 import { call, get } from "./api.js";
 import { h, show } from "./dom.js";
 import { span } from "./format.js";
-import { field, form, open, text } from "./forms.js";
+import { choice, field, form, open, text } from "./forms.js";
 import { button, say } from "./parts.js";
 
 const [SECONDS, NUMBER, FACTOR, SWITCH, TEXT] = ["seconds", "number", "factor", "switch", "text"];
@@ -25,6 +25,7 @@ export async function loadOptions(signal) {
       section: schema["x-section"],
       kind: schema["x-unit"] === SECONDS ? SECONDS : KINDS[schema.type[0]],
       usual: schema.default ?? null,
+      names: schema.enum?.filter(Boolean),
       hint: [
         schema.description.replaceAll("`", ""),
         schema["x-unit"] && `In ${schema["x-unit"]}.`,
@@ -92,7 +93,7 @@ export function edit(queue, current, changed) {
 }
 
 /** One option: `wanted()` is its new value, null for the default, undefined when it is as it was. */
-function control({ name, label, section, kind, usual, hint }, current) {
+function control({ name, label, section, kind, usual, names, hint }, current) {
   const before = current[name] ?? "";
   const is = { [SWITCH]: { type: "checkbox", checked: before === true }, [TEXT]: {} }[kind] ?? {
     type: "number",
@@ -100,7 +101,9 @@ function control({ name, label, section, kind, usual, hint }, current) {
     step: kind === FACTOR ? "any" : "1",
     required: usual !== null,
   };
-  const input = text(name, kind === SWITCH ? "on" : String(before), is);
+  const input = names
+    ? choice(name, names.map((each) => [each, each]), before)
+    : text(name, kind === SWITCH ? "on" : String(before), is);
   let isReset = false;
   const own = { name, section, onchange: () => {} };
   input.oninput = () => {

@@ -1,5 +1,6 @@
 // What a person should know first: does it serve, does work get done, what needs somebody.
 
+import { scopeName } from "./control.js";
 import { count, group, of, span } from "./format.js";
 import { to } from "./parts.js";
 import { linkFindings } from "./standby.js";
@@ -13,12 +14,14 @@ const BEHIND_S = 300;
  * What needs attention, the worst first: `{ weight, text, about, page }`. What is not known may be left out. `queues` are rows of
  * `resources/queues`, `groups` those of `consumer-groups`, `members` is the answer of `raft/liveness`.
  */
-export function findings({ health, series, queues = [], groups, members, stuck }) {
+export function findings({ health, series, queues = [], groups, members, stuck, held, paused }) {
   return [
     ...ofNode(health, series),
     ...ofCluster(members),
     ...linkFindings(health?.raft?.link),
+    ...ofHeld(held),
     ...ofStuck(stuck),
+    ...ofPauses(paused),
     ...ofGroups(groups ?? []),
     ...ofQueues(queues, groups),
   ].sort((a, b) => b.weight - a.weight);
@@ -78,7 +81,7 @@ function ofCluster(members) {
   ];
 }
 
-/** Stuck partitions that are named. */
+/** Stuck, held and paused partitions that are named, of each kind. */
 const STUCK_MAX = 5;
 
 function ofStuck({ partitions = [], total = 0 } = {}) {
@@ -89,9 +92,30 @@ function ofStuck({ partitions = [], total = 0 } = {}) {
     about:
       `${of(row.expiredLeases, "lease")} expired at offset ${row.offset} without an ack. ` +
       `Check the consumer, or set a delivery limit (maxDeliveries).${others}`,
-    page: to("queues", row.queue),
+    page: to("partitions", row.queue, row.partition),
   }));
 }
+
+/** Characters of an error that the overview shows. */
+const ERROR_MAX = 200;
+
+function ofHeld({ partitions = [], total = 0 } = {}) {
+  const others = total > STUCK_MAX ? ` (${count(total)} partitions are held in total)` : "";
+  return partitions.slice(0, STUCK_MAX).map(({ queue, partition, consumerGroup, lastError }) => ({
+    weight: 700,
+    text: `Partition ${partition} of ${queue} is held for ${group(consumerGroup)}`,
+    about: `${[...lastError.error].slice(0, ERROR_MAX).join("") || "No error message"}${others}`,
+    page: to("partitions", queue, partition),
+  }));
+}
+
+const ofPauses = ({ pauses = [] } = {}) =>
+  pauses.slice(0, STUCK_MAX).map((row) => ({
+    weight: 550,
+    text: `Paused: ${scopeName(row)}`,
+    about: "Consumers receive nothing from it until it is resumed.",
+    page: row.partition ? to("partitions", row.queue, row.partition) : to("queues", row.queue),
+  }));
 
 const ofGroups = (groups) =>
   groups

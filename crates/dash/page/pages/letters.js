@@ -1,13 +1,13 @@
 // Dead letters: why, replay, and removing those of a queue.
 
 import { call, get, query, segment } from "../api.js";
-import { pages, queueNames } from "../browse.js";
+import { pages, queueNames, share } from "../browse.js";
 import { h, show } from "../dom.js";
 import { count, group as named, of } from "../format.js";
 import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { bar, button, facts, fill, head, moment, say, table, when } from "../parts.js";
 import { payloadSection } from "../payload.js";
-import { filterFacts, recipients, replayMatching } from "../replay.js";
+import { filterFacts, isGroupOnly, recipients, replayMatching } from "../replay.js";
 
 export const title = () => "Dead letters";
 
@@ -16,16 +16,22 @@ const LIMIT = 50;
 /** The local time in a form field, as RFC 3339. */
 const instant = (local) => local && new Date(local).toISOString();
 
-export function open(root, [queue = ""], life) {
+/** The reverse; empty if the text is not a time. */
+function localTime(utc) {
+  const time = new Date(utc);
+  return Number.isNaN(time.getTime()) ? "" : new Date(time - time.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+}
+
+export function open(root, [queue = ""], life, given) {
   const queues = known("queue", queue, { placeholder: "All queues" });
   const filters = h(
     "form",
     { class: "filters wide" },
     label("Queue", queues.input, queues.list),
-    label("Consumer group", text("consumerGroup", "", { placeholder: "All groups" })),
-    label("Partition", text("partition", "", { placeholder: "All partitions" })),
-    label("Failed from", text("from", "", { type: "datetime-local", max: "9999-12-31T23:59" })),
-    label("Failed before", text("to", "", { type: "datetime-local", max: "9999-12-31T23:59" })),
+    label("Consumer group", text("consumerGroup", given.consumerGroup, { placeholder: "All groups" })),
+    label("Partition", text("partition", given.partition, { placeholder: "All partitions" })),
+    label("Failed from", text("from", localTime(given.from), { type: "datetime-local", max: "9999-12-31T23:59" })),
+    label("Failed before", text("to", localTime(given.to), { type: "datetime-local", max: "9999-12-31T23:59" })),
     h("button", { class: "main" }, "Search"),
   );
   const purge = h("div", { class: "purge" });
@@ -56,6 +62,8 @@ export function open(root, [queue = ""], life) {
   });
   filters.onsubmit = (event) => {
     event.preventDefault();
+    const { queue, from, to, ...names } = values(filters);
+    share("dead-letters", [queue], { ...names, from: instant(from), to: instant(to) });
     list.again();
   };
   root.append(
@@ -160,7 +168,7 @@ function replay(row, changed) {
       action: "Replay",
       cancel: close,
       send: async ({ queue, partition, recipients }) => {
-        const body = { queue, partition, failedGroupOnly: recipients === "failed" };
+        const body = { queue, partition, failedGroupOnly: isGroupOnly(recipients) };
         const done = await call("POST", `api/v1/dlq/${segment(row.id)}/replay`, { body });
         if (done.result === "duplicate") {
           return h(

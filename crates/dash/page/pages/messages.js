@@ -1,7 +1,8 @@
 // Messages, newest first: look through them, look at one, push a copy of it.
 
 import { get, query, segment } from "../api.js";
-import { SINCES, pages, queueNames, since } from "../browse.js";
+import { SINCES, pages, queueNames, share, since } from "../browse.js";
+import { blockerNotes } from "../control.js";
 import { h } from "../dom.js";
 import { group as named, of, pretty } from "../format.js";
 import { choice, known, label, open as dialog, text, values } from "../forms.js";
@@ -19,19 +20,31 @@ const STATES = {
   processing: ["in flight", "fair"],
   completed: ["completed", "good"],
   dead_letter: ["dead letter", "bad"],
+  replayed: ["replayed", "fair"],
+  purged: ["purged", "bad"],
+  dropped: ["dropped", "bad"],
+  skipped: ["skipped", "fair"],
+  unknown: ["unknown", "fair"],
 };
 
-export function open(root, [queue = "", partition = ""], life) {
+const SKIP_REASONS = {
+  before_start: "before the group started",
+  seek: "by a seek",
+  conflated: "for a newer message",
+  other_group: "as a replay for another group",
+};
+
+export function open(root, [queue = "", partition = ""], life, given) {
   const queues = known("queue", queue, { "aria-label": "Queue", placeholder: "All queues" });
   const states = Object.entries(STATES).map(([key, [word]]) => [key, word]);
-  const status = choice("status", [["", "All states"], ...states], "");
+  const status = choice("status", [["", "All states"], ...states], given.status ?? "");
   const fields = [
     label("Queue", queues.input, queues.list),
     label("Partition", text("partition", partition, { placeholder: "All partitions" })),
     label("State", status),
-    label("Time range", choice("since", SINCES, queue ? "" : "3600")),
-    label("Transaction ID", text("transactionId", "", { placeholder: "Exact match" })),
-    label("Payload contains", text("text", "", { placeholder: "Case-insensitive" })),
+    label("Time range", choice("since", SINCES, given.since === "all" ? "" : (given.since ?? (queue ? "" : "3600")))),
+    label("Transaction ID", text("transactionId", given.transactionId, { placeholder: "Exact match" })),
+    label("Payload contains", text("text", given.text, { placeholder: "Case-insensitive" })),
   ];
   const filters = h("form", { class: "filters wide" }, fields, h("button", { class: "main" }, "Search"));
   const list = pages(life, (offset, signal) => load(values(filters), offset, signal), draw);
@@ -43,6 +56,12 @@ export function open(root, [queue = "", partition = ""], life) {
   };
   filters.onsubmit = (event) => {
     event.preventDefault();
+    const { queue, partition, since: age, ...others } = values(filters);
+    // Without a queue the default is the last hour, so "All time" needs a value of its own.
+    share("messages", [queue, partition], { ...others, since: age || (queue ? "" : "all") });
+    apply();
+  };
+  const apply = () => {
     const { queue, partition, transactionId, text, since: age } = values(filters);
     list.element.hidden = isSearch({ transactionId, text });
     if (list.element.hidden) {
@@ -63,7 +82,8 @@ export function open(root, [queue = "", partition = ""], life) {
     finder.element,
   );
   queueNames(life, queues.fill);
-  list.again();
+  filters.oninput();
+  apply();
 
   function columns() {
     return [
@@ -140,7 +160,7 @@ function inspect(row, pushed) {
       payloadSection(row.payload),
       facts([
         ["Queue", row.queue],
-        ["Partition", row.partition],
+        ["Partition", link(row.partition, "partitions", row.queue, row.partition)],
         ["Offset", String(row.offset)],
         ["Pushed at", moment(row.createdAt)],
         row.id && ["Producer", row.producerSub],
@@ -158,10 +178,13 @@ function inspect(row, pushed) {
 
 function read({ consumerGroups, status, errorMessage, retryCount }) {
   if (consumerGroups.length === 0) return h("p", { class: "note" }, "No consumer group reads this partition.");
-  const state = (group) =>
-    group.consumed ? badge("consumed", "good") : badge(group.leaseExpiresAt ? "in flight" : "pending", "fair");
+  const state = (group) => {
+    const [word, tone] = STATES[group.status] ?? STATES.unknown;
+    if (group.consumed) return badge("consumed", "good");
+    return badge(group.skipReason ? `${word} ${SKIP_REASONS[group.skipReason]}` : word, tone);
+  };
   return [
-    facts(consumerGroups.map((group) => [named(group.name), state(group)])),
+    facts(consumerGroups.map((group) => [named(group.name), [group.held ? badge("held", "bad") : state(group), blockerNotes(group)]])),
     status === "dead_letter" &&
       h(
         "p",

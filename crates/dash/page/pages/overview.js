@@ -78,6 +78,8 @@ export function open(root, _, life) {
     keep("queues", (data) => data.queues),
   );
   watch(life, (signal) => get("api/v1/resources/stuck-partitions", { signal }), keep("stuck"));
+  watch(life, (signal) => get("api/v1/resources/held-partitions?limit=5", { signal }), keep("held"));
+  watch(life, (signal) => get("api/v1/resources/pauses?limit=5", { signal }), keep("paused"));
   watch(life, (signal) => get("api/v1/consumer-groups", { signal }), keep("groups"));
   watch(
     life,

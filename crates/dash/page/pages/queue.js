@@ -5,6 +5,7 @@ import { Failure, call, get, query, segment } from "../api.js";
 import { chart } from "../chart.js";
 import { delay, flow, worked } from "../charts.js";
 import { comb } from "../comb.js";
+import { pause, pauses } from "../control.js";
 import { h, show } from "../dom.js";
 import { bytes, count, of, short, span } from "../format.js";
 import { confirm, field, isTyped, text } from "../forms.js";
@@ -61,17 +62,19 @@ export function open(root, [queue], life) {
   const actions = [
     button("Push message", () => push({ queue }, refresh), "main"),
     editor,
+    button("Pause", () => pause({ queue }, refresh)),
     button("Delete", () => remove(queue, row), "danger"),
   ];
   const links = h("span", null, link("Browse messages", "messages", queue), " · ", link("Browse dead letters", "dead-letters", queue));
   const lag = lagging(life, { queue });
+  const paused = pauses(life, { queue }, refresh);
   const sections = [
     h("section", { class: "charts" }, work.element, waits.element, waiting.element),
     section("Consumer groups", readers),
     lag.element,
     h("div", { class: "columns" }, section("Partitions", cells.element, places), section("Options", options)),
   ];
-  root.append(head(queue, links, ...actions), numbers, ...sections);
+  root.append(head(queue, links, ...actions), numbers, paused.element, ...sections);
   const look = watch(
     life,
     (signal) => load(queue, signal),
@@ -140,6 +143,7 @@ export function open(root, [queue], life) {
     look();
     lookAtGroups();
     lag.look();
+    paused.look();
   }
 }
 
@@ -210,7 +214,7 @@ function partitions({ row, partitions: rows, walked, truncated }, queue) {
       key: (each) => each.name,
       empty: "No partitions yet. Push a message to create one.",
       columns: [
-        { title: "Partition", cell: (each) => link(each.name, "messages", queue, each.name) },
+        { title: "Partition", cell: (each) => link(each.name, "partitions", queue, each.name) },
         { title: "Pending", number: true, cell: (each) => bar(count(each.pending), each.pending / most) },
         { title: "In flight", number: true, cell: (each) => count(each.processing) },
         isWhole && { title: "Stored", number: true, more: true, cell: (each) => count(each.total) },

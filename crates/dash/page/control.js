@@ -1,0 +1,156 @@
+// Stopping and restarting deliveries: the blocking message of a partition, unblocking it, pauses.
+
+import { Failure, call, get, query } from "./api.js";
+import { h, show } from "./dom.js";
+import { count, group } from "./format.js";
+import { confirm } from "./forms.js";
+import { button, link, missing, say, section, table, when } from "./parts.js";
+import { watch } from "./watch.js";
+
+/**
+ * @typedef {{ error: string, attempt: number, at: string }} LastError
+ * @typedef {{ lastError?: LastError | null, leaseHolder?: string | null }} Blocker
+ * @typedef {{ queue: string, consumerGroup?: string | null, partition?: string | null }} Scope
+ * @typedef {Scope & { since: string }} Pause
+ *
+ * @typedef {object} Blocked
+ * @property {string} queue
+ * @property {string} consumerGroup
+ * @property {string} partition
+ * @property {string} reason
+ * @property {number | null} [offset]
+ * @property {LastError | null} [lastError]
+ * @property {number} [expiredLeases]
+ */
+
+/** @type {(route: string, body: object) => Promise<unknown>} */
+function post(route, body) {
+  const options = { body, exact: false };
+  return call("POST", `api/v1/${route}`, options);
+}
+
+/**
+ * The last error and the lease holder, where they are known.
+ * @param {Blocker} blocker
+ */
+export function blockerNotes({ lastError, leaseHolder }) {
+  return [
+    leaseHolder && h("small", null, `Lease holder: ${leaseHolder}`),
+    lastError && [
+      h("small", null, `Attempt ${count(lastError.attempt)} failed `, when(lastError.at), lastError.error ? ":" : "."),
+      lastError.error !== "" && h("pre", { class: "error", tabindex: "0" }, lastError.error),
+    ],
+  ];
+}
+
+/**
+ * The buttons that apply to a row of the lag listing.
+ * @param {Blocked} row
+ * @param {() => void} changed
+ */
+export function unblockButtons(row, changed) {
+  const { queue, consumerGroup, partition, offset, reason } = row;
+  const canRetry = reason === "held" || reason === "backoff";
+  const canGiveUp = Boolean(row.lastError || row.expiredLeases) || reason === "leased";
+  /** @type {(action: string) => Promise<unknown>} */
+  const send = (action) => post("unblock", { queue, consumerGroup, partition, action, offset });
+  const retry = () => act(() => send("retry"), `Retrying offset ${offset} of ${partition}.`, changed);
+  const giveUp = () =>
+    confirm({
+      title: `Dead-letter offset ${offset} of ${partition}?`,
+      about: [
+        `${group(consumerGroup)} continues with the next message. A later replay is delivered out of order.`,
+        ...(reason === "leased" ? ["The consumer loses its lease. The next message waits until it would have expired."] : []),
+      ],
+      action: "Dead-letter",
+      send: async () => {
+        await send("dlq");
+        say(`Dead-lettered offset ${offset} of ${partition}.`);
+        changed();
+      },
+    });
+  return (
+    (canRetry || canGiveUp) &&
+    h("div", { class: "actions" }, canRetry && button("Retry now", retry, "quiet"), canGiveUp && button("Dead-letter", giveUp, "quiet"))
+  );
+}
+
+/**
+ * Sends a request that needs no confirmation, and reports its result.
+ * @param {() => Promise<unknown>} send
+ * @param {string} done
+ * @param {() => void} changed
+ */
+async function act(send, done, changed) {
+  try {
+    await send();
+    say(done);
+  } catch (failure) {
+    if (!(failure instanceof Failure)) throw failure;
+    say(failure.message, "bad");
+  }
+  changed();
+}
+
+/** @param {Scope} scope */
+export const scopeName = ({ queue, consumerGroup, partition }) =>
+  `${partition ? `partition ${partition} of ` : ""}${queue}${consumerGroup ? ` for ${group(consumerGroup)}` : ""}`;
+
+/**
+ * Asks, and pauses a scope.
+ * @param {Scope} scope
+ * @param {() => void} changed
+ */
+export function pause(scope, changed) {
+  confirm({
+    title: `Pause ${scopeName(scope)}?`,
+    about: "Consumers receive nothing from it until it is resumed. Pushes continue, and open leases can finish.",
+    action: "Pause",
+    send: async () => {
+      await post("pause", scope);
+      say(`Paused ${scopeName(scope)}.`);
+      changed();
+    },
+  });
+}
+
+/**
+ * A section with the pauses that affect a selection. It is hidden while there are none.
+ * @param {AbortSignal} life
+ * @param {Partial<Scope>} selection
+ * @param {() => void} changed
+ * @returns {{ element: HTMLElement, look: () => void }}
+ */
+export function pauses(life, selection, changed) {
+  const element = h("div");
+  /** @param {Pause} row */
+  const resume = ({ queue, consumerGroup, partition }) => {
+    const body = { queue, consumerGroup, partition };
+    return act(() => post("resume", body), `Ended the pause of ${scopeName(body)}.`, changed);
+  };
+  /** @type {{ title: unknown, cell: (row: Pause) => unknown, more?: boolean }[]} */
+  const columns = [
+    {
+      title: "Scope",
+      cell: (row) =>
+        row.partition ? link(scopeName(row), "partitions", row.queue, row.partition) : link(scopeName(row), "queues", row.queue),
+    },
+    { title: "Since", more: true, cell: (row) => when(row.since) },
+    {
+      title: h("span", { class: "unseen" }, "Actions"),
+      cell: (row) => h("div", { class: "row-actions" }, button("Resume", () => resume(row), "quiet")),
+    },
+  ];
+  const key = (/** @type {Pause} */ row) => JSON.stringify([row.queue, row.consumerGroup, row.partition]);
+  const look = watch(
+    life,
+    () => get(`api/v1/resources/pauses${query(selection)}`, { signal: life }),
+    (/** @type {{ data?: { pauses: Pause[], truncated: boolean }, failure?: Error }} */ { data, failure }) => {
+      if (!data?.pauses.length) return show(element);
+      const list = table({ label: "Paused", rows: data.pauses, key, empty: "", columns });
+      const note = data.truncated && h("p", { class: "note" }, `Showing the first ${count(data.pauses.length)}.`);
+      return show(element, section("Paused", failure && missing(failure), list, note));
+    },
+  );
+  return { element, look };
+}
