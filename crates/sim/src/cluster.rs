@@ -36,6 +36,7 @@ mod world;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use queen_model::OnRetriesExhausted;
 use queen_qlog::ReadLimit;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Offset, Tenant};
@@ -139,6 +140,10 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "retry waits",
         "delivery limits reached",
         "group replays",
+        "keyed transactions repeated",
+        "retry limits reached",
+        "partitions unblocked",
+        "pops during a pause",
         "guarded writes refused",
         "planned on entries in flight",
         "window abandoned",
@@ -254,6 +259,10 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
         clients.push(tokio::spawn(next(rng).hold()));
     }
     clients.push(tokio::spawn(next(rng).retry()));
+    clients.push(tokio::spawn(next(rng).resend()));
+    for exhausted in [OnRetriesExhausted::DeadLetter, OnRetriesExhausted::Hold] {
+        clients.push(tokio::spawn(next(rng).control(exhausted)));
+    }
     clients
 }
 

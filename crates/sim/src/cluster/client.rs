@@ -1,6 +1,8 @@
 //! Clients of a cluster: each a task of its own that calls whichever node leads, and tells the judge what it was answered.
 
 mod batches;
+mod control;
+mod idempotency;
 mod locks;
 mod retries;
 mod stream;

@@ -99,13 +99,13 @@ impl Client {
         }
     }
 
-    fn require(&self, holds: bool, rule: &str, id: &str) {
+    pub(super) fn require(&self, holds: bool, rule: &str, id: &str) {
         if !holds {
             self.judge().violated(format!("{rule}: {id}"));
         }
     }
 
-    fn on_leader<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
+    pub(super) fn on_leader<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
         self.world.leader().filter(|leader| leader.plans()).map(|leader| read(&leader.state.read()))
     }
 
@@ -123,7 +123,7 @@ impl Client {
     }
 
     async fn work(&mut self, ledger: &mut Ledger) {
-        let Some((claims, time)) = self.pop_jobs(WORKER).await else {
+        let Some((claims, time)) = self.pop_from(QUEUE, WORKER).await else {
             ledger.lost_pops += 1;
             return;
         };
@@ -172,7 +172,7 @@ impl Client {
     }
 
     async fn audit(&mut self, ledger: &mut Ledger) {
-        for held in self.pop_jobs(AUDIT).await.unwrap_or_default().0 {
+        for held in self.pop_from(QUEUE, AUDIT).await.unwrap_or_default().0 {
             for (_, id) in &held.messages {
                 self.require(!id.starts_with("dlq:"), "R4 a copy reached another group", id);
                 ledger.audited.insert(id.clone());
@@ -235,10 +235,14 @@ impl Client {
     }
 
     /// The claims of a pop, and the time of the last entry that its node had applied when it responded.
-    async fn pop_jobs(&mut self, group: &str) -> Option<(Vec<Held>, Micros)> {
+    pub(super) async fn pop_from(
+        &mut self,
+        queue: &str,
+        group: &str,
+    ) -> Option<(Vec<Held>, Micros)> {
         self.made += 1;
         let (token, mut state) = ((self.number << 32) + self.made, None);
-        let request = leased_pop(QUEUE, group, 4, 2);
+        let request = leased_pop(queue, group, 4, 2);
         let command = |node: &LiveNode, reply| {
             state = Some(node.state.clone());
             Ok(Command::Consume(token, request.into(), reply))
