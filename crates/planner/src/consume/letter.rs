@@ -12,7 +12,7 @@ use queen_state::State;
 use super::{AckFacts, Engine, PartKey, PartitionAcks};
 use crate::ack::AckDecision;
 use crate::draft::{Draft, Route};
-use crate::limits::cut_reason;
+use crate::limits::{cut_reason, shorten};
 
 /// A message as a dead letter keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub(super) fn check_letters<'a>(
 
 /// What a dead letter takes beside its texts.
 const LETTER_BYTES: usize = 200;
+/// What the copies of one item's error take in the dead letters of items that have none.
+const SHARED_ERROR_BYTES_MAX: usize = 1 << 20;
 
 impl Engine {
     /// Adds what [`DeadMessage`] does not have to the messages that were read for a request.
@@ -84,11 +86,15 @@ impl Engine {
         let group = self.state_of(key.1);
         let Some(part) = self.parts.get(&key) else { return };
         let any_error = call.items.iter().find_map(|item| item.error.as_deref());
+        // Otherwise one long error would be multiplied by the size of the batch.
+        let share = (SHARED_ERROR_BYTES_MAX / decision.dead.len().max(1)).max(LETTER_BYTES);
+        let any_error =
+            any_error.filter(|_| !decision.dead.is_empty()).map(|error| shorten(error, share));
         let failed = draft.now();
         for (offset, item) in &decision.dead {
             let Some(message) = facts.messages.get(offset) else { continue };
             let error = call.items.get(*item).and_then(|item| item.error.as_deref());
-            let error = cut_reason(error.or(any_error).unwrap_or("Retries exhausted"));
+            let error = cut_reason(error.or(any_error.as_deref()).unwrap_or("Retries exhausted"));
             let letter = DlqInsert {
                 id: draft.mint(),
                 tenant: group.tenant,
