@@ -335,12 +335,9 @@ impl<A: Api> App<A> {
         let mut attempt = Attempt::new(&parts.headers);
         loop {
             if let Some(leader) = leader.take() {
-                if route.path.starts_with("/api/v1/transaction") {
-                    Box::pin(crate::routes::transaction::key::check_forwarding(
-                        self.gate.group(group)?,
-                        &body,
-                    ))
-                    .await?;
+                if crate::mixed_versions::applies_to(route.path) {
+                    let api = self.gate.group(group)?;
+                    Box::pin(crate::mixed_versions::check(api, route.path, &body)).await?;
                 }
                 let forwarded =
                     self.forward(parts, (route, group), &body, (leader, wait), &mut attempt);

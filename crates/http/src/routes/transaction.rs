@@ -2,7 +2,7 @@
 
 mod body;
 pub(crate) mod framed;
-pub(crate) mod key;
+mod key;
 
 use bytes::Bytes;
 use hyper::StatusCode;

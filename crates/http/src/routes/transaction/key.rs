@@ -1,23 +1,16 @@
 //! The `idempotencyKey` of a transaction: who owns it, and what a repetition must match.
 
-use bytes::Bytes;
 use queen_access::Error;
+use queen_api::IdempotencyKey;
 use queen_api::offload::offload;
-use queen_api::{Api, IdempotencyKey};
 use queen_http_core::call::Call;
 use queen_http_core::error::ApiError;
-use queen_http_core::read::{Text, without_bom};
+use queen_http_core::read::Text;
 use queen_record::ids::Uuid;
-use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-use crate::binary::BinaryTransaction;
-
 const KEY_BYTES_MAX: usize = 256;
-
-/// How long a follower may take to learn the cluster version.
-const CATCH_UP_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Reads the field. An empty key is refused, because it is probably an unset variable.
 pub(super) fn read(raw: Option<&RawValue>) -> Result<Option<Text<'_>>, ApiError> {
@@ -58,32 +51,6 @@ pub(super) fn error(error: Error) -> ApiError {
     }
 }
 
-/// Refuses to forward a transaction with a key while the leader may be of a release that would ignore the key.
-pub(crate) async fn check_forwarding(api: &impl Api, body: &Bytes) -> Result<(), ApiError> {
-    let is_supported = || api.health().catalogue >= IdempotencyKey::CLUSTER_VERSION;
-    if is_supported() || !has_key(body) {
-        return Ok(());
-    }
-    if !api.may_read(CATCH_UP_MAX).await {
-        return Err(queen_api::CallError::NoLeader.into());
-    }
-    if is_supported() { Ok(()) } else { Err(IdempotencyKey::unsupported().into()) }
-}
-
-/// False for a body that is invalid, which the leader reports.
-fn has_key(body: &Bytes) -> bool {
-    #[derive(Deserialize)]
-    struct Probe {
-        #[serde(rename = "idempotencyKey")]
-        key: Option<serde::de::IgnoredAny>,
-    }
-    let Ok(body) = without_bom(body.clone()) else { return false };
-    let json = BinaryTransaction::head_of(&body).unwrap_or(&body);
-    offload(json.len(), || {
-        serde_json::from_slice(json).is_ok_and(|probe: Probe| probe.key.is_some())
-    })
-}
-
 /// The first half of the SHA-256 of the parts, each after its length.
 fn digest(parts: &[&[u8]]) -> [u8; 16] {
     let mut hasher = Sha256::new();
@@ -92,31 +59,4 @@ fn digest(parts: &[&[u8]]) -> [u8; 16] {
         hasher.update(part);
     }
     hasher.finalize().first_chunk().copied().unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_key_is_found_in_both_formats_and_only_at_the_top() {
-        let binary = |head: &str| {
-            [
-                b"QTB1\0",
-                &u32::try_from(head.len()).unwrap().to_le_bytes()[..],
-                head.as_bytes(),
-                &[0; 4],
-            ]
-            .concat()
-        };
-        for (json, expected) in [
-            (r#"{"operations":[],"idempotencyKey":"a"}"#, true),
-            (r#"{"idempotency\u004bey":"a"}"#, true),
-            (r#"{"idempotencyKey":null}"#, false),
-            (r#"{"operations":[{"payload":{"idempotencyKey":"a"}}]}"#, false),
-        ] {
-            assert_eq!(has_key(&json.into()), expected, "{json}");
-            assert_eq!(has_key(&binary(json).into()), expected, "{json}");
-        }
-    }
 }

@@ -1,0 +1,118 @@
+//! Keeps a follower from forwarding what a leader of an earlier release would ignore, or answer with a bare 404.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use queen_api::offload::offload;
+use queen_api::{Api, CallError};
+use queen_http_core::error::ApiError;
+use queen_http_core::read::without_bom;
+use queen_model::{EXTENSION_VERSION, Refusal};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::binary::BinaryTransaction;
+
+/// How long a follower may take to learn the cluster version.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+
+/// Refuses a request that needs a later cluster version.
+pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<(), ApiError> {
+    let is_upgraded = || api.health().catalogue >= EXTENSION_VERSION;
+    let Some(feature) = (!is_upgraded()).then(|| new_feature(path, body)).flatten() else {
+        return Ok(());
+    };
+    if !api.may_read(CATCH_UP_MAX).await {
+        return Err(CallError::NoLeader.into());
+    }
+    if is_upgraded() {
+        return Ok(());
+    }
+    let text =
+        format!("{feature} needs cluster version {EXTENSION_VERSION}: upgrade every node first");
+    Err(CallError::from(Refusal::BadRequest(text)).into())
+}
+
+/// Whether [`check`] can refuse a request to this route.
+pub(crate) fn applies_to(path: &str) -> bool {
+    let name = path.strip_prefix("/api/v1/").unwrap_or_default();
+    name.starts_with("transaction") || matches!(name, "configure" | "pause" | "resume" | "unblock")
+}
+
+/// The fields of a body that earlier releases do not know.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Fields {
+    idempotency_key: Option<IgnoredAny>,
+    preset: Option<String>,
+    on_retries_exhausted: Option<String>,
+    options: Option<Box<Fields>>,
+}
+
+impl Fields {
+    /// `None` for a body that is invalid, which the leader reports.
+    fn of(body: &Bytes) -> Option<Self> {
+        let body = without_bom(body.clone()).ok()?;
+        let json = BinaryTransaction::head_of(&body).unwrap_or(&body);
+        offload(json.len(), || serde_json::from_slice(json).ok())
+    }
+
+    /// A default value means the same to every release.
+    fn new_option(&self) -> Option<&'static str> {
+        let preset = self.preset.as_ref().filter(|value| *value != "none").map(|_| "preset");
+        let holds = self.on_retries_exhausted.as_ref().filter(|value| *value != "dlq");
+        preset
+            .or(holds.map(|_| "onRetriesExhausted"))
+            .or_else(|| self.options.as_ref()?.new_option())
+    }
+}
+
+fn new_feature<'a>(path: &'a str, body: &Bytes) -> Option<&'a str> {
+    match path.strip_prefix("/api/v1/")? {
+        "configure" => Fields::of(body)?.new_option(),
+        name if name.starts_with("transaction") => {
+            Fields::of(body)?.idempotency_key.map(|_| "idempotencyKey")
+        }
+        name => Some(name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_found_in_both_formats_and_only_at_the_top() {
+        let binary = |head: &str| {
+            let length = u32::try_from(head.len()).unwrap().to_le_bytes();
+            [b"QTB1\0", &length[..], head.as_bytes(), &[0; 4]].concat()
+        };
+        let has_key = |body: Bytes| new_feature("/api/v1/transaction", &body).is_some();
+        for (json, expected) in [
+            (r#"{"operations":[],"idempotencyKey":"a"}"#, true),
+            (r#"{"idempotency\u004bey":"a"}"#, true),
+            (r#"{"idempotencyKey":null}"#, false),
+            (r#"{"operations":[{"payload":{"idempotencyKey":"a"}}]}"#, false),
+        ] {
+            assert_eq!(has_key(json.into()), expected, "{json}");
+            assert_eq!(has_key(binary(json).into()), expected, "{json}");
+        }
+    }
+
+    #[test]
+    fn new_options_and_routes_are_found() {
+        for (path, body, expected) in [
+            ("/api/v1/configure", r#"{"options":{"preset":"recommended"}}"#, Some("preset")),
+            ("/api/v1/configure", r#"{"onRetriesExhausted":"hold"}"#, Some("onRetriesExhausted")),
+            (
+                "/api/v1/configure",
+                r#"{"options":{"preset":"none","onRetriesExhausted":"dlq"}}"#,
+                None,
+            ),
+            ("/api/v1/pause", "{}", Some("pause")),
+        ] {
+            assert!(applies_to(path));
+            assert_eq!(new_feature(path, &body.into()), expected, "{body}");
+        }
+    }
+}
