@@ -381,8 +381,14 @@ impl Cycle {
         let now = draft.now();
         granted.lease = (!commits).then(|| draft.mint());
         for PendingClaim { group, claim, sealed, read } in claims {
-            let Read::Done(Some(Ok(ClaimRead { delivered, records, .. }))) = read else { continue };
+            let Read::Done(Some(Ok(ClaimRead { mut delivered, records, .. }))) = read else {
+                continue;
+            };
             let view = self.view_of(state, group);
+            if !commits {
+                delivered
+                    .end_before_repeated_id(view.is_some_and(|view| view.dedup_window_us == 0));
+            }
             let (delay_us, own_s) = view.map_or((0, 1), |view| (view.delay_us, view.lease_time_s));
             let takes_own = !by_labels || {
                 let (tenant, queue, _) = self.engine.names(group);

@@ -50,8 +50,7 @@ impl Engine {
         next
     }
 
-    /// How many of `count` messages from `first` on precede the first one for another group, and the first replayed copy of one
-    /// of them. An ack could not tell such a copy from its original.
+    /// How many of `count` messages from `first` on precede the first one for another group.
     pub(super) fn before_addressed(
         &self,
         state: &State,
@@ -59,10 +58,6 @@ impl Engine {
         first: Offset,
         count: u64,
     ) -> u64 {
-        let copies = state
-            .shared_copies_from(key.0, first)
-            .take_while(|(original, _)| original.0 - first.0 < count);
-        let count = copies.map(|(_, copy)| copy.offset.0 - first.0).fold(count, u64::min);
         let within =
             state.addressed_from(key.0, first).map(|(offset, group)| (offset.0 - first.0, group));
         let mut within = within.take_while(|(ahead, _)| *ahead < count);

@@ -1,11 +1,32 @@
 //! Which message of a leased batch an acknowledgment names.
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use queen_record::ids::TxHash;
+
+use super::Delivered;
 
 /// Times that a batch is searched from end to end, all searches together, before it gets an index.
 const PASSES_MAX: usize = 64;
+
+impl Delivered {
+    /// Ends the batch before the first message that has the id of an earlier one, such as a replayed copy. An ack names its message by
+    /// id, so one that is sent again would otherwise complete the later message and everything before it.
+    ///
+    /// With `allows_runs`, equal ids may follow each other directly: no other message lies between them.
+    pub fn end_before_repeated_id(&mut self, allows_runs: bool) {
+        if self.hashes.len() < 2 {
+            return;
+        }
+        let mut seen = HashSet::with_capacity_and_hasher(self.hashes.len(), FixedState::default());
+        let mut previous = None;
+        let repeated = self.hashes.iter().position(|hash| {
+            let continues = previous.replace(hash) == Some(hash) && allows_runs;
+            !seen.insert(*hash) && !continues
+        });
+        self.hashes.truncate(repeated.unwrap_or(usize::MAX));
+    }
+}
 
 /// The hashes of a leased batch, and where an acknowledgment looks for its own.
 pub(super) struct Named<'a> {
@@ -29,7 +50,7 @@ impl<'a> Named<'a> {
 
     /// The place of the message that the next acknowledgment names: one that is not committed, if there is one.
     ///
-    /// Several messages can have one id: after a replay, or without deduplication. The id then means the first of them, and each
+    /// Several messages can have one id in a queue without deduplication. The id then means the first of them, and each
     /// repetition the next.
     pub(super) fn next(&mut self, hash: TxHash) -> Option<usize> {
         if self.last.is_empty() && self.keys.get(self.in_order) == Some(&hash) {

@@ -350,3 +350,44 @@ fn the_recommended_preset_comes_from_the_queue_or_the_node() {
         }
     }
 }
+
+#[test]
+fn one_long_error_is_not_multiplied_by_its_batch() {
+    let mut rig = Rig::with_messages("q", 0..1024);
+    let mut acks = rig.pop("q", "batch=1024");
+    for ack in &mut acks {
+        *ack = json!({"transactionId": ack["transactionId"], "partitionId": ack["partitionId"], "status": "dlq"});
+    }
+    acks[0]["error"] = json!("x".repeat(8000));
+    rig.client.post("/api/v1/ack/batch", &json!({ "acknowledgments": acks }));
+    let lengths = ["p-0", "p-1"].map(|id| {
+        let path = format!("/api/v1/messages/{}/{id}", acks[0]["partitionId"].as_str().unwrap());
+        rig.client.get(&path)["errorMessage"].as_str().unwrap().len()
+    });
+    assert_eq!(lengths, [8000, 1023]);
+}
+
+#[test]
+fn a_resent_ack_never_completes_a_later_message_with_the_same_id() {
+    let mut rig = Rig::with_messages("q", 0..3);
+    let first = rig.pop("q", &format!("{G}&batch=1"));
+    assert!(all_succeed(&rig.ack(Some("g"), &first, "dlq")));
+    let id = rig.letters("q")[0]["id"].as_str().unwrap().to_owned();
+    rig.client.post(&format!("/api/v1/dlq/{id}/replay"), &json!({}));
+    rig.client.post(
+        "/api/v1/configure",
+        &json!({"queue": "plain", "options": {"dedupWindowSeconds": 0}}),
+    );
+    for numbers in [0..3, 0..1] {
+        rig.push("plain", "p", numbers);
+    }
+    for queue in ["q", "plain"] {
+        let late = "consumerGroup=late&subscriptionMode=all&batch=10";
+        let popped = rig.pop(queue, late);
+        for _ in 0..2 {
+            rig.ack(Some("late"), &popped[..1], "completed");
+        }
+        assert!(all_succeed(&rig.ack(Some("late"), &popped[1..2], "failed")), "{queue}");
+        assert_eq!(numbers(&rig.pop(queue, late)), [1, 2, 0], "{queue}");
+    }
+}
