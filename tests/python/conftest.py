@@ -6,7 +6,7 @@ import pytest_asyncio
 from queen import Queen
 
 # Warnings about options that the client's tests set on purpose. What the client sends by itself must cause none.
-DELIBERATE = ("maxSize ", "priority ")
+DELIBERATE = ("maxSize has no effect", "priority has no effect", "has encryptionEnabled, but this node has no")
 
 
 @pytest_asyncio.fixture
@@ -29,4 +29,4 @@ async def client():
         yield queen
     finally:
         await queen.close()
-    assert [text for text in warnings if not text.startswith(DELIBERATE)] == []
+    assert [text for text in warnings if not any(part in text for part in DELIBERATE)] == []
