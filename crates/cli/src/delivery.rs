@@ -163,8 +163,11 @@ fn list(args: &Listing) -> Result<(), Failure> {
     }
     let call =
         Call::get(&["api", "v1", "resources", "pauses"]).query_some("queue", args.queue.as_ref());
-    let listed: Pauses =
-        Node::new(&args.connection)?.call(&call.query("limit", LISTED_MAX))?.read()?;
+    let node = Node::new(&args.connection)?;
+    let listed: Pauses = node.call(&call.query("limit", LISTED_MAX))?.read()?;
+    if listed.pauses.is_empty() {
+        crate::names::warn_if_missing(&node, args.queue.as_deref(), None);
+    }
     let table = Table::of(&listed.pauses, |row| {
         [
             Text("QUEUE").with(&row.queue),

@@ -42,7 +42,7 @@ The command gets the payload as JSON on standard input, and these variables: QUE
 _OFFSET, _TRANSACTION_ID, _ATTEMPT and _CREATED_AT.
 
 Exit code 0 completes the message. Other codes fail it, and the queue's retry policy applies. If the command cannot be
-started or exits with 126 or 127, or if standard output or error is closed, the message is released without counting
+started or exits with 126 or 127, or if the reader of standard output or error has gone, the message is released without counting
 the attempt, and `queen work` exits with 1.
 
 A job includes all processes that the command starts. Those that remain two seconds after it exits are ended. If the

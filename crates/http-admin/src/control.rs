@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use hyper::StatusCode;
 use queen_api::{
-    Api, CursorName, NotUnblocked, Pause, PauseChange, StopQuery, Unblock, UnblockAction,
+    Api, CursorName, NotUnblocked, Pause, PauseChange, QUEUE_MODE, StopQuery, Unblock,
+    UnblockAction,
 };
 use queen_http_core::blocker::LastError;
 use queen_http_core::call::Call;
@@ -151,7 +152,20 @@ async fn unblock<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     };
     let cursor = CursorName::new(call.tenant, &queue, &partition, &group);
     let unblock = Unblock::new(cursor, action, request.offset.map(Offset));
-    let offset = call.api()?.unblock(unblock, call.deadline()).await?.map_err(refusal)?;
+    let offset = match call.api()?.unblock(unblock, call.deadline()).await? {
+        Ok(offset) => offset,
+        Err(NotUnblocked::Missing) => {
+            let group = match &*group {
+                QUEUE_MODE => "consumers without a group: name the consumer group".to_owned(),
+                name => format!("consumer group {}", quoted(name)),
+            };
+            let (queue, partition) = (quoted(&queue), quoted(&partition));
+            return Err(ApiError::not_found(format!(
+                "queue {queue} has no partition {partition}, or no {group}"
+            )));
+        }
+        Err(reason) => return Err(refusal(reason)),
+    };
     wire::ok(&UnblockResponse {
         success: true,
         queue: &queue,
@@ -164,7 +178,6 @@ async fn unblock<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
 
 fn refusal(reason: NotUnblocked) -> ApiError {
     let (code, text) = match reason {
-        NotUnblocked::Missing => return ApiError::not_found("Queue, partition or consumer group not found"),
         NotUnblocked::Leased(until) => {
             let mut time = Vec::new();
             queen_http_core::time::iso0(&mut time, until);

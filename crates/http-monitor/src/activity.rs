@@ -148,7 +148,13 @@ fn row<'a>(
             (Reason::Paused, None, pause(status))
         }
         LagReason::Backoff(at) => {
-            (Reason::Backoff, Some(at), format!("In retry backoff until {}.", time(at)))
+            let why = match status.failure {
+                Some(_) => "",
+                None => {
+                    " No error is recorded: the wait may be for a consumer that lost its lease to an unblock."
+                }
+            };
+            (Reason::Backoff, Some(at), format!("In retry backoff until {}.{why}", time(at)))
         }
         LagReason::Delayed(at) => (
             Reason::Delayed,
