@@ -114,6 +114,9 @@ pub(super) async fn commits_without(
     follower: Option<u64>,
     disk: BadDisk,
 ) -> Result<(), String> {
+    let first = settled_leader(world).await.ok_or("the nodes never agree on a leader")?;
+    // A write that must first connect to a restarted follower makes that follower's disk look slow, and the leader then waits longer.
+    write(&first, keys::incr("liveness")).await;
     let mut leader = settled_leader(world).await.ok_or("the nodes never agree on a leader")?;
     let bad = follower.unwrap_or(leader.node);
     world.watchers.trace.note(format_args!("liveness: the disk of node {bad} is {disk:?}"));
@@ -151,7 +154,7 @@ async fn successor(world: &World, old: &LiveNode) -> Arc<LiveNode> {
     }
 }
 
-/// Waits for a leader that plans and that all nodes have heard recently.
+/// Waits for a leader that plans and that all nodes have heard recently, while all of them run.
 pub(super) async fn settled_leader(world: &World) -> Option<Arc<LiveNode>> {
     let find = || {
         let leader = live(world).into_iter().find(|node| node.leads())?;
@@ -162,7 +165,9 @@ pub(super) async fn settled_leader(world: &World) -> Option<Arc<LiveNode>> {
                 member.node == *node && is_recent && member.matched >= Some(view.last)
             })
         };
-        world.nodes().iter().all(follows).then_some(leader)
+        // A node confirms a snapshot just before it restarts to load it.
+        let is_running = live(world).len() == world.nodes().len();
+        (is_running && world.nodes().iter().all(follows)).then_some(leader)
     };
     within(SERVES_WITHIN, || find().is_some()).await;
     find()
