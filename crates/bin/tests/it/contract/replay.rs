@@ -73,11 +73,12 @@ fn a_replay_elsewhere_is_stored_beside_a_message_with_the_same_id() {
     let letter = rig.letters("q").remove(0);
     assert_eq!(replay(&mut rig, &letter, &json!({"queue": "other"}))["result"], "moved");
     let messages = rig.pop("other", "batch=10");
-    assert_eq!(messages[2]["transactionId"], messages[0]["transactionId"]);
+    rig.ack_each(None, &messages, &["completed", "completed"]);
+    let copy = rig.pop("other", "batch=10");
+    assert_eq!(copy[0]["transactionId"], messages[0]["transactionId"]);
     // A restarted node no longer has the batch in memory.
     let mut rig = rig.restarted(&[]);
-    let results = rig.ack_each(None, &messages, &["completed", "completed", "dlq"]);
-    assert!(results.iter().map(|it| &it["dlq"]).eq([false, false, true]), "{results:?}");
+    assert_eq!(rig.ack_each(None, &copy, &["dlq"])[0]["dlq"], true);
     assert_eq!(rig.letters("other")[0]["offset"], 2);
 }
 
