@@ -46,18 +46,25 @@ pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
     Ok(tally)
 }
 
-/// Two messages to a queue whose name is hard to write, of which one is given up.
+/// Makes a dead letter, a held partition and a stuck one, in a queue whose name needs escaping.
 fn one_of_each(client: &mut Client) -> anyhow::Result<()> {
     let item = json!({"queue": "a\"b\n", "payload": 1});
     client.post("/api/v1/push", &json!({"items": [item, item]}))?;
-    let popped =
-        client.get("/api/v1/pop/queue/a%22b%0A?consumerGroup=g&subscriptionMode=all&batch=1")?;
-    let popped = popped.json();
-    let message = popped.pointer("/messages/0").context("nothing was popped")?;
-    let field = |name| message.get(name).cloned().unwrap_or_default();
-    let ack = json!({"transactionId": field("transactionId"), "partitionId": field("partitionId"),
-                     "leaseId": field("leaseId"), "status": "dlq", "consumerGroup": "g"});
-    client.post("/api/v1/ack", &ack)?;
+    let options = json!({"retryLimit": 0, "onRetriesExhausted": "hold"});
+    client.post("/api/v1/configure", &json!({"queue": "a\"b\n", "options": options}))?;
+    let pop = "/api/v1/pop/queue/a%22b%0A?subscriptionMode=all&batch=1&wait=true";
+    for status in ["dlq", "failed"] {
+        let popped = client.get(&format!("{pop}&consumerGroup=g"))?.json();
+        let message = popped.pointer("/messages/0").context("nothing was popped")?;
+        let field = |name| message.get(name).cloned().unwrap_or_default();
+        let ack = json!({"transactionId": field("transactionId"), "partitionId": field("partitionId"),
+                         "leaseId": field("leaseId"), "status": status, "consumerGroup": "g"});
+        client.post("/api/v1/ack", &ack)?;
+    }
+    // Each pop waits until the lease before it has expired.
+    for _ in 0..4 {
+        client.get(&format!("{pop}&consumerGroup=stuck&leaseSeconds=1"))?;
+    }
     Ok(())
 }
 
