@@ -62,6 +62,8 @@ pub enum LagReason {
     Held,
     /// An operator has paused deliveries.
     Paused,
+    /// The message is in or behind an open transaction, which times out at this time.
+    OpenTransaction(Micros),
     /// A failed message is retried at this time.
     Backoff(Micros),
     /// `delayedProcessing` or `windowBuffer` holds the message until this time.

@@ -29,6 +29,7 @@ mod message_status;
 mod messages;
 mod monitoring;
 pub mod offload;
+mod open_transactions;
 mod overview;
 pub mod panic;
 mod push;
@@ -88,6 +89,7 @@ pub use messages::{
     MessageQuery, MessageRow, MessageStatus, PartitionRef,
 };
 pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals};
+pub use open_transactions::{OpenTransactionQuery, OpenTransactionView, Readable, TransactionStep};
 pub use overview::{Label, LabelSummary, Overview, Spread};
 pub use push::{FramedGroup, PushAnswer, PushBatch, PushItem, PushStatus};
 pub use queen_cluster_types::{

@@ -95,6 +95,33 @@ pub trait Reads: Send + Sync + 'static {
         vec![super::Bounds::default(); numbers.len()]
     }
 
+    /// What readers find in partitions whose names are numbers, from memory only. Each item is a number and the reader's offset.
+    fn numbered_readable(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        readers: &[(i32, u64)],
+    ) -> Vec<super::Readable> {
+        let numbers: Vec<_> = readers.iter().map(|(number, _)| *number).collect();
+        let all = self.numbered_bounds(tenant, queue, &numbers).into_iter().zip(readers);
+        all.map(|(bounds, (_, next))| super::Readable::new(bounds, bounds.high_watermark, *next))
+            .collect()
+    }
+
+    /// Whether a transaction of this tenant is open, from memory only.
+    fn is_transaction_open(&self, _tenant: Tenant, _id: queen_model::OpenTransactionId) -> bool {
+        false
+    }
+
+    /// Open transactions of a tenant, from memory only.
+    fn open_transactions(
+        &self,
+        _tenant: Tenant,
+        _query: super::OpenTransactionQuery<'_>,
+    ) -> Vec<super::OpenTransactionView> {
+        Vec::new()
+    }
+
     /// An unexpired row in [`kafka::NAMESPACE`](super::kafka::NAMESPACE), from memory only.
     fn kafka_row(&self, _tenant: Tenant, _key: &str) -> Option<super::KvRead> {
         None

@@ -28,6 +28,8 @@ pub struct CommitRequest<'a> {
     pub request: RequestId,
     /// Makes a repetition return the first outcome. `queen_access::Scoped::commit` trusts its owner.
     pub idempotency_key: Option<IdempotencyKey>,
+    /// Makes the request a step of a transaction that stays open over several requests.
+    pub step: Option<(queen_model::OpenTransactionId, crate::TransactionStep)>,
 }
 
 /// The `idempotencyKey` of a transaction, as digests that a caller cannot make collide.
@@ -73,7 +75,17 @@ impl<'a> CommitRequest<'a> {
     /// A transaction that only pushes.
     pub fn new(tenant: Tenant, pushes: PushBatch<'a>, request: RequestId) -> Self {
         let (acks, positions, kv, timers) = Default::default();
-        Self { tenant, acks, pushes, positions, kv, timers, request, idempotency_key: None }
+        Self {
+            tenant,
+            acks,
+            pushes,
+            positions,
+            kv,
+            timers,
+            request,
+            idempotency_key: None,
+            step: None,
+        }
     }
 }
 

@@ -214,8 +214,9 @@ impl Api for Broker {
     ) -> Result<TransactionAnswer, CallError> {
         let idempotency =
             request.idempotency_key.map(|key| (key, self.shared.memory.share(KEYS_SHARE)));
-        let CommitRequest { tenant, acks, pushes, positions, kv, mut timers, request, .. } =
-            request;
+        let CommitRequest {
+            tenant, acks, pushes, positions, kv, mut timers, request, step, ..
+        } = request;
         self.throttle_failures(&acks, |ack| ack.item.status).await;
         let request = self.shared_request(request);
         self.check_growth(sum_of(kv.iter().map(growth)))?;
@@ -230,7 +231,7 @@ impl Api for Broker {
         let mut transaction = PreparedTransaction::new(tenant, parts);
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
-        transaction.idempotency = idempotency;
+        (transaction.idempotency, transaction.step) = (idempotency, step);
         let command = |reply| Command::Commit(Box::new(transaction), reply);
         let outcome = self.shared.call(deadline, command).await?;
         Ok(match outcome {

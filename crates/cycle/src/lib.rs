@@ -27,6 +27,7 @@ mod idempotency;
 mod key_versions;
 mod kv;
 mod limits;
+mod open_transactions;
 mod outcome;
 mod pipeline;
 mod pops;
@@ -50,7 +51,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_api::{CallError, QuietClaimed, Unblock, Unblocked};
 use queen_lookup::{Found, Lookup, Reader};
-use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, Flags};
+use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, Flags, TransactionEffect};
 use queen_planner::consume::{Engine, EngineGroup, EngineStats};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::ephemeral::EphemeralOverlay;
@@ -83,6 +84,7 @@ pub use flags::FlagsCommand;
 pub use idempotency::IDEMPOTENCY_NAMESPACE;
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
+use open_transactions::OpenTransactions;
 pub use outcome::wants_digest;
 use pipeline::Frontier;
 use pops::PendingPop;
@@ -151,6 +153,7 @@ pub struct Cycle {
     pushes: Table<u64, PendingPush>,
     acks: Table<u64, PendingAck>,
     transactions: Table<u64, PendingTransaction>,
+    open_transactions: OpenTransactions,
     pops: Table<u64, PendingPop>,
     /// Requests whose blocking message is being read.
     unblocks: Table<u64, (Unblock, Reply<Unblocked>)>,
@@ -222,6 +225,7 @@ impl Cycle {
             pushes: Table::default(),
             acks: Table::default(),
             transactions: Table::default(),
+            open_transactions: OpenTransactions::new(state),
             pops: Table::default(),
             unblocks: Table::default(),
             popping: Table::default(),
@@ -302,6 +306,7 @@ impl Cycle {
         self.collect_groups(now);
         self.revoke_undelivered(state);
         self.fire_timers(state, reader.vault(), &mut draft);
+        self.time_out_transactions(state, &mut draft);
         self.left_over.extend(inputs);
         for _ in 0..self.limits.plan_commands_max {
             if self.is_draining() {
@@ -429,18 +434,24 @@ impl Cycle {
         self.queries.retire(index.0);
         self.ephemeral.retire(index.0);
         self.first_timer = state.first_timer();
+        self.open_transactions.applied(state, index.0);
         self.requests.applied(entry);
         self.retire_hashes();
         for effect in &entry.effects {
             match effect {
                 Effect::Append(append) => self.engine.appended(state, append.id),
                 Effect::Watermark(marks) => self.engine.messages_removed(state, marks.id),
-                Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Pause {
-                    tenant,
-                    queue,
-                    since: None,
-                    ..
-                })) => self.engine.resumed(*tenant, queue),
+                Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect {
+                    ExtensionEffect::Pause { tenant, queue, since: None, .. } => {
+                        self.engine.resumed(*tenant, queue);
+                    }
+                    ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
+                        for id in partitions {
+                            self.engine.appended(state, *id);
+                        }
+                    }
+                    _ => {}
+                },
                 _ => {}
             }
         }
@@ -568,7 +579,7 @@ impl Cycle {
     pub fn next_due(&self) -> Option<Micros> {
         let pop = self.deadlines.first().map(|(at, _)| *at);
         let own = [self.engine.next_due(), pop, self.sweep_due(), self.timers_due()];
-        own.into_iter().flatten().min()
+        own.into_iter().flatten().chain(self.open_transactions.due).min()
     }
 
     /// Damage met since the last call.

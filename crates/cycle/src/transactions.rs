@@ -4,10 +4,11 @@
 //! start, since other commands were planned in between.
 
 use queen_api::{
-    AckDone, CallError, GroupAck, IdempotencyKey, PositionSet, QueryCycle, Rollback, RollbackReason,
+    AckDone, CallError, GroupAck, IdempotencyKey, PositionSet, QueryCycle, Rollback,
+    RollbackReason, TransactionStep,
 };
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::Refusal;
+use queen_model::{OpenTransactionId, Refusal};
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::{
     AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Place, QUEUE_MODE,
@@ -59,6 +60,8 @@ pub struct PreparedTransaction {
     pub request: Option<RequestId>,
     /// Its idempotency key, and the bytes that the keys of that owner may take.
     pub idempotency: Option<(IdempotencyKey, u64)>,
+    /// What it does to a transaction that stays open over several entries.
+    pub step: Option<(OpenTransactionId, TransactionStep)>,
 }
 
 impl PreparedTransaction {
@@ -79,6 +82,7 @@ impl PreparedTransaction {
             copies,
             request,
             idempotency,
+            step: None,
         }
     }
 }
@@ -98,6 +102,7 @@ pub(super) struct PendingTransaction {
     copies: Vec<(u32, u32)>,
     request: Option<RequestId>,
     idempotency: Option<(IdempotencyKey, u64)>,
+    step: Option<(OpenTransactionId, TransactionStep)>,
     /// Answers of the log that are still to come.
     open: usize,
     asked_at: Option<u64>,
@@ -105,10 +110,20 @@ pub(super) struct PendingTransaction {
     reply: Reply<TransactionOutcome>,
 }
 
+impl PendingTransaction {
+    /// The open transaction that its pushes and positions are added to.
+    fn adds_to(&self) -> Option<OpenTransactionId> {
+        self.step.as_ref().filter(|(_, step)| *step == TransactionStep::Add).map(|(id, _)| *id)
+    }
+}
+
+/// For each part, the stored message that each item repeats. Empty unless duplicates are allowed.
+type Duplicates = Vec<Vec<Option<Original>>>;
+
 /// What judging came to.
 enum Judged {
     /// Carried out as given here.
-    Holds(Vec<(GroupAcks, AckFacts)>, Vec<BundleStep>),
+    Holds(Vec<(GroupAcks, AckFacts)>, Vec<BundleStep>, Duplicates),
     Ends(TransactionOutcome),
     NeedLog(Vec<Lookup>),
 }
@@ -134,6 +149,7 @@ impl Cycle {
             copies,
             request,
             idempotency,
+            step,
         } = transaction;
         // A key is remembered for longer than a request, and by every leader.
         let request = request.filter(|_| idempotency.is_none());
@@ -172,6 +188,7 @@ impl Cycle {
             copies,
             request,
             idempotency,
+            step,
             open: 0,
             asked_at: None,
             failed: None,
@@ -218,8 +235,8 @@ impl Cycle {
                 return;
             }
             Judged::Ends(outcome) => outcome,
-            Judged::Holds(acks, steps) => {
-                self.carry_out_transaction(state, draft, &mut pending, &acks, steps)
+            Judged::Holds(acks, steps, duplicates) => {
+                self.carry_out_transaction(state, draft, &mut pending, (&acks, steps), &duplicates)
             }
         };
         if let TransactionOutcome::Committed { acks, parts, kv, timers, cycle } = &outcome {
@@ -268,6 +285,12 @@ impl Cycle {
         {
             return Judged::Ends(outcome);
         }
+        if let Some(step) = &pending.step
+            && let Err(refusal) =
+                self.judge_step(state, (pending.tenant, draft.now()), step, &pending.positions)
+        {
+            return Judged::Ends(TransactionOutcome::RolledBack(of_refusal(&refusal)));
+        }
         let acks = match self.bundle_acks(state, pending) {
             Ok(acks) => acks,
             Err(rollback) => return Judged::Ends(TransactionOutcome::RolledBack(rollback)),
@@ -296,7 +319,9 @@ impl Cycle {
         }
         // While the log is asked about acks, these only ask too: whatever is wrong with the acks is said first.
         let are_acks_open = !lookups.is_empty();
-        let pushes = self.judge_pushes(state, draft, ticket, pending, &mut lookups);
+        let mut duplicates = Duplicates::new();
+        let pushes =
+            self.judge_pushes(state, draft, ticket, pending, (&mut lookups, &mut duplicates));
         if let Err(outcome) = pushes.and_then(|()| {
             self.judge_positions(state, pending).map_err(TransactionOutcome::RolledBack)
         }) && !are_acks_open
@@ -307,7 +332,7 @@ impl Cycle {
             return Judged::NeedLog(lookups);
         }
         match kv::judge(state, &self.kv, draft, pending.tenant, &pending.kv) {
-            Ok(_) => Judged::Holds(acks, steps),
+            Ok(_) => Judged::Holds(acks, steps, duplicates),
             Err(refused) => Judged::Ends(TransactionOutcome::KeyRefused(refused)),
         }
     }
@@ -346,7 +371,7 @@ impl Cycle {
         draft: &Draft<'_>,
         ticket: u64,
         pending: &PendingTransaction,
-        lookups: &mut Vec<Lookup>,
+        (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
     ) -> Result<(), TransactionOutcome> {
         let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
         let kept = streams::bytes_of(pending.cycle.as_ref());
@@ -362,6 +387,9 @@ impl Cycle {
         let context = self.push_context(state);
         for (at, (part, facts)) in pending.parts.iter().enumerate() {
             match context.judge(draft.now(), part, facts) {
+                PushJudged::Decided(stored) if pending.adds_to().is_some() => {
+                    duplicates.push(stored);
+                }
                 PushJudged::Decided(stored) => {
                     if let Some(original) = stored.into_iter().flatten().next() {
                         return Err(duplicate(part, original));
@@ -427,8 +455,8 @@ impl Cycle {
         state: &State,
         draft: &mut Draft<'_>,
         pending: &mut PendingTransaction,
-        acks: &[(GroupAcks, AckFacts)],
-        steps: Vec<BundleStep>,
+        (acks, steps): (&[(GroupAcks, AckFacts)], Vec<BundleStep>),
+        duplicates: &Duplicates,
     ) -> TransactionOutcome {
         let (tenant, ops) = (pending.tenant, std::mem::take(&mut pending.kv));
         // First, while nothing is changed: what was judged a moment ago is judged the same.
@@ -454,10 +482,20 @@ impl Cycle {
         let copies =
             self.plan_copies(state, (tenant, &mut letters), &pending.copies, &mut pending.parts);
         let mut parts = Vec::with_capacity(pending.parts.len());
-        for (at, (part, _)) in (0..).zip(&pending.parts) {
-            parts.push(self.push_context(state).carry_out(draft, part, copies.stored(at)));
+        for (at, (part, _)) in (0_u32..).zip(&pending.parts) {
+            let stored =
+                duplicates.get(at as usize).map_or_else(|| copies.stored(at), Vec::as_slice);
+            let verdicts = self.push_context(state).carry_out(draft, part, stored);
+            if let Some(id) = pending.adds_to() {
+                self.add_uncommitted(state, draft, id, (part, &verdicts));
+            }
+            parts.push(verdicts);
         }
-        for position in std::mem::take(&mut pending.positions) {
+        let mut positions = std::mem::take(&mut pending.positions);
+        if let Some(step) = pending.step.take() {
+            positions = self.carry_out_step(state, draft, (tenant, step), positions);
+        }
+        for position in positions {
             self.set_position(state, draft, pending.tenant, position);
         }
         self.move_letters(state, draft, (tenant, letters), (copies, &parts), &pending.parts);

@@ -37,6 +37,7 @@ const REASONS = {
   paused: ["paused", "fair"],
   backoff: ["in backoff", "fair"],
   delayed: ["delayed", ""],
+  open_transaction: ["open transaction", "fair"],
   no_consumer: ["not polling", "bad"],
   redelivered: ["redelivered", "bad"],
   ready: ["ready", "good"],

@@ -76,6 +76,7 @@ pub(crate) struct ActivityRow<'a> {
 /// - `leased`: a consumer holds the partition until `until`.
 /// - `held`: it has run out of retries, and waits to be unblocked.
 /// - `paused`: an operator has paused the queue, the group or the partition.
+/// - `open_transaction`: the message is in or behind an open Kafka transaction, which times out at `until`.
 /// - `backoff`: the message failed and is retried at `until`.
 /// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
 /// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds, and the group has no live Kafka members.
@@ -156,6 +157,11 @@ fn row<'a>(
             };
             (Reason::Backoff, Some(at), format!("In retry backoff until {}.{why}", time(at)))
         }
+        LagReason::OpenTransaction(at) => (
+            Reason::OpenTransaction,
+            Some(at),
+            format!("Waiting for an open Kafka transaction, which times out at {}.", time(at)),
+        ),
         LagReason::Delayed(at) => (
             Reason::Delayed,
             Some(at),
@@ -257,6 +263,7 @@ enum Reason {
     Leased,
     Held,
     Paused,
+    OpenTransaction,
     Backoff,
     Delayed,
     NoConsumer,

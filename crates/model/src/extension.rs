@@ -8,12 +8,14 @@
 //! | 0x8110 | partition u64, group, first u64, last u64, reason u8 |
 //! | 0x8111 | partition u64, dead letter id, opt trace id, opt producer subject |
 //! | 0x8112 | partition u64, original offset u64, copy offset u64, copy's message id |
+//! | 0x8120 to 0x8123 | see `open_transaction.rs` |
 
 use std::sync::Arc;
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
 use crate::codec::{DecodeError, Put, Take, length};
+use crate::open_transaction::{self, OpenTransactionId, TransactionEffect};
 use crate::{DeliveryEffect, Effect, Failure, Failures};
 use crate::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 
@@ -92,6 +94,8 @@ pub enum ExtensionEffect {
         /// Its copy.
         copy: SharedCopy,
     },
+    /// Changes a transaction that stays open over several entries.
+    Transaction(OpenTransactionId, TransactionEffect),
 }
 
 /// The part of a queue that a pause covers. The default is all of it.
@@ -158,7 +162,12 @@ impl ExtensionEffect {
             | Self::LetterMetadata { id, .. }
             | Self::SharedCopy { id, .. }
             | Self::CursorFailures { id, .. }
-            | Self::LeaseHolder { id, .. } => EffectOwner::of_partition(*id),
+            | Self::LeaseHolder { id, .. }
+            | Self::Transaction(_, TransactionEffect::Append { id, .. }) => {
+                EffectOwner::of_partition(*id)
+            }
+            // No partition has this number, so these are stored in the system log.
+            Self::Transaction(..) => EffectOwner::of_partition(PartitionId(0)),
             Self::Pause { tenant, queue, .. } => EffectOwner::of_queue(*tenant, queue),
         }
     }
@@ -171,6 +180,7 @@ impl ExtensionEffect {
             Self::CursorPassed { .. } => "passed messages",
             Self::LetterMetadata { .. } => "dead letter metadata",
             Self::SharedCopy { .. } => "replayed copy",
+            Self::Transaction(_, effect) => effect.name(),
         }
     }
 
@@ -182,6 +192,7 @@ impl ExtensionEffect {
             Self::CursorPassed { .. } => CURSOR_PASSED,
             Self::LetterMetadata { .. } => LETTER_METADATA,
             Self::SharedCopy { .. } => SHARED_COPY,
+            Self::Transaction(_, effect) => effect.kind(),
         }
     }
 
@@ -222,6 +233,10 @@ impl ExtensionEffect {
                 out.put_u64(original.0);
                 out.put_u64(copy.offset.0);
                 out.put_uuid(copy.message_id);
+            }
+            Self::Transaction(id, effect) => {
+                out.put_u64(id.0);
+                effect.encode(out);
             }
         }
     }
@@ -266,6 +281,10 @@ impl ExtensionEffect {
                 original: Offset(body.u64("original offset")?),
                 copy: SharedCopy::new(Offset(body.u64("copy offset")?), body.uuid("message id")?),
             },
+            open_transaction::FIRST_KIND..=open_transaction::LAST_KIND => Self::Transaction(
+                OpenTransactionId(body.u64("transaction")?),
+                TransactionEffect::decode(kind, body)?,
+            ),
             _ => return Err(DecodeError::Unknown { what: "effect kind", found: kind.into() }),
         })
     }

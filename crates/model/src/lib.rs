@@ -18,6 +18,7 @@ mod failure;
 mod flag;
 mod letter;
 mod link;
+mod open_transaction;
 mod options;
 mod refusal;
 mod retry;
@@ -48,6 +49,9 @@ pub use failure::{FailedRange, Failure, FailureCounts, Failures};
 pub use flag::{Flag, Flags};
 pub use letter::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 pub use link::{LINK_VERSION, Link, LinkEffect, LinkRole, LogPosition};
+pub use open_transaction::{
+    OpenTransactionId, StagedPosition, TransactionEffect, positions_from_bytes, positions_to_bytes,
+};
 pub use options::{
     LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OnRetriesExhausted, OptionChanges, OptionKind,
     OptionRange, OptionUnit, OptionValue, Patch, Preset, QUEUE_OPTIONS, QueueOption, QueueOptions,

@@ -104,7 +104,7 @@ pub struct Engine {
     forgotten: Table<PartKey, u64>,
     /// Log starts that retention raises in flight, each with its plan.
     log_starts: Table<PartitionId, (u64, Offset)>,
-    /// Partitions with an addressed message in flight, each with its plan.
+    /// Partitions with an addressed or uncommitted message in flight, each with its plan.
     addressing: Table<PartitionId, u64>,
     /// Messages that may have reached `maxDeliveries`.
     exhausted: BTreeSet<Exhausted>,

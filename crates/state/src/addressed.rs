@@ -23,6 +23,25 @@ pub(crate) fn is_key(key: &[u8]) -> bool {
     key.len() == 20 && key.get(8..12) == Some(&NO_GROUP)
 }
 
+/// The key of another kind of row about an offset. `suffix` tells the kind.
+pub(crate) fn key_with(id: PartitionId, offset: Offset, suffix: u8) -> Vec<u8> {
+    let mut key = key(id, offset);
+    key.push(suffix);
+    key
+}
+
+/// Whether a key was made by [`key_with`] with this suffix.
+pub(crate) fn has_suffix(key: &[u8], suffix: u8) -> bool {
+    key.split_last().is_some_and(|(last, rest)| *last == suffix && is_key(rest))
+}
+
+/// The partition and the offset of either key.
+pub(crate) fn split_key(key: &[u8]) -> Result<(PartitionId, Offset), RowError> {
+    let (id, rest) = rows::split_partition(key)?;
+    let (offset, _) = rows::split_partition(rows::split_u32(rest)?.1)?;
+    Ok((id, Offset(offset.0)))
+}
+
 pub(crate) fn row(group: &str) -> Vec<u8> {
     let mut row = vec![VERSION];
     row.put_text(group);
@@ -33,12 +52,11 @@ pub(crate) fn from_row<'a>(
     key: &[u8],
     row: &'a [u8],
 ) -> Result<(PartitionId, Offset, &'a str), RowError> {
-    let (id, rest) = rows::split_partition(key)?;
-    let (offset, _) = rows::split_partition(rows::split_u32(rest)?.1)?;
+    let (id, offset) = split_key(key)?;
     let mut take = TakeRow::versioned(row)?;
     let group = take.text()?;
     take.end()?;
-    Ok((id, Offset(offset.0), group))
+    Ok((id, offset, group))
 }
 
 impl State {

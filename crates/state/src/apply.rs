@@ -199,7 +199,7 @@ impl State {
         // The sweep of the queue takes its groups along.
         self.garbage.retain(|(queue, group)| *queue != number || group.is_none());
         self.garbage.insert((number, None));
-        Ok(())
+        self.drop_staged(tenant, name)
     }
 
     fn upsert_group(&mut self, group: &GroupUpsert) -> Result<(), String> {
@@ -412,6 +412,8 @@ impl State {
         self.drop_dead_letters(queue, id);
         self.drop_query_state(id);
         self.drop_addresses_below(id, Offset(u64::MAX));
+        self.drop_gaps_below(id, Offset(u64::MAX));
+        self.drop_uncommitted(id);
         self.touch(&RowKey::Partition(id));
         let row = self.partitions.get(id).ok_or("the partition does not exist")?;
         let name = self.partition_name(row).to_owned();

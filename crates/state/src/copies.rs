@@ -10,7 +10,7 @@ use queen_record::ids::{Offset, PartitionId};
 
 use crate::addressed;
 use crate::cut::RowKey;
-use crate::rows::{self, PutRow, RowError, TakeRow, VERSION};
+use crate::rows::{PutRow, RowError, TakeRow, VERSION};
 use crate::tables::State;
 
 /// Above this many rows, no more are kept for the sake of groups that are behind. Other rows are limited by the dead letters.
@@ -19,14 +19,12 @@ const ROWS_MAX: usize = 100_000;
 const KEY_SUFFIX: u8 = 1;
 
 pub(crate) fn key(id: PartitionId, original: Offset) -> Vec<u8> {
-    let mut key = addressed::key(id, original);
-    key.push(KEY_SUFFIX);
-    key
+    addressed::key_with(id, original, KEY_SUFFIX)
 }
 
 /// Whether a key of the `cursors` table belongs to such a row.
 pub(crate) fn is_key(key: &[u8]) -> bool {
-    key.split_last().is_some_and(|(last, rest)| *last == KEY_SUFFIX && addressed::is_key(rest))
+    addressed::has_suffix(key, KEY_SUFFIX)
 }
 
 pub(crate) fn row(copy: &SharedCopy) -> Vec<u8> {
@@ -40,12 +38,10 @@ pub(crate) fn from_row(
     key: &[u8],
     row: &[u8],
 ) -> Result<((PartitionId, Offset), SharedCopy), RowError> {
-    let (id, rest) = rows::split_partition(key)?;
-    let (original, _) = rows::split_partition(rows::split_u32(rest)?.1)?;
     let mut take = TakeRow::versioned(row)?;
     let copy = SharedCopy::new(Offset(take.number()?), take.uuid()?);
     take.end()?;
-    Ok(((id, Offset(original.0)), copy))
+    Ok((addressed::split_key(key)?, copy))
 }
 
 impl State {

@@ -93,19 +93,18 @@ impl State {
         })
     }
 
-    /// The first offset from `wanted` on that is neither removed nor addressed to another group.
+    /// The first offset from `wanted` on that is neither removed, nor in a gap, nor addressed to another group.
     pub fn next_for_group(
         &self,
         group: &str,
         (id, row): (PartitionId, &Partition),
         wanted: Offset,
     ) -> Offset {
-        let first = wanted.max(row.log_start());
-        let skipped = self
-            .addressed_from(id, first)
-            .zip(first.0..)
-            .take_while(|((offset, to), next)| offset.0 == *next && *to != group);
-        Offset(first.0 + skipped.count() as u64)
+        let mut next = self.skip_gap(id, wanted.max(row.log_start()));
+        while self.addressed.get(&(id, next)).is_some_and(|to| &**to != group) {
+            next = self.skip_gap(id, Offset(next.0 + 1));
+        }
+        next
     }
 
     /// The backlog of a group that has consumed everything up to `done` and holds `lease`.
@@ -120,7 +119,11 @@ impl State {
         let first = self.next_for_group(group, (id, row), wanted);
         let count_below = |end: Offset| {
             let addressed = self.addressed_from(id, first).take_while(|(offset, _)| *offset < end);
-            end.0.saturating_sub(first.0) - addressed.filter(|(_, to)| *to != group).count() as u64
+            let for_others =
+                addressed.filter(|(offset, to)| *to != group && !self.is_gap(id, *offset));
+            end.0.saturating_sub(first.0)
+                - self.gap_count(id, first..end)
+                - for_others.count() as u64
         };
         let pending = count_below(row.next_offset());
         let leased = lease.map_or(0, |lease| count_below(Offset(lease.batch_end.0 + 1)));
@@ -194,7 +197,10 @@ impl State {
         }
         let unread = || self.group_backlog(QUEUE_MODE, (id, row), -1, None);
         let GroupBacklog { pending, processing, first } = named.or(unnamed).unwrap_or_else(unread);
-        (PartitionCounts { total: row.retained_count(), pending, processing, consumed }, first)
+        (
+            PartitionCounts { total: self.message_count(id, row), pending, processing, consumed },
+            first,
+        )
     }
 }
 

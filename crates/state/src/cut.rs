@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_model::Flag;
+use queen_model::{Flag, OpenTransactionId};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 use roaring::RoaringTreemap;
 
@@ -14,7 +14,7 @@ use crate::cursor::GroupNumber;
 use crate::ephemeral::{self, EphemeralName};
 use crate::kv::{Keyed, KvName};
 use crate::partition::QueueNumber;
-use crate::{Keyspace, addressed, copies, flags, passed, rows};
+use crate::{Keyspace, addressed, copies, flags, gaps, passed, rows, transactions};
 
 /// One stored row by its identity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +26,9 @@ pub(crate) enum RowKey {
     Addressed(PartitionId, Offset),
     Passed(PartitionId, GroupNumber),
     Copy(PartitionId, Offset),
+    Gaps(PartitionId, Offset),
+    Uncommitted(PartitionId, Offset),
+    Transaction(OpenTransactionId),
     Dead(PartitionId, Uuid),
     Keyed(Keyed, KvName),
     Ephemeral(EphemeralName),
@@ -43,6 +46,13 @@ impl RowKey {
             Self::Addressed(id, offset) => (Keyspace::Cursors, addressed::key(id, offset)),
             Self::Passed(id, group) => (Keyspace::Cursors, passed::key(id, group)),
             Self::Copy(id, original) => (Keyspace::Cursors, copies::key(id, original)),
+            Self::Gaps(id, block) => {
+                (Keyspace::Cursors, addressed::key_with(id, block, gaps::KEY_SUFFIX))
+            }
+            Self::Uncommitted(id, first) => {
+                (Keyspace::Cursors, addressed::key_with(id, first, transactions::RUN_SUFFIX))
+            }
+            Self::Transaction(id) => (Keyspace::Cursors, transactions::key(id)),
             Self::Cursor(id, group) => {
                 (Keyspace::Cursors, rows::key_partition(id, &rows::key_u32(group.0.get(), None)))
             }

@@ -3,6 +3,7 @@
 use queen_model::{DlqInsert, EphemeralSet, KvPut};
 use queen_record::ids::PartitionId;
 
+use crate::addressed::has_suffix;
 use crate::cursor::Cursor;
 use crate::ephemeral;
 use crate::flags;
@@ -10,6 +11,7 @@ use crate::keyspace::Keyspace;
 use crate::rows::{self, RowError};
 use crate::streams;
 use crate::tables::{LOGS_KEY, SCALARS_KEY};
+use crate::{gaps, transactions};
 
 /// The value of one field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +66,29 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
                 partition_of(id),
                 ("offset", number(original.0)),
                 ("copyOffset", number(copy.offset.0)),
+            ])
+        }
+        Keyspace::Cursors if has_suffix(key, gaps::KEY_SUFFIX) => {
+            let ((id, block), bitmap) = gaps::from_row(key, row)?;
+            Ok(vec![partition_of(id), ("offset", number(block.0)), ("gaps", number(bitmap.len()))])
+        }
+        Keyspace::Cursors if has_suffix(key, transactions::RUN_SUFFIX) => {
+            let ((id, first), (end, transaction)) = transactions::run_from_row(key, row)?;
+            Ok(vec![
+                partition_of(id),
+                ("offset", number(first.0)),
+                ("end", number(end.0)),
+                ("transaction", number(transaction.0)),
+            ])
+        }
+        Keyspace::Cursors if has_suffix(key, transactions::TRANSACTION_SUFFIX) => {
+            let (id, open) = transactions::from_row(key, row)?;
+            Ok(vec![
+                ("transaction", number(id.0)),
+                ("tenant", text(open.tenant)),
+                ("owner", text(&open.owner)),
+                ("deadlineUs", number(open.deadline.0)),
+                ("positions", number(open.positions().len() as u64)),
             ])
         }
         Keyspace::Cursors => {

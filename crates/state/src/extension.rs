@@ -34,6 +34,7 @@ impl State {
             ExtensionEffect::SharedCopy { id, original, copy } => {
                 self.add_copy(*id, *original, *copy)
             }
+            ExtensionEffect::Transaction(id, effect) => self.apply_transaction(*id, effect),
             _ => Err("this build cannot apply the effect".to_owned()),
         }
     }
@@ -69,6 +70,9 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
             ("offset", number(original.0)),
             ("copyOffset", number(copy.offset.0)),
         ],
+        ExtensionEffect::Transaction(id, effect) => {
+            vec![("transaction", number(id.0)), ("change", text(format_args!("{effect:?}")))]
+        }
         _ => Vec::new(),
     }
 }

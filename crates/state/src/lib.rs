@@ -21,6 +21,7 @@ mod failures;
 #[doc(hidden)]
 pub mod fixtures;
 mod flags;
+mod gaps;
 mod keyspace;
 mod kv;
 mod letters;
@@ -37,6 +38,7 @@ mod streams;
 mod tables;
 mod tenants;
 mod timers;
+mod transactions;
 
 pub use apply::ApplyError;
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
@@ -60,3 +62,4 @@ pub use stored::{RowPlace, stored_again};
 pub use streams::{QUERY_KEY_BYTES_MAX, QueryView};
 pub use tables::State;
 pub use timers::TimerView;
+pub use transactions::OpenTransaction;

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 
+use queen_model::OpenTransactionId;
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::Keyspace;
@@ -14,7 +15,8 @@ use crate::kv::{Keyed, KvName};
 use crate::partition::QueueNumber;
 use crate::rows::{self, RowError};
 use crate::tables::State;
-use crate::{copies, letters, passed};
+use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
+use crate::{copies, gaps, letters, passed};
 
 /// A stored row as this build would store it: rows of an older version differ from it in their bytes only.
 ///
@@ -44,6 +46,15 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
         }
         Keyspace::Cursors if passed::is_key(key) => passed::row(&passed::from_row(key, value)?.1),
         Keyspace::Cursors if copies::is_key(key) => copies::row(&copies::from_row(key, value)?.1),
+        Keyspace::Cursors if addressed::has_suffix(key, gaps::KEY_SUFFIX) => {
+            gaps::row(&gaps::from_row(key, value)?.1)
+        }
+        Keyspace::Cursors if addressed::has_suffix(key, RUN_SUFFIX) => {
+            transactions::run_row(transactions::run_from_row(key, value)?.1)
+        }
+        Keyspace::Cursors if addressed::has_suffix(key, TRANSACTION_SUFFIX) => {
+            transactions::row(&transactions::from_row(key, value)?.1)
+        }
         Keyspace::Cursors => rows::cursor_row(&rows::cursor_from_row(value)?),
         Keyspace::Kv | Keyspace::Timers | Keyspace::Queries | Keyspace::QueryState => {
             let mut alone = State::new();
@@ -72,6 +83,8 @@ pub struct RowPlace {
     keyed: Option<(Keyed, KvName)>,
     /// Then declared ephemeral queues up to this one.
     ephemeral: Option<EphemeralName>,
+    /// Then open transactions up to this one.
+    transaction: Option<OpenTransactionId>,
     /// And then the switches, all at once.
     flags: bool,
 }
@@ -86,11 +99,14 @@ impl RowPlace {
             | RowKey::Addressed(id, _)
             | RowKey::Passed(id, _)
             | RowKey::Copy(id, _)
+            | RowKey::Gaps(id, _)
+            | RowKey::Uncommitted(id, _)
             | RowKey::Dead(id, _) => id.0 < self.partition,
             RowKey::Keyed(table, name) => {
                 self.keyed.as_ref().is_some_and(|(at, last)| (table, name) <= (at, last))
             }
             RowKey::Ephemeral(name) => self.ephemeral.as_ref().is_some_and(|last| name <= last),
+            RowKey::Transaction(id) => Some(*id) <= self.transaction,
             RowKey::Flag(_) => self.flags,
         }
     }
@@ -163,6 +179,13 @@ impl State {
                 return true;
             }
         }
+        for id in self.transactions.ids_above(place.transaction) {
+            place.transaction = Some(id);
+            any = true;
+            if show(RowKey::Transaction(id)) >= max {
+                return true;
+            }
+        }
         if !std::mem::replace(&mut place.flags, true) {
             for flag in self.flags.off() {
                 any = true;
@@ -201,6 +224,11 @@ impl State {
         }
         for (original, _) in self.shared_copies_from(id, Offset(0)) {
             shown = show(RowKey::Copy(id, original));
+        }
+        let runs = self.uncommitted_in(id, Offset(0)..Offset(u64::MAX));
+        for row in self.gap_rows(id).chain(runs.map(|(run, _)| RowKey::Uncommitted(id, run.start)))
+        {
+            shown = show(row);
         }
         let Some(queue) = self.queue_by_number(queue) else { return shown };
         for group in queue.groups.keys() {

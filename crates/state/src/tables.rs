@@ -18,7 +18,8 @@ use crate::partition::{Partition, PartitionTable, QueueNumber};
 use crate::queue::{Group, Queue};
 use crate::rows::{self, RowError, Scalars};
 use crate::streams::Streams;
-use crate::{Keyspace, addressed, copies, flags, letters, passed, rows::split_partition};
+use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX, Transactions};
+use crate::{Keyspace, addressed, copies, flags, gaps, letters, passed, rows::split_partition};
 
 /// What a row takes beside its value; all of a partition's.
 const ROW_BYTES: u64 = 100;
@@ -52,6 +53,9 @@ pub struct State {
     pub(crate) passed: BTreeMap<(PartitionId, GroupNumber), Box<[PassedRange]>>,
     /// The copies that all groups received, by the offset of the original.
     pub(crate) copies: BTreeMap<(PartitionId, Offset), SharedCopy>,
+    /// The retained offsets that have no message, by the first offset of each bitmap.
+    pub(crate) gaps: BTreeMap<(PartitionId, Offset), roaring::RoaringBitmap>,
+    pub(crate) transactions: Transactions,
     /// Deleted queues (no group) and deleted groups whose rows are still to be removed.
     pub(crate) garbage: BTreeSet<(QueueNumber, Option<GroupNumber>)>,
     pub(crate) kv: KvTable,
@@ -101,6 +105,8 @@ impl State {
             addressed: BTreeMap::new(),
             passed: BTreeMap::new(),
             copies: BTreeMap::new(),
+            gaps: BTreeMap::new(),
+            transactions: Transactions::default(),
             garbage: BTreeSet::new(),
             kv: KvTable::default(),
             timers: KvTable::default(),
@@ -379,6 +385,9 @@ impl State {
                 self.passed.get(&(id, group)).map(|ranges| passed::row(ranges))
             }
             RowKey::Copy(id, original) => self.copies.get(&(id, original)).map(copies::row),
+            RowKey::Gaps(id, block) => self.gaps.get(&(id, block)).map(gaps::row),
+            RowKey::Uncommitted(id, first) => self.transactions.run_row(id, first),
+            RowKey::Transaction(id) => self.transactions.row(id),
             RowKey::Cursor(id, group) => self.cursors.get(&(id, group)).map(rows::cursor_row),
             RowKey::Dead(id, letter) => {
                 let entry = self.letter_entry(id, letter)?;
@@ -433,6 +442,18 @@ impl State {
             Keyspace::Cursors if copies::is_key(key) => {
                 self.copies.extend([copies::from_row(key, value)?]);
                 Ok(())
+            }
+            Keyspace::Cursors if addressed::has_suffix(key, gaps::KEY_SUFFIX) => {
+                self.gaps.extend([gaps::from_row(key, value)?]);
+                Ok(())
+            }
+            Keyspace::Cursors if addressed::has_suffix(key, RUN_SUFFIX) => {
+                transactions::run_from_row(key, value)
+                    .map(|(key, run)| self.transactions.insert_run(key, run))
+            }
+            Keyspace::Cursors if addressed::has_suffix(key, TRANSACTION_SUFFIX) => {
+                transactions::from_row(key, value)
+                    .map(|(id, open)| self.transactions.insert(id, open))
             }
             Keyspace::Cursors => self.load_cursor(key, value),
             Keyspace::DeadLetters => self.load_dead_letter(key, value),

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use queen_model::{Effect, Entry};
+use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, TransactionEffect};
 use queen_record::hash::queue_id;
 use queen_record::ids::{PartitionId, QueueId};
 use queen_state::State;
@@ -98,6 +98,14 @@ impl Arrivals {
                 Effect::PartitionCreate(create) => {
                     let queue = queue_id(create.tenant, &create.queue);
                     table.wake(&Watched::Name(queue, (&*create.partition).into()));
+                }
+                Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Transaction(
+                    _,
+                    TransactionEffect::End { partitions, .. },
+                ))) => {
+                    for id in partitions {
+                        table.wake(&Watched::Partition(*id));
+                    }
                 }
                 // What was waited for may never come.
                 Effect::QueueDelete { .. } | Effect::PartitionDelete { .. } => table.wake_all(),

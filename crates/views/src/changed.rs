@@ -7,8 +7,9 @@ use std::ops::ControlFlow;
 
 use queen_api::{Changed, ChangedError, ChangedPage, ChangedPartition, ChangedQuery, escaped_len};
 use queen_record::hash::checksum;
-use queen_record::ids::{PartitionId, Tenant, Uuid};
+use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
+use super::fetch::readable_bounds;
 use super::walk::{self, At, Target, Walked};
 use crate::Views;
 
@@ -32,7 +33,12 @@ struct Room {
 /// One page per question.
 pub fn changed(views: &Views, tenant: Tenant, queries: &[ChangedQuery]) -> Changed {
     // Read first: whatever is applied after this is younger, and whatever is not younger is seen below.
-    let safe_time = views.state.read().max_created();
+    let safe_time = {
+        // The messages of an open transaction appear later, with the times of their appends.
+        let state = views.state.read();
+        let open = state.open_transactions().filter(|open| open.tenant == tenant);
+        open.map(|open| Micros(open.started.0 - 1)).fold(state.max_created(), Micros::min)
+    };
     let mut left = Room { visits: VISITS_MAX, rows: ROWS_MAX, bytes: BYTES_MAX };
     let mut pages = Vec::with_capacity(queries.len());
     for (done, query) in queries.iter().enumerate() {
@@ -100,7 +106,7 @@ fn row(at: At<'_>) -> ChangedPartition {
     ChangedPartition {
         name: at.name().to_owned(),
         uuid: row.uuid,
-        last_offset: row.last_offset,
+        last_offset: readable_bounds(at.state, at.id, row).high_watermark.cast_signed() - 1,
         log_start: row.log_start().0,
         last_write: row.last_created,
     }

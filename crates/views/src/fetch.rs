@@ -4,7 +4,7 @@
 
 use queen_api::{
     Bounds, CallError, FetchEntry, FetchError, FetchRequest, Fetched, Message, OffsetFound,
-    OffsetQuery, escaped_len,
+    OffsetQuery, Readable, escaped_len,
 };
 use queen_qlog::ReadLimit;
 use queen_record::hash::queue_id;
@@ -153,6 +153,10 @@ impl Fetch {
         let log = qlog.log_of(queue_id(self.tenant, &reading.entry.queue), Some(id));
         let end = reading.answer.bounds.high_watermark;
         while reading.next < end && !reading.full && !self.room.is_spent() {
+            reading.next = views.state.read().skip_gap(id, Offset(reading.next)).0;
+            if reading.next >= end {
+                break;
+            }
             let room = MESSAGES_MAX.saturating_sub(reading.answer.messages.len()) as u64;
             let limit = if reading.damage_ahead {
                 ReadLimit { messages: 1, bytes: 1 }
@@ -197,9 +201,12 @@ impl Fetch {
                 if used < raw_len / 2 {
                     taken.iter_mut().for_each(detach);
                 }
-                if reading.full || self.room.is_spent() {
+                // Retention drops the gaps below the log start, so what was read there may have been aborted.
+                if !reading.is_within_log(views, id, first) || reading.full || self.room.is_spent()
+                {
                     break;
                 }
+                reading.next = reading.next.max(end.min(record.base.0 + u64::from(record.count)));
             }
         }
         Ok(())
@@ -217,14 +224,26 @@ impl Reading {
         // Another partition of that name begins anew: what was read is of the one before.
         self.full |= !self.answer.messages.is_empty() && self.id != id;
         self.id = id;
-        let row = id.and_then(|id| state.partition(id));
-        let Some(row) = row else { return };
-        let bounds = bounds(row);
+        let Some((id, row)) = id.and_then(|id| Some((id, state.partition(id)?))) else { return };
+        let bounds = readable_bounds(state, id, row);
         self.answer.bounds = bounds;
         let is_new = self.answer.messages.is_empty();
-        if is_new && !(bounds.log_start..=bounds.high_watermark).contains(&self.next) {
+        if is_new && !(bounds.log_start..=row.next_offset().0).contains(&self.next) {
             self.fail(FetchError::OffsetOutOfRange, bounds);
         }
+        self.full |= self.next < bounds.log_start;
+    }
+
+    /// Ends the entry without the messages from the place `first` on, if retention has removed one of them meanwhile.
+    fn is_within_log(&mut self, views: &Views, id: PartitionId, first: usize) -> bool {
+        let Some(message) = self.answer.messages.get(first) else { return true };
+        let is_within =
+            views.state.read().partition(id).is_some_and(|row| row.log_start() <= message.offset);
+        if !is_within {
+            self.answer.messages.truncate(first);
+            self.full = true;
+        }
+        is_within
     }
 
     /// What was read stands; whoever goes on from there is told.
@@ -249,8 +268,8 @@ impl Reading {
             self.full = true;
             return false;
         }
+        self.next = message.offset.0 + 1;
         self.answer.messages.push(message);
-        self.next += 1;
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
         room.bytes = room.bytes.saturating_sub(bytes);
         room.held = room.held.saturating_sub(held);
@@ -264,15 +283,42 @@ fn bounds(row: &queen_state::Partition) -> Bounds {
     Bounds { log_start: row.log_start().0, high_watermark: row.next_offset().0 }
 }
 
-/// The bounds of the partitions whose names are these numbers.
+/// The bounds with the end behind the last message that can be read, so that a reader reaches it.
+pub(crate) fn readable_bounds(
+    state: &State,
+    id: PartitionId,
+    row: &queen_state::Partition,
+) -> Bounds {
+    Bounds { high_watermark: state.skip_gap_back(id, state.stable_end(id, row)).0, ..bounds(row) }
+}
+
+/// The bounds of the partitions whose names are these numbers, gaps and uncommitted messages included.
 pub fn numbered_bounds(views: &Views, tenant: Tenant, queue: &str, numbers: &[i32]) -> Vec<Bounds> {
-    let mut all = Vec::with_capacity(numbers.len());
-    for numbers in numbers.chunks(ENTRIES_PER_HOLD) {
+    let readers: Vec<_> = numbers.iter().map(|number| (*number, 0)).collect();
+    numbered_readable(views, tenant, queue, &readers).into_iter().map(|it| it.bounds).collect()
+}
+
+/// What readers find in such partitions. Each item is a number and the reader's offset.
+pub fn numbered_readable(
+    views: &Views,
+    tenant: Tenant,
+    queue: &str,
+    readers: &[(i32, u64)],
+) -> Vec<Readable> {
+    let mut all = Vec::with_capacity(readers.len());
+    for readers in readers.chunks(ENTRIES_PER_HOLD) {
         let state = views.state.read();
         let queue = state.queue(tenant, queue);
-        let row =
-            |number: &i32| state.partition(state.partition_named(queue?, &number.to_string())?);
-        all.extend(numbers.iter().map(|number| row(number).map(bounds).unwrap_or_default()));
+        let readable = |&(number, offset): &(i32, u64)| {
+            let id = state.partition_named(queue?, &number.to_string())?;
+            let row = state.partition(id)?;
+            Some(Readable::new(
+                bounds(row),
+                state.stable_end(id, row).0,
+                state.skip_gap(id, Offset(offset)).0,
+            ))
+        };
+        all.extend(readers.iter().map(|reader| readable(reader).unwrap_or_default()));
     }
     all
 }
@@ -295,7 +341,7 @@ fn offset(views: &Views, tenant: Tenant, query: &OffsetQuery) -> Result<OffsetFo
         };
         let id = state.partition_named(queue, &query.partition);
         match id.and_then(|id| Some((id, state.partition(id)?))) {
-            Some((id, row)) => (id, bounds(row), row.last_created),
+            Some((id, row)) => (id, readable_bounds(&state, id, row), row.last_created),
             None => return Ok(OffsetFound::default()),
         }
     };
@@ -314,6 +360,11 @@ fn offset(views: &Views, tenant: Tenant, query: &OffsetQuery) -> Result<OffsetFo
         let start =
             |place: queen_qlog::Place| (place.base.max(Offset(bounds.log_start)), place.created);
         found = place.map(start);
+    }
+    let present = found.map(|(offset, _)| views.state.read().skip_gap(id, offset));
+    if let Some(next) = present.filter(|next| found.is_some_and(|(offset, _)| offset < *next)) {
+        let place = qlog.place_of(log, id, next).map_err(|error| views.damaged_read(error))?;
+        found = place.map(|place| (next, place.created));
     }
     let found = found.filter(|(offset, _)| offset.0 < bounds.high_watermark);
     let found: Option<(u64, Micros)> = found.map(|(offset, created)| (offset.0, created));

@@ -1,8 +1,8 @@
 //! Explains why the backlog of a partition is not being consumed.
 
 use queen_api::{CallError, LagReason, LaggingCursor, Limited, PartitionLag, PartitionLagQuery};
-use queen_record::ids::Micros;
-use queen_state::{Cursor, Queue};
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::{Cursor, Queue, State};
 
 use crate::{Views, lagging};
 
@@ -38,6 +38,8 @@ fn explain(views: &Views, query: &PartitionLagQuery, row: LaggingCursor) -> Opti
         LagReason::Held
     } else if queue.pauses.covers(&row.group, Some(&row.partition)) {
         LagReason::Paused
+    } else if let Some(deadline) = blocking_deadline(&state, id, &row.group, cursor) {
+        LagReason::OpenTransaction(deadline)
     } else if let Some(at) = retry.and_then(|retry| retry.not_before).filter(|at| *at > now) {
         LagReason::Backoff(at)
     } else if let Some(at) = Some(deliverable_at(queue, row.oldest)).filter(|at| *at > now) {
@@ -57,6 +59,19 @@ fn explain(views: &Views, query: &PartitionLagQuery, row: LaggingCursor) -> Opti
         redeliveries: deliveries.saturating_sub(1),
         last_poll,
     })
+}
+
+/// The deadline of the open transaction that keeps a group from its next message.
+fn blocking_deadline(
+    state: &State,
+    id: PartitionId,
+    group: &str,
+    cursor: Option<&Cursor>,
+) -> Option<Micros> {
+    let row = state.partition(id)?;
+    let next = state.next_for_group(group, (id, row), cursor.map_or(Offset(0), Cursor::wanted));
+    let (_, transaction) = state.uncommitted_in(id, row.log_start()..Offset(next.0 + 1)).next()?;
+    Some(state.open_transaction(transaction)?.deadline)
 }
 
 fn deliverable_at(queue: &Queue, appended: Micros) -> Micros {

@@ -38,6 +38,7 @@ pub(crate) fn is_retained(views: &Views, id: PartitionId, offset: u64) -> bool {
     let state = views.state.read();
     let row = state.partition(id);
     row.is_some_and(|row| (row.log_start().0..row.next_offset().0).contains(&offset))
+        && !state.is_gap(id, Offset(offset))
 }
 
 /// The message at one offset; `None` when the log has nothing from there on.
@@ -70,7 +71,7 @@ pub(crate) fn record_at(
 }
 
 /// Hands the messages of a record that lie in `offsets` to `take`, until it says no; returns the bytes of the buffer that
-/// they are slices of.
+/// they are slices of. Gaps and uncommitted messages are left out.
 pub(crate) fn messages_of(
     views: &Views,
     id: PartitionId,
@@ -84,13 +85,18 @@ pub(crate) fn messages_of(
     let frames = frames_of(record).ok_or_else(|| broken(record.base.0))?;
     let (hashes, _) = record.hashes.as_chunks::<16>();
     let mut walk = Frames::new(&frames);
+    let all = record.base..Offset(record.base.0 + hashes.len() as u64);
+    let mut hidden: Vec<_> = views.state.read().hidden_in(id, all).collect();
+    hidden.sort_unstable_by_key(|range| range.start);
+    let mut hidden = hidden.into_iter().peekable();
     for (frame, hash) in (0..).zip(hashes) {
         let offset = record.base.0 + frame;
         if offset >= offsets.end {
             break;
         }
         let found = walk.next().and_then(Result::ok).ok_or_else(|| broken(offset))?;
-        if offset < offsets.start {
+        while hidden.next_if(|range| range.end.0 <= offset).is_some() {}
+        if offset < offsets.start || hidden.peek().is_some_and(|range| range.start.0 <= offset) {
             continue;
         }
         let mut message = message_of(Offset(offset), &frames, &found, record.created);

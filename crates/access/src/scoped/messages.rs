@@ -112,6 +112,9 @@ impl<A: Api> Scoped<'_, A> {
         mut transaction: CommitRequest<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, Error> {
+        if transaction.step.is_some() && self.grants.is_some() {
+            return Err(Forbidden("no grant covers an open transaction".to_owned()).into());
+        }
         let CommitRequest { tenant, acks, pushes, positions, kv, timers, .. } = &mut transaction;
         self.number_acks(*tenant, acks.iter_mut().map(|ack| &mut ack.item));
         self.check_acks(*tenant, acks.iter_mut().map(|ack| (&*ack.group, &mut ack.item)))?;

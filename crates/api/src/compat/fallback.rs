@@ -47,8 +47,20 @@ pub(crate) async fn commit(
     request: CommitRequest<'_>,
     deadline: Duration,
 ) -> Result<TransactionAnswer, CallError> {
-    let CommitRequest { tenant, acks, pushes, positions, kv, timers, request, idempotency_key } =
-        request;
+    let CommitRequest {
+        tenant,
+        acks,
+        pushes,
+        positions,
+        kv,
+        timers,
+        request,
+        idempotency_key,
+        step,
+    } = request;
+    if step.is_some() {
+        return Err(unsupported("open transactions"));
+    }
     if idempotency_key.is_some() {
         return Err(unsupported("idempotency keys"));
     }

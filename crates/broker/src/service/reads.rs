@@ -253,6 +253,27 @@ impl Reads for Broker {
         views::numbered_bounds(&self.shared.views, tenant, queue, numbers)
     }
 
+    fn numbered_readable(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        readers: &[(i32, u64)],
+    ) -> Vec<queen_api::Readable> {
+        views::numbered_readable(&self.shared.views, tenant, queue, readers)
+    }
+
+    fn is_transaction_open(&self, tenant: Tenant, id: queen_model::OpenTransactionId) -> bool {
+        self.shared.state.read().open_transaction(id).is_some_and(|open| open.tenant == tenant)
+    }
+
+    fn open_transactions(
+        &self,
+        tenant: Tenant,
+        query: queen_api::OpenTransactionQuery<'_>,
+    ) -> Vec<queen_api::OpenTransactionView> {
+        views::open_transactions(&self.shared.views, tenant, query)
+    }
+
     fn kafka_row(&self, tenant: Tenant, key: &str) -> Option<queen_api::KvRead> {
         let (now, state) = (self.shared.clock.now(), self.shared.state.read());
         let row = state.kv(tenant, queen_api::kafka::NAMESPACE, key)?;

@@ -9,6 +9,7 @@ use queen_model::{Lease, PassReason};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash, Uuid};
 use queen_state::{Partition, State};
 
+use super::addressed::is_interrupted;
 use super::poison::max_deliveries;
 use super::retention::pass_removed;
 use super::{Engine, EngineGroup, PartKey, QUEUE_MODE};
@@ -217,6 +218,7 @@ impl Engine {
         let row = state.partition(key.0).filter(|_| !overlay.is_partition_gone(key.0))?;
         let keeps_back = request.queue.delay_us > 0 || request.queue.window_us > 0;
         if row.next_offset() != first
+            || state.stable_end(key.0, row) != first
             || keeps_back
             || request.conflates
             || self.held.contains_key(&key)
@@ -344,9 +346,14 @@ impl Engine {
             return Readiness::Idle;
         }
         let wanted = self.skip_addressed(state, key, wanted, request.now);
-        let available = row.next_offset().0.saturating_sub(wanted.0);
-        if available == 0 {
+        if wanted >= row.next_offset() {
             self.pass_to_end(key, row);
+            return Readiness::Idle;
+        }
+        // The end of a transaction offers the partition again.
+        let end = state.stable_end(key.0, row);
+        let available = end.0.saturating_sub(wanted.0);
+        if available == 0 {
             return Readiness::Idle;
         }
         if self.is_stopped(state, row, key) {
@@ -360,7 +367,7 @@ impl Engine {
             return waits;
         }
         if let Some(time) = since
-            && (request.conflates || state.addressed_from(key.0, Offset(0)).next().is_some())
+            && (request.conflates || is_interrupted(state, key.0))
         {
             // Where the batch must end depends on where it starts.
             return Readiness::Probe(ClaimFrom::Time(time));
@@ -369,8 +376,7 @@ impl Engine {
             self.before_addressed(state, key, wanted, available.min(request.messages_max.into()));
         let from = match since {
             since if request.conflates => {
-                let last = Offset(u64::try_from(row.last_offset).unwrap_or(0));
-                ClaimFrom::Newest { wanted, last: self.newest_for_group(state, key, last), since }
+                ClaimFrom::Newest { wanted, last: self.newest_for_group(state, key, end), since }
             }
             Some(time) => ClaimFrom::Time(time),
             None => ClaimFrom::Offset(wanted),
@@ -405,8 +411,13 @@ impl Engine {
             return Taken::Lost;
         };
         part.reserved = None;
-        if delivered.first < log_start && !delivered.hashes.is_empty() {
-            // Removed while it was read: the rest is claimed anew.
+        // A read from a time has no fixed end, so it may have reached messages that were appended after the claim.
+        let is_unbounded =
+            matches!(claim.from, ClaimFrom::Time(_)) && part.probe_window_us.is_none();
+        if !delivered.hashes.is_empty()
+            && (delivered.first < log_start || is_unbounded && is_interrupted(state, key.0))
+        {
+            // The partition changed while it was read: it is claimed anew.
             self.unload_if_idle(key);
             self.offer_rest(state, key);
             return Taken::Nothing;

@@ -46,6 +46,7 @@ impl State {
             if let Some(queue) = self.queue_mut(queue) {
                 queue.retained_bytes -= freed;
             }
+            self.drop_gaps_below(moved.id, moved.log_start);
             self.drop_passed_below(moved.id, moved.log_start);
             self.prune_copies(moved.id, Offset(0)..moved.log_start);
         }

@@ -1,0 +1,72 @@
+//! Transactions that stay open over several calls, and what they hide from readers. They need cluster version 8.
+
+use std::time::Duration;
+
+use queen_model::OpenTransactionId;
+use queen_record::ids::Micros;
+
+use crate::Bounds;
+
+/// What a [`CommitRequest`](crate::CommitRequest) does to an open transaction. A step that does not apply rolls the request back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TransactionStep {
+    /// Opens it under a name for operators. The leader aborts it after the timeout.
+    Begin(String, Duration),
+    /// The request's pushes stay uncommitted, and its positions wait for the commit. A repeated push is a duplicate, not a rollback.
+    Add,
+    /// Commits everything that was added.
+    Commit,
+    /// Discards it, if it is still open.
+    Abort,
+}
+
+/// Selects open transactions, and the places that are listed for each.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum OpenTransactionQuery<'a> {
+    /// One transaction, with the first offset of each partition that it has written.
+    Id(OpenTransactionId),
+    /// Those that have written this queue and partition, with their first offset there.
+    Partition(&'a str, &'a str),
+    /// Those that have staged positions for this group, with those positions.
+    Group(&'a str),
+}
+
+/// An open transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OpenTransactionView {
+    /// The name that its client gave.
+    pub owner: String,
+    /// When it was opened.
+    pub started: Micros,
+    /// Queue, partition and offset, as the query says.
+    pub places: Vec<(String, String, Option<u64>)>,
+}
+
+impl OpenTransactionView {
+    /// The arguments are the fields of the same names.
+    pub fn new(owner: String, started: Micros, places: Vec<(String, String, Option<u64>)>) -> Self {
+        Self { owner, started, places }
+    }
+}
+
+/// What a reader at some offset finds in a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Readable {
+    /// The retained offsets, gaps and uncommitted messages included.
+    pub bounds: Bounds,
+    /// The first uncommitted offset, or the high watermark.
+    pub stable_end: u64,
+    /// The reader's offset, or the end of the gap that it is in.
+    pub next: u64,
+}
+
+impl Readable {
+    /// The arguments are the fields of the same names.
+    pub fn new(bounds: Bounds, stable_end: u64, next: u64) -> Self {
+        Self { bounds, stable_end, next }
+    }
+}
