@@ -107,14 +107,30 @@ def take(client: Consumer, count: int) -> list[Message]:
 
 def read_all(bootstrap: str, topic: str, **options: Any) -> list[Message]:
     """Every record that the topic has now."""
-    with consumer(bootstrap, **options) as client:
+    with consumer(bootstrap, enable_partition_eof=True, **options) as client:
         metadata = client.list_topics(topic, TIMEOUT).topics[topic]
         if metadata.error:
             raise KafkaException(metadata.error)
         partitions = [TopicPartition(topic, number, OFFSET_BEGINNING) for number in metadata.partitions]
-        bounds = [client.get_watermark_offsets(partition, TIMEOUT) for partition in partitions]
+        ends = {it.partition: client.get_watermark_offsets(it, TIMEOUT) for it in partitions}
+        unread = {number for number, (low, high) in ends.items() if low < high}
         client.assign(partitions)
-        return take(client, sum(high - low for low, high in bounds))
+        messages: list[Message] = []
+
+        def fill() -> bool:
+            """Offsets have gaps, so the number of records is not known."""
+            while unread and (message := client.poll(0.05)) is not None:
+                error = message.error()
+                if error is None:
+                    messages.append(message)
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    unread.discard(message.partition() or 0)
+                else:
+                    raise KafkaException(error)
+            return not unread
+
+        until(fill)
+        return messages
 
 
 def values(messages: Iterable[Message]) -> list[Any]:

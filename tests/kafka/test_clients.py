@@ -85,7 +85,7 @@ def test_a_transaction_stores_records_and_offsets_only_if_it_commits(broker):
             client.send_offsets_to_transaction([TopicPartition(source, 0, offset)], group.consumer_group_metadata(), TIMEOUT)
 
         stage(b"committed", 1)
-        assert read_all(broker.bootstrap, sink, isolation_level="read_uncommitted") == []
+        assert read_all(broker.bootstrap, sink) == []
         client.commit_transaction(TIMEOUT)
         stage(b"aborted", 2)
         client.abort_transaction(TIMEOUT)

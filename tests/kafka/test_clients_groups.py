@@ -151,7 +151,7 @@ def test_the_timeout_aborts_a_transaction_and_fences_its_producer(broker):
     assert values(read_all(broker.bootstrap, topic)) == [b"input"]
 
 
-def test_a_kill_loses_an_open_transaction_whole(tmp_path):
+def test_an_open_transaction_survives_a_kill(tmp_path):
     with Node(tmp_path) as node:
         topic = create_topic(node.start().bootstrap)
         client = transactional(node.bootstrap, "payments")
@@ -159,11 +159,11 @@ def test_a_kill_loses_an_open_transaction_whole(tmp_path):
         send(client, topic, [b"committed"])
         client.commit_transaction(TIMEOUT)
         client.begin_transaction()
-        send(client, topic, [b"lost"])
+        assert send(client, topic, [b"open"]) == [1]
         node.kill()
         node.start()
-        assert error_code(lambda: client.commit_transaction(TIMEOUT)) == KafkaError.INVALID_TXN_STATE
-        assert values(read_all(node.bootstrap, topic)) == [b"committed"]
+        client.commit_transaction(TIMEOUT)
+        assert values(read_all(node.bootstrap, topic)) == [b"committed", b"open"]
 
 
 def test_http_listings_show_topics_and_members(broker):

@@ -326,7 +326,7 @@ def test_a_batch_behind_a_rejected_one_is_a_gap(client, topic):
 def test_a_transaction_is_invisible_until_its_commit(client, topic):
     client.produce(topic, GOOD, 2)
     producer = Transactional(client, topic)
-    assert producer.produce(topic, 0, b"not added") == 48
+    assert producer.produce(topic, 0, b"not open") == 48
     assert producer.add(topic, [0, 1]) == 0
     assert [producer.produce(topic, 0, b"a", b"b") for _ in range(2)] == [0, 0]
     assert producer.produce(topic, 3, b"gap") == 45
@@ -386,7 +386,7 @@ def test_the_timeout_fences_a_producer(client, topic):
     assert client.values(topic) == []
 
 
-def test_a_kill_keeps_what_was_acknowledged_and_loses_what_was_open(node, client, topic):
+def test_a_kill_keeps_what_was_acknowledged(node, client, topic):
     data = [batch(b"a", b"b", sequence=(7, 0, first)) for first in (0, 2, 4)]
     assert [client.produce(topic, it) for it in data[:2]] == [(0, 0), (0, 2)]
     done, lost, member = Transactional(client, next(NAMES)), Transactional(client, next(NAMES)), client.join(topic)
@@ -399,8 +399,7 @@ def test_a_kill_keeps_what_was_acknowledged_and_loses_what_was_open(node, client
         assert [client.produce(topic, it) for it in data] == [(0, 0), (0, 2), (0, 4)]
         assert client.values(topic) == [b"a", b"b"] * 3
         assert done.end() == 0
-        assert (lost.add(topic, [1]), lost.produce(topic, 1, b"more", index=1), lost.end()) == (48, 48, 48)
-        assert lost.end(commit=False) == 0
+        assert (lost.add(topic, [1]), lost.produce(topic, 1, b"more", index=1), lost.end(commit=False)) == (0, 0, 0)
         assert client.values(topic, 1) == [b"done"]
         assert client.call("Heartbeat", **member)["error"] == 25
         assert client.committed(topic, topic, require_stable=True) == [(0, 1)]

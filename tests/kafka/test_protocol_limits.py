@@ -318,31 +318,13 @@ def test_number_of_groups(client):
     assert len(client.call("ListGroups")["groups"]) == 10_000
 
 
-def test_size_of_a_transaction(client):
-    topic, producer = client.create("wide", 1001), Transactional(client, "id")
-    assert (producer.add(topic, range(1000)), producer.add(topic, [1000])) == (0, 44)
-    assert [producer.produce(topic, first, bytes(MIB), attributes=GZIP) for first in range(6)] == [0] * 5 + [10]
-    assert producer.produce(topic, 0, *[b""] * 49_995, index=1, attributes=GZIP) == 10
-    assert (producer.end(commit=False), producer.add(topic, [2])) == (0, 0)
-    assert producer.produce(topic, 0, *[b""] * 50_000, index=2, attributes=GZIP) == 0
-    assert producer.produce(topic, 50_000, b"", index=2) == 10
-    assert producer.end() == 0
-    assert [client.offset(topic, index=index) for index in range(3)] == [0, 0, 50_000]
-
-
-def test_memory_of_all_transactions(connect):
-    data, staged = gzip.compress(Record(bytes(5 * MIB)).encode(0, 0)), []
-
-    def stage(producer):
+def test_a_transaction_takes_no_memory_for_its_records(connect):
+    data = gzip.compress(Record(bytes(5 * MIB)).encode(0, 0))
+    producers = [Transactional(connect(), f"id{number}") for number in range(40)]
+    for producer in producers:
         whole = raw_batch(data, 1, GZIP | TRANSACTIONAL, (producer.producer, producer.epoch, 0))
-        return producer.add(TOPIC) or producer.client.produce(TOPIC, whole, transactional_id=producer.name)[0]
-
-    while (code := stage(producer := Transactional(connect(), f"id{len(staged)}"))) == 0 and len(staged) < 40:
-        staged.append(producer)
-    assert code == 7
-    assert staged[0].end() == 0
-    producer.client = connect()
-    assert (stage(producer), producer.end(), producer.client.offset(TOPIC)) == (0, 0, 2)
+        assert (producer.add(TOPIC), producer.client.produce(TOPIC, whole, transactional_id=producer.name)[0]) == (0, 0)
+    assert [producer.end() for producer in producers] == [0] * 40
 
 
 def test_number_of_open_transactions(connect):
@@ -352,9 +334,10 @@ def test_number_of_open_transactions(connect):
     clients = [connect() for _ in range(20)]
     with ThreadPoolExecutor(20) as pool:
         assert list(pool.map(begin, clients, [range(first, 10_000, 20) for first in range(20)])) == [[0] * 500] * 20
-    assert clients[0].call("InitProducerId", transactional_id="one more")["error"] == 15
+    producer = Transactional(clients[0], "one more")
+    assert producer.add(TOPIC) == 15
     assert Transactional(clients[0], "id0").epoch == 1
-    assert clients[0].call("InitProducerId", transactional_id="one more")["error"] == 0
+    assert producer.add(TOPIC) == 0
 
 
 def test_the_oldest_sequences_are_forgotten(client):

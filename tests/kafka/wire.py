@@ -158,6 +158,23 @@ APIS = {
         "throttle:i32 resources:{ error:i16 message:str kind:i8 name:str }",
     ),
     "OffsetDelete": Api(47, 0, 0, NEVER, "group:str topics:{ name:str partitions:{ index:i32 } }", "error:i16 throttle:i32 " + ERRORS),
+    "DescribeProducers": Api(
+        61, 0, 0, 0,
+        "topics:{ name:str partitions:[i32] }",
+        """throttle:i32 topics:{ name:str partitions:{ index:i32 error:i16 message:str
+        producers:{ producer:i64 epoch:i32 sequence:i32 time:i64 coordinator_epoch:i32 open_from:i64 } } }""",
+    ),
+    "DescribeTransactions": Api(
+        65, 0, 0, 0,
+        "ids:[str]",
+        """throttle:i32 transactions:{ error:i16 id:str state:str timeout:i32 started:i64 producer:i64 epoch:i16
+        topics:{ name:str partitions:[i32] } }""",
+    ),
+    "ListTransactions": Api(
+        66, 0, 1, 0,
+        "states:[str] producers:[i64] duration:i64@1=-1",
+        "throttle:i32 error:i16 unknown_states:[str] transactions:{ id:str producer:i64 state:str }",
+    ),
 }  # fmt: skip
 
 
@@ -317,8 +334,10 @@ def records(data: bytes, check: bool = True) -> dict[int, Record]:
     while source.tell() < len(data):
         base, body = source.number("i64"), Reader(source.take(source.number("i32")))
         _, magic, crc, attributes, last, timestamp, *_, count = struct.unpack(">ibIhiqqqhii", body.take(49))
-        assert (magic, attributes, last) == (2, 0, count - 1)
+        assert magic == 2 and last >= count - 1
         assert not check or crc == crc32c(body.getvalue()[9:])
+        if attributes & CONTROL:
+            continue
         for _ in range(count):
             record = Reader(body.take(body.signed())[1:])
             time, offset, key, value = timestamp + record.signed(), base + record.signed(), record.nullable(), record.nullable()
@@ -416,7 +435,7 @@ class Client:
         """All values of a partition that fits one response."""
         [result] = partitions(self.call("Fetch", topics=one(topic, index=index), **fields))
         found = records(result["records"])
-        assert (result["error"], list(found)) == (0, list(range(result["end"])))
+        assert result["error"] == 0 and all(offset < result["stable"] for offset in found)
         return [record.value for record in found.values()]
 
     def offset(self, topic: str, time: int = -1, index: int = 0) -> int:
@@ -439,12 +458,13 @@ class Client:
 
 
 class Transactional:
-    """A transactional producer. Its methods return error codes."""
+    """A transactional producer. Its methods return error codes, and `offset` is the base offset of its last batch."""
 
     def __init__(self, client: Client, name: str, timeout: int = 60_000) -> None:
         issued = client.call("InitProducerId", transactional_id=name, timeout=timeout)
         assert issued["error"] == 0
         self.client, self.name, self.producer, self.epoch = client, name, issued["producer"], issued["epoch"]
+        self.offset = -1
 
     def call(self, name: str, version: int | None = None, **fields: Any) -> int:
         """The code, which must be the same for all partitions."""
@@ -458,7 +478,7 @@ class Transactional:
     def produce(self, topic: str, first: int, *values: bytes, index: int = 0, attributes: int = 0) -> int:
         data = batch(*values, attributes=TRANSACTIONAL | attributes, sequence=(self.producer, self.epoch, first))
         code, offset = self.client.produce(topic, data, index, transactional_id=self.name)
-        assert offset == -1
+        self.offset = offset
         return code
 
     def commit_offset(self, group: str, topic: str, offset: int, **member: Any) -> int:

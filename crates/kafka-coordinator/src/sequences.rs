@@ -126,6 +126,14 @@ impl<K: Ord + Clone> Sequences<K> {
         stream.next = sequence.first;
     }
 
+    /// The streams in a range of keys, each with its epoch and its last sequence number.
+    pub fn streams(
+        &self,
+        keys: std::ops::RangeInclusive<K>,
+    ) -> impl Iterator<Item = (&K, i16, i32)> {
+        self.streams.range(keys).map(|(key, stream)| (key, stream.epoch, stream.next - 1))
+    }
+
     /// Makes a producer unknown again, after a write that failed or whose outcome is unknown.
     pub fn forget(&mut self, key: &K) {
         if let Some(stream) = self.streams.remove(key) {

@@ -219,6 +219,9 @@ fn field<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
 pub struct Writer {
     out: Vec<u8>,
     count: i32,
+    /// The offset of the next record, relative to the first.
+    next: i32,
+    attributes: i16,
     /// The first and the highest.
     timestamps: Option<(i64, i64)>,
 }
@@ -228,11 +231,28 @@ impl Writer {
     pub fn new(capacity: usize) -> Self {
         let mut out = Vec::with_capacity(capacity);
         out.resize(HEADER_BYTES, 0);
-        Self { out, count: 0, timestamps: None }
+        Self { out, count: 0, next: 0, attributes: 0, timestamps: None }
+    }
+
+    /// A commit marker at `offset`. Consumers show nothing for it, and continue behind it.
+    pub fn marker(offset: i64, timestamp: i64) -> Vec<u8> {
+        // The key is a version and the type, and the value a version and the coordinator's epoch.
+        let (key, value) = (Some(Cow::from(&[0, 0, 0, 1][..])), Some(Cow::from(&[0; 6][..])));
+        let record = Record { key, value, headers: Vec::new(), timestamp: Some(timestamp) };
+        let mut writer =
+            Self { attributes: TRANSACTIONAL | CONTROL, ..Self::new(2 * HEADER_BYTES) };
+        writer.push(&record, usize::MAX);
+        writer.finish(offset, Some(Sequence { producer: 0, epoch: 0, first: -1 }))
     }
 
     /// Appends a record unless the batch would then exceed `limit` bytes; returns whether it did.
     pub fn push(&mut self, record: &Record<'_>, limit: usize) -> bool {
+        self.push_at(self.next, record, limit)
+    }
+
+    /// The same for a record whose offset is `position` above the base offset. Positions must ascend.
+    pub fn push_at(&mut self, position: i32, record: &Record<'_>, limit: usize) -> bool {
+        let Some(next) = position.checked_add(1) else { return false };
         let length = |bytes: Option<&[u8]>| bytes.map_or(-1, |it| it.len().cast_signed() as i64);
         let size =
             |bytes: Option<&[u8]>| varint::size(length(bytes)) + bytes.map_or(0, <[u8]>::len);
@@ -245,7 +265,7 @@ impl Writer {
             .headers
             .iter()
             .flat_map(|(name, value)| [Some(name.as_bytes()), value.as_deref()]);
-        let numbers = [delta, self.count.into(), count].map(varint::size);
+        let numbers = [delta, position.into(), count].map(varint::size);
         let body = 1
             + numbers.iter().sum::<usize>()
             + pair.into_iter().chain(headers.clone()).map(size).sum::<usize>();
@@ -261,13 +281,14 @@ impl Writer {
         varint::put(out, prefix);
         out.push(0);
         varint::put(out, delta);
-        varint::put(out, self.count.into());
+        varint::put(out, position.into());
         for bytes in pair {
             put(out, bytes);
         }
         varint::put(out, count);
         headers.for_each(|bytes| put(out, bytes));
         (self.count, self.timestamps) = (self.count + 1, Some((first, highest.max(timestamp))));
+        self.next = next;
         true
     }
 
@@ -280,8 +301,8 @@ impl Writer {
         let sequence = sequence.unwrap_or(Sequence { producer: -1, epoch: -1, first: -1 });
         let (mut prefix, checked) = out.split_at_mut(CHECKED_FROM);
         let mut header = &mut *checked;
-        header.put_i16(0);
-        header.put_i32(self.count - 1);
+        header.put_i16(self.attributes);
+        header.put_i32(self.next - 1);
         header.put_i64(first);
         header.put_i64(highest);
         header.put_i64(sequence.producer);

@@ -10,15 +10,17 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{APIS, Request, decode};
 use crate::reader::{Malformed, Read, Reader};
 pub use admin::{
     AlterConfigs, ConfigChange, CreatePartitions, CreateTopics, DescribeConfigs, NewTopic, Resource,
 };
-pub use data::{Fetch, FetchPartition, Metadata, Produce};
+pub use data::{Fetch, FetchPartition, ListOffsets, Metadata, Produce};
 pub use groups::{
     Commit, CommittedOffset, Identity, Join, Member, OffsetFetch, Sync, subscribed_topics,
 };
-pub use transactions::{InitProducerId, Producer};
+pub use transactions::{InitProducerId, ListTransactions, Producer};
 
 /// A request type.
 #[derive(Debug)]
@@ -29,7 +31,7 @@ pub struct Api {
     pub versions: RangeInclusive<i16>,
     /// The first version with the flexible encoding.
     flexible: i16,
-    decode: fn(&mut Reader) -> Read<Request>,
+    decode: fn(&mut Reader) -> Read<Incoming>,
 }
 
 pub const PRODUCE: i16 = 0;
@@ -37,6 +39,11 @@ pub const SASL_HANDSHAKE: i16 = 17;
 pub const API_VERSIONS: i16 = 18;
 
 impl Api {
+    /// For a table in a `static`, where `Clone` cannot be called.
+    pub(crate) const fn copy(&self) -> Self {
+        Self { versions: *self.versions.start()..=*self.versions.end(), ..*self }
+    }
+
     /// The versions that clients are told. Old librdkafka versions use compression only if Produce 0 is among them, and
     /// SASL/PLAIN only if `SaslHandshake` 0 is.
     pub fn advertised(&self) -> RangeInclusive<i16> {
@@ -53,13 +60,13 @@ const fn api(
     name: &'static str,
     versions: RangeInclusive<i16>,
     flexible: i16,
-    decode: fn(&mut Reader) -> Read<Request>,
+    decode: fn(&mut Reader) -> Read<Incoming>,
 ) -> Api {
     Api { key, name, versions, flexible, decode }
 }
 
-/// Every request type that is served.
-pub static APIS: [Api; 28] = [
+/// Every request type that is served. The 28 of [`APIS`] come first.
+pub const SERVED: &[Api] = &[
     api(PRODUCE, "Produce", 3..=9, 9, data::produce),
     api(1, "Fetch", 4..=11, NEVER, data::fetch),
     api(2, "ListOffsets", 1..=5, NEVER, data::list_offsets),
@@ -74,9 +81,9 @@ pub static APIS: [Api; 28] = [
     api(15, "DescribeGroups", 0..=3, NEVER, admin::describe_groups),
     api(16, "ListGroups", 0..=4, 3, admin::list_groups),
     api(SASL_HANDSHAKE, "SaslHandshake", 1..=1, NEVER, |from| {
-        from.string().map(Request::SaslHandshake)
+        from.string().map(Incoming::SaslHandshake)
     }),
-    api(API_VERSIONS, "ApiVersions", 0..=3, 3, |_| Ok(Request::ApiVersions)),
+    api(API_VERSIONS, "ApiVersions", 0..=3, 3, |_| Ok(Incoming::ApiVersions)),
     api(19, "CreateTopics", 2..=6, 5, admin::create_topics),
     api(20, "DeleteTopics", 1..=5, 4, admin::delete_topics),
     api(22, "InitProducerId", 0..=4, 2, transactions::init),
@@ -85,11 +92,18 @@ pub static APIS: [Api; 28] = [
     api(26, "EndTxn", 0..=3, 3, transactions::end),
     api(28, "TxnOffsetCommit", 0..=3, 3, transactions::commit),
     api(32, "DescribeConfigs", 1..=4, 4, admin::describe_configs),
-    api(36, "SaslAuthenticate", 0..=1, NEVER, |from| from.slice().map(Request::SaslAuthenticate)),
+    api(36, "SaslAuthenticate", 0..=1, NEVER, |from| from.slice().map(Incoming::SaslAuthenticate)),
     api(37, "CreatePartitions", 0..=3, 2, admin::create_partitions),
     api(42, "DeleteGroups", 0..=2, 2, admin::delete_groups),
     api(44, "IncrementalAlterConfigs", 0..=1, 1, admin::alter_configs),
     api(47, "OffsetDelete", 0..=0, NEVER, groups::offset_delete),
+    api(61, "DescribeProducers", 0..=0, 0, |from| {
+        from.structs(numbered_topic).map(Incoming::DescribeProducers)
+    }),
+    api(65, "DescribeTransactions", 0..=0, 0, |from| {
+        from.array(Reader::string).map(Incoming::DescribeTransactions)
+    }),
+    api(66, "ListTransactions", 0..=1, 0, transactions::list),
 ];
 
 /// The partitions of one topic in a request.
@@ -115,11 +129,11 @@ fn numbered_topic(from: &mut Reader) -> Read<Topic<i32>> {
 
 /// The fields of a request that the broker uses.
 #[derive(Debug)]
-pub enum Request {
+#[non_exhaustive]
+pub enum Incoming {
     Produce(Produce),
     Fetch(Fetch),
-    /// Each partition with its timestamp.
-    ListOffsets(Vec<Topic<(i32, i64)>>),
+    ListOffsets(ListOffsets),
     Metadata(Metadata),
     OffsetCommit(Commit),
     OffsetFetch(OffsetFetch),
@@ -159,6 +173,9 @@ pub enum Request {
     /// With `true` for a commit.
     EndTxn(Producer, bool),
     TxnOffsetCommit(Producer, Commit),
+    ListTransactions(ListTransactions),
+    DescribeTransactions(Vec<String>),
+    DescribeProducers(Vec<Topic<i32>>),
 }
 
 #[derive(Clone, Debug)]
@@ -183,15 +200,15 @@ impl Header {
 ///
 /// # Errors
 /// [`Malformed`].
-pub fn decode(frame: Bytes) -> Result<(Header, Request), Malformed> {
+pub fn read(frame: Bytes) -> Result<(Header, Incoming), Malformed> {
     let mut from = Reader::new(frame);
     let (key, version, correlation_id) = (from.i16()?, from.i16()?, from.i32()?);
     let unsupported = Malformed::Unsupported { key, version };
-    let api = APIS.iter().find(|api| api.key == key).ok_or(unsupported)?;
+    let api = SERVED.iter().find(|api| api.key == key).ok_or(unsupported)?;
     if key == API_VERSIONS && version > *api.versions.end() {
         let header =
             Header { api, version: 0, correlation_id, client_id: String::new(), memory: 0 };
-        return Ok((header, Request::NewerApiVersions));
+        return Ok((header, Incoming::NewerApiVersions));
     }
     if !api.versions.contains(&version) {
         return Err(unsupported);
@@ -220,7 +237,7 @@ mod tests {
         let classic = frame(3, 4, &[0, 0, 0, 1, 0, 1, b't', 0]);
         let flexible = frame(3, 9, &[1, 5, 2, 9, 9, 2, 2, b't', 0, 0]);
         for whole in [classic, flexible] {
-            let (header, Request::Metadata(request)) = decode(whole.clone()).unwrap() else {
+            let (header, Incoming::Metadata(request)) = read(whole.clone()).unwrap() else {
                 panic!()
             };
             assert_eq!((header.correlation_id, &*header.client_id), (7, "c"));
@@ -228,29 +245,29 @@ mod tests {
                 (request.topics.unwrap(), request.allow_creation),
                 (vec!["t".into()], false)
             );
-            assert!((0..whole.len()).all(|length| decode(whole.slice(..length)).is_err()));
+            assert!((0..whole.len()).all(|length| read(whole.slice(..length)).is_err()));
         }
     }
 
     #[test]
     fn counts_are_checked_before_they_are_used() {
-        let error = |body: &[u8]| decode(frame(3, 1, body)).unwrap_err();
+        let error = |body: &[u8]| read(frame(3, 1, body)).unwrap_err();
         assert_eq!(error(&i32::MAX.to_be_bytes()), Malformed::Truncated);
         assert_eq!(error(&(-2_i32).to_be_bytes()), Malformed::Length);
         assert_eq!(error(&[0, 0, 0, 1, 0, 1, 0xff]), Malformed::Text);
         let names = |count: usize| {
             [&i32::try_from(count).unwrap().to_be_bytes()[..], &vec![0; 2 * count]].concat()
         };
-        assert!(decode(frame(3, 1, &names(ITEMS_MAX))).is_ok());
+        assert!(read(frame(3, 1, &names(ITEMS_MAX))).is_ok());
         assert_eq!(error(&names(ITEMS_MAX + 1)), Malformed::TooManyItems(ITEMS_MAX));
     }
 
     #[test]
     fn only_api_versions_may_be_newer() {
-        let (header, request) = decode(frame(API_VERSIONS, 99, &[])).unwrap();
-        assert!(matches!(request, Request::NewerApiVersions) && header.version == 0);
+        let (header, request) = read(frame(API_VERSIONS, 99, &[])).unwrap();
+        assert!(matches!(request, Incoming::NewerApiVersions) && header.version == 0);
         for (key, version) in [(PRODUCE, 2), (PRODUCE, 10), (21, 0), (-1, 0)] {
-            let error = decode(frame(key, version, &[])).unwrap_err();
+            let error = read(frame(key, version, &[])).unwrap_err();
             assert_eq!(error, Malformed::Unsupported { key, version });
         }
     }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 
 use queen_api::Api;
-use queen_kafka_wire::request::Request;
+use queen_kafka_wire::request::Incoming;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -105,16 +105,16 @@ impl<A: Api> Connection<'_, A> {
             let Frame { header, request, size, share } = self.receive().await?;
             server.metrics.count(header.api);
             self.caller.check_token(server).await?;
-            let (response, must_close) = if let Request::Produce(request) = request {
+            let (response, must_close) = if let Incoming::Produce(request) = request {
                 let pending = self.merge(Pending { header, request, size, _share: share });
                 produce::handle(&Call::new(server, &self.caller, self.peer)?, &pending).await?
             } else {
                 let call = Call::new(server, &self.caller, self.peer)?;
                 let waits = matches!(
                     request,
-                    Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_)
+                    Incoming::Fetch(_) | Incoming::JoinGroup(_) | Incoming::SyncGroup(_)
                 );
-                self.fetches += usize::from(matches!(request, Request::Fetch(_)));
+                self.fetches += usize::from(matches!(request, Incoming::Fetch(_)));
                 let mut has_ended = self.has_ended.clone();
                 let has_ended = async { drop(has_ended.wait_for(|has_ended| *has_ended).await) };
                 // Only requests that wait are cancelled. The others may be in the middle of a write.
@@ -151,7 +151,7 @@ impl<A: Api> Connection<'_, A> {
         let (mut total, mut pending) = (first.size, vec![first]);
         while let Ok(received) = self.received.try_recv() {
             match received {
-                Ok(Frame { header, request: Request::Produce(request), size, share })
+                Ok(Frame { header, request: Incoming::Produce(request), size, share })
                     if total + size <= MERGED_BYTES_MAX =>
                 {
                     self.server.metrics.count(header.api);

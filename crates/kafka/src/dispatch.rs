@@ -3,7 +3,7 @@
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiVersionsResponse, SaslHandshakeResponse};
 use queen_api::Api;
-use queen_kafka_wire::request::{APIS, Header, Request};
+use queen_kafka_wire::request::{Header, Incoming, SERVED};
 
 use crate::budget::Share;
 use crate::call::Call;
@@ -11,15 +11,15 @@ use crate::error::{Closed, Code};
 use crate::response::Response;
 use crate::{
     configs, fetch, group_admin, list_offsets, membership, metadata, offsets, topic_admin,
-    transactions,
+    transaction_admin, transactions,
 };
 
-pub(crate) fn api_versions(request: &Request) -> ApiVersionsResponse {
-    let versions = APIS.iter().map(|api| {
+pub(crate) fn api_versions(request: &Incoming) -> ApiVersionsResponse {
+    let versions = SERVED.iter().map(|api| {
         let (min, max) = api.advertised().into_inner();
         ApiVersion::default().with_api_key(api.key).with_min_version(min).with_max_version(max)
     });
-    let code = if matches!(request, Request::NewerApiVersions) {
+    let code = if matches!(request, Incoming::NewerApiVersions) {
         Code::UnsupportedVersion.code()
     } else {
         0
@@ -31,7 +31,7 @@ pub(crate) fn api_versions(request: &Request) -> ApiVersionsResponse {
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
     header: &Header,
-    request: Request,
+    request: Incoming,
     fetches: usize,
     mut held: [Share; 2],
 ) -> Result<Response, Closed> {
@@ -42,64 +42,71 @@ pub(crate) async fn handle<A: Api>(
     }
     let version = header.version;
     match request {
-        Request::ApiVersions | Request::NewerApiVersions => respond!(api_versions(&request)),
-        Request::Fetch(request) => {
+        Incoming::ApiVersions | Incoming::NewerApiVersions => respond!(api_versions(&request)),
+        Incoming::Fetch(request) => {
             let (body, share) = fetch::handle(call, &request, fetches, &mut held).await;
             Response::within(header, &body, share)
         }
-        Request::ListOffsets(topics) => respond!(list_offsets::handle(call, topics).await),
-        Request::Metadata(request) => respond!(metadata::handle(call, request).await?),
-        Request::FindCoordinator { key, key_type } => {
+        Incoming::ListOffsets(request) => respond!(list_offsets::handle(call, request).await),
+        Incoming::Metadata(request) => respond!(metadata::handle(call, request).await?),
+        Incoming::FindCoordinator { key, key_type } => {
             respond!(metadata::find_coordinator(call, &key, key_type))
         }
-        Request::OffsetCommit(request) => respond!(offsets::commit(call, request).await),
-        Request::OffsetFetch(request) => respond!(offsets::fetch(call, request).await),
-        Request::OffsetDelete { group, topics } => {
+        Incoming::OffsetCommit(request) => respond!(offsets::commit(call, request).await),
+        Incoming::OffsetFetch(request) => respond!(offsets::fetch(call, request).await),
+        Incoming::OffsetDelete { group, topics } => {
             respond!(offsets::delete(call, &group, topics).await)
         }
-        Request::JoinGroup(request) => {
+        Incoming::JoinGroup(request) => {
             respond!(membership::join(call, &header.client_id, request).await)
         }
-        Request::SyncGroup(request) => respond!(membership::sync(call, request).await),
-        Request::Heartbeat(member) => respond!(membership::heartbeat(call, &member).await),
-        Request::LeaveGroup { group, members } => {
+        Incoming::SyncGroup(request) => respond!(membership::sync(call, request).await),
+        Incoming::Heartbeat(member) => respond!(membership::heartbeat(call, &member).await),
+        Incoming::LeaveGroup { group, members } => {
             respond!(membership::leave(call, &group, members, version).await)
         }
-        Request::DescribeGroups(names) => respond!(group_admin::describe(call, names).await),
-        Request::ListGroups { states } => respond!(group_admin::list(call, &states).await),
-        Request::DeleteGroups(names) => respond!(group_admin::delete(call, names).await),
-        Request::CreateTopics(request) => {
+        Incoming::DescribeGroups(names) => respond!(group_admin::describe(call, names).await),
+        Incoming::ListGroups { states } => respond!(group_admin::list(call, &states).await),
+        Incoming::DeleteGroups(names) => respond!(group_admin::delete(call, names).await),
+        Incoming::CreateTopics(request) => {
             respond!(topic_admin::create(call, request, version).await)
         }
-        Request::DeleteTopics(names) => respond!(topic_admin::delete(call, names).await),
-        Request::CreatePartitions(request) => respond!(topic_admin::grow(call, request).await),
-        Request::DescribeConfigs(request) => respond!(configs::describe(call, request).await),
-        Request::AlterConfigs(request) => respond!(configs::alter(call, request).await),
-        Request::InitProducerId(request) => {
+        Incoming::DeleteTopics(names) => respond!(topic_admin::delete(call, names).await),
+        Incoming::CreatePartitions(request) => respond!(topic_admin::grow(call, request).await),
+        Incoming::DescribeConfigs(request) => respond!(configs::describe(call, request).await),
+        Incoming::AlterConfigs(request) => respond!(configs::alter(call, request).await),
+        Incoming::InitProducerId(request) => {
             respond!(transactions::init(call, request, version).await)
         }
-        Request::AddPartitionsToTxn(producer, topics) => {
+        Incoming::AddPartitionsToTxn(producer, topics) => {
             respond!(transactions::add_partitions(call, &producer, topics, version).await)
         }
-        Request::AddOffsetsToTxn(producer, group) => {
+        Incoming::AddOffsetsToTxn(producer, group) => {
             respond!(transactions::add_offsets(call, &producer, &group, version).await)
         }
-        Request::TxnOffsetCommit(producer, commit) => {
+        Incoming::TxnOffsetCommit(producer, commit) => {
             respond!(transactions::commit_offsets(call, &producer, commit).await)
         }
-        Request::EndTxn(producer, commits) => {
+        Incoming::EndTxn(producer, commits) => {
             respond!(transactions::end(call, &producer, commits, version).await)
         }
-        Request::SaslHandshake(_) if call.server.security.authenticator.is_none() => {
+        Incoming::ListTransactions(request) => {
+            respond!(transaction_admin::list(call, &request).await)
+        }
+        Incoming::DescribeTransactions(ids) => {
+            respond!(transaction_admin::describe(call, ids).await)
+        }
+        Incoming::DescribeProducers(topics) => {
+            respond!(transaction_admin::producers(call, topics).await)
+        }
+        Incoming::SaslHandshake(_) if call.server.security.authenticator.is_none() => {
             tracing::warn!(peer = %call.peer, "a Kafka client tries to log in, but JWT_ENABLED is false");
             respond!(
                 SaslHandshakeResponse::default()
                     .with_error_code(Code::UnsupportedSaslMechanism.code())
             )
         }
-        // The connection handles produce requests itself.
-        Request::SaslHandshake(_) | Request::SaslAuthenticate(_) | Request::Produce(_) => {
-            Err(Closed::because(format_args!("unexpected {} request", header.api.name)))
-        }
+        // The connection handles produce requests and logins itself.
+        _ => Err(Closed::because(format_args!("unexpected {} request", header.api.name))),
     }
 }

@@ -1,7 +1,7 @@
 //! `Fetch`: waits without holding memory, then reads the partitions that have records.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::select_all;
 use kafka_protocol::messages::FetchResponse;
@@ -9,8 +9,8 @@ use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use queen_access::Need;
 use queen_api::offload::offload;
 use queen_api::{
-    Api, Bounds, FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError,
-    FetchRequest, Fetched, StopQuery,
+    Api, FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError,
+    FetchRequest, Fetched, Readable, StopQuery,
 };
 use queen_kafka_wire::batch::{HEADER_BYTES, Writer};
 use queen_kafka_wire::envelope::Record;
@@ -39,7 +39,7 @@ struct Part<'a> {
     index: i32,
     offset: i64,
     bytes_max: usize,
-    bounds: Bounds,
+    readable: Readable,
     status: Result<(), Code>,
     /// A paused partition has no records for anybody.
     is_paused: bool,
@@ -48,14 +48,24 @@ struct Part<'a> {
 
 impl Part<'_> {
     fn has_records(&self) -> bool {
-        self.status.is_ok() && !self.is_paused && self.offset < signed(self.bounds.high_watermark)
+        self.status.is_ok() && !self.is_paused && self.readable.next < self.readable.stable_end
+    }
+
+    /// A partition can end in aborted or compacted records. A consumer must still reach its end, as Kafka's markers let it.
+    fn pass_last_gap(&mut self) {
+        let next = signed(self.readable.next);
+        if self.status.is_ok() && !self.is_paused && !self.has_records() && next > self.offset {
+            let now =
+                UNIX_EPOCH.elapsed().map_or(0, |time| i64::try_from(time.as_millis()).unwrap_or(0));
+            self.batch = Writer::marker(next - 1, now);
+        }
     }
 
     fn entry(&self) -> FetchEntry {
         FetchEntry {
             queue: self.topic.to_owned(),
             partition: self.index.to_string(),
-            offset: self.offset.unsigned_abs(),
+            offset: self.readable.next.max(self.offset.unsigned_abs()),
             bytes_max: as_payloads(self.bytes_max).min(FETCH_ENTRY_BYTES_MAX),
         }
     }
@@ -121,11 +131,12 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a Fetch) -> Vec<Part<
         } else {
             Err(Code::NotLeaderOrFollower)
         };
-        let indexes: Vec<i32> = asked.partitions.iter().map(|partition| partition.index).collect();
-        let bounds = call.api.numbered_bounds(call.tenant, &asked.name, &indexes);
+        let readers: Vec<_> =
+            asked.partitions.iter().map(|it| (it.index, it.offset.unsigned_abs())).collect();
+        let readable = call.api.numbered_readable(call.tenant, &asked.name, &readers);
         let paused = paused(call, &asked.name);
-        parts.extend(asked.partitions.iter().zip(bounds).map(|(partition, bounds)| {
-            let (index, offset) = (partition.index, partition.offset);
+        parts.extend(asked.partitions.iter().zip(readable).map(|(partition, readable)| {
+            let (index, offset, bounds) = (partition.index, partition.offset, readable.bounds);
             let allowed =
                 call.require(Need::Fetch(&asked.name, index), Code::TopicAuthorizationFailed);
             let known =
@@ -141,7 +152,7 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a Fetch) -> Vec<Part<
                 index,
                 offset,
                 bytes_max,
-                bounds,
+                readable,
                 status,
                 is_paused,
                 batch: Vec::new(),
@@ -219,6 +230,7 @@ async fn read<A: Api>(
     parts: &mut [Part<'_>],
     turn: usize,
 ) -> Option<Share> {
+    parts.iter_mut().for_each(Part::pass_last_gap);
     let mut ready: Vec<_> = parts.iter_mut().filter(|part| part.has_records()).collect();
     let first = turn.checked_rem(ready.len())?;
     let reading = call.server.budgets.reads.take(RECORD_BYTES_MAX).await;
@@ -274,7 +286,11 @@ async fn read<A: Api>(
 
 /// Returns the number of records. The first one of a response is sent whatever the limits are.
 fn encode(part: &mut Part<'_>, fetched: &Fetched, room: usize, is_first: bool) -> u64 {
-    part.bounds = fetched.bounds;
+    // More may have been committed since the partition was located.
+    let Readable { bounds, stable_end, .. } = &mut part.readable;
+    *stable_end = fetched.bounds.high_watermark.max(*stable_end);
+    (bounds.log_start, bounds.high_watermark) =
+        (fetched.bounds.log_start, bounds.high_watermark.max(*stable_end));
     part.status = match fetched.error {
         None => Ok(()),
         Some(FetchError::UnknownQueue) => Err(Code::UnknownTopicOrPartition),
@@ -284,15 +300,21 @@ fn encode(part: &mut Part<'_>, fetched: &Fetched, room: usize, is_first: bool) -
     let (limit, mut count) = (room.min(part.bytes_max), 0);
     let expected: usize = fetched.messages.iter().map(|message| message.data.len()).sum();
     let mut writer = Writer::new(expected.min(limit) + HEADER_BYTES);
+    let base = fetched.messages.first().map_or(0, |message| message.offset.0);
     for message in &fetched.messages {
+        let Ok(position) = i32::try_from(message.offset.0 - base) else { break };
         let mut record = Record::from_payload(&message.data);
         record.timestamp = record.timestamp.or(Some(message.created.0 / 1000));
-        if !writer.push(&record, if is_first && count == 0 { usize::MAX } else { limit }) {
+        if !writer.push_at(
+            position,
+            &record,
+            if is_first && count == 0 { usize::MAX } else { limit },
+        ) {
             break;
         }
         count += 1;
     }
-    part.batch = writer.finish(part.offset, None);
+    part.batch = writer.finish(signed(base), None);
     count
 }
 
@@ -307,13 +329,13 @@ fn response(request: &Fetch, parts: Vec<Part<'_>>) -> FetchResponse {
                     -1
                 }
             };
-            // Nothing is visible before it is committed, so the last stable offset is the end.
+            // Aborted records are never sent, so no aborted transactions are listed.
             PartitionData::default()
                 .with_partition_index(part.index)
                 .with_error_code(number(&part.status))
-                .with_high_watermark(shown(part.bounds.high_watermark))
-                .with_last_stable_offset(shown(part.bounds.high_watermark))
-                .with_log_start_offset(shown(part.bounds.log_start))
+                .with_high_watermark(shown(part.readable.bounds.high_watermark))
+                .with_last_stable_offset(shown(part.readable.stable_end))
+                .with_log_start_offset(shown(part.readable.bounds.log_start))
                 .with_records(Some(part.batch.into()))
         });
         FetchableTopicResponse::default()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_kafka_wire::request::{self, Header, Request};
+use queen_kafka_wire::request::{self, Header, Incoming};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
@@ -26,7 +26,7 @@ const LINGER_BYTES: u64 = 64 << 20;
 /// A decoded request, and its share of the memory.
 pub(crate) struct Frame {
     pub(crate) header: Header,
-    pub(crate) request: Request,
+    pub(crate) request: Incoming,
     pub(crate) size: usize,
     pub(crate) share: [Share; 2],
 }
@@ -85,7 +85,7 @@ pub(crate) async fn read(
     bytes.reserve_exact(size - bytes.len());
     timeout(time_left, fill(from, &mut bytes, size)).await.map_err(late)?.ok_or_else(cut)?;
     let bytes = Bytes::from(bytes);
-    let decode = || request::decode(bytes.clone()).map_err(Closed::because);
+    let decode = || request::read(bytes.clone()).map_err(Closed::because);
     let (mut header, mut request) = decode()?;
     let memory = if header.memory <= FREE_ITEM_BYTES { 0 } else { header.memory };
     let items = if let Some(items) = limits.items.try_take(memory) {

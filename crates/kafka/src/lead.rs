@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::Options;
 use crate::rows::{self, Rows};
-use crate::stage::Transactions;
+use crate::transactional_ids::Transactions;
 
 const GROUP_TICK: Duration = Duration::from_millis(100);
 const UPKEEP_EVERY: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@
 //! - K2: a connection's requests are handled, and its batches stored, in order. After a retriable produce error the connection
 //!   is closed, so that no later batch overtakes the retry.
 //! - K3: an idempotent record's transaction ID is made of its producer ID, epoch and sequence number, so the log stores it once.
-//! - K4: a transaction's records and offsets are one entry.
+//! - K4: a transaction's records and offsets are in the log when they are acknowledged, and one entry makes all of them visible.
 //! - K5: every change of a transaction's state is a conditional write of its row.
 //! - K6: every topic, partition, group and transactional ID is checked against the caller's permissions before it is used.
 #![forbid(unsafe_code)]
@@ -40,6 +40,8 @@ mod server;
 mod stage;
 mod topic_admin;
 mod topics;
+mod transaction_admin;
+mod transactional_ids;
 mod transactions;
 
 pub use options::{Address, Options, Security};

@@ -6,7 +6,7 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use queen_access::Need;
 use queen_api::{Api, Bounds, OffsetQuery};
-use queen_kafka_wire::request::Topic;
+use queen_kafka_wire::request::{ListOffsets, Topic};
 use queen_record::ids::Micros;
 
 use crate::call::Call;
@@ -18,7 +18,7 @@ const EARLIEST: i64 = -2;
 
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
-    topics: Vec<Topic<(i32, i64)>>,
+    ListOffsets { reads_committed, topics, .. }: ListOffsets,
 ) -> ListOffsetsResponse {
     // A deposed leader would report an old end, from which a consumer would then read too much.
     let is_leader = call.is_leader().await && call.is_current().await;
@@ -29,11 +29,14 @@ pub(crate) async fn handle<A: Api>(
         } else {
             Err(Code::NotLeaderOrFollower)
         };
-        let indexes: Vec<i32> = partitions.iter().map(|(index, _)| *index).collect();
+        let readers: Vec<_> = partitions.iter().map(|(index, _)| (*index, 0)).collect();
         let mut results = Vec::with_capacity(partitions.len());
-        for ((index, time), bounds) in
-            partitions.into_iter().zip(call.api.numbered_bounds(call.tenant, &name, &indexes))
+        for ((index, time), readable) in
+            partitions.into_iter().zip(call.api.numbered_readable(call.tenant, &name, &readers))
         {
+            let end =
+                if reads_committed { readable.stable_end } else { readable.bounds.high_watermark };
+            let bounds = Bounds { high_watermark: end, ..readable.bounds };
             let found = async {
                 call.require(Need::Fetch(&name, index), Code::TopicAuthorizationFailed)?;
                 topic.as_ref().map_err(|code| *code)?.check_partition(index)?;

@@ -7,7 +7,7 @@ use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use queen_access::Permissions;
 use queen_api::Api;
 use queen_auth::{Authenticator, Principal, Rejected};
-use queen_kafka_wire::request::Request;
+use queen_kafka_wire::request::Incoming;
 use queen_record::ids::Tenant;
 use tokio::io::{AsyncBufRead, AsyncWrite};
 use tokio::time::timeout;
@@ -90,10 +90,10 @@ pub(crate) async fn run<A: Api>(
             frame.map_err(|_| Closed::because("the login timed out"))??;
         server.metrics.count(header.api);
         let (response, outcome) = match request {
-            Request::ApiVersions | Request::NewerApiVersions => {
+            Incoming::ApiVersions | Incoming::NewerApiVersions => {
                 (Response::new(&header, &dispatch::api_versions(&request), budget), None)
             }
-            Request::SaslHandshake(mechanism) => {
+            Incoming::SaslHandshake(mechanism) => {
                 has_mechanism = mechanism == MECHANISM;
                 let code = has_mechanism.then_some(()).ok_or(Code::UnsupportedSaslMechanism);
                 let body = SaslHandshakeResponse::default()
@@ -104,7 +104,7 @@ pub(crate) async fn run<A: Api>(
                 });
                 (Response::new(&header, &body, budget), refused)
             }
-            Request::SaslAuthenticate(bytes) if has_mechanism => {
+            Incoming::SaslAuthenticate(bytes) if has_mechanism => {
                 let caller = match password(&bytes) {
                     Ok(token) => {
                         let principal = verify(authenticator, token).await?;

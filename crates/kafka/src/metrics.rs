@@ -1,7 +1,7 @@
 //! The listener's metrics.
 
 use metrics::{Counter, Gauge, Key, Label, Level, Metadata, Recorder};
-use queen_kafka_wire::request::{APIS, Api};
+use queen_kafka_wire::request::{Api, SERVED};
 
 static METADATA: Metadata<'static> = Metadata::new(module_path!(), Level::INFO, None);
 
@@ -39,7 +39,7 @@ impl Metrics {
             rejected: counter("queen_kafka_connections_rejected_total", help, Vec::new()),
             produced: records("produced"),
             fetched: records("fetched"),
-            requests: APIS.iter().map(requests).collect(),
+            requests: SERVED.iter().map(requests).collect(),
         }
     }
 

@@ -22,7 +22,7 @@ use crate::call::{Call, NAMES_BYTES_MAX};
 use crate::error::{Code, Failure, number};
 use crate::lead::Lead;
 use crate::response::{signed, text, topic_name};
-use crate::{group_admin, rows, topics};
+use crate::{group_admin, rows, topics, transactions};
 
 pub(crate) const PARTITIONS_MAX: usize = 16_384;
 const METADATA_BYTES_MAX: usize = 4096;
@@ -254,15 +254,13 @@ async fn read<A: Api>(
 ) -> Result<(), Code> {
     let group = &*request.group;
     let lead = call.coordinator(group, Need::SeeGroup(group)).await?;
-    // Before the read: a transaction that commits in between must not go unnoticed.
     let staged = if request.require_stable {
-        lead.transactions.staged_offsets(&call.key(group))
-    } else {
+        transactions::unstable_offsets(call, &lead, group).await?
+    } else if call.is_current().await {
         Vec::new()
-    };
-    if !call.is_current().await {
+    } else {
         return Err(Code::NotCoordinator);
-    }
+    };
     let named = committed.iter().filter(|(name, _)| topics::is_name(name));
     let named = named.flat_map(|(name, partitions)| {
         partitions.keys().map(|index| (name.clone(), index.to_string()))

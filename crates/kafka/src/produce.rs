@@ -6,10 +6,11 @@ use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use queen_access::Need;
 use queen_api::offload::offload;
-use queen_api::{Api, CallError, PushBatch, PushStatus};
+use queen_api::{Api, CallError, PushBatch, PushStatus, TransactionStep};
 use queen_kafka_coordinator::{Order, Sequences};
 use queen_kafka_wire::batch::{Batch, BatchError, Limits, Sequence};
 use queen_kafka_wire::request::{Header, Produce};
+use queen_model::OpenTransactionId;
 use queen_record::hash::queue_id;
 
 use crate::budget::Share;
@@ -18,7 +19,8 @@ use crate::error::{Closed, Code, Failure};
 use crate::lead::{Lead, StreamKey};
 use crate::records::Records;
 use crate::response::{Response, message, signed, topic_name};
-use crate::{rows, topics, transactions};
+use crate::transactions::{self, Destination};
+use crate::{rows, stage, topics};
 
 /// What one request may decompress to, and the size of its envelopes.
 const DECODED_BYTES_MAX: usize = 64 << 20;
@@ -52,7 +54,7 @@ struct Part {
     records: Result<Records, Failure>,
 }
 
-/// The base offset, which is -1 in a transaction.
+/// The base offset, which is -1 in a transaction that is staged.
 type Outcome = Result<i64, Failure>;
 
 /// Returns the responses, and whether the connection must be closed after them (K2).
@@ -178,6 +180,7 @@ fn failure(error: BatchError) -> Failure {
 struct Accepted {
     place: (usize, usize),
     stream: Option<(StreamKey, Sequence)>,
+    transaction: Option<OpenTransactionId>,
     records: Records,
 }
 
@@ -197,10 +200,15 @@ async fn store<A: Api>(
                 }
                 let records = records?;
                 check_topic(call, lead, &records).await?;
+                let mut transaction = None;
                 if let (Some(id), Some(stream)) = (&pending.request.transactional_id, stream) {
-                    return transactions::produce(call, lead, id, stream, records)
-                        .await
-                        .map(|()| -1);
+                    match transactions::destination(call, lead, id, stream.1).await? {
+                        Destination::Log(id) => transaction = Some(id),
+                        Destination::Stage(mut slot) => {
+                            return stage::produce(call, lead, &mut slot, stream, records)
+                                .map(|()| -1);
+                        }
+                    }
                 }
                 let order = stream.map(|(key, sequence)| {
                     lead.sequences.lock().accept(&key, sequence, records.count)
@@ -208,7 +216,12 @@ async fn store<A: Api>(
                 if let Some(Order::Repeated(Some(offset))) = order.transpose()? {
                     return Ok(offset);
                 }
-                accepted.push(Accepted { place: (all.len(), outcomes.len()), stream, records });
+                accepted.push(Accepted {
+                    place: (all.len(), outcomes.len()),
+                    stream,
+                    transaction,
+                    records,
+                });
                 // Replaced after the push.
                 Err(Code::UnknownServerError.into())
             };
@@ -266,8 +279,23 @@ fn record(
     }
 }
 
-/// Batches that are too large for one entry together are pushed again, one at a time.
+/// Pushes the batches of one transaction at a time. None overtakes one that has a retriable error.
 async fn push_all<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
+    let mut outcomes: Vec<Outcome> = Vec::with_capacity(accepted.len());
+    for batches in accepted.chunk_by(|one, next| one.transaction == next.transaction) {
+        if let Some(failed) =
+            outcomes.iter().find(|it| it.as_ref().is_err_and(|it| it.code.is_retriable()))
+        {
+            outcomes.resize(accepted.len(), failed.clone());
+            break;
+        }
+        outcomes.extend(push_splitting(call, batches).await);
+    }
+    outcomes
+}
+
+/// Batches that are too large for one entry together are pushed again, one at a time.
+async fn push_splitting<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
     let mut outcomes = push(call, accepted).await;
     let (mut broken, mut interrupted) = (BTreeSet::new(), None);
     for (batch, outcome) in accepted.iter().zip(&mut outcomes) {
@@ -303,17 +331,18 @@ async fn push<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome>
     let pushed = async {
         let batch = PushBatch::Items(&items);
         let _admitted = call.api.admit(batch.bytes()).await?;
-        call.api
+        if let Some(id) = accepted.first().and_then(|batch| batch.transaction) {
+            return call.rows().step((id, TransactionStep::Add), batch, Vec::new(), None).await;
+        }
+        Ok(call
+            .api
             .push(call.tenant, batch, rows::request_id(), call.server.options.write_timeout)
-            .await
+            .await?)
     };
     let (results, mut first) = (pushed.await, 0);
     let outcome = |batch: &Accepted| {
-        let result = results
-            .as_ref()
-            .map_err(CallError::clone)?
-            .get(first)
-            .ok_or(Code::UnknownServerError)?;
+        let result =
+            results.as_ref().map_err(Failure::clone)?.get(first).ok_or(Code::UnknownServerError)?;
         first += batch.records.count as usize;
         match &result.status {
             PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => {

@@ -3,12 +3,18 @@
 use std::time::Duration;
 
 use queen_api::kafka::NAMESPACE;
-use queen_api::{Api, Expiry, KvAction, KvOp, KvOutcome, KvResult, RequestId};
+use queen_api::{
+    Api, CommitRequest, Expiry, KvAction, KvOp, KvOutcome, KvResult, PositionSet, PushAnswer,
+    PushBatch, RequestId, RollbackReason, TransactionAnswer, TransactionStep,
+};
+use queen_model::OpenTransactionId;
 use queen_record::ids::{Tenant, Uuid};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::{Code, Failure};
+
+const CONFLICT: &str = "a concurrent change came first: retry";
 
 pub(crate) struct Rows<'a, A> {
     pub(crate) api: &'a A,
@@ -59,6 +65,28 @@ impl<A: Api> Rows<'_, A> {
         }
     }
 
+    /// Takes a step of an open transaction, in one entry with what goes with it. A step that does not apply is a retriable error: the
+    /// retry finds the reason in the transaction's row.
+    pub(crate) async fn step(
+        &self,
+        step: (OpenTransactionId, TransactionStep),
+        pushes: PushBatch<'_>,
+        positions: Vec<PositionSet>,
+        row: Option<KvOp>,
+    ) -> Result<Vec<PushAnswer>, Failure> {
+        let mut request = CommitRequest::new(self.tenant, pushes, request_id());
+        (request.step, request.positions, request.kv) =
+            (Some(step), positions, Vec::from_iter(row));
+        match self.api.commit(request, self.timeout).await? {
+            TransactionAnswer::Committed { pushes, .. } => Ok(pushes),
+            TransactionAnswer::KeyRefused(_) => Err(Failure::new(Code::RequestTimedOut, CONFLICT)),
+            TransactionAnswer::RolledBack(it) if it.reason == RollbackReason::TooLarge => {
+                Err(Failure::new(Code::MessageTooLarge, it.error))
+            }
+            TransactionAnswer::RolledBack(it) => Err(Failure::new(Code::RequestTimedOut, it.error)),
+        }
+    }
+
     /// Returns the version that the first operation wrote. A lost condition is retriable.
     pub(crate) async fn write(&self, operations: Vec<KvOp>) -> Result<u64, Failure> {
         match self.api.kv(self.tenant, operations, request_id(), self.timeout).await? {
@@ -66,9 +94,7 @@ impl<A: Api> Rows<'_, A> {
                 Some(KvResult::Judged { version, .. }) => Ok(*version),
                 _ => Ok(0),
             },
-            KvOutcome::Refused(_) => {
-                Err(Failure::new(Code::RequestTimedOut, "a concurrent change came first: retry"))
-            }
+            KvOutcome::Refused(_) => Err(Failure::new(Code::RequestTimedOut, CONFLICT)),
         }
     }
 }

@@ -1,150 +1,56 @@
-//! The state of a transactional ID: its row, and the open transaction's records and offsets in the leader's memory.
+//! Transactions below cluster version 8, whose log cannot hold uncommitted records. Records and offsets wait in the leader's memory,
+//! and the commit stores them in one entry.
 //!
-//! The row decides (K5). It says `open` before anything is staged, so a leader that finds `open` without a stage knows that the
-//! transaction was lost. A stage belongs to one version of the row, so after a commit with an unknown outcome the row tells
-//! whether it is still due, and a second attempt cannot store it twice.
+//! The row says `open` before anything is staged, so a leader that finds `open` without a stage knows that the transaction was lost.
+//! A stage belongs to one version of the row, so after a commit with an unknown outcome the row tells whether it is still due, and a
+//! second attempt cannot store it twice.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use queen_api::kafka::transaction_key;
-use queen_api::{Api, Expiry, KvOp, PositionSet};
-use serde::{Deserialize, Serialize};
-use tokio::sync::OwnedMutexGuard;
+use queen_api::{Api, CommitRequest, PositionSet, PushBatch, TransactionAnswer};
+use queen_kafka_coordinator::Order;
+use queen_kafka_wire::batch::Sequence;
+use queen_kafka_wire::request::{Member, Producer, Topic};
 
 use crate::budget::Share;
+use crate::call::Call;
 use crate::error::{Code, Failure};
-use crate::lead::{Key, Lead};
+use crate::lead::{Lead, StreamKey};
 use crate::records::Records;
 use crate::rows::{self, Rows};
+use crate::transactional_ids::{Row, Slot, State, Unstable};
 
-const ROW_SECONDS: i64 = 7 * 86_400;
-const IDS_MAX: usize = 10_000;
-/// An ID without an open transaction is forgotten after this time. Its row stays.
-const IDLE_MAX: Duration = Duration::from_mins(10);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum State {
-    Empty,
-    Open,
-    Committed,
-    Aborted,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Row {
-    pub(crate) producer_id: i64,
-    pub(crate) epoch: i16,
-    /// The producer that may still ask for this epoch: it lost the response, or its transaction timed out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) previous: Option<(i64, i16)>,
-    pub(crate) timeout_ms: u32,
-    pub(crate) state: State,
-}
-
-/// A random producer ID. Any node can issue one, and no other client can guess it to suppress its records as duplicates.
-pub(crate) fn new_producer_id() -> i64 {
-    rand::random::<i64>() & i64::MAX
-}
-
-impl Row {
-    /// Fences the current producer.
-    pub(crate) fn next_epoch(self, previous: Option<(i64, i16)>) -> Self {
-        let next = self.epoch.checked_add(1).filter(|epoch| *epoch < i16::MAX);
-        let (producer_id, epoch) =
-            next.map_or_else(|| (new_producer_id(), 0), |epoch| (self.producer_id, epoch));
-        Self { producer_id, epoch, previous, state: State::Empty, ..self }
-    }
-
-    /// Replaces the row at `version`.
-    pub(crate) fn put(&self, id: &str, version: u64) -> Result<KvOp, Failure> {
-        rows::put(transaction_key(id), self, Expiry::After(ROW_SECONDS), Some(version))
-    }
-}
-
-/// The partitions with staged offsets: the group, the topic, the partition, and the transactional ID.
-type Unstable = Arc<Mutex<BTreeSet<(Key, String, i32, String)>>>;
+/// The limits of one transaction. The bytes are those of its envelopes and offsets.
+const BYTES_MAX: usize = 8 << 20;
+const RECORDS_MAX: usize = 50_000;
+const PARTITIONS_MAX: usize = 1000;
+/// What a staged offset or partition takes in memory beside its names.
+const OVERHEAD_BYTES: usize = 256;
 
 /// An open transaction.
 pub(crate) struct Stage {
-    id: Key,
-    version: u64,
-    deadline: Instant,
+    pub(crate) version: u64,
+    pub(crate) deadline: Instant,
     /// Set by the first attempt to commit, after which nothing may be added.
-    pub(crate) is_ending: bool,
-    pub(crate) partitions: BTreeSet<(String, i32)>,
-    pub(crate) batches: Vec<Records>,
+    is_ending: bool,
+    partitions: BTreeSet<(String, i32)>,
+    batches: Vec<Records>,
     /// By group, topic and partition.
     offsets: BTreeMap<(String, String, i32), PositionSet>,
-    pub(crate) bytes: usize,
-    pub(crate) records: usize,
-    pub(crate) shares: Vec<Share>,
+    bytes: usize,
+    records: usize,
+    shares: Vec<Share>,
     unstable: Unstable,
 }
 
 impl Stage {
-    pub(crate) fn positions(&self) -> impl ExactSizeIterator<Item = &PositionSet> {
+    fn positions(&self) -> impl ExactSizeIterator<Item = &PositionSet> {
         self.offsets.values()
     }
-
-    pub(crate) fn add_offset(&mut self, index: i32, position: PositionSet) {
-        let (group, topic) = (position.group.clone(), position.queue.clone());
-        self.unstable.lock().insert((
-            (self.id.0, group.clone()),
-            topic.clone(),
-            index,
-            self.id.1.clone(),
-        ));
-        self.offsets.insert((group, topic, index), position);
-    }
-}
-
-impl Drop for Stage {
-    fn drop(&mut self) {
-        let mut unstable = self.unstable.lock();
-        for (group, topic, index) in std::mem::take(&mut self.offsets).into_keys() {
-            unstable.remove(&((self.id.0, group), topic, index, self.id.1.clone()));
-        }
-    }
-}
-
-/// One transactional ID in memory.
-pub(crate) struct Slot {
-    id: Key,
-    pub(crate) stage: Option<Stage>,
-    /// Set while a write of `open` by this leader has an unknown outcome.
-    is_opening: bool,
-    used: Instant,
-    unstable: Unstable,
 }
 
 impl Slot {
-    /// Reads the row and its version, and drops a stage that no longer belongs to it.
-    pub(crate) fn row<A: Api>(
-        &mut self,
-        rows: &Rows<'_, A>,
-    ) -> Result<Option<(Row, u64)>, Failure> {
-        let row = rows.get(&transaction_key(&self.id.1))?;
-        self.stage.take_if(|stage| row.is_none_or(|(_, version)| version != stage.version));
-        Ok(row)
-    }
-
-    /// Replaces the row, which ends any open transaction.
-    pub(crate) async fn write<A: Api>(
-        &mut self,
-        rows: &Rows<'_, A>,
-        row: Row,
-        version: u64,
-    ) -> Result<u64, Failure> {
-        let version = rows.write(vec![row.put(&self.id.1, version)?]).await?;
-        (self.stage, self.is_opening) = (None, false);
-        Ok(version)
-    }
-
     /// The open transaction, which is begun if there is none.
     pub(crate) async fn open<A: Api>(
         &mut self,
@@ -160,7 +66,6 @@ impl Slot {
             return self.staging();
         }
         Ok(self.stage.insert(Stage {
-            id: self.id.clone(),
             version,
             deadline: Instant::now() + Duration::from_millis(row.timeout_ms.into()),
             is_ending: false,
@@ -170,12 +75,12 @@ impl Slot {
             bytes: 0,
             records: 0,
             shares: Vec::new(),
-            unstable: self.unstable.clone(),
+            unstable: self.unstable(),
         }))
     }
 
     /// The open transaction, if it still accepts additions.
-    pub(crate) fn staging(&mut self) -> Result<&mut Stage, Failure> {
+    fn staging(&mut self) -> Result<&mut Stage, Failure> {
         let lost = || {
             Failure::new(
                 Code::InvalidTxnState,
@@ -184,83 +89,163 @@ impl Slot {
         };
         self.stage.as_mut().filter(|stage| !stage.is_ending).ok_or_else(lost)
     }
+}
 
-    /// Aborts a transaction that has timed out, and fences its producer.
-    pub(crate) async fn expire<A: Api>(&mut self, rows: &Rows<'_, A>) -> Result<(), Failure> {
-        if self.stage.as_ref().is_none_or(|stage| Instant::now() < stage.deadline) {
-            return Ok(());
-        }
-        if let Some((row, version)) = self.row(rows)?.filter(|_| self.stage.is_some()) {
-            self.write(rows, row.next_epoch(Some((row.producer_id, row.epoch))), version).await?;
-            tracing::warn!(
-                transactional_id = self.id.1,
-                "aborted a Kafka transaction after its transaction.timeout.ms"
-            );
-        }
-        Ok(())
+/// Counts an addition against the limits of the transaction and of the node.
+fn reserve<A: Api>(
+    call: &Call<'_, A>,
+    stage: &Stage,
+    bytes: usize,
+    memory: usize,
+) -> Result<Share, Failure> {
+    if stage.bytes + bytes > BYTES_MAX {
+        return Err(Failure::new(Code::MessageTooLarge, "a transaction holds at most 8 MiB"));
     }
+    let full = || Failure::new(Code::RequestTimedOut, "the memory for open transactions is full");
+    call.server.budgets.staged.try_take(memory).ok_or_else(full)
 }
 
-/// The transactional IDs of one term.
-#[derive(Default)]
-pub(crate) struct Transactions {
-    slots: Mutex<BTreeMap<Key, Arc<tokio::sync::Mutex<Slot>>>>,
-    unstable: Unstable,
+pub(crate) fn add_partitions<A: Api>(
+    call: &Call<'_, A>,
+    stage: &mut Stage,
+    topics: &[Topic<i32>],
+) -> Result<(), Failure> {
+    let named = topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.clone(), *index)));
+    let mut new = named.filter(|partition| !stage.partitions.contains(partition));
+    let (some, has_more): (BTreeSet<_>, _) =
+        (new.by_ref().take(PARTITIONS_MAX).collect(), new.next().is_some());
+    if has_more || stage.partitions.len() + some.len() > PARTITIONS_MAX {
+        tracing::warn!(peer = %call.peer, "a Kafka transaction writes to more than {PARTITIONS_MAX} partitions");
+        return Err(Code::PolicyViolation.into());
+    }
+    if !some.is_empty() {
+        let memory = some.iter().map(|(name, _)| name.len() + OVERHEAD_BYTES).sum();
+        stage.shares.push(reserve(call, stage, 0, memory)?);
+        stage.partitions.extend(some);
+    }
+    Ok(())
 }
 
-/// Whether nothing is lost by forgetting a slot. Call it with the map locked.
-fn is_idle(slot: &Arc<tokio::sync::Mutex<Slot>>, time: Duration) -> bool {
-    Arc::strong_count(slot) == 1
-        && slot.try_lock().is_ok_and(|slot| slot.stage.is_none() && slot.used.elapsed() >= time)
+/// Stages one batch. A repeated one is dropped.
+pub(crate) fn produce<A: Api>(
+    call: &Call<'_, A>,
+    lead: &Lead<A>,
+    slot: &mut Slot,
+    (key, sequence): (StreamKey, Sequence),
+    records: Records,
+) -> Result<(), Failure> {
+    let stage = slot.staging()?;
+    if !stage.partitions.contains(&(records.topic.clone(), records.index)) {
+        return Err(Failure::new(
+            Code::InvalidTxnState,
+            "the partition was not added to the transaction",
+        ));
+    }
+    let mut sequences = lead.sequences.lock();
+    // A repeat must succeed even if the transaction is full by now.
+    if let Order::Repeated(_) = sequences.check(&key, sequence, records.count)? {
+        return Ok(());
+    }
+    if stage.records + records.count as usize > RECORDS_MAX {
+        return Err(Failure::new(
+            Code::MessageTooLarge,
+            "a transaction holds at most 50,000 records",
+        ));
+    }
+    stage.shares.push(reserve(call, stage, records.envelopes.size(), records.memory())?);
+    sequences.accept(&key, sequence, records.count)?;
+    stage.bytes += records.envelopes.size();
+    stage.records += records.count as usize;
+    stage.batches.push(records);
+    Ok(())
 }
 
-impl Transactions {
-    /// Waits until no other request uses the ID.
-    pub(crate) async fn lock(&self, id: Key) -> Result<OwnedMutexGuard<Slot>, Failure> {
-        let slot = {
-            let mut slots = self.slots.lock();
-            if slots.len() >= IDS_MAX && !slots.contains_key(&id) {
-                slots.retain(|_, slot| !is_idle(slot, Duration::ZERO));
-            }
-            if slots.len() >= IDS_MAX && !slots.contains_key(&id) {
-                return Err(Failure::new(Code::RequestTimedOut, "too many transactions are open"));
-            }
-            let new = Slot {
-                id: id.clone(),
-                stage: None,
-                is_opening: false,
-                used: Instant::now(),
-                unstable: self.unstable.clone(),
+pub(crate) fn commit_offsets<A: Api>(
+    call: &Call<'_, A>,
+    lead: &Lead<A>,
+    (slot, member): (&mut Slot, &Member),
+    offsets: Vec<(i32, PositionSet)>,
+) -> Result<(), Failure> {
+    let id_bytes = slot.id.1.len();
+    let stage = slot.staging()?;
+    let size = |it: &PositionSet| {
+        it.queue.len() + it.group.len() + it.note.as_ref().map_or(0, String::len) + 64
+    };
+    let bytes: usize = offsets.iter().map(|(_, position)| size(position)).sum();
+    let share =
+        reserve(call, stage, bytes, 3 * bytes + offsets.len() * (OVERHEAD_BYTES + id_bytes))?;
+    stage.unstable.add(lead, member, &offsets)?;
+    stage.bytes += bytes;
+    stage.shares.extend((bytes > 0).then_some(share));
+    for (index, position) in offsets {
+        stage.offsets.insert((position.group.clone(), position.queue.clone(), index), position);
+    }
+    Ok(())
+}
+
+/// Commits the transaction of a row that is open.
+pub(crate) async fn commit<A: Api>(
+    call: &Call<'_, A>,
+    lead: &Lead<A>,
+    slot: &mut Slot,
+    (producer, row, version): (&Producer, Row, u64),
+) -> Result<(), Failure> {
+    let reason = match &mut slot.stage {
+        None => "it was lost with its leader".to_owned(),
+        Some(stage) => {
+            let Some(reason) = store(call, lead, (producer, row, version), stage).await? else {
+                slot.stage = None;
+                return Ok(());
             };
-            slots.entry(id).or_insert_with(|| Arc::new(new.into())).clone()
-        };
-        let mut slot = slot.lock_owned().await;
-        slot.used = Instant::now();
-        Ok(slot)
-    }
-
-    /// The topics and partitions for which a transaction has staged an offset of the group.
-    pub(crate) fn staged_offsets(&self, group: &Key) -> Vec<(String, i32)> {
-        let unstable = self.unstable.lock();
-        let from = unstable.range((group.clone(), String::new(), i32::MIN, String::new())..);
-        from.take_while(|(key, ..)| key == group)
-            .map(|(_, topic, index, _)| (topic.clone(), *index))
-            .collect()
-    }
-
-    /// Applies the timeouts.
-    pub(crate) async fn expire<A: Api>(&self, lead: &Lead<A>) {
-        self.slots.lock().retain(|_, slot| !is_idle(slot, IDLE_MAX));
-        let slots: Vec<_> = self.slots.lock().values().cloned().collect();
-        for slot in slots {
-            let Ok(mut slot) = slot.try_lock_owned() else { continue };
-            let rows = lead.rows(slot.id.0);
-            if let Err(failure) = slot.expire(&rows).await {
-                tracing::debug!(
-                    ?failure,
-                    "cannot abort a Kafka transaction that timed out: retrying"
-                );
-            }
+            // If an earlier attempt to commit has succeeded meanwhile, this write fails and the retry finds that out.
+            slot.write(&call.rows(), Row { state: State::Aborted, ..row }, version).await?;
+            reason
         }
+    };
+    tracing::warn!(
+        transactional_id = producer.transactional_id,
+        "cannot commit a Kafka transaction: {reason}"
+    );
+    Err(Code::InvalidTxnState.into())
+}
+
+/// Returns the reason if the transaction was rolled back.
+async fn store<A: Api>(
+    call: &Call<'_, A>,
+    lead: &Lead<A>,
+    (producer, row, version): (&Producer, Row, u64),
+    stage: &mut Stage,
+) -> Result<Option<String>, Failure> {
+    stage.is_ending = true;
+    // A push would create the queue again.
+    let topics: BTreeSet<_> = stage.batches.iter().map(|batch| &batch.topic).collect();
+    if let Some(name) =
+        topics.into_iter().find(|name| call.api.queue_options(call.tenant, name).is_none())
+    {
+        return Ok(Some(format!("the topic {name} was deleted")));
     }
+    let mut items = Vec::with_capacity(stage.records);
+    for batch in &stage.batches {
+        items.extend(batch.items(call.caller.subject.as_deref()));
+    }
+    let mut transaction =
+        CommitRequest::new(call.tenant, PushBatch::Items(&items), rows::request_id());
+    transaction.positions = stage.positions().cloned().collect();
+    transaction.kv =
+        vec![Row { state: State::Committed, ..row }.put(&producer.transactional_id, version)?];
+    let _admitted = call.api.admit(transaction.pushes.bytes()).await?;
+    Ok(match call.api.commit(transaction, call.server.options.write_timeout).await? {
+        TransactionAnswer::Committed { .. } => {
+            call.server.metrics.produced.increment(stage.records as u64);
+            let groups: BTreeSet<_> = stage.positions().map(|position| &position.group).collect();
+            for group in groups {
+                lead.note_commit(call.key(group));
+            }
+            None
+        }
+        TransactionAnswer::KeyRefused(_) => Some("its row was changed".to_owned()),
+        TransactionAnswer::RolledBack(rollback) => Some(rollback.error),
+    })
 }

@@ -1,6 +1,6 @@
-//! The requests of transactional producers. Records and offsets are staged, and the commit stores them in one entry (K4).
+//! The requests of transactional producers. Each is a step of an open transaction in the replicated state (K4).
 
-use std::time::Instant;
+use std::time::Duration;
 
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
@@ -14,29 +14,23 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::kafka::transaction_key;
-use queen_api::{Api, CommitRequest, PushBatch, TransactionAnswer};
-use queen_kafka_coordinator::Order;
+use queen_api::{Api, OpenTransactionQuery, PushBatch, TransactionStep};
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Commit, InitProducerId, Producer, Topic};
+use queen_model::{EXTENSION_VERSION, OpenTransactionId};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::call::Call;
 use crate::error::{Code, Failure, number};
 use crate::group_access::Access;
-use crate::lead::{Lead, StreamKey};
-use crate::records::Records;
+use crate::lead::Lead;
+use crate::offsets;
 use crate::response::topic_name;
-use crate::stage::{Row, Slot, Stage, State, new_producer_id};
-use crate::{offsets, rows};
+use crate::stage::{self, Stage};
+use crate::transactional_ids::{Row, Slot, State, new_producer_id};
 
 const ID_BYTES_MAX: usize = 255;
 const TIMEOUT_MS_MAX: u32 = 3_600_000;
-/// The limits of one transaction. The bytes are those of its envelopes and offsets.
-const BYTES_MAX: usize = 8 << 20;
-const RECORDS_MAX: usize = 50_000;
-const PARTITIONS_MAX: usize = 1000;
-/// What a staged offset or partition takes in memory beside its names.
-const OVERHEAD_BYTES: usize = 256;
 
 /// The code from the coordinator. `knows_fenced` tells whether the request's version has `PRODUCER_FENCED`.
 fn code<T>(result: Result<T, Failure>, knows_fenced: bool) -> Result<T, Code> {
@@ -61,19 +55,33 @@ async fn lock<A: Api>(
             "a transactional ID has 1 to 255 bytes, and no control characters",
         ));
     }
-    let mut slot = lead.transactions.lock(call.key(id)).await?;
-    slot.expire(&call.rows()).await?;
-    Ok(slot)
+    lead.transactions.lock(call.key(id)).await
 }
 
-/// Locks the ID of the current producer, and returns its row.
+/// Fails on a leader that was deposed. From its old rows it could confirm a commit that did not happen, or fence a sound producer.
+pub(crate) async fn check_current<A: Api>(call: &Call<'_, A>) -> Result<(), Failure> {
+    call.is_current().await.then_some(()).ok_or_else(|| Code::NotLeaderOrFollower.into())
+}
+
+/// Like [`producer_row`], on a leader that is known to be current.
 async fn current<A: Api>(
     call: &Call<'_, A>,
     lead: &Lead<A>,
     producer: &Producer,
 ) -> Result<(OwnedMutexGuard<Slot>, (Row, u64)), Failure> {
+    check_current(call).await?;
+    producer_row(call, lead, producer).await
+}
+
+/// Locks the ID of the current producer, and returns its row.
+async fn producer_row<A: Api>(
+    call: &Call<'_, A>,
+    lead: &Lead<A>,
+    producer: &Producer,
+) -> Result<(OwnedMutexGuard<Slot>, (Row, u64)), Failure> {
     let mut slot = lock(call, lead, &producer.transactional_id).await?;
-    let found = slot.row(&call.rows())?.filter(|(row, _)| row.producer_id == producer.id);
+    let found =
+        slot.current_row(&call.rows()).await?.filter(|(row, _)| row.producer_id == producer.id);
     let (row, version) = found.ok_or(Code::InvalidProducerIdMapping)?;
     if row.epoch != producer.epoch {
         return Err(Failure::new(
@@ -112,7 +120,10 @@ async fn next_epoch<A: Api>(
         .filter(|millis| (1..=TIMEOUT_MS_MAX).contains(millis));
     let timeout_ms = timeout_ms.ok_or(Code::InvalidTransactionTimeout)?;
     let mut slot = lock(call, &*call.lead().await?, id).await?;
-    let (row, version) = match (slot.row(&call.rows())?, request.current) {
+    check_current(call).await?;
+    let found = slot.current_row(&call.rows()).await?;
+    let abort = found.and_then(|(row, _)| Some((row.open_id()?, TransactionStep::Abort)));
+    let (row, version) = match (found, request.current) {
         (None, _) => (
             Row {
                 producer_id: new_producer_id(),
@@ -120,6 +131,7 @@ async fn next_epoch<A: Api>(
                 previous: None,
                 timeout_ms,
                 state: State::Empty,
+                transaction: None,
             },
             0,
         ),
@@ -131,22 +143,69 @@ async fn next_epoch<A: Api>(
         }
         (Some((row, version)), own) => (Row { timeout_ms, ..row.next_epoch(own) }, version),
     };
-    slot.write(&call.rows(), row, version).await?;
+    slot.step(&call.rows(), abort, (row, version)).await?;
     Ok((row.producer_id, row.epoch))
 }
 
-/// Counts an addition against the limits of the transaction and of the node.
-fn reserve<A: Api>(
+/// Opens a transaction unless one is open. Returns its stage if it has one.
+async fn open<'s, A: Api>(
     call: &Call<'_, A>,
-    stage: &Stage,
-    bytes: usize,
-    memory: usize,
-) -> Result<crate::budget::Share, Failure> {
-    if stage.bytes + bytes > BYTES_MAX {
-        return Err(Failure::new(Code::MessageTooLarge, "a transaction holds at most 8 MiB"));
+    slot: &'s mut Slot,
+    (row, version): (Row, u64),
+) -> Result<Option<&'s mut Stage>, Failure> {
+    if row.transaction.is_some() {
+        return Ok(None);
     }
-    let full = || Failure::new(Code::RequestTimedOut, "the memory for open transactions is full");
-    call.server.budgets.staged.try_take(memory).ok_or_else(full)
+    if row.state == State::Open || call.api.health().catalogue < EXTENSION_VERSION {
+        return slot.open(&call.rows(), (row, version)).await.map(Some);
+    }
+    // JSON readers keep 53 bits of a number.
+    let id = rand::random::<u64>() >> 11;
+    let begin =
+        TransactionStep::Begin(slot.id.1.clone(), Duration::from_millis(row.timeout_ms.into()));
+    let row = Row { state: State::Open, previous: None, transaction: Some(id), ..row };
+    slot.step(&call.rows(), Some((OpenTransactionId(id), begin)), (row, version)).await?;
+    Ok(None)
+}
+
+/// Where the records of a transactional producer go.
+pub(crate) enum Destination {
+    Log(OpenTransactionId),
+    Stage(OwnedMutexGuard<Slot>),
+}
+
+/// The planner refuses records for a transaction that ends meanwhile, so the ID need not stay locked while they are written.
+pub(crate) async fn destination<A: Api>(
+    call: &Call<'_, A>,
+    lead: &Lead<A>,
+    id: &str,
+    sequence: Sequence,
+) -> Result<Destination, Failure> {
+    let producer =
+        Producer { transactional_id: id.to_owned(), id: sequence.producer, epoch: sequence.epoch };
+    let found = producer_row(call, lead, &producer).await;
+    if !found.as_ref().is_ok_and(|(_, (row, _))| row.state == State::Open) {
+        check_current(call).await?;
+    }
+    let (slot, (row, _)) = found?;
+    Ok(row.open_id().map_or(Destination::Stage(slot), Destination::Log))
+}
+
+/// The topics and partitions for which an open transaction holds an offset of the group. Call it before the offsets are read, so
+/// that a commit in between is noticed.
+pub(crate) async fn unstable_offsets<A: Api>(
+    call: &Call<'_, A>,
+    lead: &Lead<A>,
+    group: &str,
+) -> Result<Vec<(String, i32)>, Code> {
+    // An offset leaves the memory only after it has reached the state.
+    let mut unstable = lead.transactions.staged_offsets(&call.key(group));
+    check_current(call).await.map_err(|failure| failure.of_coordinator())?;
+    let open = call.api.open_transactions(call.tenant, OpenTransactionQuery::Group(group));
+    let places = open.into_iter().flat_map(|transaction| transaction.places);
+    unstable
+        .extend(places.filter_map(|(topic, partition, _)| Some((topic, partition.parse().ok()?))));
+    Ok(unstable)
 }
 
 pub(crate) async fn add_partitions<A: Api>(
@@ -179,28 +238,9 @@ pub(crate) async fn add_partitions<A: Api>(
             return Err(Code::OperationNotAttempted.into());
         }
         let (mut slot, row) = current(call, &*lead?, producer).await?;
-        let stage = slot.open(&call.rows(), row).await?;
-        let named = topics
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.clone(), *index)));
-        let new: std::collections::BTreeSet<_> = named
-            .filter(|partition| !stage.partitions.contains(partition))
-            .take(PARTITIONS_MAX + 1)
-            .collect();
-        if stage.partitions.len() + new.len() > PARTITIONS_MAX || checks.len() > PARTITIONS_MAX {
-            tracing::warn!(peer = %call.peer, "a Kafka transaction writes to more than {PARTITIONS_MAX} partitions");
-            return Err(Code::PolicyViolation.into());
-        }
-        if !new.is_empty() {
-            stage.shares.push(reserve(
-                call,
-                stage,
-                0,
-                new.iter().map(|(name, _)| name.len() + OVERHEAD_BYTES).sum(),
-            )?);
-            stage.partitions.extend(new);
-        }
-        Ok(())
+        open(call, &mut slot, row)
+            .await?
+            .map_or(Ok(()), |stage| stage::add_partitions(call, stage, &topics))
     };
     let added = code(added.await, version >= 2);
     let mut checks = checks.into_iter();
@@ -227,46 +267,9 @@ pub(crate) async fn add_offsets<A: Api>(
         let lead = call.coordinator(group, Need::JoinGroup(group)).await?;
         call.check_members((Access::Consume, group), lead.groups.lock().get(&call.key(group)), "")?;
         let (mut slot, row) = current(call, &lead, producer).await?;
-        slot.open(&call.rows(), row).await.map(drop)
+        open(call, &mut slot, row).await.map(drop)
     };
     AddOffsetsToTxnResponse::default().with_error_code(number(&code(opened.await, version >= 2)))
-}
-
-/// Stages one batch. A repeated one is dropped.
-pub(crate) async fn produce<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
-    id: &str,
-    (key, sequence): (StreamKey, Sequence),
-    records: Records,
-) -> Result<(), Failure> {
-    let producer =
-        Producer { transactional_id: id.to_owned(), id: sequence.producer, epoch: sequence.epoch };
-    let (mut slot, _) = current(call, lead, &producer).await?;
-    let stage = slot.staging()?;
-    if !stage.partitions.contains(&(records.topic.clone(), records.index)) {
-        return Err(Failure::new(
-            Code::InvalidTxnState,
-            "the partition was not added to the transaction",
-        ));
-    }
-    let mut sequences = lead.sequences.lock();
-    // A repeat must succeed even if the transaction is full by now.
-    if let Order::Repeated(_) = sequences.check(&key, sequence, records.count)? {
-        return Ok(());
-    }
-    if stage.records + records.count as usize > RECORDS_MAX {
-        return Err(Failure::new(
-            Code::MessageTooLarge,
-            "a transaction holds at most 50,000 records",
-        ));
-    }
-    stage.shares.push(reserve(call, stage, records.envelopes.size(), records.memory())?);
-    sequences.accept(&key, sequence, records.count)?;
-    stage.bytes += records.envelopes.size();
-    stage.records += records.count as usize;
-    stage.batches.push(records);
-    Ok(())
 }
 
 pub(crate) async fn commit_offsets<A: Api>(
@@ -274,42 +277,35 @@ pub(crate) async fn commit_offsets<A: Api>(
     producer: &Producer,
     Commit { member, topics }: Commit,
 ) -> TxnOffsetCommitResponse {
-    let (group, key) = (&*member.group, call.key(&member.group));
+    let group = &*member.group;
     let names = offsets::names(&topics);
     let lead = call.offset_coordinator((group, &member.identity.member_id), names).await;
     let checked = offsets::check(call, lead.as_deref().map_err(|code| *code), group, topics).await;
     let staged = async {
         let lead = lead?;
-        let (mut slot, _) = current(call, &lead, producer).await?;
-        let stage = slot.staging()?;
+        let (mut slot, (row, _)) = current(call, &lead, producer).await?;
         let partitions = checked.iter().flat_map(|topic| &topic.partitions);
         let accepted: Vec<_> = partitions
-            .filter_map(|(index, position)| Some((*index, position.as_ref().ok()?)))
+            .filter_map(|(index, position)| Some((*index, position.clone().ok()?)))
             .collect();
-        let sizes = accepted.iter().map(|(_, it)| {
-            it.queue.len() + group.len() + it.note.as_ref().map_or(0, String::len) + 64
-        });
-        let bytes: usize = sizes.sum();
-        let share = reserve(
-            call,
-            stage,
-            bytes,
-            3 * bytes + accepted.len() * (OVERHEAD_BYTES + producer.transactional_id.len()),
-        );
-        let share = share.map_err(|it| {
-            if it.code == Code::MessageTooLarge { Code::InvalidCommitOffsetSize.into() } else { it }
-        })?;
-        // Under the lock of the groups: the next generation must find these offsets unstable.
-        let mut groups = lead.groups.lock();
-        groups.check_commit(&key, &member, true, Instant::now())?;
-        stage.bytes += bytes;
-        stage.shares.extend((bytes > 0).then_some(share));
-        for (index, position) in accepted {
-            stage.add_offset(index, position.clone());
+        let Some(id) = row.open_id() else {
+            return stage::commit_offsets(call, &lead, (&mut slot, &member), accepted);
+        };
+        let mut unstable = slot.unstable();
+        unstable.add(&lead, &member, &accepted)?;
+        if !accepted.is_empty() {
+            let positions = accepted.into_iter().map(|(_, position)| position).collect();
+            call.rows()
+                .step((id, TransactionStep::Add), PushBatch::Items(&[]), positions, None)
+                .await?;
+            lead.note_commit(call.key(group));
         }
         Ok(())
     };
-    let staged = code(staged.await, false);
+    let staged = code(staged.await, false).map_err(|code| match code {
+        Code::MessageTooLarge => Code::InvalidCommitOffsetSize,
+        code => code,
+    });
     let topics = checked.iter().map(|topic| {
         let partition = |(index, code)| {
             TxnOffsetCommitResponsePartition::default()
@@ -333,77 +329,17 @@ pub(crate) async fn end<A: Api>(
     let ended = async {
         let lead = call.lead().await?;
         let (mut slot, (row, version)) = current(call, &lead, producer).await?;
-        let reason = match (row.state, &mut slot.stage) {
-            (State::Committed, _) if commits => return Ok(()),
-            (State::Empty | State::Aborted, _) if !commits => return Ok(()),
-            (State::Open, _) if !commits => None,
-            (State::Open, Some(stage)) => {
-                match commit(call, &lead, (producer, row, version), stage).await? {
-                    None => {
-                        slot.stage = None;
-                        return Ok(());
-                    }
-                    reason => reason,
-                }
+        let (state, step) = match (row.state, commits) {
+            (State::Committed, true) | (State::Empty | State::Aborted, false) => return Ok(()),
+            (State::Open, true) if row.transaction.is_none() => {
+                return stage::commit(call, &lead, &mut slot, (producer, row, version)).await;
             }
-            (State::Open, None) => {
-                tracing::warn!(
-                    transactional_id = producer.transactional_id,
-                    "cannot commit a Kafka transaction: it was lost with its leader"
-                );
-                return Err(Code::InvalidTxnState.into());
-            }
+            (State::Open, true) => (State::Committed, TransactionStep::Commit),
+            (State::Open, false) => (State::Aborted, TransactionStep::Abort),
             _ => return Err(Code::InvalidTxnState.into()),
         };
-        // If an earlier attempt to commit has succeeded meanwhile, this write fails and the retry finds that out.
-        slot.write(&call.rows(), Row { state: State::Aborted, ..row }, version).await?;
-        let Some(reason) = reason else { return Ok(()) };
-        tracing::warn!(
-            transactional_id = producer.transactional_id,
-            "cannot commit a Kafka transaction: {reason}"
-        );
-        Err(Code::InvalidTxnState.into())
+        let ended = Row { state, transaction: None, ..row };
+        slot.step(&call.rows(), row.open_id().map(|id| (id, step)), (ended, version)).await
     };
     EndTxnResponse::default().with_error_code(number(&code(ended.await, version >= 2)))
-}
-
-/// Returns the reason if the transaction was rolled back.
-async fn commit<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
-    (producer, row, version): (&Producer, Row, u64),
-    stage: &mut Stage,
-) -> Result<Option<String>, Failure> {
-    stage.is_ending = true;
-    // A push would create the queue again.
-    let topics: std::collections::BTreeSet<_> =
-        stage.batches.iter().map(|batch| &batch.topic).collect();
-    if let Some(name) =
-        topics.into_iter().find(|name| call.api.queue_options(call.tenant, name).is_none())
-    {
-        return Ok(Some(format!("the topic {name} was deleted")));
-    }
-    let mut items = Vec::with_capacity(stage.records);
-    for batch in &stage.batches {
-        items.extend(batch.items(call.caller.subject.as_deref()));
-    }
-    let mut transaction =
-        CommitRequest::new(call.tenant, PushBatch::Items(&items), rows::request_id());
-    transaction.positions = stage.positions().cloned().collect();
-    transaction.kv =
-        vec![Row { state: State::Committed, ..row }.put(&producer.transactional_id, version)?];
-    let _admitted = call.api.admit(transaction.pushes.bytes()).await?;
-    Ok(match call.api.commit(transaction, call.server.options.write_timeout).await? {
-        TransactionAnswer::Committed { .. } => {
-            call.server.metrics.produced.increment(stage.records as u64);
-            let groups: std::collections::BTreeSet<_> =
-                stage.positions().map(|position| &position.group).collect();
-            for group in groups {
-                lead.note_commit(call.key(group));
-            }
-            None
-        }
-        TransactionAnswer::KeyRefused(_) => Some("its row was changed".to_owned()),
-        TransactionAnswer::RolledBack(rollback) => Some(rollback.error),
-    })
 }

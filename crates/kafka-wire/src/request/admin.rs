@@ -1,6 +1,6 @@
 //! Requests that manage topics and groups.
 
-use super::Request;
+use super::Incoming;
 use crate::reader::{Malformed, Read, Reader};
 
 /// The most topics, groups or resources in one of these requests. Each has a much larger response, or is a write of its own.
@@ -14,20 +14,20 @@ fn names(from: &mut Reader) -> Read<Vec<String>> {
     limited(from.array(Reader::string)?)
 }
 
-pub(super) fn describe_groups(from: &mut Reader) -> Read<Request> {
-    names(from).map(Request::DescribeGroups)
+pub(super) fn describe_groups(from: &mut Reader) -> Read<Incoming> {
+    names(from).map(Incoming::DescribeGroups)
 }
 
-pub(super) fn delete_groups(from: &mut Reader) -> Read<Request> {
-    names(from).map(Request::DeleteGroups)
+pub(super) fn delete_groups(from: &mut Reader) -> Read<Incoming> {
+    names(from).map(Incoming::DeleteGroups)
 }
 
-pub(super) fn list_groups(from: &mut Reader) -> Read<Request> {
-    Ok(Request::ListGroups { states: from.since(4, names)?.unwrap_or_default() })
+pub(super) fn list_groups(from: &mut Reader) -> Read<Incoming> {
+    Ok(Incoming::ListGroups { states: from.since(4, names)?.unwrap_or_default() })
 }
 
-pub(super) fn delete_topics(from: &mut Reader) -> Read<Request> {
-    names(from).map(Request::DeleteTopics)
+pub(super) fn delete_topics(from: &mut Reader) -> Read<Incoming> {
+    names(from).map(Incoming::DeleteTopics)
 }
 
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub struct ConfigChange {
     pub value: Option<String>,
 }
 
-pub(super) fn create_topics(from: &mut Reader) -> Read<Request> {
+pub(super) fn create_topics(from: &mut Reader) -> Read<Incoming> {
     let config = |from: &mut Reader| {
         Ok(ConfigChange { name: from.string()?, operation: 0, value: from.nullable_string()? })
     };
@@ -69,7 +69,7 @@ pub(super) fn create_topics(from: &mut Reader) -> Read<Request> {
         })
     })?)?;
     let _timeout = from.i32()?;
-    Ok(Request::CreateTopics(CreateTopics { topics, validate_only: from.bool()? }))
+    Ok(Incoming::CreateTopics(CreateTopics { topics, validate_only: from.bool()? }))
 }
 
 #[derive(Debug)]
@@ -79,14 +79,14 @@ pub struct CreatePartitions {
     pub validate_only: bool,
 }
 
-pub(super) fn create_partitions(from: &mut Reader) -> Read<Request> {
+pub(super) fn create_partitions(from: &mut Reader) -> Read<Incoming> {
     let topics = limited(from.structs(|from| {
         let topic = (from.string()?, from.i32()?);
         let _replicas = from.nullable_structs(|from| from.array(Reader::i32))?;
         Ok(topic)
     })?)?;
     let _timeout = from.i32()?;
-    Ok(Request::CreatePartitions(CreatePartitions { topics, validate_only: from.bool()? }))
+    Ok(Incoming::CreatePartitions(CreatePartitions { topics, validate_only: from.bool()? }))
 }
 
 #[derive(Debug)]
@@ -103,10 +103,10 @@ fn resource(from: &mut Reader) -> Read<Resource> {
 /// Each resource with the names of the wanted configs, or `None` for all.
 pub type DescribeConfigs = Vec<(Resource, Option<Vec<String>>)>;
 
-pub(super) fn describe_configs(from: &mut Reader) -> Read<Request> {
+pub(super) fn describe_configs(from: &mut Reader) -> Read<Incoming> {
     let resources =
         from.structs(|from| Ok((resource(from)?, from.nullable_array(Reader::string)?)));
-    limited(resources?).map(Request::DescribeConfigs)
+    limited(resources?).map(Incoming::DescribeConfigs)
 }
 
 #[derive(Debug)]
@@ -115,11 +115,11 @@ pub struct AlterConfigs {
     pub validate_only: bool,
 }
 
-pub(super) fn alter_configs(from: &mut Reader) -> Read<Request> {
+pub(super) fn alter_configs(from: &mut Reader) -> Read<Incoming> {
     let change = |from: &mut Reader| {
         let (name, operation) = (from.string()?, from.i8()?);
         Ok(ConfigChange { name, operation, value: from.nullable_string()? })
     };
     let resources = limited(from.structs(|from| Ok((resource(from)?, from.structs(change)?)))?)?;
-    Ok(Request::AlterConfigs(AlterConfigs { resources, validate_only: from.bool()? }))
+    Ok(Incoming::AlterConfigs(AlterConfigs { resources, validate_only: from.bool()? }))
 }

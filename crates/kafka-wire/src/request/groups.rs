@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Request, Topic, numbered_topic, topics};
+use super::{Incoming, Topic, numbered_topic, topics};
 use crate::reader::{Read, Reader};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,9 +50,9 @@ pub struct Join {
     pub retries_with_id: bool,
 }
 
-pub(super) fn join(from: &mut Reader) -> Read<Request> {
+pub(super) fn join(from: &mut Reader) -> Read<Incoming> {
     let (group, session_timeout_ms) = (from.string()?, from.i32()?);
-    Ok(Request::JoinGroup(Join {
+    Ok(Incoming::JoinGroup(Join {
         group,
         session_timeout_ms,
         rebalance_timeout_ms: from.since(1, Reader::i32)?.unwrap_or(session_timeout_ms),
@@ -77,29 +77,29 @@ pub struct Sync {
     pub assignments: Vec<(String, Bytes)>,
 }
 
-pub(super) fn sync(from: &mut Reader) -> Read<Request> {
+pub(super) fn sync(from: &mut Reader) -> Read<Incoming> {
     let member = member(from, 3)?;
     let assignments = from.structs(|from| Ok((from.string()?, from.copy()?)))?;
-    Ok(Request::SyncGroup(Sync { member, assignments }))
+    Ok(Incoming::SyncGroup(Sync { member, assignments }))
 }
 
-pub(super) fn heartbeat(from: &mut Reader) -> Read<Request> {
-    member(from, 3).map(Request::Heartbeat)
+pub(super) fn heartbeat(from: &mut Reader) -> Read<Incoming> {
+    member(from, 3).map(Incoming::Heartbeat)
 }
 
-pub(super) fn leave(from: &mut Reader) -> Read<Request> {
+pub(super) fn leave(from: &mut Reader) -> Read<Incoming> {
     let group = from.string()?;
     let members = if from.version >= 3 {
         from.structs(|from| identity(from, 3))?
     } else {
         vec![identity(from, 3)?]
     };
-    Ok(Request::LeaveGroup { group, members })
+    Ok(Incoming::LeaveGroup { group, members })
 }
 
-pub(super) fn find_coordinator(from: &mut Reader) -> Read<Request> {
+pub(super) fn find_coordinator(from: &mut Reader) -> Read<Incoming> {
     let key = from.string()?;
-    Ok(Request::FindCoordinator { key, key_type: from.since(1, Reader::i8)?.unwrap_or(0) })
+    Ok(Incoming::FindCoordinator { key, key_type: from.since(1, Reader::i8)?.unwrap_or(0) })
 }
 
 #[derive(Debug)]
@@ -123,12 +123,12 @@ pub(super) fn offsets(from: &mut Reader, version: i16) -> Read<Vec<Topic<Committ
     })
 }
 
-pub(super) fn commit(from: &mut Reader) -> Read<Request> {
+pub(super) fn commit(from: &mut Reader) -> Read<Incoming> {
     let member = member(from, 7)?;
     if from.version <= 4 {
         let _retention = from.i64()?;
     }
-    Ok(Request::OffsetCommit(Commit { member, topics: offsets(from, 6)? }))
+    Ok(Incoming::OffsetCommit(Commit { member, topics: offsets(from, 6)? }))
 }
 
 #[derive(Debug)]
@@ -139,14 +139,14 @@ pub struct OffsetFetch {
     pub require_stable: bool,
 }
 
-pub(super) fn offset_fetch(from: &mut Reader) -> Read<Request> {
-    Ok(Request::OffsetFetch(OffsetFetch {
+pub(super) fn offset_fetch(from: &mut Reader) -> Read<Incoming> {
+    Ok(Incoming::OffsetFetch(OffsetFetch {
         group: from.string()?,
         topics: from.nullable_structs(numbered_topic)?,
         require_stable: from.since(7, Reader::bool)?.unwrap_or(false),
     }))
 }
 
-pub(super) fn offset_delete(from: &mut Reader) -> Read<Request> {
-    Ok(Request::OffsetDelete { group: from.string()?, topics: topics(from, Reader::i32)? })
+pub(super) fn offset_delete(from: &mut Reader) -> Read<Incoming> {
+    Ok(Incoming::OffsetDelete { group: from.string()?, topics: topics(from, Reader::i32)? })
 }
