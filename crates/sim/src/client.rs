@@ -95,6 +95,8 @@ pub struct Client {
     pub duplicates: u64,
     /// Operations on keys that ride in the next transaction.
     pub riders: Vec<KvOp>,
+    /// The step of an open transaction that the next transaction takes.
+    pub(crate) step: Option<(queen_model::OpenTransactionId, queen_broker::api::TransactionStep)>,
 }
 
 impl Client {
@@ -190,7 +192,7 @@ impl Client {
         let (reply, answer) = channel();
         let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, prepared.parts);
         transaction.acks = acks;
-        transaction.kv = kv;
+        (transaction.kv, transaction.step) = (kv, self.step.take());
         node.send(Command::Commit(Box::new(transaction), reply));
         let places = prepared.places;
         let bundle = Bundle { held, items, places, keys, refused: spoiled };

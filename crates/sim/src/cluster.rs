@@ -143,6 +143,8 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "keyed transactions repeated",
         "retry limits reached",
         "partitions unblocked",
+        "open transactions committed",
+        "open transactions aborted",
         "pops during a pause",
         "guarded writes refused",
         "planned on entries in flight",
@@ -260,6 +262,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
     }
     clients.push(tokio::spawn(next(rng).retry()));
     clients.push(tokio::spawn(next(rng).resend()));
+    clients.push(tokio::spawn(next(rng).keep_transactions_open()));
     for exhausted in [OnRetriesExhausted::DeadLetter, OnRetriesExhausted::Hold] {
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }

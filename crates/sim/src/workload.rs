@@ -3,6 +3,7 @@
 //! The order is fixed, the sizes and the choices inside come from the seed.
 
 mod later;
+mod open_transactions;
 
 use std::path::Path;
 
@@ -195,6 +196,7 @@ impl Script {
         self.keys(node)?;
         Self::later(node)?;
         self.transact(node)?;
+        self.open_transactions(node)?;
         self.delete_and_remake(node)?;
         self.settle_failures(node)?;
         self.retain(node)?;

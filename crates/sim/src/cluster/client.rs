@@ -4,6 +4,7 @@ mod batches;
 mod control;
 mod idempotency;
 mod locks;
+mod open_transactions;
 mod retries;
 mod stream;
 
