@@ -1,5 +1,6 @@
 """Transactions in the log: true offsets, the last stable offset, gaps, timeouts and leader changes."""
 
+import os
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -166,3 +167,27 @@ def test_records_and_offsets_survive_a_leader_change(tmp_path):
         assert values(read_all(leader.bootstrap, topic)) == [b"before", b"after"]
         with Client(leader.port) as wire:
             assert wire.committed("billing", topic, require_stable=True) == [(0, 1)]
+
+
+@pytest.mark.slow
+def test_a_transaction_from_before_an_upgrade_commits_after_it(tmp_path, monkeypatch):
+    with Cluster(tmp_path) as cluster:
+        *upgraded, old = cluster.nodes
+        for node in upgraded:
+            node.launch()
+        with monkeypatch.context() as patch:
+            patch.setenv("QUEEN_TEST_BINARY", os.environ["QUEEN_TEST_RELEASED_BINARY"])
+            old.launch()
+        for node in cluster.nodes:
+            until(node.health)
+        old.kill()
+        with Client(cluster.leader().port) as client:
+            topic, producer = client.create("orders", 1), Transactional(client, "id")
+            assert (producer.add(topic), producer.produce(topic, 0, b"old"), producer.offset) == (0, 0, -1)
+            assert (producer.commit_offset("billing", topic, 0), client.offset(topic)) == (0, 0)
+            assert client.committed("billing", topic, require_stable=True) == [(88, -1)]
+            old.launch()
+            until(lambda: cluster.leader().health()["raft"]["clusterVersion"] >= 8)
+            assert (producer.produce(topic, 1, b"rest"), producer.end(), client.values(topic)) == (0, 0, [b"old", b"rest"])
+            assert client.committed("billing", topic, require_stable=True) == [(0, 0)]
+            assert (producer.add(topic), producer.produce(topic, 2, b"new"), producer.offset, producer.end()) == (0, 0, 2, 0)

@@ -208,7 +208,15 @@ impl Machine {
     pub fn has_work(&self) -> bool {
         self.mirror.as_ref().is_some_and(Mirror::has_work)
             || self.has_answer()
-            || self.is_planning && self.cycle.has_work(&self.state.read())
+            || self.is_planning && self.has_plan(&self.state.read())
+    }
+
+    /// An idle cluster must raise its version too, once its last member is upgraded.
+    fn has_plan(&self, state: &State) -> bool {
+        let version = self.cycle.cluster_version(state);
+        self.cycle.has_work(state)
+            || version < state.reads()
+                && (version + 1..u32::MAX).contains(&self.replicator.others_read())
     }
 
     /// When a round is due although nothing arrives.
