@@ -91,5 +91,16 @@ pub fn group_acks(items: Vec<TransactionAck>, delays: Vec<Option<u32>>) -> Vec<G
 pub fn transaction(transaction: Transaction<'_>, delays: Vec<Option<u32>>) -> CommitRequest<'_> {
     let Transaction { tenant, acks, pushes, positions, kv, timers, request } = transaction;
     let acks = group_acks(acks, delays);
-    CommitRequest { tenant, acks, pushes, positions, kv, timers, request, idempotency_key: None, step: None }
+    CommitRequest {
+        tenant,
+        acks,
+        pushes,
+        positions,
+        kv,
+        timers,
+        request,
+        idempotency_key: None,
+        step: None,
+        positions_may_pass_end: false,
+    }
 }
