@@ -151,6 +151,20 @@ class Cluster:
 
         return until(lambda: next(filter(leads, self.nodes), None))
 
+    def wait_for_version(self) -> None:
+        """Waits until the leader has raised the cluster version to that of the nodes."""
+        until(lambda: (raft := self.leader().health()["raft"])["clusterVersion"] == raft["kinds"])
+
+    def transfer(self) -> None:
+        """Moves the leadership to the next node."""
+        number = (self.nodes.index(self.leader()) + 1) % len(self.nodes)
+
+        def has_moved() -> bool:
+            self.leader().http("POST", "/api/v1/system/raft/transfer-leader", {"id": number + 1})
+            return self.leader() is self.nodes[number]
+
+        until(has_moved)
+
     def __enter__(self) -> "Cluster":
         return self
 

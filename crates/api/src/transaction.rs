@@ -30,6 +30,8 @@ pub struct CommitRequest<'a> {
     pub idempotency_key: Option<IdempotencyKey>,
     /// Makes the request a step of a transaction that stays open over several requests.
     pub step: Option<(queen_model::OpenTransactionId, crate::TransactionStep)>,
+    /// Whether a position may be beyond the end of its partition, as a Kafka commit may.
+    pub positions_may_pass_end: bool,
 }
 
 /// The `idempotencyKey` of a transaction, as digests that a caller cannot make collide.
@@ -85,6 +87,7 @@ impl<'a> CommitRequest<'a> {
             request,
             idempotency_key: None,
             step: None,
+            positions_may_pass_end: false,
         }
     }
 }

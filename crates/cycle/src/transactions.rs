@@ -62,6 +62,8 @@ pub struct PreparedTransaction {
     pub idempotency: Option<(IdempotencyKey, u64)>,
     /// What it does to a transaction that stays open over several entries.
     pub step: Option<(OpenTransactionId, TransactionStep)>,
+    /// Whether a position may be beyond the end of its partition.
+    pub positions_may_pass_end: bool,
 }
 
 impl PreparedTransaction {
@@ -83,6 +85,7 @@ impl PreparedTransaction {
             request,
             idempotency,
             step: None,
+            positions_may_pass_end: false,
         }
     }
 }
@@ -103,6 +106,7 @@ pub(super) struct PendingTransaction {
     request: Option<RequestId>,
     idempotency: Option<(IdempotencyKey, u64)>,
     step: Option<(OpenTransactionId, TransactionStep)>,
+    positions_may_pass_end: bool,
     /// Answers of the log that are still to come.
     open: usize,
     asked_at: Option<u64>,
@@ -150,6 +154,7 @@ impl Cycle {
             request,
             idempotency,
             step,
+            positions_may_pass_end,
         } = transaction;
         // A key is remembered for longer than a request, and by every leader.
         let request = request.filter(|_| idempotency.is_none());
@@ -189,6 +194,7 @@ impl Cycle {
             request,
             idempotency,
             step,
+            positions_may_pass_end,
             open: 0,
             asked_at: None,
             failed: None,
@@ -439,7 +445,9 @@ impl Cycle {
                 id.and_then(|id| self.overlay.tip(state, id)).map_or(-1, |tip| tip.last_offset);
             let more = more.get(&(&*position.queue, &*position.partition)).copied().unwrap_or(0);
             let end = u64::try_from(tip + 1).unwrap_or(0) + more as u64;
-            if let Some(offset) = position.offset.filter(|offset| offset.0 > end) {
+            if let Some(offset) = position.offset.filter(|offset| offset.0 > end)
+                && !pending.positions_may_pass_end
+            {
                 let error = format!(
                     "transaction rolled back: position {offset} is beyond the end of partition {:?}, {end}",
                     position.partition

@@ -14,8 +14,8 @@ use kafka_protocol::ResponseError as Code;
 use queen_kafka_wire::request::{self, Identity, Join, subscribed_topics};
 use tokio::sync::oneshot;
 
-use crate::GroupLimits;
 use crate::member::{Client, Member, respond};
+use crate::{GroupLimits, Snapshot};
 
 /// A response that may have to wait for other members. It is closed if the coordinator is dropped first.
 pub type Reply<T> = oneshot::Receiver<Result<T, Code>>;
@@ -60,6 +60,8 @@ pub struct Group {
     /// IDs that were issued and have not joined yet, with their expiry.
     pending: BTreeMap<String, Instant>,
     pub(crate) used: Instant,
+    /// Whether the generation, its members or their assignments have changed since the last snapshot.
+    pub(crate) is_unsaved: bool,
 }
 
 impl Group {
@@ -74,7 +76,56 @@ impl Group {
             members: BTreeMap::new(),
             pending: BTreeMap::new(),
             used: now,
+            is_unsaved: false,
         }
+    }
+
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let members = self.members.iter().filter(|(_, member)| !member.is_new);
+        Snapshot {
+            generation: self.generation,
+            is_assigned: self.is_assigned,
+            is_rebalancing: matches!(self.phase, Phase::Preparing { .. }),
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            members: members.map(|(id, member)| member.stored(id)).collect(),
+        }
+    }
+
+    /// A stored group. Its sessions, and any rebalance, start now.
+    pub(crate) fn restored(snapshot: Snapshot, now: Instant) -> Self {
+        let mut group = Self {
+            generation: snapshot.generation,
+            is_assigned: snapshot.is_assigned,
+            protocol_type: snapshot.protocol_type,
+            protocol: snapshot.protocol,
+            leader: snapshot.leader,
+            members: snapshot.members.into_iter().map(|it| Member::restored(it, now)).collect(),
+            ..Self::new(now)
+        };
+        let deadline = group.rebalance_deadline(now);
+        group.phase = if group.members.is_empty() {
+            Phase::Empty
+        } else if snapshot.is_rebalancing {
+            Phase::Preparing { earliest: now, deadline }
+        } else if group.is_assigned {
+            Phase::Stable
+        } else {
+            Phase::Completing { deadline }
+        };
+        group
+    }
+
+    /// The protocol of the current generation, also before its assignments are known.
+    pub fn elected_protocol(&self) -> &str {
+        &self.protocol
+    }
+
+    /// Whether the group waits for assignments from this member.
+    pub fn awaits_assignments(&self, member: &request::Member) -> bool {
+        matches!(self.phase, Phase::Completing { .. })
+            && (member.generation, &member.identity.member_id) == (self.generation, &self.leader)
     }
 
     /// The state, by its name in the protocol.
@@ -183,7 +234,9 @@ impl Group {
             old.as_ref().is_some_and(|old| self.keeps_generation(old, (&id, &member), is_first));
         if let Some(mut old) = old {
             old.dismiss(if is_first { Code::FencedInstanceId } else { Code::RebalanceInProgress });
-            member.assignment = old.assignment;
+            (member.assignment, member.is_new) = (old.assignment, old.is_new);
+            // A static member that has restarted has a new ID.
+            self.is_unsaved |= is_first;
         }
         if keeps_generation {
             self.members.insert(id.clone(), member);
@@ -273,7 +326,9 @@ impl Group {
         let has_joined = |member: &Member| member.joining.is_some();
         if now >= deadline {
             // A static member keeps its place until its session expires.
+            let count = self.members.len();
             self.members.retain(|_, member| has_joined(member) || member.instance_id.is_some());
+            self.is_unsaved |= self.members.len() < count;
         } else if !self.members.is_empty()
             && (now < earliest
                 || !self.pending.is_empty()
@@ -282,6 +337,7 @@ impl Group {
             return;
         }
         if self.members.is_empty() {
+            self.is_unsaved = true;
             (self.phase, self.generation) = (Phase::Empty, self.generation % i32::MAX + 1);
             return;
         }
@@ -290,9 +346,10 @@ impl Group {
         (self.leader, self.protocol) = (leader.clone(), self.elect_protocol());
         (self.generation, self.is_assigned) = (self.generation % i32::MAX + 1, false);
         self.phase = Phase::Completing { deadline: self.rebalance_deadline(now) };
+        self.is_unsaved = true;
         let responses: Vec<_> = self.members.keys().map(|id| self.joined(id)).collect();
         for (member, response) in self.members.values_mut().zip(responses) {
-            member.assignment = Bytes::new();
+            (member.assignment, member.is_new) = (Bytes::new(), false);
             if has_joined(member) {
                 member.seen = now;
             }
@@ -365,7 +422,7 @@ impl Group {
                     member.assignment = assignment;
                 }
             }
-            (self.is_assigned, self.phase) = (true, Phase::Stable);
+            (self.is_assigned, self.is_unsaved, self.phase) = (true, true, Phase::Stable);
         }
         // A late member gets its assignment even if the next rebalance has begun, which a cooperative leader starts at once.
         if self.is_assigned {
@@ -417,6 +474,7 @@ impl Group {
         };
         if let Some(mut member) = self.members.remove(&id) {
             member.dismiss(Code::UnknownMemberId);
+            self.is_unsaved = true;
         }
         self.prepare(Duration::ZERO, now);
         self.complete(now);
@@ -431,6 +489,7 @@ impl Group {
         self.members
             .retain(|_, member| !member.is_expired(now) && (!is_late || member.syncing.is_some()));
         if self.members.len() < count {
+            self.is_unsaved = true;
             self.prepare(Duration::ZERO, now);
         }
         self.complete(now);

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use queen_kafka_wire::request::{Identity, Join, Member, Sync};
 
-use crate::{Client, Group, Joined, Reply};
+use crate::{Client, Group, Joined, Reply, Snapshot};
 
-const SESSION_TIMEOUTS_MS: RangeInclusive<i32> = 6000..=300_000;
+const SESSION_TIMEOUTS_MS: RangeInclusive<i32> = 6000..=1_800_000;
 /// The protocols that one member may offer. Comparing them is quadratic.
 const PROTOCOLS_MAX: usize = 32;
 /// An empty group is forgotten after this time.
@@ -62,6 +62,42 @@ impl<K: Ord + Clone> Groups<K> {
     /// All groups.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &Group)> {
         self.by_key.iter()
+    }
+
+    /// Adds a stored group, unless the group is in memory. Its members were within the limits when they joined.
+    pub fn restore(&mut self, key: &K, snapshot: Snapshot, now: Instant) {
+        if !self.by_key.contains_key(key) {
+            let group = Group::restored(snapshot, now);
+            self.bytes += group.size();
+            self.by_key.insert(key.clone(), group);
+        }
+    }
+
+    /// Before a first join: adds a stored group that was forgotten, without members, so that its generations continue.
+    pub fn resume(&mut self, key: &K, snapshot: Snapshot, now: Instant) -> Result<(), Code> {
+        if !self.by_key.contains_key(key) {
+            *self.open(key, now)? =
+                Group::restored(Snapshot { members: Vec::new(), ..snapshot }, now);
+        }
+        Ok(())
+    }
+
+    /// The groups that have changed since their last snapshot.
+    pub fn unsaved(&self) -> impl Iterator<Item = &K> {
+        self.by_key.iter().filter(|(_, group)| group.is_unsaved).map(|(key, _)| key)
+    }
+
+    /// A snapshot of a group, if the group has changed since the last one.
+    pub fn take_unsaved(&mut self, key: &K) -> Option<Snapshot> {
+        let group = self.by_key.get_mut(key)?;
+        std::mem::take(&mut group.is_unsaved).then(|| group.snapshot())
+    }
+
+    /// Call it if a group's last snapshot is not stored.
+    pub fn mark_unsaved(&mut self, key: &K) {
+        if let Some(group) = self.by_key.get_mut(key) {
+            group.is_unsaved = true;
+        }
     }
 
     /// Runs a change that may use memory.

@@ -8,6 +8,7 @@ use queen_kafka_wire::request::Join;
 use tokio::sync::oneshot::Sender;
 
 use crate::Joined;
+use crate::snapshot::{Base64, StoredMember};
 
 /// What a member, or one of its protocols, takes in memory beside its texts.
 const OVERHEAD_BYTES: usize = 128;
@@ -34,6 +35,8 @@ pub struct Member {
     pub(crate) session_timeout: Duration,
     pub(crate) rebalance_timeout: Duration,
     pub(crate) seen: Instant,
+    /// Whether it has not been in a generation yet. Its client may not know its ID, so it is not stored.
+    pub(crate) is_new: bool,
     /// Its requests that wait for the rest of the group. Its session does not expire meanwhile.
     pub(crate) joining: Option<Sender<Result<Joined, ResponseError>>>,
     pub(crate) syncing: Option<Sender<Result<Bytes, ResponseError>>>,
@@ -57,9 +60,43 @@ impl Member {
             session_timeout: millis(join.session_timeout_ms),
             rebalance_timeout: millis(join.rebalance_timeout_ms),
             seen: now,
+            is_new: true,
             joining: None,
             syncing: None,
         }
+    }
+
+    pub(crate) fn stored(&self, id: &str) -> StoredMember {
+        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        let protocols =
+            self.protocols.iter().map(|(name, data)| (name.clone(), Base64(data.clone())));
+        StoredMember {
+            id: id.to_owned(),
+            instance_id: self.instance_id.clone(),
+            client_id: self.client.id.clone(),
+            host: self.client.host.clone(),
+            session_timeout_ms: millis(self.session_timeout),
+            rebalance_timeout_ms: millis(self.rebalance_timeout),
+            protocols: protocols.collect(),
+            assignment: Base64(self.assignment.clone()),
+        }
+    }
+
+    /// A stored member and its ID. Its session starts now.
+    pub(crate) fn restored(stored: StoredMember, now: Instant) -> (String, Self) {
+        let member = Self {
+            instance_id: stored.instance_id,
+            client: Client { id: stored.client_id, host: stored.host },
+            assignment: stored.assignment.0,
+            protocols: stored.protocols.into_iter().map(|(name, data)| (name, data.0)).collect(),
+            session_timeout: Duration::from_millis(stored.session_timeout_ms.into()),
+            rebalance_timeout: Duration::from_millis(stored.rebalance_timeout_ms.into()),
+            seen: now,
+            is_new: false,
+            joining: None,
+            syncing: None,
+        };
+        (stored.id, member)
     }
 
     /// The protocols that it offers, each with its metadata.

@@ -100,7 +100,9 @@ impl<'a, A: Api> Call<'a, A> {
         if !is_group_name(group) {
             return Err(Code::InvalidGroupId);
         }
-        self.lead().await.map_err(|failure| failure.of_coordinator())
+        let lead = self.lead().await.map_err(|failure| failure.of_coordinator())?;
+        lead.load_groups(self.tenant).await.map_err(|failure| failure.of_coordinator())?;
+        Ok(lead)
     }
 
     /// Logs a change like the audit of the HTTP API.

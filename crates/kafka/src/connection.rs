@@ -112,7 +112,7 @@ impl<A: Api> Connection<'_, A> {
                 let call = Call::new(server, &self.caller, self.peer)?;
                 let waits = matches!(
                     request,
-                    Incoming::Fetch(_) | Incoming::JoinGroup(_) | Incoming::SyncGroup(_)
+                    Incoming::Fetch(_) | Incoming::JoinGroup(_) | Incoming::SyncGroup(..)
                 );
                 self.fetches += usize::from(matches!(request, Incoming::Fetch(_)));
                 let mut has_ended = self.has_ended.clone();

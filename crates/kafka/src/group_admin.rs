@@ -19,9 +19,12 @@ use crate::call::{Call, is_group_name};
 use crate::error::{Code, Failure, number};
 use crate::group_access::Access;
 use crate::response::text;
-use crate::rows;
+use crate::{group_start, rows};
 
 const EMPTY: &str = "Empty";
+const DEAD: &str = "Dead";
+/// The type of every group: its members use `JoinGroup` and `SyncGroup`.
+const CLASSIC: &str = "classic";
 
 /// Empty for a group that has never had Kafka members.
 fn stored_type<A: Api>(call: &Call<'_, A>, group: &str) -> String {
@@ -40,8 +43,15 @@ pub(crate) async fn stored_queues<A: Api>(
 }
 
 /// Clients ask every broker and join the lists, so a follower's is empty.
-pub(crate) async fn list<A: Api>(call: &Call<'_, A>, states: &[String]) -> ListGroupsResponse {
+pub(crate) async fn list<A: Api>(
+    call: &Call<'_, A>,
+    states: &[String],
+    types: &[String],
+) -> ListGroupsResponse {
     let Ok(lead) = call.lead().await else { return ListGroupsResponse::default() };
+    if let Err(failure) = lead.load_groups(call.tenant).await {
+        return ListGroupsResponse::default().with_error_code(failure.of_coordinator().code());
+    }
     let stored = match call.api.groups(call.tenant).await {
         Ok(mut rows) => {
             rows.retain(|row| call.may(Need::SeeGroupOn(Some(&row.queue), &row.group)));
@@ -68,15 +78,21 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>, states: &[String]) -> ListG
             groups.remove(name);
         }
     }
-    let is_wanted = |state: &str| {
-        states.is_empty() || states.iter().any(|wanted| wanted.eq_ignore_ascii_case(state))
+    let is_wanted = |filter: &[String], value: &str| {
+        filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
     };
     groups.retain(|name, (_, state)| {
-        is_group_name(name) && is_wanted(state) && call.may(Need::SeeGroup(name))
+        is_group_name(name)
+            && is_wanted(states, state)
+            && is_wanted(types, CLASSIC)
+            && call.may(Need::SeeGroup(name))
     });
     let groups = groups.into_iter().map(|(name, (protocol_type, state))| {
         let listed = ListedGroup::default().with_group_id(GroupId(text(name)));
-        listed.with_protocol_type(text(protocol_type)).with_group_state(text(state))
+        listed
+            .with_protocol_type(text(protocol_type))
+            .with_group_state(text(state))
+            .with_group_type(text(CLASSIC))
     });
     ListGroupsResponse::default().with_groups(groups.collect())
 }
@@ -84,11 +100,14 @@ pub(crate) async fn list<A: Api>(call: &Call<'_, A>, states: &[String]) -> ListG
 pub(crate) async fn describe<A: Api>(
     call: &Call<'_, A>,
     names: Vec<String>,
+    version: i16,
 ) -> DescribeGroupsResponse {
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     for name in names.iter().filter(|name| seen.insert(*name)) {
         let described = describe_one(call, name).await;
-        let code = number(&described);
+        let is_dead = described.as_ref().is_ok_and(|it| &*it.group_state == DEAD);
+        let code =
+            if is_dead && version >= 6 { Code::GroupIdNotFound.code() } else { number(&described) };
         groups.push(
             described.unwrap_or_default().with_error_code(code).with_group_id(GroupId(text(name))),
         );
@@ -115,7 +134,7 @@ async fn describe_one<A: Api>(call: &Call<'_, A>, name: &str) -> Result<Describe
     }
     Ok(idle.unwrap_or_else(|| {
         DescribedGroup::default()
-            .with_group_state(text(if queues.is_empty() { "Dead" } else { EMPTY }))
+            .with_group_state(text(if queues.is_empty() { DEAD } else { EMPTY }))
             .with_protocol_type(text(stored_type(call, name)))
     }))
 }
@@ -125,6 +144,7 @@ fn described(group: &Group) -> DescribedGroup {
         let current = group.protocol().and_then(|protocol| member.metadata(protocol));
         DescribedGroupMember::default()
             .with_member_id(text(id))
+            .with_group_instance_id(member.instance_id.clone().map(text))
             .with_client_id(text(&*member.client.id))
             .with_client_host(text(&*member.client.host))
             .with_member_metadata(current.cloned().unwrap_or_default())
@@ -154,10 +174,11 @@ pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, names: Vec<String>) -> De
 
 async fn delete_one<A: Api>(call: &Call<'_, A>, name: &str) -> Result<(), Failure> {
     let (lead, key) = (call.coordinator(name, Need::DeleteGroup(name)).await?, call.key(name));
-    let was_known = lead.groups.lock().remove(&key)?;
+    let was_known = lead.delete_group(&key).await?;
     lead.forget_commits(&key);
     let timeout = call.server.options.write_timeout;
     let deleted = call.api.delete_group(call.tenant, name.to_owned(), None, true, timeout).await?;
     call.rows().write(vec![rows::delete(group_key(name))]).await?;
+    group_start::delete(call, name).await?;
     if was_known || !deleted.queues.is_empty() { Ok(()) } else { Err(Code::GroupIdNotFound.into()) }
 }

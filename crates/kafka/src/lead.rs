@@ -1,4 +1,4 @@
-//! What a leader keeps in memory. It is dropped with the term, and clients then join and announce themselves again.
+//! What a leader keeps in memory. It is dropped with the term, and the next leader loads the groups from their rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use queen_record::ids::{QueueId, Tenant};
 use tokio::time::sleep;
 
 use crate::Options;
+use crate::group_store::GroupStore;
 use crate::rows::{self, Rows};
 use crate::transactional_ids::Transactions;
 
@@ -28,11 +29,12 @@ pub(crate) type Key = (Tenant, String);
 pub(crate) type StreamKey = (QueueId, i32, i64);
 
 pub(crate) struct Lead<A> {
-    api: Arc<A>,
+    pub(crate) api: Arc<A>,
     term: u64,
     write_timeout: Duration,
     limits: GroupLimits,
     pub(crate) groups: Mutex<Groups<Key>>,
+    pub(crate) store: GroupStore,
     /// Groups that have committed since their rows were last checked.
     committers: Mutex<BTreeSet<Key>>,
     pub(crate) sequences: Mutex<Sequences<StreamKey>>,
@@ -74,6 +76,7 @@ impl<A: Api> Leads<A> {
             write_timeout: options.write_timeout,
             limits,
             groups: Mutex::new(Groups::new(limits)),
+            store: GroupStore::default(),
             committers: Mutex::default(),
             sequences: Mutex::new(Sequences::new(STREAMS_MAX)),
             transactions: Transactions::default(),
@@ -98,6 +101,7 @@ impl<A: Api> Lead<A> {
             loop {
                 sleep(UPKEEP_EVERY).await;
                 self.transactions.expire(&self).await;
+                self.save_groups().await;
                 self.publish_groups().await;
             }
         };
@@ -108,7 +112,7 @@ impl<A: Api> Lead<A> {
         *self.groups.lock() = Groups::new(self.limits);
     }
 
-    fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         let health = self.api.health();
         health.term == self.term && health.role != "stopped"
     }
@@ -129,7 +133,7 @@ impl<A: Api> Lead<A> {
     }
 
     /// Writes each group's kind and member count to its row, from which any node can list them over HTTP.
-    async fn publish_groups(&self) {
+    pub(crate) async fn publish_groups(&self) {
         let committers = std::mem::take(&mut *self.committers.lock());
         let mut groups: BTreeMap<_, _> =
             committers.iter().map(|key| (key.clone(), KafkaGroup::default())).collect();

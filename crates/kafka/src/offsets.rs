@@ -10,22 +10,30 @@ use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use kafka_protocol::messages::offset_fetch_response::{
-    OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
+use kafka_protocol::messages::{
+    GroupId, OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse,
+};
 use queen_access::Need;
 use queen_api::{Api, Bounds, CommitRequest, PositionSet, PushBatch, Subscribe, TransactionAnswer};
 use queen_kafka_wire::request::{Commit, CommittedOffset, OffsetFetch, Topic};
+use queen_model::EXTENSION_VERSION;
 use queen_record::ids::Offset;
 
 use crate::call::{Call, NAMES_BYTES_MAX};
 use crate::error::{Code, Failure, number};
 use crate::lead::Lead;
 use crate::response::{signed, text, topic_name};
-use crate::{group_admin, rows, topics, transactions};
+use crate::{group_admin, group_start, rows, topics, transactions};
 
 pub(crate) const PARTITIONS_MAX: usize = 16_384;
 const METADATA_BYTES_MAX: usize = 4096;
+/// Once a response to several groups has this size, clients must ask again for the remaining ones.
+const BATCH_BYTES: usize = 4 << 20;
+/// What a partition takes in a response beside its metadata.
+const PARTITION_BYTES: usize = 128;
 const NO_OFFSET: i64 = -1;
 /// Some clients commit this to move a group to the beginning.
 const EARLIEST: i64 = -2;
@@ -43,6 +51,8 @@ pub(crate) async fn check<A: Api>(
     let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     let lead = if count > PARTITIONS_MAX { Err(Code::InvalidCommitOffsetSize) } else { lead };
     let mut checked = Vec::with_capacity(topics.len());
+    // Earlier releases never have a cursor beyond the end.
+    let may_pass_end = call.api.health().catalogue >= EXTENSION_VERSION;
     for Topic { name, partitions } in topics {
         let allowed =
             |index| call.require(Need::Commit(&name, index, group), Code::TopicAuthorizationFailed);
@@ -69,7 +79,7 @@ pub(crate) async fn check<A: Api>(
                 return Err(Code::OffsetMetadataTooLarge);
             }
             let offset = if offset == EARLIEST { signed(bounds.log_start) } else { offset };
-            if !(NO_OFFSET..=signed(bounds.high_watermark)).contains(&offset) {
+            if offset < NO_OFFSET || offset > signed(bounds.high_watermark) && !may_pass_end {
                 return Err(Code::OffsetOutOfRange);
             }
             let offset = u64::try_from(offset).ok().map(Offset);
@@ -122,7 +132,7 @@ async fn write<A: Api>(call: &Call<'_, A>, positions: Vec<PositionSet>) -> Resul
     }
     let (tenant, pushes, request) = (call.tenant, PushBatch::Items(&[]), rows::request_id());
     let mut transaction = CommitRequest::new(tenant, pushes, request);
-    transaction.positions = positions;
+    (transaction.positions, transaction.positions_may_pass_end) = (positions, true);
     match call.api.commit(transaction, call.server.options.write_timeout).await {
         Ok(TransactionAnswer::Committed { .. }) => Ok(()),
         // A topic was deleted after the check. The retry names the partitions.
@@ -140,6 +150,10 @@ pub(crate) async fn commit<A: Api>(
     let checked = check(call, lead.as_deref().map_err(|code| *code), group, topics).await;
     let written = async {
         let lead = lead?;
+        if member.generation < 0 {
+            // An expired member must not return with the next leader, and commit over this.
+            lead.save_group(&key).await?;
+        }
         lead.groups.lock().check_commit(&key, &member, false, Instant::now())?;
         let positions = positions(&checked);
         if !positions.is_empty() {
@@ -200,6 +214,12 @@ pub(crate) async fn delete<A: Api>(
             .for_each(|(_, position)| *position = Err(Code::GroupSubscribedToTopic));
     }
     let written = write(call, positions(&checked)).await;
+    if written.is_ok() {
+        let changed =
+            checked.iter().filter(|topic| topic.partitions.iter().any(|(_, it)| it.is_ok()));
+        let changed = changed.map(|topic| topic.name.clone()).collect();
+        group_start::restart(call, group, changed).await;
+    }
     call.audit("OffsetDelete", group, &written.map_err(Failure::from));
     let topics = checked.iter().map(|topic| {
         let partition = |(index, code)| {
@@ -247,6 +267,41 @@ pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, request: OffsetFetch) -> O
     OffsetFetchResponse::default().with_error_code(number(&result)).with_topics(topics.collect())
 }
 
+/// `OffsetFetch` from version 8 on.
+pub(crate) async fn fetch_batch<A: Api>(
+    call: &Call<'_, A>,
+    requests: Vec<OffsetFetch>,
+) -> OffsetFetchResponse {
+    let (mut groups, mut bytes) = (Vec::with_capacity(requests.len()), 0);
+    for request in requests {
+        let group =
+            OffsetFetchResponseGroup::default().with_group_id(GroupId(text(&*request.group)));
+        if bytes >= BATCH_BYTES {
+            groups.push(group.with_error_code(Code::CoordinatorLoadInProgress.code()));
+            continue;
+        }
+        let OffsetFetchResponse { error_code, mut topics, .. } = fetch(call, request).await;
+        if error_code != 0 {
+            topics.clear();
+        }
+        let topics = topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|it| {
+                bytes += PARTITION_BYTES + it.metadata.as_ref().map_or(0, |note| note.len());
+                OffsetFetchResponsePartitions::default()
+                    .with_partition_index(it.partition_index)
+                    .with_error_code(it.error_code)
+                    .with_committed_offset(it.committed_offset)
+                    .with_metadata(it.metadata)
+            });
+            OffsetFetchResponseTopics::default()
+                .with_name(topic.name)
+                .with_partitions(partitions.collect())
+        });
+        groups.push(group.with_error_code(error_code).with_topics(topics.collect()));
+    }
+    OffsetFetchResponse::default().with_groups(groups)
+}
+
 async fn read<A: Api>(
     call: &Call<'_, A>,
     request: &OffsetFetch,
@@ -280,6 +335,15 @@ async fn read<A: Api>(
         }) {
             committed.entry(position.queue).or_default().insert(index, Ok(position.next));
         }
+    }
+    let has_members =
+        lead.groups.lock().get(&call.key(group)).is_some_and(|it| !it.members().is_empty());
+    for (name, partitions) in committed.iter_mut() {
+        let open = partitions.iter().filter(|(_, found)| matches!(found, Ok(None)));
+        let open = open.map(|(index, _)| *index).collect();
+        let starts = group_start::offsets(call, (group, has_members), name, open);
+        partitions
+            .extend(starts.into_iter().map(|(index, at)| (index, Ok(Some((at, String::new()))))));
     }
     for (name, index) in staged {
         if let Some(found) =

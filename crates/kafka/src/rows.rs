@@ -77,6 +77,7 @@ impl<A: Api> Rows<'_, A> {
         let mut request = CommitRequest::new(self.tenant, pushes, request_id());
         (request.step, request.positions, request.kv) =
             (Some(step), positions, Vec::from_iter(row));
+        request.positions_may_pass_end = true;
         match self.api.commit(request, self.timeout).await? {
             TransactionAnswer::Committed { pushes, .. } => Ok(pushes),
             TransactionAnswer::KeyRefused(_) => Err(Failure::new(Code::RequestTimedOut, CONFLICT)),

@@ -233,6 +233,8 @@ async fn store<A: Api>(
     let mut transaction =
         CommitRequest::new(call.tenant, PushBatch::Items(&items), rows::request_id());
     transaction.positions = stage.positions().cloned().collect();
+    // The offsets were checked when they were staged.
+    transaction.positions_may_pass_end = true;
     transaction.kv =
         vec![Row { state: State::Committed, ..row }.put(&producer.transactional_id, version)?];
     let _admitted = call.api.admit(transaction.pushes.bytes()).await?;

@@ -57,6 +57,7 @@ pub(crate) async fn commit(
         request,
         idempotency_key,
         step,
+        positions_may_pass_end: _,
     } = request;
     if step.is_some() {
         return Err(unsupported("open transactions"));

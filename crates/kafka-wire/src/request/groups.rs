@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use super::admin::limited;
 use super::{Incoming, Topic, numbered_topic, topics};
 use crate::reader::{Read, Reader};
 
@@ -79,8 +80,10 @@ pub struct Sync {
 
 pub(super) fn sync(from: &mut Reader) -> Read<Incoming> {
     let member = member(from, 3)?;
+    let mut name = || from.since(5, Reader::nullable_string).map(Option::flatten);
+    let protocol = [name()?, name()?];
     let assignments = from.structs(|from| Ok((from.string()?, from.copy()?)))?;
-    Ok(Incoming::SyncGroup(Sync { member, assignments }))
+    Ok(Incoming::SyncGroup(Sync { member, assignments }, protocol))
 }
 
 pub(super) fn heartbeat(from: &mut Reader) -> Read<Incoming> {
@@ -90,7 +93,10 @@ pub(super) fn heartbeat(from: &mut Reader) -> Read<Incoming> {
 pub(super) fn leave(from: &mut Reader) -> Read<Incoming> {
     let group = from.string()?;
     let members = if from.version >= 3 {
-        from.structs(|from| identity(from, 3))?
+        from.structs(|from| {
+            let (identity, _reason) = (identity(from, 3)?, from.since(5, Reader::nullable_string)?);
+            Ok(identity)
+        })?
     } else {
         vec![identity(from, 3)?]
     };
@@ -98,6 +104,13 @@ pub(super) fn leave(from: &mut Reader) -> Read<Incoming> {
 }
 
 pub(super) fn find_coordinator(from: &mut Reader) -> Read<Incoming> {
+    if from.version >= 4 {
+        let key_type = from.i8()?;
+        return Ok(Incoming::FindCoordinators {
+            keys: limited(from.array(Reader::string)?)?,
+            key_type,
+        });
+    }
     let key = from.string()?;
     Ok(Incoming::FindCoordinator { key, key_type: from.since(1, Reader::i8)?.unwrap_or(0) })
 }
@@ -124,11 +137,24 @@ pub(super) fn offsets(from: &mut Reader, version: i16) -> Read<Vec<Topic<Committ
 }
 
 pub(super) fn commit(from: &mut Reader) -> Read<Incoming> {
-    let member = member(from, 7)?;
-    if from.version <= 4 {
+    let member = if from.version == 0 {
+        Member { group: from.string()?, generation: -1, identity: Identity::default() }
+    } else {
+        member(from, 7)?
+    };
+    if (2..=4).contains(&from.version) {
         let _retention = from.i64()?;
     }
-    Ok(Incoming::OffsetCommit(Commit { member, topics: offsets(from, 6)? }))
+    let topics = if from.version == 1 {
+        topics(from, |from| {
+            let (index, offset, _time) = (from.i32()?, from.i64()?, from.i64()?);
+            let metadata = from.nullable_string()?.unwrap_or_default();
+            Ok(CommittedOffset { index, offset, metadata })
+        })?
+    } else {
+        offsets(from, 6)?
+    };
+    Ok(Incoming::OffsetCommit(Commit { member, topics }))
 }
 
 #[derive(Debug)]
@@ -140,6 +166,18 @@ pub struct OffsetFetch {
 }
 
 pub(super) fn offset_fetch(from: &mut Reader) -> Read<Incoming> {
+    if from.version >= 8 {
+        let groups = limited(from.structs(|from| {
+            let group = from.string()?;
+            // These identify a member with `group.protocol=consumer`.
+            let (_id, _epoch) =
+                (from.since(9, Reader::nullable_string)?, from.since(9, Reader::i32)?);
+            Ok((group, from.nullable_structs(numbered_topic)?))
+        })?)?;
+        let require_stable = from.bool()?;
+        let fetch = |(group, topics)| OffsetFetch { group, topics, require_stable };
+        return Ok(Incoming::OffsetFetches(groups.into_iter().map(fetch).collect()));
+    }
     Ok(Incoming::OffsetFetch(OffsetFetch {
         group: from.string()?,
         topics: from.nullable_structs(numbered_topic)?,

@@ -1,0 +1,300 @@
+"""Groups across restarts and leader changes, offsets without a commit, and the newer group requests."""
+
+import os
+import struct
+
+import pytest
+from clients import (
+    JWT,
+    consumer,
+    create_topic,
+    producer,
+    send,
+    take,
+    token,
+    unique,
+    values,
+)
+from nodes import Cluster, Node, until
+from wire import Client, Transactional, batch, errors, one, partitions
+
+UNKNOWN_MEMBER, ILLEGAL_GENERATION, REBALANCING, FENCED_INSTANCE = 25, 22, 27, 82
+
+
+@pytest.fixture
+def node(tmp_path):
+    with Node(tmp_path) as started:
+        yield started.start()
+
+
+@pytest.fixture
+def client(broker):
+    with Client(broker.port) as connected:
+        yield connected
+
+
+def restart(node):
+    node.kill()
+    return Client(node.start().port)
+
+
+def subscription(topic):
+    return [{"metadata": struct.pack(">hih", 0, 1, len(topic)) + topic.encode()}]
+
+
+def identity(group, joined):
+    assert joined["error"] == 0
+    return {"group": group, "generation": joined["generation"], "member": joined["member"]}
+
+
+def join(client, group, assignment=b"share", **fields):
+    """Becomes the only member."""
+    member = identity(group, client.call("JoinGroup", 5 if "instance" in fields else 3, group=group, **{"protocols": [{}]} | fields))
+    assert client.call("SyncGroup", **member, assignments=[{"member": member["member"], "assignment": assignment}])["error"] == 0
+    return member
+
+
+def beat(client, member, **fields):
+    return client.call("Heartbeat", **member, **fields)["error"]
+
+
+def rows(node):
+    status, body = node.http("POST", "/api/v1/kv", [{"op": "getPrefix", "ns": "queen-kafka", "prefix": "qk:", "keysOnly": True}])
+    assert status == 200, body
+    return [row["key"] for row in body["results"][0]["rows"] if row["key"].split(":")[1] in ("members", "chunk", "start")]
+
+
+@pytest.mark.parametrize("size", [5, 1_000_000])
+def test_a_stable_group_survives_a_restart(node, size):
+    assignment = (bytes(range(256)) * 4000)[:size]
+    with Client(node.port) as client:
+        topic = client.create("topic")
+        member = join(client, "g", assignment, protocols=[{"metadata": assignment[::-1]}])
+        before = client.call("DescribeGroups", groups=["g"])
+    with restart(node) as client:
+        assert client.call("ListGroups")["groups"] == [{"group": "g", "kind": "consumer", "state": "Stable"}]
+        assert client.call("DescribeGroups", groups=["g"]) == before
+        assert (beat(client, member), client.call("SyncGroup", **member)["assignment"] == assignment) == (0, True)
+        assert errors(client.call("OffsetCommit", **member, topics=one(topic))) == [0]
+        assert errors(client.call("OffsetCommit", group="g", topics=one(topic))) == [UNKNOWN_MEMBER]
+        assert errors(client.call("DeleteGroups", groups=["g"])) == [68]
+        assert client.call("LeaveGroup", 0, group="g", member=member["member"])["error"] == 0
+        assert rows(node) == ["qk:members:g"]
+
+
+def test_a_member_that_left_stays_gone_and_generations_continue(node):
+    with Client(node.port) as client:
+        topic, old = client.create("topic"), join(client, "g")
+        assert client.call("LeaveGroup", 0, group="g", member=old["member"])["error"] == 0
+    with restart(node) as client:
+        assert beat(client, old) == UNKNOWN_MEMBER
+        unassigned = identity("g", client.call("JoinGroup", 3, group="g", protocols=[{}]))
+        assert unassigned["generation"] > old["generation"]
+    with restart(node) as client:
+        new = join(client, "g", member=unassigned["member"], protocols=[{"metadata": b"changed"}])
+        assert new["generation"] == unassigned["generation"] + 1
+        codes = [errors(client.call("OffsetCommit", **it, topics=one(topic))) for it in (old, unassigned, new)]
+        assert codes == [[UNKNOWN_MEMBER], [ILLEGAL_GENERATION], [0]]
+
+
+def test_a_rebalance_for_a_member_that_left_continues(node):
+    with Client(node.port) as client, Client(node.port) as other:
+        first = join(client, "g")
+        sent = other.send("JoinGroup", 3, group="g", protocols=[{}])
+        until(lambda: beat(client, first) == REBALANCING)
+        first = join(client, "g", member=first["member"])
+        second = identity("g", other.receive(sent))
+        assert other.call("LeaveGroup", 0, group="g", member=second["member"])["error"] == 0
+    with restart(node) as client:
+        assert (beat(client, first), beat(client, second)) == (REBALANCING, UNKNOWN_MEMBER)
+        assert join(client, "g", member=first["member"])["generation"] == first["generation"] + 1
+
+
+def test_a_replaced_static_member_stays_fenced(node):
+    with Client(node.port) as client:
+        old = join(client, "g", instance="worker")
+        new = identity("g", client.call("JoinGroup", 5, group="g", instance="worker", protocols=[{}]))
+    with restart(node) as client:
+        assert [beat(client, it, instance="worker") for it in (old, new)] == [FENCED_INSTANCE, 0]
+
+
+def test_a_loaded_member_expires_and_a_deleted_group_leaves_no_rows(node):
+    with Client(node.port) as client:
+        member = join(client, "g", session=6000, protocols=subscription(client.create("topic")))
+    with restart(node) as client:
+        assert beat(client, member) == 0
+        assert rows(node) == ["qk:members:g", "qk:start:g/topic"]
+        until(lambda: node.http("GET", "/api/v1/kv/queen-kafka/qk:members:g")[1]["value"]["group"]["members"] == [])
+    with restart(node) as client:
+        assert beat(client, member) == UNKNOWN_MEMBER
+        assert errors(client.call("DeleteGroups", groups=["g"])) == [0]
+        assert rows(node) == []
+
+
+def test_a_member_joins_a_node_whose_disk_is_full(node):
+    with Client(node.port) as client:
+        topic, member = client.create("topic"), join(client, "g")
+    node.settings |= {"QUEEN_RAFT_DISK_HIGH_PCT": "1", "QUEEN_RAFT_DISK_LOW_PCT": "1"}
+    with restart(node) as client:
+        until(lambda: node.http("POST", "/api/v1/push", {"items": [{"queue": topic, "payload": 1}]})[0] == 507)
+        member = join(client, "g", member=member["member"])
+        assert errors(client.call("OffsetCommit", **member, topics=one(topic))) == [0]
+        assert rows(node) == []
+
+
+def test_each_leader_continues_from_the_last(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        cluster.start().wait_for_version()
+        member = {"generation": 0, "member": ""}
+        for step in range(4):
+            with Client(cluster.leader().port) as client:
+                until(lambda: client.call("DescribeGroups", groups=["g"])["groups"][0]["error"] == 0)
+                assert step == 0 or beat(client, member) == 0
+                member = join(client, "g", member=member["member"], protocols=[{"metadata": b"%d" % step}])
+                assert member["generation"] == step + 1
+            cluster.transfer()
+
+
+def test_grants_apply_to_the_members_from_before_a_restart(tmp_path):
+    def log_in(client, argument):
+        client.call("SaslHandshake")
+        assert client.call("SaslAuthenticate", data=f"\0user\0{token(node, argument)}".encode())["error"] == 0
+
+    with Node(tmp_path, **JWT) as node:
+        with Client(node.start().port) as client:
+            log_in(client, "--role=admin")
+            join(client, "g", protocols=subscription(client.create("orders")))
+        with restart(node) as client:
+            log_in(client, "--grant=consume queue=commands")
+            assert client.call("JoinGroup", 3, group="g", protocols=subscription("commands"))["error"] == 30
+            assert client.call("ListGroups")["groups"] == []
+
+
+@pytest.mark.slow
+def test_a_group_is_stored_once_every_node_is_upgraded(tmp_path, monkeypatch):
+    with Cluster(tmp_path) as cluster:
+        *upgraded, old = cluster.nodes
+        for node in upgraded:
+            node.launch()
+        with monkeypatch.context() as patch:
+            patch.setenv("QUEEN_TEST_BINARY", os.environ["QUEEN_TEST_RELEASED_BINARY"])
+            old.start()
+        old.kill()
+        with Client(cluster.leader().port) as client:
+            member = join(client, "g")
+        assert rows(cluster.leader()) == []
+        old.start()
+        until(lambda: rows(cluster.leader()))
+        cluster.transfer()
+        with Client(cluster.leader().port) as client:
+            until(lambda: beat(client, member) == 0, 10)
+
+
+def test_a_default_consumer_gets_what_arrived_while_it_was_down(broker):
+    topic, group = create_topic(broker.bootstrap, 1024), unique("group")
+    source = producer(broker.bootstrap)
+    send(source, topic, [b"old"], partition=1000)
+    with consumer(broker.bootstrap, group, auto_offset_reset="latest", enable_auto_commit=True) as member:
+        member.subscribe([topic])
+
+        def has_read():
+            send(source, topic, [b"first"])
+            return member.consume(100, 0.2)
+
+        until(has_read)
+    for index in range(1, 101):
+        source.produce(topic, b"meanwhile", partition=index)
+    assert source.flush(60) == 0
+    with consumer(broker.bootstrap, group, auto_offset_reset="latest") as member:
+        member.subscribe([topic])
+        seen = []
+        until(lambda: seen.extend(values(take(member, 1))) or seen.count(b"meanwhile") == 100)
+        assert b"old" not in seen
+
+
+def test_which_partitions_answer_their_start(client):
+    topic = group = client.create(unique("topic"))
+
+    def offsets():
+        return [offset for _, offset in client.committed(group, topic, range(5))]
+
+    client.produce(topic, batch(b"before the group"), 0)
+    member = join(client, group, protocols=subscription(topic))
+    for index in (1, 2):
+        client.produce(topic, batch(b"before the first commit"), index)
+    assert offsets() == [-1] * 5
+    assert errors(client.call("OffsetCommit", **member, topics=one(topic, index=1, offset=1))) == [0]
+    assert offsets() == [-1, 1, 0, 0, -1]
+    client.call("LeaveGroup", 0, group=group, member=member["member"])
+    assert offsets() == [-1, 1, 0, -1, -1]
+    assert set(errors(client.call("OffsetDelete", group=group, topics=one(topic, index=1)))) == {0}
+    assert offsets() == [-1] * 5
+
+
+def test_a_session_of_thirty_minutes(client):
+    codes = [client.call("JoinGroup", 3, group=unique("g"), session=it, protocols=[{}])["error"] for it in (1_800_000, 1_800_001)]
+    assert codes == [0, 26]
+
+
+@pytest.mark.parametrize("offset", [3, 2**63 - 1])
+def test_a_commit_beyond_the_end(node, offset):
+    with Client(node.port) as client:
+        topic = client.create("topic")
+        client.produce(topic, batch(b"0"))
+        assert errors(client.call("OffsetCommit", group="plain", topics=one(topic, offset=offset))) == [0]
+        writer = Transactional(client, "id")
+        assert (writer.commit_offset("staged", topic, offset), writer.end()) == (0, 0)
+    with restart(node) as client:
+        assert [client.committed(group, topic) for group in ("plain", "staged")] == [[(0, offset)]] * 2
+        assert node.http("GET", "/api/v1/pop/queue/topic?consumerGroup=plain")[0] == 204
+        assert {row["totalLag"] for row in node.http("GET", "/api/v1/consumer-groups")[1]} == {0}
+        for path in ("resources/partition-lag?queue=topic", "resources/queues/topic", "consumer-groups/plain", "messages?queue=topic"):
+            assert node.http("GET", f"/api/v1/{path}")[0] == 200
+        client.produce(topic, batch(b"1", b"2", b"3"))
+        status, body = node.http("GET", "/api/v1/pop/queue/topic?consumerGroup=plain&batch=9")
+        assert ([it["offset"] for it in body["messages"]] if status == 200 else []) == ([3] if offset == 3 else [])
+        position = {"queue": topic, "partition": "0", "consumerGroup": "http", "offset": 9}
+        assert "beyond the end" in str(node.http("POST", "/api/v1/transaction", {"positions": [position]})[1])
+
+
+def test_completed_retention_with_a_commit_beyond_the_end(tmp_path):
+    with Node(tmp_path, RETENTION_INTERVAL="100") as node, Client(node.start().port) as client:
+        topic = client.create("topic")
+        options = {"retentionEnabled": True, "completedRetentionSeconds": 1}
+        assert node.http("POST", "/api/v1/configure", {"queue": topic, "options": options})[0] == 200
+        client.produce(topic, batch(b"a"))
+        assert errors(client.call("OffsetCommit", group="g", topics=one(topic, offset=9))) == [0]
+        until(lambda: client.offset(topic, -2) == 1)
+        assert (client.produce(topic, batch(b"b")), client.committed("g", topic)) == ((0, 1), [(0, 9)])
+
+
+@pytest.mark.parametrize("version", [4, 5, 6])
+def test_find_coordinator_with_several_keys(broker, client, version):
+    found = client.call("FindCoordinator", version, keys=["a", "b"])["coordinators"]
+    assert [(it["key"], it["port"], it["error"]) for it in found] == [("a", broker.port, 0), ("b", broker.port, 0)]
+    assert errors(client.call("FindCoordinator", version, kind=2, keys=["a"])) == [42]
+
+
+@pytest.mark.parametrize("version", [8, 9])
+def test_offset_fetch_with_several_groups(client, version):
+    topic = client.create(unique("topic"))
+    client.call("OffsetCommit", group=topic, topics=one(topic, metadata="note"))
+    asked = [{"name": topic, "partitions": [0]}]
+    groups = [{"group": topic, "topics": None}, {"group": "absent", "topics": asked}, {"group": "", "topics": asked}]
+    found = client.call("OffsetFetch", version, groups=groups)["groups"]
+    results = [(group["error"], [(it["offset"], it["metadata"]) for it in partitions(group)]) for group in found]
+    assert results == [(0, [(0, "note")]), (0, [(-1, "")]), (24, [])]
+
+
+def test_fields_of_the_newest_group_requests(client):
+    group = unique("group")
+    joined = client.call("JoinGroup", 9, group=group, instance="worker", protocols=[{}], reason="starting")
+    member = identity(group, joined)
+    assert client.call("SyncGroup", 5, **member, kind="consumer", protocol="sticky")["error"] == 23
+    synced = client.call("SyncGroup", 5, **member, kind="consumer", protocol="range")
+    assert [(it["kind"], it["protocol"]) for it in (joined, synced)] == [("consumer", "range")] * 2
+    described, absent = client.call("DescribeGroups", 6, groups=[group, "absent"])["groups"]
+    assert (described["members"][0]["instance"], absent["error"]) == ("worker", 69)
+    listed = [[it["type"] for it in client.call("ListGroups", 5, types=[kind])["groups"] if it["group"] == group] for kind in ("Classic", "share")]
+    assert listed == [["classic"], []]
+    assert errors(client.call("LeaveGroup", 5, group=group, members=[{"instance": "worker", "reason": "done"}])) == [0, 0]
