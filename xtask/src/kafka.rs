@@ -1,7 +1,8 @@
 //! The tests in `tests/kafka`, which run Kafka clients against nodes of their own.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -11,10 +12,11 @@ use crate::shell::{self, Scratch, capture, tail};
 use crate::suite::junit_tally;
 use crate::test::Tally;
 
-const LIMIT: Duration = Duration::from_hours(1);
+const LIMIT: Duration = Duration::from_hours(2);
 
-/// The gate runs confluent-kafka and raw requests. The slow tier adds kcat, kafka-python, clusters and the limits.
+/// The gate runs confluent-kafka, the Java client and raw requests. The slow tier adds other clients, the frameworks and the limits.
 pub(crate) fn run(binary: &Path, is_slow: bool) -> anyhow::Result<Tally> {
+    shell::need(&[("javac", "default-jdk-headless"), ("mvn", "maven")])?;
     let python = if is_slow {
         shell::need(&[("kcat", "kcat"), ("openssl", "openssl"), ("prlimit", "util-linux")])?;
         Python::from_list("../kafka/slow-requirements.txt", "kafka-slow-venv")?
@@ -28,7 +30,11 @@ pub(crate) fn run(binary: &Path, is_slow: bool) -> anyhow::Result<Tally> {
         .args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--junitxml"])
         .arg(&report);
     pytest.arg("--basetemp").arg(scratch.path().join("nodes"));
-    if !is_slow {
+    if is_slow {
+        pytest.env("QUEEN_TEST_GO", go()?);
+        let [.., last] = crate::baseline::RELEASES;
+        pytest.env("QUEEN_TEST_RELEASED_BINARY", crate::baseline::binary(last, None)?);
+    } else {
         pytest.args(["-m", "not slow"]);
     }
     let done = capture(&mut pytest, LIMIT)?;
@@ -40,4 +46,13 @@ pub(crate) fn run(binary: &Path, is_slow: bool) -> anyhow::Result<Tally> {
     }
     ensure!(done.status.success() || tally.failed > 0, "pytest ended with {}", done.status);
     Ok(tally)
+}
+
+/// The machine's Go, or conda-forge's. Debian's is too old for franz-go.
+fn go() -> anyhow::Result<PathBuf> {
+    let found = capture(Command::new("go").arg("version"), Duration::from_mins(1));
+    if found.is_ok_and(|done| done.status.success()) {
+        return Ok("go".into());
+    }
+    Ok(shell::from_conda("go", &["go-nocgo"], &["go"])?.join("go"))
 }
