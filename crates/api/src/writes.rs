@@ -143,6 +143,18 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("unblocking")) }
     }
 
+    /// Removes the messages below an offset, or all, from each named partition. Returns the new log starts; `None` where the
+    /// offset is beyond the end. A partition that does not exist is empty.
+    fn delete_records(
+        &self,
+        _tenant: Tenant,
+        _queue: String,
+        _ends: Vec<(String, Option<u64>)>,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<Option<u64>>, CallError>> + Send {
+        async { Err(fallback::unsupported("deleting records")) }
+    }
+
     /// Ends a lease without counting its delivery; returns how many partitions it had.
     fn release_lease(
         &self,

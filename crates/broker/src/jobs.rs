@@ -17,6 +17,7 @@ use queen_reclaim::{Reclaimer, StateView};
 use queen_store::Checkpoint;
 
 use crate::backup::Stager;
+use crate::cleanup::Cleaner;
 use crate::damage::DamageReporter;
 use crate::inbox::Inbox;
 use crate::letter_limits::{self, LetterLimits};
@@ -116,8 +117,8 @@ impl Jobs<'_> {
         }
         if let Some(retention) = options.retention {
             let handles = retention::Handles {
+                reader: shared.reader.clone(),
                 state: shared.state.clone(),
-                qlog: shared.reader.qlog().clone(),
                 clock: shared.clock.clone(),
                 metrics: shared.metrics.clone(),
                 inbox: shared.inbox.clone(),
@@ -126,7 +127,10 @@ impl Jobs<'_> {
                 proposals_waiting: shared.proposals_waiting.clone(),
             };
             let scanner = retention.scanner(&options.cycle);
-            self.start("retention", move |stopped| retention::run(&handles, scanner, stopped))?;
+            let cleaner = Cleaner::new(retention.interval, options.cycle.retention_terms());
+            self.start("retention", move |stopped| {
+                retention::run(&handles, scanner, cleaner, stopped)
+            })?;
         }
         let ephemeral = shared.ephemeral.clone();
         self.start("ephemeral", move |_| ephemeral.tend())

@@ -3,6 +3,7 @@
 
 pub mod backup;
 mod checkpoint;
+pub mod cleanup;
 mod cluster;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;

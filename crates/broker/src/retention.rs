@@ -9,20 +9,22 @@
 //! N1. Nothing is decided here: a proposal says what stands in the log, and the cycle says whether it goes.
 //! N2. A visit that finds nothing due by the state alone reads nothing.
 //! N3. The walk is paced, and proposals wait in bounded number: a node that is behind is not pressed.
+//! N4. Compaction takes turns with the walk on this thread, so it never changes what a proposal has measured.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use parking_lot::RwLock;
 use queen_clock::LeaderClock;
 use queen_cycle::Command;
-use queen_qlog::Qlog;
+use queen_lookup::Reader;
 use queen_record::ids::Micros;
 use queen_state::State;
 
+use crate::cleanup::{self, Cleaner, Source};
 use crate::damage::DamageReporter;
 use crate::inbox::Inbox;
 use crate::lifecycle::Lifecycle;
@@ -43,7 +45,7 @@ const REST_MAX: Duration = Duration::from_millis(100);
 /// What this job uses of the node.
 pub(crate) struct Handles {
     pub(crate) state: Arc<RwLock<State>>,
-    pub(crate) qlog: Qlog,
+    pub(crate) reader: Reader,
     pub(crate) clock: Arc<LeaderClock>,
     pub(crate) metrics: Arc<BrokerMetrics>,
     pub(crate) inbox: Arc<Inbox>,
@@ -53,19 +55,36 @@ pub(crate) struct Handles {
 }
 
 /// Scans until the sender of `stopped` is gone or the node takes nothing more.
-pub(crate) fn run(handles: &Handles, mut scanner: Scanner, stopped: &Receiver<()>) {
+pub(crate) fn run(
+    handles: &Handles,
+    mut scanner: Scanner,
+    mut cleaner: Cleaner,
+    stopped: &Receiver<()>,
+) {
+    let mut cleaner_rests_until = Instant::now();
     loop {
         // Followers hear of it from the leader.
         let leads = handles.lifecycle.is_planning();
         let full = handles.proposals_waiting.load(Ordering::Acquire) + SLICE > PROPOSALS_MAX;
         let rests = full || !leads;
-        let rest = if rests { FULL_REST } else { until(scanner.next_due(), handles.clock.own()) };
+        if !leads {
+            cleaner.reset();
+        }
+        let now = handles.clock.own();
+        let cleaner_rest = cleaner_rests_until.saturating_duration_since(Instant::now());
+        let cleaner_rest = cleaner_rest.max(until(cleaner.next_due(), now));
+        let rest = if rests { FULL_REST } else { until(scanner.next_due(), now).min(cleaner_rest) };
         match stopped.recv_timeout(rest) {
             Err(RecvTimeoutError::Timeout) => {}
             Ok(()) | Err(RecvTimeoutError::Disconnected) => return,
         }
         if !rests && scan_slice(handles, &mut scanner).is_err() {
             return;
+        }
+        if !rests && Instant::now() >= cleaner_rests_until {
+            // It reads for at most half of the time.
+            let worked = cleanup::run_step(handles, &mut cleaner);
+            cleaner_rests_until = Instant::now() + worked;
         }
     }
 }
@@ -91,8 +110,15 @@ fn scan_slice(handles: &Handles, scanner: &mut Scanner) -> Result<(), Closed> {
         }
         let mut proposals = Vec::new();
         for visit in visits {
-            match scanner.look(&handles.qlog, &visit, now) {
-                Ok(proposal) => proposals.extend(proposal),
+            match scanner.look(handles.reader.qlog(), &visit, now) {
+                Ok(None) => {}
+                Ok(Some(mut proposal)) => {
+                    match Source::new(&handles.state, handles.reader.qlog()).correct(&mut proposal)
+                    {
+                        Ok(()) => proposals.push(proposal),
+                        Err(error) => cleanup::report(&handles.damage, error),
+                    }
+                }
                 // Said in the node's health; the partition is looked at again in the next round.
                 Err(error) => drop(handles.damage.report(error)),
             }

@@ -1,5 +1,6 @@
 //! The front door: turns calls into commands, waits for their answers, decodes what was granted.
 
+mod delete_records;
 mod ephemeral;
 mod flags;
 mod handed;
@@ -366,6 +367,16 @@ impl Api for Broker {
 
     async fn unblock(&self, request: Unblock, deadline: Duration) -> Result<Unblocked, CallError> {
         self.shared.call(deadline, |reply| Command::Unblock(request, reply)).await
+    }
+
+    async fn delete_records(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        ends: Vec<(String, Option<u64>)>,
+        deadline: Duration,
+    ) -> Result<Vec<Option<u64>>, CallError> {
+        self.trim_partitions((tenant, &queue), &ends, deadline).await
     }
 
     fn cursor_status(&self, cursor: &CursorName) -> Option<CursorStatus> {

@@ -226,7 +226,15 @@ impl Cycle {
             state,
             draft,
             at,
-            messages.map(|found| move |facts: &mut AckFacts| facts.messages.extend(found)),
+            messages.map(|found| {
+                move |facts: &mut AckFacts| {
+                    // The messages were reclaimed after their offsets were found.
+                    if found.is_empty() {
+                        facts.offsets.clear();
+                    }
+                    facts.messages.extend(found);
+                }
+            }),
         );
     }
 

@@ -5,6 +5,7 @@ use queen_api::{
     PauseChanged, QueueChange, QuietClaim, QuietClaimed, Unblock, Unblocked,
 };
 use queen_lookup::{Answer, Found};
+use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
 use queen_planner::retention::Proposal;
 use queen_record::ids::Uuid;
 
@@ -65,6 +66,10 @@ pub enum Command {
     Seek(SeekCommand),
     /// What retention may remove.
     Retention(Vec<Proposal>),
+    /// A step of compaction. The reply is `None` if it was out of date.
+    Compact(Box<CompactionStep>, Reply<Option<Compacted>>),
+    /// Raises log starts. Trims that are out of date are dropped: after the reply, the state shows which took effect.
+    Trim(Vec<Trim>, Reply<()>),
     /// The result of a lookup in the logs.
     Answer(Answer),
     /// The same without the metadata of messages.
@@ -129,11 +134,15 @@ impl Command {
                 "configure"
             }
             Self::Flags(_) => "flags",
-            Self::DeleteQueue(_) | Self::DeleteGroup(_) | Self::DeleteLetters(_) => "delete",
+            Self::DeleteQueue(_)
+            | Self::DeleteGroup(_)
+            | Self::DeleteLetters(_)
+            | Self::Trim(..) => "delete",
             Self::Resubscribe(_) | Self::Seek(_) | Self::Unblock(..) => "seek",
             Self::Abandon(_)
             | Self::GiveBack(_)
             | Self::Retention(_)
+            | Self::Compact(..)
             | Self::Answer(_)
             | Self::Found(_)
             | Self::Digest

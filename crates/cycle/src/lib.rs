@@ -13,6 +13,7 @@
 mod acks;
 mod admin;
 mod budgets;
+mod cleanup;
 mod clock;
 pub mod codec;
 mod command;
@@ -169,6 +170,7 @@ pub struct Cycle {
     left_over: VecDeque<Command>,
     /// What retention may remove, to be judged.
     proposed_retention: VecDeque<Proposal>,
+    cleanups: Vec<cleanup::Cleanup>,
     /// Plans up to which the log was complete when the questions now under way were asked.
     asked: BTreeMap<u64, u32>,
     /// Leases whose responses were not delivered.
@@ -236,6 +238,7 @@ impl Cycle {
             after: VecDeque::new(),
             left_over: VecDeque::new(),
             proposed_retention: VecDeque::new(),
+            cleanups: Vec::new(),
             asked: BTreeMap::new(),
             revoke: Vec::new(),
             handed_out: VecDeque::new(),
@@ -325,6 +328,7 @@ impl Cycle {
         self.log_held(state, now);
         self.engine.flush(self.proposed + 1, &mut draft);
         let retention = self.judge_retention(state, &mut draft);
+        self.judge_cleanups(state, &mut draft);
         // Once every member reads more than entries may hold, they may hold it; a build that does not must not come back.
         let version = state.reads().min(self.others_read);
         if version > state.catalogue().max(self.frontier.catalogue) {
@@ -384,6 +388,10 @@ impl Cycle {
             Command::Resubscribe(command) => self.resubscribe(state, draft, command),
             Command::Seek(command) => self.seek(state, draft, command),
             Command::Retention(proposals) => self.propose_retention(proposals),
+            Command::Compact(step, reply) => {
+                self.cleanups.push(cleanup::Cleanup::Compact(step, reply));
+            }
+            Command::Trim(trims, reply) => self.cleanups.push(cleanup::Cleanup::Trim(trims, reply)),
             Command::Found(found) => self.found(state, reader, draft, found),
             Command::Answer(answer) => self.looked_up(state, reader, draft, answer),
             Command::Digest => {
@@ -444,6 +452,9 @@ impl Cycle {
                 Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect {
                     ExtensionEffect::Pause { tenant, queue, since: None, .. } => {
                         self.engine.resumed(*tenant, queue);
+                    }
+                    ExtensionEffect::Compaction(step) if !step.removed.is_empty() => {
+                        self.engine.appended(state, step.id);
                     }
                     ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
                         for id in partitions {
@@ -569,6 +580,7 @@ impl Cycle {
     pub fn has_work(&self, state: &State) -> bool {
         !self.left_over.is_empty()
             || !self.proposed_retention.is_empty()
+            || !self.cleanups.is_empty()
             || !self.revoke.is_empty()
             || self.timeline.is_due()
             || self.waiters.any_woken(&self.engine)

@@ -7,7 +7,7 @@
 //! - C6: in a cluster, a write that changes nothing (a failed condition, a duplicate, a lost lease) is answered only after an
 //!   entry planned with it has committed. A deposed leader therefore cannot answer it from stale state.
 
-use queen_model::{Effect, Entry, LinkEffect};
+use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, LinkEffect};
 use queen_planner::draft::{Draft, Stamp};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
@@ -76,6 +76,11 @@ impl Cycle {
                 }
                 Effect::CatalogueSet { version } => frontier.catalogue = *version,
                 Effect::DeleteChunk { .. } => frontier.sweep_plan = self.proposed,
+                Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Compaction(step))) => {
+                    if let Some(last) = step.removed.last() {
+                        self.engine.begin_removal(self.proposed, step.id, last.end);
+                    }
+                }
                 Effect::Watermark(marks) => {
                     self.engine.raise_log_start(self.proposed, marks.id, marks.log_start);
                 }

@@ -68,6 +68,11 @@ async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
             warn(format!("{given} {problem}"));
         }
     }
+    if named.contains(&"compaction") && policy.is_some_and(|it| it.options.cleanup.compaction) {
+        warn(
+            "compaction keeps every message without a key: over HTTP, only a payload in the form of a Kafka envelope has one",
+        );
+    }
     if sets_delay && policy.is_some_and(|policy| policy.source != DelaySource::Queue) {
         warn("retryDelay 1000 has no effect during a rolling upgrade: set it again afterwards");
     }
@@ -240,6 +245,7 @@ fn value(option: &QueueOption, raw: &str) -> Result<OptionValue, String> {
         OptionKind::Unsigned => {
             (raw.parse::<u32>().ok().map(OptionValue::from), "an integer from 0 to 4294967295")
         }
+        OptionKind::Size => (read::integer(raw).map(OptionValue::from), "an integer"),
         OptionKind::Decimal => {
             let value = raw.parse::<f64>().ok().and_then(|number| shared::rounded(number * 1000.0));
             return value.map(OptionValue::from).ok_or_else(|| match option.range {

@@ -83,6 +83,7 @@ fn typed(option: &QueueOption, is_nullable: bool) -> ObjectBuilder {
     let (kind, format) = match option.kind {
         OptionKind::Boolean => (Type::Boolean, None),
         OptionKind::Integer | OptionKind::Unsigned => (Type::Integer, Some(KnownFormat::Int32)),
+        OptionKind::Size => (Type::Integer, Some(KnownFormat::Int64)),
         OptionKind::Decimal => (Type::Number, Some(KnownFormat::Double)),
         _ => (Type::String, None),
     };

@@ -7,7 +7,7 @@ use queen_api::offload::offload;
 use queen_api::{Api, CallError};
 use queen_http_core::error::ApiError;
 use queen_http_core::read::without_bom;
-use queen_model::{EXTENSION_VERSION, Refusal};
+use queen_model::{CleanupOptions, EXTENSION_VERSION, Refusal};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -46,6 +46,10 @@ struct Fields {
     idempotency_key: Option<IgnoredAny>,
     preset: Option<String>,
     on_retries_exhausted: Option<String>,
+    compaction: Option<bool>,
+    compaction_lag_seconds: Option<u64>,
+    tombstone_retention_seconds: Option<u64>,
+    retention_bytes: Option<u64>,
     options: Option<Box<Fields>>,
 }
 
@@ -61,8 +65,18 @@ impl Fields {
     fn new_option(&self) -> Option<&'static str> {
         let preset = self.preset.as_ref().filter(|value| *value != "none").map(|_| "preset");
         let holds = self.on_retries_exhausted.as_ref().filter(|value| *value != "dlq");
+        let tombstones = CleanupOptions::DEFAULT.tombstone_retention_seconds.into();
+        let cleanup = [
+            ("compaction", self.compaction.map(u64::from), 0),
+            ("compactionLagSeconds", self.compaction_lag_seconds, 0),
+            ("tombstoneRetentionSeconds", self.tombstone_retention_seconds, tombstones),
+            ("retentionBytes", self.retention_bytes, 0),
+        ];
+        let cleanup =
+            cleanup.iter().find(|(_, value, default)| value.is_some_and(|it| it != *default));
         preset
             .or(holds.map(|_| "onRetriesExhausted"))
+            .or(cleanup.map(|(name, ..)| *name))
             .or_else(|| self.options.as_ref()?.new_option())
     }
 }
@@ -107,6 +121,13 @@ mod tests {
             (
                 "/api/v1/configure",
                 r#"{"options":{"preset":"none","onRetriesExhausted":"dlq"}}"#,
+                None,
+            ),
+            ("/api/v1/configure", r#"{"options":{"compaction":true}}"#, Some("compaction")),
+            ("/api/v1/configure", r#"{"retentionBytes":1}"#, Some("retentionBytes")),
+            (
+                "/api/v1/configure",
+                r#"{"compaction":false,"tombstoneRetentionSeconds":86400}"#,
                 None,
             ),
             ("/api/v1/pause", "{}", Some("pause")),

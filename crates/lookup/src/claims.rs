@@ -264,7 +264,10 @@ impl Reader {
         let limit = ReadLimit { messages: 1, bytes: 1 };
         let records = self.qlog.read(log, claim.partition, newest, limit)?;
         let is_before = |since: Micros| records.iter().any(|record| record.created < since);
-        if since.is_some_and(is_before) {
+        // Compaction may have removed the message before the first one that is too young.
+        let is_removed =
+            newest < last && records.first().is_some_and(|record| record.base > newest);
+        if is_removed || since.is_some_and(is_before) {
             return Ok(nothing());
         }
         select(Some(&self.unpacked), claim, newest, records, (u64::MAX, weight))

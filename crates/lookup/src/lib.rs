@@ -109,6 +109,11 @@ impl Known {
     ) -> Result<T, LookupError> {
         match answer {
             Err(_) if self.is_overtaken(state) => Ok(T::default()),
+            Err(LookupError::Missing { partition, offset })
+                if state.is_released(partition, offset) =>
+            {
+                Ok(T::default())
+            }
             answer => answer,
         }
     }

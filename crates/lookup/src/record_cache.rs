@@ -19,8 +19,8 @@ const RECORDS: usize = 256;
 /// What a record takes beside its bytes, about.
 const OVERHEAD_BYTES: usize = 200;
 
-/// An applied entry has one record for a partition and offset.
-type Key = (PartitionId, EntryIndex, Offset);
+/// An applied entry has one record for a partition and offset. Compaction may shorten it, so the key has its count.
+type Key = (PartitionId, EntryIndex, Offset, u32);
 
 #[derive(Clone)]
 struct Length;
@@ -63,7 +63,7 @@ impl Unpacked {
         if !record.compressed {
             return frames_of(record);
         }
-        let key = (partition, record.index, record.base);
+        let key = (partition, record.index, record.base, record.count);
         let has_more = end.0 < record.base.0.saturating_add(u64::from(record.count));
         let held = self.0.get(&key);
         if let Some(frames) = held {

@@ -6,9 +6,11 @@
 //! | 0x8002 | partition u64, group, opt i64 not before, opt u64 redeliver until, opt u64 final delivery, expired leases u32 |
 //! | 0x8003 | partition u64, offset u64, group |
 //! | 0x8004 | as 0x8001, then onRetriesExhausted u8, preset u8; needs cluster version 8 |
+//! | 0x8005 | as 0x8004, then compaction bool, tombstone retention u32, compaction lag u32, retention bytes i64 |
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
+use crate::cleanup::CleanupOptions;
 use crate::codec::{DecodeError, Put, Take};
 use crate::extension::ExtensionEffect;
 use crate::retry::{RetryOptions, RetryState};
@@ -19,7 +21,8 @@ pub const DELIVERY_VERSION: u32 = 7;
 pub(crate) const QUEUE_RETRY: u16 = 0x8001;
 const CURSOR_RETRY: u16 = 0x8002;
 const ADDRESS: u16 = 0x8003;
-pub(crate) const QUEUE_RETRY_8: u16 = 0x8004;
+const QUEUE_RETRY_8: u16 = 0x8004;
+pub(crate) const QUEUE_CLEANUP: u16 = 0x8005;
 
 /// A change to when, or to which group, messages are delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +70,9 @@ impl DeliveryEffect {
 
     pub(crate) fn kind(&self) -> u16 {
         match self {
+            Self::QueueRetry { options, .. } if options.cleanup != CleanupOptions::DEFAULT => {
+                QUEUE_CLEANUP
+            }
             Self::QueueRetry { options, .. } if options.choices() != [0; 2] => QUEUE_RETRY_8,
             Self::QueueRetry { .. } => QUEUE_RETRY,
             Self::CursorRetry { .. } => CURSOR_RETRY,
@@ -85,8 +91,11 @@ impl DeliveryEffect {
                 out.put_u32(options.delay_max_ms);
                 out.put_u32(options.jitter);
                 out.put_u32(options.max_deliveries);
-                if self.kind() == QUEUE_RETRY_8 {
+                if self.kind() != QUEUE_RETRY {
                     out.extend(options.choices());
+                }
+                if self.kind() == QUEUE_CLEANUP {
+                    options.cleanup.encode(out);
                 }
             }
             Self::CursorRetry { id, group, state } => {
@@ -109,7 +118,7 @@ impl DeliveryEffect {
     pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
         let offset = |body: &mut Take<'_>| body.u64("offset").map(Offset);
         Ok(match kind {
-            QUEUE_RETRY | QUEUE_RETRY_8 => Self::QueueRetry {
+            QUEUE_RETRY | QUEUE_RETRY_8 | QUEUE_CLEANUP => Self::QueueRetry {
                 tenant: body.tenant()?,
                 queue: body.text("queue")?.to_owned(),
                 options: decode_options(kind, body)?,
@@ -135,7 +144,7 @@ impl DeliveryEffect {
 }
 
 fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<RetryOptions, DecodeError> {
-    let options = RetryOptions {
+    let mut options = RetryOptions {
         is_delay_explicit: body.bool("explicit delay")?,
         backoff: body.u32("retryBackoff")?,
         delay_max_ms: body.u32("retryDelayMax")?,
@@ -147,6 +156,9 @@ fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<RetryOptions, Decode
         return Ok(options);
     }
     let choices = [body.u8("onRetriesExhausted")?, body.u8("preset")?];
+    if kind == QUEUE_CLEANUP {
+        options.cleanup = CleanupOptions::decode(body)?;
+    }
     let found = u16::from_le_bytes(choices).into();
     options.with_choices(choices).ok_or(DecodeError::Unknown { what: "option value", found })
 }

@@ -9,11 +9,13 @@
 //! | 0x8111 | partition u64, dead letter id, opt trace id, opt producer subject |
 //! | 0x8112 | partition u64, original offset u64, copy offset u64, copy's message id |
 //! | 0x8120 to 0x8123 | see `open_transaction.rs` |
+//! | 0x8130 | see `cleanup.rs` |
 
 use std::sync::Arc;
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
+use crate::cleanup::{COMPACTION, Compaction};
 use crate::codec::{DecodeError, Put, Take, length};
 use crate::open_transaction::{self, OpenTransactionId, TransactionEffect};
 use crate::{DeliveryEffect, Effect, Failure, Failures};
@@ -96,6 +98,8 @@ pub enum ExtensionEffect {
     },
     /// Changes a transaction that stays open over several entries.
     Transaction(OpenTransactionId, TransactionEffect),
+    /// Removes superseded messages and expired tombstones.
+    Compaction(Box<Compaction>),
 }
 
 /// The part of a queue that a pause covers. The default is all of it.
@@ -166,6 +170,7 @@ impl ExtensionEffect {
             | Self::Transaction(_, TransactionEffect::Append { id, .. }) => {
                 EffectOwner::of_partition(*id)
             }
+            Self::Compaction(step) => EffectOwner::of_partition(step.id),
             // No partition has this number, so these are stored in the system log.
             Self::Transaction(..) => EffectOwner::of_partition(PartitionId(0)),
             Self::Pause { tenant, queue, .. } => EffectOwner::of_queue(*tenant, queue),
@@ -181,6 +186,7 @@ impl ExtensionEffect {
             Self::LetterMetadata { .. } => "dead letter metadata",
             Self::SharedCopy { .. } => "replayed copy",
             Self::Transaction(_, effect) => effect.name(),
+            Self::Compaction(_) => "compaction",
         }
     }
 
@@ -193,6 +199,7 @@ impl ExtensionEffect {
             Self::LetterMetadata { .. } => LETTER_METADATA,
             Self::SharedCopy { .. } => SHARED_COPY,
             Self::Transaction(_, effect) => effect.kind(),
+            Self::Compaction(_) => COMPACTION,
         }
     }
 
@@ -234,6 +241,7 @@ impl ExtensionEffect {
                 out.put_u64(copy.offset.0);
                 out.put_uuid(copy.message_id);
             }
+            Self::Compaction(step) => step.encode(out),
             Self::Transaction(id, effect) => {
                 out.put_u64(id.0);
                 effect.encode(out);
@@ -281,6 +289,7 @@ impl ExtensionEffect {
                 original: Offset(body.u64("original offset")?),
                 copy: SharedCopy::new(Offset(body.u64("copy offset")?), body.uuid("message id")?),
             },
+            COMPACTION => Self::Compaction(Box::new(Compaction::decode(body)?)),
             open_transaction::FIRST_KIND..=open_transaction::LAST_KIND => Self::Transaction(
                 OpenTransactionId(body.u64("transaction")?),
                 TransactionEffect::decode(kind, body)?,

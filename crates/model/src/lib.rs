@@ -4,6 +4,7 @@
 //! M2. Decoding any bytes ends in an entry or an error and allocates at most what the bytes can fill.
 #![forbid(unsafe_code)]
 
+mod cleanup;
 mod clock_reading;
 mod codec;
 #[deprecated(note = "each item names its replacement")]
@@ -23,6 +24,7 @@ mod options;
 mod refusal;
 mod retry;
 
+pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
 #[expect(deprecated, reason = "released paths")]

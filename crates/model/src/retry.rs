@@ -2,7 +2,7 @@
 
 use queen_record::ids::{Micros, Offset};
 
-use crate::{OnRetriesExhausted, Preset, QueueOptions, StoredOptions};
+use crate::{CleanupOptions, OnRetriesExhausted, Preset, QueueOptions, StoredOptions};
 
 /// The default `retryDelay`. The first release stored it for every queue, so it counts only when it was set explicitly.
 pub const RETRY_DELAY_DEFAULT_MS: i32 = 1000;
@@ -29,6 +29,8 @@ pub struct RetryOptions {
     pub on_retries_exhausted: OnRetriesExhausted,
     /// `preset`.
     pub preset: Preset,
+    /// Compaction and size-based retention.
+    pub cleanup: CleanupOptions,
 }
 
 impl RetryOptions {
@@ -40,6 +42,7 @@ impl RetryOptions {
         max_deliveries: 0,
         on_retries_exhausted: OnRetriesExhausted::DeadLetter,
         preset: Preset::None,
+        cleanup: CleanupOptions::DEFAULT,
     };
 
     /// The stored form of the options that need cluster version 8; zeros if none is set.

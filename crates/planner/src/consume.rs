@@ -18,6 +18,7 @@ mod batch;
 mod bundle;
 mod claim;
 mod clock;
+mod compaction;
 mod control;
 mod failures;
 mod group;
@@ -104,6 +105,8 @@ pub struct Engine {
     forgotten: Table<PartKey, u64>,
     /// Log starts that retention raises in flight, each with its plan.
     log_starts: Table<PartitionId, (u64, Offset)>,
+    /// The ends of the messages that compaction removes in flight, each with its plan.
+    removals: Table<PartitionId, (u64, Offset)>,
     /// Partitions with an addressed or uncommitted message in flight, each with its plan.
     addressing: Table<PartitionId, u64>,
     /// Messages that may have reached `maxDeliveries`.
@@ -399,6 +402,7 @@ impl Engine {
         self.forgotten.retain(|_, deleted| *deleted > plan);
         self.addressing.retain(|_, addressed| *addressed > plan);
         self.log_starts.retain(|_, (raised, _)| *raised > plan);
+        self.removals.retain(|_, (removed, _)| *removed > plan);
         while let Some((first, _)) = self.in_flight.front()
             && *first <= plan
             && let Some((_, keys)) = self.in_flight.pop_front()

@@ -8,6 +8,7 @@
 
 pub mod ack;
 pub mod catalog;
+pub mod cleanup;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
 pub mod consume;

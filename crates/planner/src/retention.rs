@@ -335,7 +335,10 @@ impl<'a> RetentionContext<'a> {
     }
 
     /// The partition, its queue and the options as planned, unless something in flight forbids.
-    fn live(&self, id: PartitionId) -> Result<(&'a Queue, &'a Partition, QueueOptions), Dropped> {
+    pub(crate) fn live(
+        &self,
+        id: PartitionId,
+    ) -> Result<(&'a Queue, &'a Partition, QueueOptions), Dropped> {
         let row = self.state.partition(id).ok_or(Dropped::Gone)?;
         let queue = self.state.queue_by_number(row.queue).ok_or(Dropped::Gone)?;
         let view = self.overlay.queue(self.state, queue.tenant, &queue.name);

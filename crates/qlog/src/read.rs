@@ -73,6 +73,13 @@ pub(crate) enum Wait {
     No,
 }
 
+/// What missing offsets between the records of a read mean.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holes {
+    Damage,
+    Allowed,
+}
+
 /// `None` when the answer is not in memory and the caller does not want to wait.
 pub(crate) type Maybe<T> = Result<Option<T>, ReadError>;
 
@@ -99,7 +106,22 @@ impl Qlog {
         from: Offset,
         limit: ReadLimit,
     ) -> Result<Vec<StoredRecord>, ReadError> {
-        let found = self.shared.read(log, partition, from, limit, Wait::Yes)?;
+        let found = self.shared.read(log, partition, from, limit, (Wait::Yes, Holes::Damage))?;
+        Ok(found.unwrap_or_default())
+    }
+
+    /// As `read`, but offsets may be missing between the records. The caller must check that compaction has removed them.
+    ///
+    /// # Errors
+    /// As `read`.
+    pub fn read_sparse(
+        &self,
+        log: LogId,
+        partition: PartitionId,
+        from: Offset,
+        limit: ReadLimit,
+    ) -> Result<Vec<StoredRecord>, ReadError> {
+        let found = self.shared.read(log, partition, from, limit, (Wait::Yes, Holes::Allowed))?;
         Ok(found.unwrap_or_default())
     }
 
@@ -114,7 +136,7 @@ impl Qlog {
         from: Offset,
         limit: ReadLimit,
     ) -> Result<Option<Vec<StoredRecord>>, ReadError> {
-        self.shared.read(log, partition, from, limit, Wait::No)
+        self.shared.read(log, partition, from, limit, (Wait::No, Holes::Damage))
     }
 
     /// The first record of a partition made at or after `time`: its first offset and its time. Reads no record.
@@ -194,9 +216,9 @@ impl Shared {
         partition: PartitionId,
         from: Offset,
         limit: ReadLimit,
-        wait: Wait,
+        how: (Wait, Holes),
     ) -> Maybe<Vec<StoredRecord>> {
-        self.with_files(log, wait, |files| self.read_files(files, partition, from, limit, wait))
+        self.with_files(log, how.0, |files| self.read_files(files, partition, from, limit, how))
     }
 
     fn read_files(
@@ -205,7 +227,7 @@ impl Shared {
         partition: PartitionId,
         from: Offset,
         limit: ReadLimit,
-        wait: Wait,
+        (wait, holes): (Wait, Holes),
     ) -> Maybe<Vec<StoredRecord>> {
         let start = ready!(self.start_file(files, partition, from, wait));
         let mut records = Vec::new();
@@ -222,14 +244,14 @@ impl Shared {
                 let Some(last) = found.last() else { break };
                 next = last.end;
                 for record in found {
-                    if expected.is_some_and(|base| record.base != base) {
-                        let what = "offsets before this record are missing";
-                        return Err(damage(&file.path, record.at, what));
-                    }
                     let first = wanted.is_empty() && records.is_empty();
                     full = !first && (left.messages == 0 || u64::from(record.len) > left.bytes);
                     if full {
                         break;
+                    }
+                    if holes == Holes::Damage && expected.is_some_and(|base| record.base != base) {
+                        let what = "offsets before this record are missing";
+                        return Err(damage(&file.path, record.at, what));
                     }
                     let counted = record.end.0 - record.base.0.max(from.0).min(record.end.0);
                     let counted = u32::try_from(counted).unwrap_or(u32::MAX);

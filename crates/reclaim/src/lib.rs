@@ -5,6 +5,7 @@
 //! view       what the state says of a partition
 //! reclaimer  one pass: carry out what is recorded, look at some files, plan
 //! retention  finds expired messages and unused partitions
+//! cleanup    finds superseded messages, and partitions above their size limit
 //! ```
 //!
 //! Node-local and not replicated: nodes that hold the same entries may hold different files. `qlog` keeps the order of
@@ -15,6 +16,7 @@
 //! - L3: a pass has a ceiling in files, look-ups, time and bytes copied, and goes on where the last one stopped.
 #![forbid(unsafe_code)]
 
+pub mod cleanup;
 pub mod policy;
 mod reclaimer;
 pub mod retention;

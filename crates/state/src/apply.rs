@@ -413,6 +413,7 @@ impl State {
         self.drop_query_state(id);
         self.drop_addresses_below(id, Offset(u64::MAX));
         self.drop_gaps_below(id, Offset(u64::MAX));
+        self.drop_compaction(id);
         self.drop_uncommitted(id);
         self.touch(&RowKey::Partition(id));
         let row = self.partitions.get(id).ok_or("the partition does not exist")?;

@@ -14,7 +14,7 @@ use crate::cursor::GroupNumber;
 use crate::ephemeral::{self, EphemeralName};
 use crate::kv::{Keyed, KvName};
 use crate::partition::QueueNumber;
-use crate::{Keyspace, addressed, copies, flags, gaps, passed, rows, transactions};
+use crate::{Keyspace, addressed, compaction, copies, flags, gaps, passed, rows, transactions};
 
 /// One stored row by its identity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +27,7 @@ pub(crate) enum RowKey {
     Passed(PartitionId, GroupNumber),
     Copy(PartitionId, Offset),
     Gaps(PartitionId, Offset),
+    Compaction(PartitionId),
     Uncommitted(PartitionId, Offset),
     Transaction(OpenTransactionId),
     Dead(PartitionId, Uuid),
@@ -46,6 +47,9 @@ impl RowKey {
             Self::Addressed(id, offset) => (Keyspace::Cursors, addressed::key(id, offset)),
             Self::Passed(id, group) => (Keyspace::Cursors, passed::key(id, group)),
             Self::Copy(id, original) => (Keyspace::Cursors, copies::key(id, original)),
+            Self::Compaction(id) => {
+                (Keyspace::Cursors, addressed::key_with(id, Offset(0), compaction::KEY_SUFFIX))
+            }
             Self::Gaps(id, block) => {
                 (Keyspace::Cursors, addressed::key_with(id, block, gaps::KEY_SUFFIX))
             }

@@ -11,7 +11,7 @@ use crate::keyspace::Keyspace;
 use crate::rows::{self, RowError};
 use crate::streams;
 use crate::tables::{LOGS_KEY, SCALARS_KEY};
-use crate::{gaps, transactions};
+use crate::{compaction, gaps, transactions};
 
 /// The value of one field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +67,10 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
                 ("offset", number(original.0)),
                 ("copyOffset", number(copy.offset.0)),
             ])
+        }
+        Keyspace::Cursors if has_suffix(key, compaction::KEY_SUFFIX) => {
+            let (id, marks) = compaction::from_row(key, row)?;
+            Ok(vec![partition_of(id), ("compaction", text(format_args!("{marks:?}")))])
         }
         Keyspace::Cursors if has_suffix(key, gaps::KEY_SUFFIX) => {
             let ((id, block), bitmap) = gaps::from_row(key, row)?;

@@ -35,6 +35,7 @@ impl State {
                 self.add_copy(*id, *original, *copy)
             }
             ExtensionEffect::Transaction(id, effect) => self.apply_transaction(*id, effect),
+            ExtensionEffect::Compaction(step) => self.apply_compaction(step),
             _ => Err("this build cannot apply the effect".to_owned()),
         }
     }
@@ -73,6 +74,15 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
         ExtensionEffect::Transaction(id, effect) => {
             vec![("transaction", number(id.0)), ("change", text(format_args!("{effect:?}")))]
         }
+        ExtensionEffect::Compaction(step) => vec![
+            ("partition", number(step.id.0)),
+            (
+                "removed",
+                number(step.removed.iter().map(|run| run.end.0 - run.start.0).sum::<u64>()),
+            ),
+            ("freed", number(step.freed)),
+            ("compaction", text(format_args!("{:?}", step.marks))),
+        ],
         _ => Vec::new(),
     }
 }

@@ -9,6 +9,7 @@
 
 mod addressed;
 mod apply;
+mod compaction;
 mod copies;
 mod counts;
 mod cursor;

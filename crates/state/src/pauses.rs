@@ -1,6 +1,6 @@
 //! The pauses of a queue. They are kept by name, so they also cover groups and partitions that are created later.
 //!
-//! They are stored at the end of the queue's row, and only if there are any.
+//! They are stored in the queue's row, and only if there are any or the row continues after them.
 
 use std::collections::BTreeMap;
 
@@ -65,8 +65,8 @@ impl Pauses {
         }
     }
 
-    pub(crate) fn put(&self, row: &mut Vec<u8>) {
-        if self.is_empty() {
+    pub(crate) fn put(&self, is_followed: bool, row: &mut Vec<u8>) {
+        if self.is_empty() && !is_followed {
             return;
         }
         row.put_number(self.len() as u64);

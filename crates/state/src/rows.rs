@@ -266,8 +266,10 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     row.put_number(u64::from(queue.next_group));
     row.push(u8::from(queue.deleted));
     encode_options(&queue.options, &mut row);
-    crate::retry::put_options(queue.retry, !queue.pauses.is_empty(), &mut row);
-    queue.pauses.put(&mut row);
+    let has_cleanup = queue.retry.cleanup != queen_model::CleanupOptions::DEFAULT;
+    crate::retry::put_options(queue.retry, has_cleanup || !queue.pauses.is_empty(), &mut row);
+    queue.pauses.put(has_cleanup, &mut row);
+    crate::compaction::put_options(queue.retry.cleanup, &mut row);
     row
 }
 
@@ -284,6 +286,7 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
     take.bytes(used)?;
     queue.retry = crate::retry::take_options(&mut take)?;
     queue.pauses = crate::Pauses::take(&mut take)?;
+    queue.retry.cleanup = crate::compaction::take_options(&mut take)?;
     take.end()?;
     Ok(queue)
 }

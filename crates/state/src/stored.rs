@@ -16,7 +16,7 @@ use crate::partition::QueueNumber;
 use crate::rows::{self, RowError};
 use crate::tables::State;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
-use crate::{copies, gaps, letters, passed};
+use crate::{compaction, copies, gaps, letters, passed};
 
 /// A stored row as this build would store it: rows of an older version differ from it in their bytes only.
 ///
@@ -48,6 +48,9 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
         Keyspace::Cursors if copies::is_key(key) => copies::row(&copies::from_row(key, value)?.1),
         Keyspace::Cursors if addressed::has_suffix(key, gaps::KEY_SUFFIX) => {
             gaps::row(&gaps::from_row(key, value)?.1)
+        }
+        Keyspace::Cursors if addressed::has_suffix(key, compaction::KEY_SUFFIX) => {
+            compaction::row(&compaction::from_row(key, value)?.1)
         }
         Keyspace::Cursors if addressed::has_suffix(key, RUN_SUFFIX) => {
             transactions::run_row(transactions::run_from_row(key, value)?.1)
@@ -100,6 +103,7 @@ impl RowPlace {
             | RowKey::Passed(id, _)
             | RowKey::Copy(id, _)
             | RowKey::Gaps(id, _)
+            | RowKey::Compaction(id)
             | RowKey::Uncommitted(id, _)
             | RowKey::Dead(id, _) => id.0 < self.partition,
             RowKey::Keyed(table, name) => {
@@ -224,6 +228,9 @@ impl State {
         }
         for (original, _) in self.shared_copies_from(id, Offset(0)) {
             shown = show(RowKey::Copy(id, original));
+        }
+        if self.compactions.contains_key(&id) {
+            shown = show(RowKey::Compaction(id));
         }
         let runs = self.uncommitted_in(id, Offset(0)..Offset(u64::MAX));
         for row in self.gap_rows(id).chain(runs.map(|(run, _)| RowKey::Uncommitted(id, run.start)))

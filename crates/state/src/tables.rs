@@ -19,7 +19,9 @@ use crate::queue::{Group, Queue};
 use crate::rows::{self, RowError, Scalars};
 use crate::streams::Streams;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX, Transactions};
-use crate::{Keyspace, addressed, copies, flags, gaps, letters, passed, rows::split_partition};
+use crate::{
+    Keyspace, addressed, compaction, copies, flags, gaps, letters, passed, rows::split_partition,
+};
 
 /// What a row takes beside its value; all of a partition's.
 const ROW_BYTES: u64 = 100;
@@ -55,6 +57,7 @@ pub struct State {
     pub(crate) copies: BTreeMap<(PartitionId, Offset), SharedCopy>,
     /// The retained offsets that have no message, by the first offset of each bitmap.
     pub(crate) gaps: BTreeMap<(PartitionId, Offset), roaring::RoaringBitmap>,
+    pub(crate) compactions: BTreeMap<PartitionId, queen_model::CompactionMarks>,
     pub(crate) transactions: Transactions,
     /// Deleted queues (no group) and deleted groups whose rows are still to be removed.
     pub(crate) garbage: BTreeSet<(QueueNumber, Option<GroupNumber>)>,
@@ -106,6 +109,7 @@ impl State {
             passed: BTreeMap::new(),
             copies: BTreeMap::new(),
             gaps: BTreeMap::new(),
+            compactions: BTreeMap::new(),
             transactions: Transactions::default(),
             garbage: BTreeSet::new(),
             kv: KvTable::default(),
@@ -385,6 +389,7 @@ impl State {
                 self.passed.get(&(id, group)).map(|ranges| passed::row(ranges))
             }
             RowKey::Copy(id, original) => self.copies.get(&(id, original)).map(copies::row),
+            RowKey::Compaction(id) => self.compactions.get(&id).map(compaction::row),
             RowKey::Gaps(id, block) => self.gaps.get(&(id, block)).map(gaps::row),
             RowKey::Uncommitted(id, first) => self.transactions.run_row(id, first),
             RowKey::Transaction(id) => self.transactions.row(id),
@@ -445,6 +450,10 @@ impl State {
             }
             Keyspace::Cursors if addressed::has_suffix(key, gaps::KEY_SUFFIX) => {
                 self.gaps.extend([gaps::from_row(key, value)?]);
+                Ok(())
+            }
+            Keyspace::Cursors if addressed::has_suffix(key, compaction::KEY_SUFFIX) => {
+                self.compactions.extend([compaction::from_row(key, value)?]);
                 Ok(())
             }
             Keyspace::Cursors if addressed::has_suffix(key, RUN_SUFFIX) => {

@@ -166,7 +166,7 @@ impl Fetch {
                     bytes: reading.bytes_left.min(self.room.bytes).min(WINDOW_BYTES),
                 }
             };
-            let records = qlog.read(log, id, Offset(reading.next), limit);
+            let records = qlog.read_sparse(log, id, Offset(reading.next), limit);
             let records = match records {
                 Ok(records) => records,
                 // What retention removed while this read may look like a gap.
@@ -191,6 +191,12 @@ impl Fetch {
                 return Ok(());
             }
             for record in &records {
+                // The next read reports offsets that are missing without being gaps.
+                if record.base.0 > reading.next
+                    && record.base > views.state.read().skip_gap(id, Offset(reading.next))
+                {
+                    break;
+                }
                 self.room.read = self.room.read.saturating_sub(record.payload.len() as u64);
                 let first = reading.answer.messages.len();
                 let raw_len = messages_of(views, id, record, reading.next..end, |shown| {

@@ -73,7 +73,9 @@ fn read_missing_metadata(views: &Views, letters: &mut [WithMetadata]) {
     let offset_of = |found: &LoadedLetter| u64::try_from(found.letter.offset).ok().map(Offset);
     let missing = letters.iter().filter(|(_, metadata)| metadata.is_none());
     let mut offsets: Vec<Offset> = missing.filter_map(|(found, _)| offset_of(found)).collect();
-    offsets.retain(|offset| *offset >= known.from);
+    offsets.retain(|offset| {
+        *offset >= known.from && !views.state.read().is_released(known.partition, *offset)
+    });
     offsets.dedup();
     let mut read = std::collections::BTreeMap::new();
     let result = views.reader.messages(log, known.partition, &offsets, |offset, frame| {

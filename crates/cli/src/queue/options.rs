@@ -71,6 +71,7 @@ fn flag(option: &QueueOption) -> Option<Arg> {
         (_, OptionKind::Integer | OptionKind::Unsigned) => {
             ("N", value_parser!(u32).map(Value::from).into())
         }
+        (_, OptionKind::Size) => ("BYTES", value_parser!(u64).map(Value::from).into()),
         (_, OptionKind::Decimal) => {
             ("FACTOR", ValueParser::new(|text: &str| text.parse::<Number>().map(Value::from)))
         }

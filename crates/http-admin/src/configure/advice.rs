@@ -9,6 +9,7 @@ pub(crate) fn problems(
 ) -> impl Iterator<Item = (&'static str, &'static str)> {
     const NEGATIVE: &str = "is negative and is treated as 0";
     const NO_SWITCH: &str = "has no effect unless retentionEnabled is true";
+    const NO_COMPACTION: &str = "has no effect unless compaction is true";
     const NO_DELAY: &str = "has no effect while retries are immediate: set retryDelay";
     const OTHER_SWITCH: &str =
         "has no effect unless deadLetterQueue and dlqAfterMaxRetries are both false";
@@ -19,8 +20,10 @@ pub(crate) fn problems(
     let has_age = options.retention_seconds > 0 || options.completed_retention_seconds > 0;
     let keeps_letters = options.files_dead_letters();
     let holds = retry.on_retries_exhausted == queen_model::OnRetriesExhausted::Hold;
-    let removes_unconsumed =
-        retains && options.retention_seconds > 0 || options.max_wait_time_seconds > 0;
+    let removes_unconsumed = retains && options.retention_seconds > 0
+        || options.max_wait_time_seconds > 0
+        || retry.cleanup.retention_bytes > 0;
+    let (cleanup, compacts) = (retry.cleanup, retry.cleanup.compaction);
     let caps_first_delay =
         retry.delay_max_ms > 0 && i64::from(retry.delay_max_ms) < options.retry_delay.into();
     #[rustfmt::skip]
@@ -42,6 +45,8 @@ pub(crate) fn problems(
         ("completedRetentionSeconds", options.completed_retention_seconds > 0 && !retains, NO_SWITCH),
         ("retentionSinkHold", !options.retention_sink_hold.is_empty() && !retains, NO_SWITCH),
         ("retentionEnabled", retains && !has_age, "has no effect without retentionSeconds or completedRetentionSeconds"),
+        ("compactionLagSeconds", cleanup.compaction_lag_seconds > 0 && !compacts, NO_COMPACTION),
+        ("tombstoneRetentionSeconds", cleanup.tombstone_retention_seconds != plain.cleanup.tombstone_retention_seconds && !compacts, NO_COMPACTION),
         ("deadLetterQueue", !options.dead_letter_queue && keeps_letters, OTHER_SWITCH),
         ("dlqAfterMaxRetries", !options.dlq_after_max_retries && keeps_letters, OTHER_SWITCH),
         ("onRetriesExhausted", holds && removes_unconsumed, "does not stop retention from deleting a held message, after which its partition continues"),

@@ -463,6 +463,7 @@ impl Api for Fake {
         [] pauses(&queen_api::StopQuery) -> Vec<queen_api::Pause> = Vec::new();
         [async] pause(queen_api::PauseChange, Duration) -> Called<Option<queen_api::PauseChanged>> = Ok(None);
         [async] unblock(queen_api::Unblock, Duration) -> Called<queen_api::Unblocked> = Ok(Err(queen_api::NotUnblocked::Missing));
+        [async] delete_records(Tenant, String, Vec<(String, Option<u64>)>, Duration) -> Called<Vec<Option<u64>>> = Ok(Vec::new());
         [async] release_lease(queen_api::LeaseRelease, Duration) -> Called<u32> = Ok(0);
         [] stuck_partitions(Option<Tenant>, usize) -> StuckPartitions = StuckPartitions::default();
         [async] replay_matching(BulkReplay, Duration) -> Called<BulkReplayed> =

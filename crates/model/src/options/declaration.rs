@@ -47,6 +47,8 @@ pub enum OptionKind {
     Decimal,
     /// A string.
     Text,
+    /// A number of bytes, of 64 bits.
+    Size,
 }
 
 /// The unit of an option that is a duration.
@@ -111,7 +113,7 @@ macro_rules! convert {
     )*};
 }
 
-convert!(bool: Boolean, i32: Number, u32: Number, String: Text);
+convert!(bool: Boolean, i32: Number, u32: Number, i64: Number, String: Text);
 
 impl QueueOption {
     /// The fields that a row of the table may omit.

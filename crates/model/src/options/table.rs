@@ -10,7 +10,7 @@ use super::{
     LEASE_TIME_DEFAULT, OnRetriesExhausted, OptionChanges, OptionKind, Preset, QueueOption,
     SINK_HOLD_MAX_SECONDS_DEFAULT, StoredOptions,
 };
-use crate::{DELIVERY_VERSION, EXTENSION_VERSION, RETRY_DELAY_DEFAULT_MS};
+use crate::{CleanupOptions, DELIVERY_VERSION, EXTENSION_VERSION, RETRY_DELAY_DEFAULT_MS};
 
 const DELIVERY: &str = "Delivery";
 const RETENTION: &str = "Retention";
@@ -18,12 +18,15 @@ const LABELS: &str = "Labels and storage";
 
 /// Labels stay in memory, and are part of every change of their queue.
 const LABEL_BYTES_MAX: usize = 1024;
+/// The largest integer that every JSON parser reads exactly.
+const SIZE_MAX: i64 = (1 << 53) - 1;
 
 /// The type of the stored field of each [`OptionKind`].
 mod field {
     pub(super) type Boolean = bool;
     pub(super) type Integer = i32;
     pub(super) type Unsigned = u32;
+    pub(super) type Size = i64;
     pub(super) type Decimal = u32;
     pub(super) type Text = String;
 }
@@ -41,16 +44,16 @@ macro_rules! field_type {
 macro_rules! queue_options {
     ($(
         $(#[doc = $doc:literal])+
-        $setter:ident: $kind:ident $(as $choice:ident)? = $default:expr => $part:ident.$field:ident { $($key:ident: $value:expr,)+ }
+        $setter:ident: $kind:ident $(as $choice:ident)? = $default:expr => $($field:ident).+ { $($key:ident: $value:expr,)+ }
     )+) => {
         /// Every queue option.
         pub static QUEUE_OPTIONS: &[QueueOption] = &[$(QueueOption {
             $($key: $value,)+
             kind: OptionKind::$kind,
             description: concat!($($doc),+),
-            get: |options| Clone::clone(&options.$part.$field).into(),
+            get: |options| Clone::clone(&options$(.$field)+).into(),
             set: |options, value| {
-                options.$part.$field = value.try_into().ok()?;
+                options$(.$field)+ = value.try_into().ok()?;
                 Some(())
             },
             ..QueueOption::OMITTED
@@ -63,7 +66,7 @@ macro_rules! queue_options {
         impl Default for StoredOptions {
             fn default() -> Self {
                 let mut options = Self::ZERO;
-                $(options.$part.$field = $default;)+
+                $(options$(.$field)+ = $default;)+
                 options
             }
         }
@@ -169,6 +172,28 @@ queue_options! {
     max_wait_time_seconds: Integer = 0 => base.max_wait_time_seconds {
         name: "maxWaitTimeSeconds", title: "Maximum message age", section: Some(RETENTION),
         unit: Some(Seconds), range: Floor(0),
+    }
+    /// Delete the oldest messages of a partition, consumed or not, as long as this many bytes remain, even if retention is
+    /// disabled; 0 disables it.
+    retention_bytes: Size = 0 => retry.cleanup.retention_bytes {
+        name: "retentionBytes", title: "Partition size limit in bytes", section: Some(RETENTION),
+        flag: Some("retention-bytes"), range: Between(0, SIZE_MAX), cluster_version: EXTENSION_VERSION,
+    }
+    /// Delete a Kafka record, consumed or not, once its partition has a newer one with the same key. Other messages have no
+    /// key, and are kept.
+    compaction: Boolean = false => retry.cleanup.compaction {
+        name: "compaction", title: "Compact by key", section: Some(RETENTION),
+        flag: Some("compaction"), cluster_version: EXTENSION_VERSION,
+    }
+    /// Compaction ignores messages that are younger than this.
+    compaction_lag_seconds: Unsigned = 0 => retry.cleanup.compaction_lag_seconds {
+        name: "compactionLagSeconds", title: "Compaction lag", section: Some(RETENTION),
+        unit: Some(Seconds), cluster_version: EXTENSION_VERSION,
+    }
+    /// The least time for which compaction keeps a record without a value, once the older records of its key are deleted.
+    tombstone_retention_seconds: Unsigned = CleanupOptions::DEFAULT.tombstone_retention_seconds => retry.cleanup.tombstone_retention_seconds {
+        name: "tombstoneRetentionSeconds", title: "Keep tombstones for", section: Some(RETENTION),
+        unit: Some(Seconds), cluster_version: EXTENSION_VERSION,
     }
     /// While this name is set, retention deletes no message that is younger than the hold period.
     retention_sink_hold: Text = String::new() => base.retention_sink_hold {

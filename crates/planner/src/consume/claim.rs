@@ -285,7 +285,7 @@ impl Engine {
             partition: key.0,
             route,
             from,
-            start: self.log_start(key.0, row),
+            start: state.next_stored(key.0, self.log_start(key.0, row)),
             messages_max,
             deliver_until: (age_us > 0).then_some(Micros(request.now.0 - age_us)),
         })
@@ -350,10 +350,10 @@ impl Engine {
             self.pass_to_end(key, row);
             return Readiness::Idle;
         }
-        // The end of a transaction offers the partition again.
+        // The end of a transaction offers the partition again, and so does a step of compaction once it is applied.
         let end = state.stable_end(key.0, row);
         let available = end.0.saturating_sub(wanted.0);
-        if available == 0 {
+        if available == 0 || self.is_being_removed(key.0, wanted) {
             return Readiness::Idle;
         }
         if self.is_stopped(state, row, key) {

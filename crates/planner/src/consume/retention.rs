@@ -114,7 +114,7 @@ impl Engine {
         })
     }
 
-    fn groups_of(&self, queue: &Queue) -> impl Iterator<Item = EngineGroup> + '_ {
+    pub(super) fn groups_of(&self, queue: &Queue) -> impl Iterator<Item = EngineGroup> + '_ {
         let known = self.by_queue.get(&(queue.tenant, queue.name.clone()));
         known.into_iter().flat_map(|known| known.groups.iter().copied())
     }

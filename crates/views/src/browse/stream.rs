@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use queen_api::{CallError, DeliveryStatus};
 use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::State;
 
 use super::super::backlog::Backlogs;
 use super::super::recent::{Placed, Write};
@@ -141,6 +142,10 @@ impl Stream {
         if filter.status == Some(DeliveryStatus::DeadLetter) {
             return self.fill_dead(views, target, filter, budget);
         }
+        self.skip_hidden(&views.state.read());
+        if self.is_done() {
+            return Ok(());
+        }
         let wanted = Offset(self.from)..Offset(self.end);
         let places = qlog.places_back(log, self.id, &wanted, self.look_up);
         let places = places.map_err(|error| views.damaged_read(error))?;
@@ -158,18 +163,34 @@ impl Stream {
             if self.ready.len() >= READY_MAX {
                 break;
             }
-            let room = (READY_MAX - self.ready.len()) as u64;
-            let end = place.end.0.min(self.end);
-            let start = place.base.0.max(self.from).max(end.saturating_sub(room));
-            self.ready.extend((start..end).rev().map(|offset| (place.created, offset)));
+            let state = views.state.read();
+            self.end = self.end.min(place.end.0);
+            self.skip_hidden(&state);
+            while self.end > place.base.0.max(self.from) && self.ready.len() < READY_MAX {
+                self.end -= 1;
+                self.ready.push_back((place.created, self.end));
+                self.skip_hidden(&state);
+            }
             self.bound = place.created;
-            self.end = start;
         }
         budget.take(0, self.ready.len());
         if filter.status.is_some() {
             self.keep_wanted(views, target, filter);
         }
         Ok(())
+    }
+
+    /// Lowers the end below the gaps and uncommitted messages that precede it.
+    fn skip_hidden(&mut self, state: &State) {
+        while self.end > self.from {
+            let end = state.skip_gap_back(self.id, Offset(self.end));
+            let last = Offset(end.0.saturating_sub(1))..end;
+            let run = state.uncommitted_in(self.id, last).next();
+            self.end = run.as_ref().map_or(end, |(run, _)| run.start).0.max(self.from);
+            if run.is_none() || end.0 == 0 {
+                break;
+            }
+        }
     }
 
     /// Removes the messages that have another status.

@@ -1,0 +1,148 @@
+//! Compaction and size-based retention over HTTP.
+
+use serde_json::{Value, json};
+
+use super::{Rig, all_succeed};
+use crate::cluster::trio::wait_or;
+
+const EAGER: [(&str, &str); 5] = [
+    ("RETENTION_INTERVAL", "50"),
+    ("QUEEN_RAFT_TXN_WINDOW_MIN_S", "0"),
+    ("QUEEN_RAFT_SEGMENT_BYTES", "262144"),
+    ("QUEEN_RAFT_DURABLE_EVERY_MS", "100"),
+    ("QUEEN_QLOG_SEAL_AGE_S", "1"),
+];
+
+/// An envelope. Eight digits are valid base64.
+fn record(key: u64, value: Option<&str>) -> Value {
+    json!({"k": format!("{key:08}"), "t": 1, "v": value})
+}
+
+fn push(rig: &mut Rig, queue: &str, payloads: impl IntoIterator<Item = Value>) {
+    let item = |payload| json!({"queue": queue, "partition": "p", "payload": payload});
+    let items: Vec<Value> = payloads.into_iter().map(item).collect();
+    rig.client.post("/api/v1/push", &json!({ "items": items }));
+}
+
+fn push_keys(rig: &mut Rig, queue: &str, keys: &[u64]) {
+    push(rig, queue, keys.iter().map(|key| record(*key, Some("AAAA"))));
+}
+
+fn fetch(rig: &mut Rig, queue: &str, offset: u64) -> Value {
+    let entry = json!({"queue": queue, "partition": "p", "offset": offset});
+    rig.client.post("/api/v1/fetch", &json!({"entries": [entry], "minBytes": 0}))["entries"][0]
+        .take()
+}
+
+fn start(rig: &mut Rig, queue: &str) -> u64 {
+    fetch(rig, queue, 0)["logStartOffset"].as_u64().unwrap()
+}
+
+fn offsets_of(messages: &[Value]) -> Vec<u64> {
+    messages.iter().map(|message| message["offset"].as_u64().unwrap()).collect()
+}
+
+/// The offsets that a reader finds.
+fn offsets(rig: &mut Rig, queue: &str) -> Vec<u64> {
+    let (mut next, mut all) = (start(rig, queue), Vec::new());
+    loop {
+        let entry = fetch(rig, queue, next);
+        assert!(entry["error"].is_null() || entry["error"] == "OFFSET_OUT_OF_RANGE", "{entry}");
+        let found = offsets_of(entry["records"].as_array().unwrap());
+        let Some(last) = found.last() else { return all };
+        next = last + 1;
+        all.extend(found);
+    }
+}
+
+fn wait_offsets(rig: &mut Rig, queue: &str, expected: &[u64]) {
+    wait_or("other offsets remain", || offsets(rig, queue) == expected);
+}
+
+/// Returns once compaction has visited every queue.
+fn let_a_round_pass(rig: &mut Rig) {
+    rig.configure("probe", &json!({"compaction": true}));
+    for _ in 0..2 {
+        push_keys(rig, "probe", &[1, 1]);
+        wait_or("the probe is not compacted", || offsets(rig, "probe").len() == 1);
+    }
+}
+
+fn queue(rig: &mut Rig, name: &str) -> Value {
+    rig.client.get(&format!("/api/v1/resources/queues/{name}"))
+}
+
+fn retained_bytes(rig: &mut Rig, name: &str) -> u64 {
+    queue(rig, name)["retainedBytes"].as_u64().unwrap()
+}
+
+#[test]
+fn the_newest_record_of_each_key_and_messages_without_a_key_remain() {
+    let key = "0f".repeat(32);
+    let variables = [&EAGER[..], &[("QUEEN_ENCRYPTION_KEY", &key)]].concat();
+    let mut rig = Rig::with(&variables);
+    for (name, is_encrypted) in [("plain", false), ("sealed", true)] {
+        rig.configure(name, &json!({"encryptionEnabled": is_encrypted}));
+        push_keys(&mut rig, name, &[1, 2, 1]);
+        push(&mut rig, name, [json!({"id": 1}), json!({"id": 1}), record(2, None)]);
+        push_keys(&mut rig, name, &[3; 300]);
+        let before = retained_bytes(&mut rig, name);
+        rig.configure(name, &json!({"compaction": true}));
+        assert!(rig.client.warnings.concat().contains("without a key"));
+        wait_offsets(&mut rig, name, &[2, 3, 4, 5, 305]);
+        assert!(retained_bytes(&mut rig, name) < before / 50);
+    }
+    let mut rig = rig.restarted(&variables);
+    assert_eq!(offsets(&mut rig, "sealed"), [2, 3, 4, 5, 305]);
+    assert_eq!(queue(&mut rig, "plain")["totals"]["total"], 5);
+    let page = rig.client.get("/api/v1/messages?queue=plain&limit=3");
+    assert_eq!(offsets_of(page["messages"].as_array().unwrap()), [305, 5, 4]);
+    let query = "consumerGroup=g&subscriptionMode=all&batch=99&autoAck=true";
+    let popped = [rig.pop("plain", query), rig.pop("plain", query)].concat();
+    assert_eq!(offsets_of(&popped), [2, 3, 4, 5, 305]);
+}
+
+#[test]
+fn leased_held_and_young_messages_and_their_tombstones_wait() {
+    let mut rig = Rig::with(&EAGER);
+    rig.configure("q", &json!({"retryLimit": 0, "onRetriesExhausted": "hold"}));
+    push_keys(&mut rig, "q", &[1, 2, 3, 3]);
+    push(&mut rig, "q", [record(1, None), record(2, None)]);
+    let leased = rig.pop("q", "consumerGroup=a&subscriptionMode=all&batch=2");
+    let failed = rig.pop("q", "consumerGroup=b&subscriptionMode=all&batch=1");
+    assert!(all_succeed(&rig.ack(Some("b"), &failed, "failed")));
+    rig.configure("young", &json!({"compaction": true, "compactionLagSeconds": 3600}));
+    push_keys(&mut rig, "young", &[1, 1]);
+    rig.configure("q", &json!({"compaction": true, "tombstoneRetentionSeconds": 0}));
+    wait_offsets(&mut rig, "q", &[0, 1, 3, 4, 5]);
+    let_a_round_pass(&mut rig);
+    assert_eq!(offsets(&mut rig, "q"), [0, 1, 3, 4, 5]);
+    assert!(all_succeed(&rig.ack(Some("a"), &leased, "completed")));
+    wait_or("the acknowledged message remains", || !offsets(&mut rig, "q").contains(&1));
+    let_a_round_pass(&mut rig);
+    assert_eq!(offsets(&mut rig, "q")[..3], [0, 3, 4]);
+    rig.client.post(
+        "/api/v1/unblock",
+        &json!({"queue": "q", "partition": "p", "consumerGroup": "b", "action": "dlq"}),
+    );
+    wait_offsets(&mut rig, "q", &[3]);
+    assert_eq!(offsets(&mut rig, "young"), [0, 1]);
+}
+
+#[test]
+fn a_partition_keeps_its_size_limit_and_less_than_one_append_more() {
+    let mut rig = Rig::with(&EAGER);
+    for (name, compacts) in [("plain", false), ("compacted", true)] {
+        rig.configure(name, &json!({"compaction": compacts}));
+        for key in 0..20 {
+            push_keys(&mut rig, name, &[key, key]);
+        }
+        let count = if compacts { 20 } else { 40 };
+        wait_or("it is not compacted", || offsets(&mut rig, name).len() == count);
+        let each = retained_bytes(&mut rig, name) / 20;
+        rig.configure(name, &json!({"retentionBytes": 5 * each - 1}));
+        wait_or("it is not trimmed", || start(&mut rig, name) >= 30);
+        let_a_round_pass(&mut rig);
+        assert_eq!((start(&mut rig, name), retained_bytes(&mut rig, name)), (30, 5 * each));
+    }
+}

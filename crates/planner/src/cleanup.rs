@@ -1,0 +1,175 @@
+//! Judges steps of compaction, and requests to raise a log start to an exact offset.
+//!
+//! Both are prepared from the logs on another thread. Each names what it assumed, and is dropped if that has changed.
+//!
+//! - M1: no message is removed while it is leased, is being read for a pop, or is the subject of a failure or a hold.
+//! - M2: the clean mark does not pass a message that supersedes one that was kept, so a later pass removes that one.
+//! - M3: a tombstone's retention starts when the clean mark has passed it.
+
+use std::ops::Range;
+
+use queen_model::{Compaction, CompactionMarks, Effect, ExtensionEffect, StoredOptions, Watermark};
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::{Partition, Queue, State};
+
+use crate::draft::{Draft, Route};
+use crate::retention::RetentionContext;
+
+/// A message that compaction wants to remove.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Removal {
+    /// The message.
+    pub offset: Offset,
+    /// What it counts as retained.
+    pub bytes: u64,
+    /// The newer message with its key; `None` for an expired tombstone.
+    pub superseded_by: Option<Offset>,
+}
+
+impl Removal {
+    /// The arguments are the fields of the same names.
+    pub fn new(offset: Offset, bytes: u64, superseded_by: Option<Offset>) -> Self {
+        Self { offset, bytes, superseded_by }
+    }
+}
+
+/// A proposed step of compaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CompactionStep {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The options that it follows.
+    pub options: StoredOptions,
+    /// The time from which it computed ages.
+    pub now: Micros,
+    /// The marks that it starts from.
+    pub seen: CompactionMarks,
+    /// The first offset that it has read.
+    pub from: Offset,
+    /// The marks that it asks for. Its `tombstones` are those of `seen`, or `None` once they have expired.
+    pub marks: CompactionMarks,
+    /// Ascending.
+    pub removals: Vec<Removal>,
+    /// The bytes of gaps and of the overhead of appends that the `counted` mark passes.
+    pub uncounted: u64,
+    /// Whether it ends a pass that leaves tombstones.
+    pub leaves_tombstones: bool,
+}
+
+/// The result of a [`CompactionStep`] that took effect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Compacted {
+    /// The first message that supersedes one that had to be kept.
+    pub blocked_at: Option<Offset>,
+    /// Whether an expired tombstone had to be kept.
+    pub kept_tombstone: bool,
+}
+
+/// A proposal to remove the first messages of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Trim {
+    /// The partition.
+    pub partition: PartitionId,
+    /// From the log start to the new one.
+    pub offsets: Range<Offset>,
+    /// What they count as retained.
+    pub freed: u64,
+    /// When the first remaining message was appended.
+    pub oldest: Option<Micros>,
+    /// The result of [`Trim::basis`] before `freed` was measured.
+    pub basis: (Offset, u64),
+    /// For `retentionBytes`, the options that it follows; `None` for a client's request.
+    pub options: Option<StoredOptions>,
+}
+
+impl Trim {
+    /// Changes whenever compaction changes what these offsets count as retained.
+    pub fn basis(state: &State, id: PartitionId, offsets: &Range<Offset>) -> (Offset, u64) {
+        let counted = state.compaction(id).counted.min(offsets.end);
+        (counted, state.gap_count(id, offsets.start..counted.max(offsets.start)))
+    }
+}
+
+impl<'a> RetentionContext<'a> {
+    /// Adds the effect of a step, without the messages that are in use. `None` if the step is out of date.
+    pub fn compact(&mut self, draft: &mut Draft<'_>, step: &CompactionStep) -> Option<Compacted> {
+        let (id, now) = (step.partition, draft.now());
+        let (queue, row, options) = self.with_options(id)?;
+        let is_current = options.retry.cleanup.compaction
+            && options == step.options
+            && step.now <= now
+            && step.seen == self.state.compaction(id)
+            && row.log_start() <= step.from
+            && step.marks.counted <= self.state.stable_end(id, row);
+        if !is_current {
+            return None;
+        }
+        let mut used = self.engine.in_use(self.state, (queue, id), now);
+        used.sort_unstable_by_key(|range| range.start);
+        let mut used = used.into_iter().peekable();
+        let (mut effect, mut done) = (Compaction::default(), Compacted::default());
+        (effect.id, effect.marks, effect.freed) = (id, step.marks, step.uncounted);
+        for &Removal { offset, bytes, superseded_by } in &step.removals {
+            while used.next_if(|range| range.end <= offset).is_some() {}
+            if used.peek().is_some_and(|range| range.start <= offset) {
+                done.blocked_at = done.blocked_at.into_iter().chain(superseded_by).min();
+                done.kept_tombstone |= superseded_by.is_none();
+            } else if !self.state.is_gap(id, offset) {
+                effect.freed += bytes;
+                match effect.removed.last_mut() {
+                    Some(run) if run.end == offset => run.end.0 += 1,
+                    _ => effect.removed.push(offset..Offset(offset.0 + 1)),
+                }
+            }
+        }
+        let marks = &mut effect.marks;
+        marks.clean =
+            done.blocked_at.map_or(marks.clean, |at| at.min(marks.clean)).max(step.seen.clean);
+        if step.leaves_tombstones || done.kept_tombstone {
+            marks.tombstones.get_or_insert((marks.clean, now));
+        }
+        if effect.marks != step.seen || !effect.removed.is_empty() {
+            let bytes = 80 + 12 * effect.removed.len();
+            let effect = ExtensionEffect::Compaction(Box::new(effect));
+            draft.add(effect.into(), Route::Partition(queue.route, id), bytes);
+            self.overlay.note_retention(self.plan, id);
+        }
+        Some(done)
+    }
+
+    /// Adds the watermark of a trim. `None` if the trim is out of date.
+    pub fn trim(&mut self, draft: &mut Draft<'_>, trim: &Trim) -> Option<()> {
+        let (id, log_start) = (trim.partition, trim.offsets.end);
+        let (queue, row, options) = self.with_options(id)?;
+        let rest = row.retained_bytes.saturating_sub_unsigned(trim.freed);
+        let is_due = |seen: &StoredOptions| {
+            *seen == options && (1..=rest).contains(&options.retry.cleanup.retention_bytes)
+        };
+        let tip = self.overlay.tip(self.state, id)?.last_offset;
+        let is_current = trim.offsets.start == row.log_start()
+            && log_start <= row.next_offset()
+            // Otherwise a message would become the oldest one whose time the trim does not have.
+            && (trim.oldest.is_some() || log_start.0.cast_signed() > tip)
+            && trim.basis == Trim::basis(self.state, id, &trim.offsets)
+            && trim.options.as_ref().is_none_or(is_due);
+        if !is_current {
+            return None;
+        }
+        let rows_start = Offset(row.marks.as_ref().map_or(0, |marks| marks.rows_start));
+        let (txns_start, oldest, freed) = (row.txns_start(), trim.oldest, trim.freed);
+        let mark = Watermark { id, log_start, txns_start, rows_start, oldest, freed };
+        draft.add(Effect::Watermark(mark), Route::Partition(queue.route, id), 70);
+        self.overlay.note_retention(self.plan, id);
+        Some(())
+    }
+
+    fn with_options(&self, id: PartitionId) -> Option<(&'a Queue, &'a Partition, StoredOptions)> {
+        let (queue, row, base) = self.live(id).ok()?;
+        let retry = self.overlay.retry_options(self.state, queue.tenant, &queue.name);
+        Some((queue, row, StoredOptions::new(base, retry)))
+    }
+}
