@@ -40,6 +40,16 @@ impl Extents {
         Ok(())
     }
 
+    /// Continues a partition's run up to `base`, if compaction has removed everything in between.
+    pub(crate) fn bridge(&mut self, opened: &Opened, key: (LogId, PartitionId), base: Offset) {
+        if let Some(run) = self.0.get_mut(&key)
+            && run.next < base
+            && opened.state.next_stored(key.1, run.next) >= base
+        {
+            run.next = base;
+        }
+    }
+
     /// What is missing or too much: the log of the partition, and a text.
     pub(crate) fn against(&self, opened: &Opened) -> Vec<(LogId, String)> {
         let mut wrong = Vec::new();
@@ -50,7 +60,7 @@ impl Extents {
                 continue;
             };
             let log = opened.qlog.log_of(queue_id(queue.tenant, &queue.name), Some(id));
-            let (start, next) = (row.log_start(), row.next_offset());
+            let (start, next) = (state.next_stored(id, row.log_start()), row.next_offset());
             let name = state.partition_name(row);
             let who = format!("queue {:?}, partition {name:?} ({id})", queue.name);
             match self.0.get(&(log, id)) {

@@ -196,6 +196,9 @@ impl<'a> Reading<'a> {
         self.messages(record)?;
         let end = record.head.end().ok_or("the offsets overflow")?;
         let is_known = self.opened.is_none_or(|opened| seq <= opened.state.applied());
+        if let Some(opened) = self.opened.filter(|_| is_known) {
+            self.extents.bridge(opened, (file.log, record.head.partition), record.head.base);
+        }
         if is_known {
             self.extents.add(file.log, record.head.partition, record.head.base, end)?;
         }

@@ -56,6 +56,7 @@ mod scan;
 mod scrub;
 mod shared;
 mod side;
+mod split;
 mod staging;
 mod stats;
 mod terms;

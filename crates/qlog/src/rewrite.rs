@@ -1,14 +1,17 @@
 //! Copying the live messages of a sealed file to a file that waits to take its place.
 //!
-//! Records are copied as they are, checksums and seqs included; entry records and stubs are left out: they lie below the
-//! last written point, so no recovery reads them, and not above the floor, so nobody else does. No lock is held while copying.
+//! Records are copied as they are, checksums and seqs included, unless compaction has removed some of their messages (`split.rs`).
+//! Entry records and stubs are left out: they lie below the last written point, so no recovery reads them, and not above the
+//! floor, so nobody else does. No lock is held while copying.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use queen_io::{DiskFile, OpenMode};
+use queen_record::compress::PayloadCompressor;
 use queen_record::header::{FileHeader, HEADER_LEN};
-use queen_record::ids::{EntryIndex, LogId};
+use queen_record::ids::{EntryIndex, LogId, Offset};
 use queen_record::qidx::QidxRecord;
 
 use crate::error::{Fault, ReadError};
@@ -20,6 +23,10 @@ use crate::reclaim::Replacement;
 use crate::scan::{CHUNK_WHOLE, FileScan, Step, read_exact_at};
 use crate::shared::{Qlog, Shared};
 use crate::side::{BuildError, Flaw, SealedFile, SideIndex, SidePlace, index_record};
+use crate::split::split;
+
+/// Returns the offsets of a record that are left out, ascending and within the record.
+type Removed<'a> = &'a mut dyn FnMut(&QidxRecord) -> Vec<Range<Offset>>;
 
 /// What came of a rewrite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,10 +69,25 @@ impl Qlog {
         number: u64,
         keep: &mut dyn FnMut(&QidxRecord) -> bool,
     ) -> Result<Rewrite, ReadError> {
+        self.rewrite_without(log, number, &mut |record| {
+            Vec::from_iter((!keep(record)).then_some(record.base..record.end))
+        })
+    }
+
+    /// The same by message: `removed` returns the offsets of a record that are left out, ascending and within the record.
+    ///
+    /// # Errors
+    /// As [`Qlog::rewrite`].
+    pub fn rewrite_without(
+        &self,
+        log: LogId,
+        number: u64,
+        removed: Removed<'_>,
+    ) -> Result<Rewrite, ReadError> {
         let shared = &self.shared;
         shared.check_poison()?;
         let Some(log) = shared.log(log) else { return Ok(Rewrite::Pointless) };
-        let done = shared.rewrite(&log, number, keep);
+        let done = shared.rewrite(&log, number, removed);
         let left = match &done {
             Ok(Rewrite::Planned(_)) => Ok(()),
             _ => shared.remove_waiting(&log, number),
@@ -84,12 +106,7 @@ impl Qlog {
 }
 
 impl Shared {
-    fn rewrite(
-        &self,
-        log: &Log,
-        number: u64,
-        keep: &mut dyn FnMut(&QidxRecord) -> bool,
-    ) -> Result<Rewrite, Failure> {
+    fn rewrite(&self, log: &Log, number: u64, removed: Removed<'_>) -> Result<Rewrite, Failure> {
         let files = log.files();
         let place = files.iter().position(|file| file.number == number);
         let Some((place, file)) = place.and_then(|at| Some((at, files.get(at)?))) else {
@@ -101,7 +118,7 @@ impl Shared {
         };
         let path = rewrite_path(&log.dir, number, Ext::Log);
         let out = self.disk.open(&path, OpenMode::Truncate).map_err(Fault::io(&path, "create"))?;
-        let new_len = self.copy_kept(file, len, &*out, keep)?;
+        let new_len = self.copy_kept(file, len, &*out, removed)?;
         if new_len >= len || new_len <= HEADER_LEN as u64 {
             return Ok(Rewrite::Pointless);
         }
@@ -136,7 +153,7 @@ impl Shared {
         file: &LogFile,
         len: u64,
         out: &dyn DiskFile,
-        keep: &mut dyn FnMut(&QidxRecord) -> bool,
+        removed: Removed<'_>,
     ) -> Result<u64, Failure> {
         let input = self.open_read(file, Ext::Log)?;
         // Not a copy of the old one, which may be damaged.
@@ -145,12 +162,26 @@ impl Shared {
         let start = HEADER_LEN as u64;
         let mut copy = Copy { file, input: input.clone(), out, run: (start, start), at: start };
         let mut scan = FileScan::new(input, HEADER_LEN as u64, len, CHUNK_WHOLE);
+        let mut compressor = None;
         loop {
             let here = scan.at();
             let kept = match scan.step().map_err(|error| unreadable(&file.path, here, &error))? {
                 Step::Record(at, record) => {
                     let end = at + record.total_len() as u64;
-                    index_record(at, &record).filter(|entry| keep(entry)).map(|_| (at, end))
+                    let Some(entry) = index_record(at, &record) else { continue };
+                    let removed = removed(&entry);
+                    let count: u64 = removed.iter().map(|run| run.end.0 - run.start.0).sum();
+                    if count > 0 && count == u64::from(entry.count) {
+                        continue;
+                    }
+                    if count > 0 && compressor.is_none() {
+                        compressor = PayloadCompressor::new(1).ok();
+                    }
+                    let compressor = compressor.as_mut().filter(|_| count > 0);
+                    match compressor.and_then(|compressor| split(&record, &removed, compressor)) {
+                        Some(parts) => copy.write(&parts).map(|()| None)?,
+                        None => Some((at, end)),
+                    }
                 }
                 Step::End if here == len => break,
                 Step::End => return Err(damage(&file.path, here, "zeros inside").into()),
@@ -216,6 +247,14 @@ struct Copy<'a> {
 }
 
 impl Copy<'_> {
+    /// Appends bytes that the old file does not have.
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        self.flush()?;
+        self.out.write_all_at(bytes, self.at).map_err(Fault::io(&self.file.path, "rewrite"))?;
+        self.at += bytes.len() as u64;
+        Ok(())
+    }
+
     fn flush(&mut self) -> Result<(), Failure> {
         let (mut from, end) = self.run;
         let mut buf = Vec::new();

@@ -44,6 +44,8 @@ impl Options {
 
 /// In a shared log a rewrite also copies the other queues' messages.
 const SHARED_DEAD_PCT: u32 = 50;
+/// Compaction makes gaps all the time, so a file is rewritten for them only once this share of it can be freed.
+pub(crate) const GAP_PCT: u32 = 20;
 /// Every file has entry records, so they cause a rewrite only if it frees at least as much as it copies.
 const WASTE_PCT: u32 = 50;
 /// Fewer bytes of entry records are not worth the syncs of a rewrite.

@@ -1,17 +1,17 @@
 //! One pass: what is recorded is carried out, then files are looked at from where the last pass stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use queen_io::Clock;
 use queen_qlog::{ColdFile, Damage, Fault, Qlog, ReadError, Reclaimed, Rewrite};
 use queen_record::header::HEADER_LEN;
-use queen_record::ids::{EntryIndex, LogId, Micros, PartitionId};
+use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
 use queen_record::layout::{SYSTEM_LOG, Shards};
 use queen_record::qidx::QidxRecord;
 
-use crate::policy::{Fate, Options, SAMPLE, Tally, Verdict, dying, is_worth_a_look};
+use crate::policy::{Fate, GAP_PCT, Options, SAMPLE, Tally, Verdict, dying, is_worth_a_look};
 use crate::seal::Sealer;
 
 /// Files that a pass looks at.
@@ -42,6 +42,16 @@ pub trait Partitions: Send {
 
     /// Those of `logs` that a live queue writes to.
     fn in_use(&self, logs: &BTreeSet<LogId>) -> BTreeSet<LogId>;
+
+    /// Those of `ids` that have been compacted, each with the offset below which its gaps may be reclaimed.
+    fn released(&self, _ids: &[PartitionId]) -> Vec<(PartitionId, Offset)> {
+        Vec::new()
+    }
+
+    /// The gaps in a range, ascending, at most `max`.
+    fn gaps(&self, _id: PartitionId, _offsets: Range<Offset>, _max: usize) -> Vec<Range<Offset>> {
+        Vec::new()
+    }
 }
 
 /// What a pass did.
@@ -84,6 +94,10 @@ pub struct Reclaimer {
     scale: u32,
     /// Fates that this pass has looked up.
     known: BTreeMap<PartitionId, Fate>,
+    /// The `released` marks of those that have one.
+    released: BTreeMap<PartitionId, Offset>,
+    /// The estimate of gap bytes at which a rewrite of a file saved nothing.
+    futile: BTreeMap<(LogId, u64), u64>,
     looks: BTreeMap<(LogId, u64), Look>,
     /// Length and entry record bytes of cold files, so that each index is summed once.
     entry_bytes: BTreeMap<(LogId, u64), (u64, u64)>,
@@ -119,6 +133,8 @@ impl Reclaimer {
             place: (LogId(0), 0),
             scale: 1,
             known: BTreeMap::new(),
+            released: BTreeMap::new(),
+            futile: BTreeMap::new(),
             looks: BTreeMap::new(),
             entry_bytes: BTreeMap::new(),
             damaged: BTreeSet::new(),
@@ -134,6 +150,7 @@ impl Reclaimer {
     pub fn pass(&mut self, now: Micros) -> Result<Pass, Fault> {
         let mut pass = Pass { reclaimed: self.qlog.carry_out()?, ..Pass::default() };
         self.known.clear();
+        self.released.clear();
         let mut budget = Budget {
             files: PASS_FILES * u64::from(self.scale),
             until_us: self.clock.monotonic_us() + PASS_US * i64::from(self.scale),
@@ -233,7 +250,12 @@ impl Reclaimer {
         let dead_pct = self.options.dead_pct(self.is_shared && log != SYSTEM_LOG);
         let (sample, is_small) = self.qlog.sample(log, file.number, SAMPLE);
         self.look_up(sample.iter().map(|(partition, _)| *partition));
-        let dying = dying(&sample, log, |partition| self.fate(partition));
+        let starts_in_gap = |(id, base): &&(PartitionId, Offset)| {
+            !self.released_gaps(*id, *base..Offset(base.0 + 1), 1).is_empty()
+        };
+        let gaps = sample.iter().filter(starts_in_gap).count();
+        let dying =
+            (dying(&sample, log, |partition| self.fate(partition)) + gaps).min(sample.len());
         let stands = self.looks.get(&name).is_some_and(|look| {
             look.dying == dying && now.0.saturating_sub(look.at.0) < look.stands_us
         });
@@ -248,10 +270,14 @@ impl Reclaimer {
             return Ok(());
         }
         let mut stands_us = self.options.look_again_us;
-        let tally = self.tally(log, file.number)?;
+        let (tally, gap_bytes) = self.tally(log, file.number)?;
+        let free_bytes = tally.dead_bytes + gap_bytes;
+        let has_gaps = gap_bytes > self.futile.get(&name).copied().unwrap_or(0)
+            && free_bytes * 100 >= tally.bytes * u64::from(dead_pct.max(GAP_PCT));
         let is_wasteful = self.options.is_wasteful(file.len, entry_bytes, tally.dead_bytes);
         let verdict = match tally.verdict(dead_pct) {
-            Verdict::Keep if is_wasteful => Verdict::Rewrite,
+            _ if free_bytes == tally.bytes => Verdict::Unlink,
+            Verdict::Keep if is_wasteful || has_gaps => Verdict::Rewrite,
             verdict => verdict,
         };
         match verdict {
@@ -260,6 +286,7 @@ impl Reclaimer {
                 pass.planned += self.qlog.plan_unlink(log, &[file.number]);
                 self.looks.remove(&name);
                 self.entry_bytes.remove(&name);
+                self.futile.remove(&name);
                 return Ok(());
             }
             Verdict::Rewrite if budget.copy_bytes == 0 => {
@@ -270,26 +297,31 @@ impl Reclaimer {
                 // What has little left is cheap: a log of small files would otherwise fill faster than it is emptied.
                 let copied = (tally.bytes - tally.dead_bytes).max(REWRITE_COST_BYTES);
                 budget.copy_bytes = budget.copy_bytes.saturating_sub(copied);
-                let known = &self.known;
-                let mut keep = |record: &QidxRecord| {
-                    let fate = known.get(&record.partition).copied();
-                    fate.is_none_or(|fate| !fate.is_dead(log, record.end))
+                let mut removed = |record: &QidxRecord| {
+                    let (id, all) = (record.partition, record.base..record.end);
+                    if self.known.get(&id).is_some_and(|fate| fate.is_dead(log, record.end)) {
+                        return vec![all];
+                    }
+                    self.released_gaps(id, all, usize::MAX)
                 };
                 // A copy that fills the volume would make a concurrent append fail, which stops the node.
                 let needed = copied + REWRITE_RESERVE_BYTES;
                 let outcome = if self.qlog.space().is_some_and(|space| space.available < needed) {
                     Rewrite::NoRoom
                 } else {
-                    self.qlog.rewrite(log, file.number, &mut keep)?
+                    self.qlog.rewrite_without(log, file.number, &mut removed)?
                 };
                 match outcome {
                     Rewrite::Planned(bytes) => {
                         pass.planned += 1;
                         pass.rewritten_bytes += bytes;
+                        self.futile.remove(&name);
                         // Marks creep: the same file is not copied again for each message that dies.
                         stands_us = stands_us.max(self.options.seal_age_us);
                     }
-                    Rewrite::Pointless => {}
+                    Rewrite::Pointless => {
+                        self.futile.extend((gap_bytes > 0).then_some((name, gap_bytes)));
+                    }
                     Rewrite::NoRoom => {
                         tracing::warn!(
                             log = log.0,
@@ -320,19 +352,42 @@ impl Reclaimer {
         Ok(bytes)
     }
 
-    /// The message bytes of a file, the dead ones told apart.
-    fn tally(&mut self, log: LogId, number: u64) -> Result<Tally, ReadError> {
-        let mut tally = Tally::default();
+    /// The message bytes of a file, the dead ones told apart; and the gap bytes of the others.
+    fn tally(&mut self, log: LogId, number: u64) -> Result<(Tally, u64), ReadError> {
+        let (mut tally, mut gap_bytes) = (Tally::default(), 0);
         let qlog = self.qlog.clone();
         qlog.walk_index(log, number, &mut |records| {
             self.look_up(records.iter().map(|record| record.partition));
             for record in records {
                 let is_dead = self.fate(record.partition).is_dead(log, record.end);
                 tally.add(record, is_dead);
+                gap_bytes += if is_dead { 0 } else { self.gap_bytes(record) };
             }
             ControlFlow::Continue(())
         })?;
-        Ok(tally)
+        Ok((tally, gap_bytes))
+    }
+
+    /// The gaps in a range whose bytes may be reclaimed, at most `max`. The partition must have been looked up.
+    pub(crate) fn released_gaps(
+        &self,
+        id: PartitionId,
+        offsets: Range<Offset>,
+        max: usize,
+    ) -> Vec<Range<Offset>> {
+        match self.released.get(&id) {
+            Some(end) if offsets.start < *end => {
+                self.partitions.gaps(id, offsets.start..offsets.end.min(*end), max)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The share of a record's bytes that such gaps have by their number. It is all of them only if no message remains.
+    pub(crate) fn gap_bytes(&self, record: &QidxRecord) -> u64 {
+        let gaps = self.released_gaps(record.partition, record.base..record.end, usize::MAX);
+        let count: u64 = gaps.iter().map(|gap| gap.end.0 - gap.start.0).sum();
+        u64::from(record.len) * count / u64::from(record.count.max(1))
     }
 
     /// Learns the fates of partitions that this pass does not know yet.
@@ -341,6 +396,7 @@ impl Reclaimer {
         unknown.sort_unstable();
         unknown.dedup();
         let fates = self.partitions.fates(&unknown);
+        self.released.extend(self.partitions.released(&unknown));
         self.known.extend(unknown.into_iter().zip(fates));
     }
 
@@ -348,7 +404,7 @@ impl Reclaimer {
     pub(crate) fn fate(&self, partition: PartitionId) -> Fate {
         let known = self.known.get(&partition).copied();
         // Nothing is dead that was not asked for.
-        known.unwrap_or(Fate::Lives { log: LogId(u64::MAX), from: queen_record::ids::Offset(0) })
+        known.unwrap_or(Fate::Lives { log: LogId(u64::MAX), from: Offset(0) })
     }
 
     /// The last entry of a log of one queue's own that has a single file without a live message.

@@ -80,12 +80,12 @@ impl Reclaimer {
             let kept = records
                 .iter()
                 .filter(|record| !self.fate(record.partition).is_dead(log, record.end));
-            live += kept.map(|record| u64::from(record.len)).sum::<u64>();
+            live += kept.map(|record| u64::from(record.len) - self.gap_bytes(record)).sum::<u64>();
         }
         false
     }
 
-    /// Whether the oldest message of one of the next partitions is dead.
+    /// Whether the oldest message of one of the next partitions is dead, or compaction has released a later one.
     fn has_dead(&mut self, log: LogId) -> bool {
         let behind = |partition: PartitionId| (partition, Offset(u64::MAX));
         let mut last = self.sealer.behind.get(&log).copied();
@@ -104,6 +104,11 @@ impl Reclaimer {
             None => self.sealer.behind.remove(&log),
         };
         self.look_up(oldest.iter().map(|record| record.partition));
-        oldest.iter().any(|record| self.fate(record.partition).is_dead(log, record.end))
+        oldest.iter().any(|record| {
+            self.fate(record.partition).is_dead(log, record.end)
+                || !self
+                    .released_gaps(record.partition, record.base..Offset(u64::MAX), 1)
+                    .is_empty()
+        })
     }
 }

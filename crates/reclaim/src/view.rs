@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -45,6 +46,20 @@ impl Partitions for StateView {
             found.extend(ids.iter().map(|id| self.fate(&state, *id)));
         }
         found
+    }
+
+    fn released(&self, ids: &[PartitionId]) -> Vec<(PartitionId, Offset)> {
+        let mut found = Vec::new();
+        for ids in ids.chunks(PER_HOLD) {
+            let state = self.state.read();
+            let marks = ids.iter().map(|id| (*id, state.compaction(*id).released));
+            found.extend(marks.filter(|(_, released)| released.0 > 0));
+        }
+        found
+    }
+
+    fn gaps(&self, id: PartitionId, offsets: Range<Offset>, max: usize) -> Vec<Range<Offset>> {
+        self.state.read().gaps_in(id, offsets).take(max).collect()
     }
 
     fn in_use(&self, logs: &BTreeSet<LogId>) -> BTreeSet<LogId> {

@@ -107,7 +107,12 @@ impl Content {
                 Fate::Dead => dead += record.bytes.len() as u64,
                 Fate::Live => {
                     let fresh = Tally::new(head.base);
-                    tallies.entry(head.partition).or_insert(fresh).add(&record, end);
+                    let tally = tallies.entry(head.partition).or_insert(fresh);
+                    // Compaction leaves holes.
+                    if self.opened.state.next_stored(head.partition, tally.next) >= head.base {
+                        tally.next = tally.next.max(head.base);
+                    }
+                    tally.add(&record, end);
                     live(&record)?;
                 }
             }
@@ -121,7 +126,7 @@ impl Content {
         let state = &self.opened.state;
         for (id, row) in state.partitions() {
             let Some(log) = self.log_under(self.layout(), id) else { continue };
-            let (start, next) = (row.log_start(), row.next_offset());
+            let (start, next) = (state.next_stored(id, row.log_start()), row.next_offset());
             let tally = tallies.get(&id);
             let is_whole = match tally {
                 None => start >= next,

@@ -1,9 +1,13 @@
 //! Compaction and size-based retention over HTTP.
 
+use std::path::Path;
+
+use queen_testkit::scratch::Scratch;
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed};
 use crate::cluster::trio::wait_or;
+use crate::program::Program;
 
 const EAGER: [(&str, &str); 5] = [
     ("RETENTION_INTERVAL", "50"),
@@ -145,4 +149,65 @@ fn a_partition_keeps_its_size_limit_and_less_than_one_append_more() {
         let_a_round_pass(&mut rig);
         assert_eq!((start(&mut rig, name), retained_bytes(&mut rig, name)), (30, 5 * each));
     }
+}
+
+/// The bytes of all log files with their side files.
+fn log_bytes(dir: &Path) -> u64 {
+    let size = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => log_bytes(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.len()),
+    };
+    std::fs::read_dir(dir).into_iter().flatten().flatten().map(size).sum()
+}
+
+/// Writes each key `times` times on average, and checks what remains in the partition and on disk.
+fn overwrite(keys: u64, times: u64, is_random: bool) {
+    let variables = [&EAGER[..], &[("QUEEN_RAFT_QLOG_PREALLOC_KB", "0")]].concat();
+    let home = Scratch::new("compaction").unwrap();
+    let (dir, new) = (home.path().join("data"), home.path().join("new"));
+    let start = || Rig::over(Program::start(&dir, &variables).unwrap());
+    let stop = |rig: Rig| {
+        drop(rig.client);
+        assert!(!rig.node.stop().contains("ERROR"));
+    };
+    let mut rig = start();
+    rig.configure("q", &json!({"compaction": true, "dedupWindowSeconds": 0}));
+    let hash = |number: u64| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes());
+    let mut newest = std::collections::BTreeMap::new();
+    for first in (0..keys * times).step_by(500) {
+        let payloads = (first..first + 500).map(|offset| {
+            let key = if is_random { hash(offset) } else { offset } % keys;
+            newest.insert(key, offset);
+            let value = (0..8).map(|part| format!("{:016x}", hash(offset << 3 | part)));
+            record(key, Some(&value.collect::<Vec<_>>().concat()))
+        });
+        push(&mut rig, "q", payloads);
+    }
+    let mut expected: Vec<u64> = newest.into_values().collect();
+    expected.sort_unstable();
+    wait_or("it is not compacted", || queue(&mut rig, "q")["totals"]["total"] == expected.len());
+    let live = retained_bytes(&mut rig, "q");
+    wait_or("the space is not freed", || log_bytes(&dir.join("qlog")) <= 2 * live);
+    println!("{live} live bytes, {} on disk", log_bytes(&dir.join("qlog")));
+    assert_eq!(offsets(&mut rig, "q"), expected);
+    stop(rig);
+
+    let mut rig = start();
+    assert_eq!(offsets(&mut rig, "q"), expected);
+    let query = "consumerGroup=g&subscriptionMode=all&batch=10000&autoAck=true";
+    let popped: Vec<u64> = (0..20).flat_map(|_| offsets_of(&rig.pop("q", query))).collect();
+    assert!(popped.len() >= 20 && expected.starts_with(&popped), "{popped:?}");
+    stop(rig);
+    let (dir, new) = (dir.to_str().unwrap(), new.to_str().unwrap());
+    crate::succeeds(&["doctor", dir]);
+    crate::succeeds(&["relayout", "--from", dir, "--to", new, "--shards", "2"]);
+}
+
+/// `QUEEN_TEST_COMPACTED_KEYS` sets the number of keys for a long run, in which each is written 100 times.
+#[test]
+fn overwritten_keys_take_at_most_twice_their_live_bytes_on_disk() {
+    let long = std::env::var("QUEEN_TEST_COMPACTED_KEYS").map(|keys| (keys.parse().unwrap(), 100));
+    let (keys, times) = long.unwrap_or((2000, 10));
+    overwrite(keys, times, false);
+    overwrite(keys, times, true);
 }
