@@ -145,6 +145,8 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "partitions unblocked",
         "open transactions committed",
         "open transactions aborted",
+        "compactions",
+        "compacted logs read",
         "pops during a pause",
         "guarded writes refused",
         "planned on entries in flight",
@@ -263,6 +265,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
     clients.push(tokio::spawn(next(rng).retry()));
     clients.push(tokio::spawn(next(rng).resend()));
     clients.push(tokio::spawn(next(rng).keep_transactions_open()));
+    clients.push(tokio::spawn(next(rng).compact()));
     for exhausted in [OnRetriesExhausted::DeadLetter, OnRetriesExhausted::Hold] {
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }
@@ -393,6 +396,10 @@ fn content(node: &LiveNode) -> Result<Content, String> {
     let (mut lanes, mut done) = (BTreeMap::new(), BTreeMap::new());
     for (id, row) in state.partitions() {
         let Some(queue) = state.queue_by_number(row.queue) else { continue };
+        // Its client checks it, because its log has holes.
+        if &*queue.name == crate::compaction::QUEUE {
+            continue;
+        }
         let name = state.partition_name(row).to_owned();
         let log = node.qlog.log_of(queue_id(Tenant::DEFAULT, &queue.name), Some(id));
         let all = ReadLimit { messages: u32::MAX, bytes: u64::MAX };

@@ -290,7 +290,9 @@ impl History {
     pub fn repeatable(&self, index: u64) -> Vec<(PartitionId, Offset)> {
         let live =
             self.parts.iter().filter(|(_, part)| part.until.is_none_or(|until| index <= until));
-        let live = live.filter(|(_, part)| !AGING.contains(&&*part.queue));
+        let live = live.filter(|(_, part)| {
+            !AGING.contains(&&*part.queue) && part.queue != crate::compaction::QUEUE
+        });
         live.flat_map(|(id, part)| {
             (0..part.count_at(index) as u64).map(|offset| (*id, Offset(offset)))
         })

@@ -10,6 +10,7 @@ pub mod age;
 mod calls;
 pub mod client;
 pub mod cluster;
+mod compaction;
 pub mod crash;
 pub mod damage;
 pub mod faults;

@@ -11,6 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use queen_archive::Pack;
 use queen_broker::backup;
 use queen_broker::cipher::Vault;
+use queen_broker::cleanup::{Cleaner, Task};
 use queen_broker::cycle::{Command, Cycle, CycleLimits, Reply, hash_window_s};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
@@ -460,6 +461,19 @@ impl SimNode {
             self.now += AGAIN_US;
         }
         Err("what retention proposes is never done with".to_owned())
+    }
+
+    /// Runs enough steps of compaction for a few passes.
+    pub(crate) fn compact(&mut self, cleaner: &mut Cleaner) -> Result<(), String> {
+        for _ in 0..WALKS_MAX {
+            let source = (&**self.machine.state(), self.qlog());
+            let task = crate::compaction::step(cleaner, source, Micros(self.now));
+            if let Some(Task::Compact(step)) = task.map_err(|error| error.to_string())? {
+                let result = self.ask(|reply| Command::Compact(step, reply))?;
+                cleaner.compacted(result, Micros(self.now));
+            }
+        }
+        Ok(())
     }
 
     /// Begins a checkpoint.

@@ -5,10 +5,11 @@
 //! - O2 every entry whose answer had left is applied, and none that was not yet written;
 //! - O3 what is applied is a prefix of what was sent: the digest is the one of the uncrashed run at that entry;
 //! - O4 offsets have no gap, each message is where its answer said, with its bytes, and no log has more; only what lies
-//!   below `txns_start` may be missing;
+//!   below `txns_start`, or compaction has released, may be missing;
 //! - O5 every statement of an answer holds;
 //! - O6 a reported checkpoint is not older than it was;
-//! - O7 a second start changes no byte.
+//! - O7 a second start changes no byte;
+//! - O8 compaction has changed the value of no key.
 
 use queen_broker::recover::warm_filter;
 use queen_io::SimDisk;
@@ -18,6 +19,7 @@ use queen_record::frame::Frames;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
+use crate::compaction;
 use crate::history::{History, Stored};
 use crate::node::{Bare, Setup, open};
 
@@ -165,17 +167,24 @@ fn check_messages(bare: &Bare, history: &History, applied: u64) -> Result<(), St
         let Some(part) = part else { continue };
         // Below, reclaim may have taken some files' records and not others'.
         let from = row.txns_start();
-        let gone = usize::try_from(from.0).unwrap_or(usize::MAX);
-        let found = read_from(bare, &part.queue, id, from)?;
-        if found.len() != due.saturating_sub(gone) {
-            let wanted = due.saturating_sub(gone);
-            return Err(format!("O4 the log of {id} has {} messages of {wanted}", found.len()));
-        }
-        let messages = part.messages.iter().skip(gone);
-        for ((at, (offset, found)), stored) in (from.0..).zip(&found).zip(messages) {
-            if *offset != at || !found.is(stored) {
-                return Err(format!("O4 partition {id} has another message at offset {at}"));
+        let mut found = read_from(bare, &part.queue, id, from)?.into_iter().peekable();
+        let messages = (0..).map(Offset).zip(part.messages.iter().take(due));
+        for (at, stored) in messages.clone().filter(|(at, _)| *at >= from) {
+            match found.next_if(|(offset, _)| *offset == at.0) {
+                Some((_, found)) if found.is(stored) => {}
+                Some(_) => {
+                    return Err(format!("O4 partition {id} has another message at offset {at}"));
+                }
+                None if state.is_released(id, at) => {}
+                None => return Err(format!("O4 the log of {id} lacks the message at offset {at}")),
             }
+        }
+        if let Some((offset, _)) = found.next() {
+            return Err(format!("O4 the log of {id} has a further message at offset {offset}"));
+        }
+        let messages = messages.map(|(at, stored)| (&*stored.payload, state.is_gap(id, at)));
+        if part.queue == compaction::QUEUE && !compaction::keeps_values(messages) {
+            return Err(format!("O8 partition {id} gives a key another value"));
         }
     }
     Ok(())
@@ -191,7 +200,7 @@ fn read_from(
     let qlog = &bare.opened.qlog;
     let log = qlog.log_of(queue_id(Tenant::DEFAULT, queue), Some(id));
     let all = ReadLimit { messages: u32::MAX, bytes: u64::MAX };
-    let records = qlog.read(log, id, from, all);
+    let records = qlog.read_sparse(log, id, from, all);
     let records = records.map_err(|error| format!("O4 partition {id}: {error}"))?;
     let mut messages =
         messages_of(&records).map_err(|error| format!("O4 partition {id}: {error}"))?;

@@ -2,6 +2,7 @@
 //!
 //! The order is fixed, the sizes and the choices inside come from the seed.
 
+mod compaction;
 mod later;
 mod open_transactions;
 
@@ -203,6 +204,7 @@ impl Script {
         self.fill(node, 10)?;
         self.checkpoint_between(node)?;
         self.give_back(node)?;
+        self.compact(node)?;
         self.fill(node, 4)
     }
 

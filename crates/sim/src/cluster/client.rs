@@ -1,6 +1,7 @@
 //! Clients of a cluster: each a task of its own that calls whichever node leads, and tells the judge what it was answered.
 
 mod batches;
+mod compaction;
 mod control;
 mod idempotency;
 mod locks;
