@@ -116,6 +116,8 @@ spec:
             - { name: QUEEN_EXIT_ON_STORAGE_FAILURE, value: "true" }
             # New queues get retries with backoff and a delivery limit; see docs/retries.md.
             - { name: QUEEN_DEFAULT_PRESET, value: recommended }
+            # A Kafka topic that declares no number gets this many partitions, instead of 1024; see docs/kafka.md.
+            - { name: QUEEN_KAFKA_DEFAULT_PARTITIONS, value: "8" }
             - { name: QUEEN_RAFT_REPLICATOR, value: openraft }
             # Both IP families, or IPv4 on a kernel without IPv6.
             - { name: QUEEN_BIND_ADDR, value: "[::]" }

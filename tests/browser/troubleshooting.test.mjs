@@ -291,7 +291,7 @@ test("only an envelope is decoded as a Kafka record", async () => {
       return all.map((payload) => envelope.decode(payload)?.value);
     }, payloads);
   const values = [null, "", btoa("null"), btoa("a b"), "/w=="];
-  assert.deepEqual(await decode(values.map((v) => ({ k: null, v }))), [
+  assert.deepEqual(await decode(values.map((v) => ({ k: "dS0x", v }))), [
     null,
     { encoding: "text", text: "" },
     { encoding: "json", text: "null" },
@@ -300,7 +300,8 @@ test("only an envelope is decoded as a Kafka record", async () => {
   ]);
   const changes = [{ v: "AA" }, { v: "AB==" }, { v: 7 }, { x: 1 }, { t: null }, { t: 1.5 }, { t: "1" }, { h: null }];
   changes.push({ h: [{ k: "a" }] }, { h: [["a", null]] });
-  const others = [null, [], { v: null }, { k: null }, ...changes.map((change) => ({ k: null, v: null, ...change }))];
+  const others = [null, [], { v: null }, { k: null }, ...changes.map((change) => ({ k: "dS0x", v: null, ...change }))];
+  others.push({ k: "user", v: null }, { k: "name", v: "test" });
   assert.deepEqual(await decode(others), others.map(() => undefined));
 });
 

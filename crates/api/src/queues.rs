@@ -177,3 +177,31 @@ impl QueueChange {
         Self { tenant, queue, changes, replace: false }
     }
 }
+
+/// The identity and the options of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueDefinition {
+    /// A queue that is deleted and created again has another one.
+    pub id: Uuid,
+    /// When it was created.
+    pub created: Micros,
+    /// Its options.
+    pub options: QueueOptions,
+    /// Its further options.
+    pub retry: queen_model::RetryOptions,
+    /// The cluster version at the time of the read.
+    pub cluster_version: u32,
+}
+
+impl QueueDefinition {
+    /// The arguments are the fields of the same names.
+    pub fn new(
+        (id, created): (Uuid, Micros),
+        options: QueueOptions,
+        retry: queen_model::RetryOptions,
+        cluster_version: u32,
+    ) -> Self {
+        Self { id, created, options, retry, cluster_version }
+    }
+}

@@ -80,9 +80,45 @@ pub trait Reads: Send + Sync + 'static {
         true
     }
 
+    /// When the group subscribed to the queue, from memory only.
+    fn subscribed_at(
+        &self,
+        _tenant: Tenant,
+        _queue: &str,
+        _group: &str,
+    ) -> Option<queen_record::ids::Micros> {
+        None
+    }
+
+    /// The bounds of those partitions with these numbers as names that retain nothing from before `time`, from memory only.
+    fn numbered_bounds_since(
+        &self,
+        _tenant: Tenant,
+        _queue: &str,
+        numbers: &[i32],
+        _time: queen_record::ids::Micros,
+    ) -> Vec<Option<super::Bounds>> {
+        vec![None; numbers.len()]
+    }
+
+    /// Whether this cluster is a standby, which rejects writes.
+    fn is_standby_cluster(&self) -> bool {
+        false
+    }
+
     /// A queue's options, from memory only.
     fn queue_options(&self, _tenant: Tenant, _queue: &str) -> Option<queen_model::QueueOptions> {
         None
+    }
+
+    /// A queue's identity and options, from memory only.
+    fn queue_definition(&self, _tenant: Tenant, _queue: &str) -> Option<super::QueueDefinition> {
+        None
+    }
+
+    /// The names of a tenant's queues with these IDs, from memory only. Those that do not exist are left out.
+    fn queue_names(&self, _tenant: Tenant, _ids: &BTreeSet<Uuid>) -> BTreeMap<Uuid, String> {
+        BTreeMap::new()
     }
 
     /// The bounds of the partitions whose names are these numbers, from memory only.

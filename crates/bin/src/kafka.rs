@@ -71,8 +71,12 @@ impl Kafka {
     }
 
     /// Call it once the gate is open.
-    pub(crate) fn serve(&mut self) {
-        if let (Some(runtime), Some((listener, server))) = (&self.runtime, self.bound.take()) {
+    pub(crate) fn serve(&mut self, gate: &Gate<Broker>) {
+        if let (Some(runtime), Some((listener, mut server))) = (&self.runtime, self.bound.take()) {
+            let forwarded = server.accept_forwarded();
+            for broker in (0..).map_while(|group| gate.group(group).ok()) {
+                broker.set_kafka_listener(forwarded.clone());
+            }
             let (stop, stopped) = oneshot::channel();
             let until = Box::pin(async { drop(stopped.await) });
             self.serving =

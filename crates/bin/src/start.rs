@@ -232,7 +232,9 @@ impl Node<'_> {
             sampled = Some(self.runtime.spawn(sampler.run(queue_sampler, sampling)));
         }
         broker.open(&gate);
-        kafka.iter_mut().for_each(Kafka::serve);
+        if let Some(kafka) = &mut kafka {
+            kafka.serve(&gate);
+        }
         let maintenance = self.runtime.spawn(queen_front::maintain_groups(app));
         self.is_open.store(true, Ordering::SeqCst);
         let took_ms = millis(started.elapsed());

@@ -34,6 +34,8 @@ pub(crate) struct Lifecycle {
     pub(crate) cluster: OnceLock<Cluster>,
     /// Empty on a single node.
     pub(crate) standby: OnceLock<Arc<Standby>>,
+    /// Empty without a Kafka listener.
+    pub(crate) kafka: OnceLock<crate::kafka_relay::Listener>,
     /// Whether the core proposes entries.
     pub(crate) leads: AtomicBool,
     /// Why the node stopped, once it has.
@@ -58,6 +60,7 @@ impl Lifecycle {
         Self {
             cluster: OnceLock::new(),
             standby: OnceLock::new(),
+            kafka: OnceLock::new(),
             leads: leads.into(),
             failed: Mutex::new(None),
             end: watch::Sender::new(None),

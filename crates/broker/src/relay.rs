@@ -87,6 +87,9 @@ impl Errands for Planner {
             if let Some(standby) = standby.filter(|_| queen_standby::Standby::is_request(&errand)) {
                 return standby.respond(errand).await;
             }
+            if let Some(request) = errand.strip_prefix(crate::kafka_relay::PREFIX) {
+                return crate::kafka_relay::respond(shared.as_deref(), request.to_vec()).await;
+            }
             let relayed = match shared {
                 Some(shared) => plan(&shared, errand).await,
                 None => Relayed::NotPlanned,

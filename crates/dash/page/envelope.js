@@ -23,6 +23,7 @@ export function decode(payload) {
   if (!Array.isArray(h) || !(t === undefined || isInt64(t))) return undefined;
   const [key, value] = [field(k), field(v)];
   if (key === undefined || value === undefined) return undefined;
+  if (t === undefined && payload.h === undefined && isWord(k, key) && isWord(v, value)) return undefined;
   const headers = [];
   for (const header of h) {
     const decoded = hasOnly(header, ["k", "v"]) && typeof header.k === "string" ? field(header.v) : undefined;
@@ -30,6 +31,17 @@ export function decode(payload) {
     headers.push({ name: header.k, value: decoded });
   }
   return { key, value, headers, timestamp: t === undefined ? undefined : BigInt(JSON.stringify(t)) };
+}
+
+/**
+ * Whether a string is more likely a word, a number or a hash that happens to be valid base64.
+ * @param {string | null} word
+ * @param {Field} decoded
+ */
+function isWord(word, decoded) {
+  if (word === null || decoded === null || /^[a-z]{0,64}$/.test(word)) return true;
+  const isText = decoded.encoding !== "base64" && !/\p{Cc}/u.test(decoded.text);
+  return !isText && /^([a-zA-Z\d]{0,16}|[a-z\d]{0,64}|[A-Z\d]{0,64})$/.test(word);
 }
 
 /** @type {(value: unknown, names: string[]) => boolean} */

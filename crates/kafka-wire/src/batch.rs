@@ -15,6 +15,7 @@ const PREFIX_BYTES: usize = 12;
 /// Where the part that the checksum covers begins.
 const CHECKED_FROM: usize = 21;
 const CODEC_MASK: i16 = 0b111;
+const APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 const NO_TIMESTAMP: i64 = -1;
@@ -91,6 +92,8 @@ pub struct Batch<'a> {
 pub struct Envelopes {
     bytes: Vec<u8>,
     ends: Vec<usize>,
+    has_null_key: bool,
+    timestamps: Option<(i64, i64)>,
 }
 
 impl Envelopes {
@@ -103,6 +106,40 @@ impl Envelopes {
     /// The size of all payloads.
     pub fn size(&self) -> usize {
         self.bytes.len()
+    }
+
+    /// Whether a record has no key.
+    pub fn has_null_key(&self) -> bool {
+        self.has_null_key
+    }
+
+    /// The lowest and the highest timestamp, if a record has one.
+    pub fn timestamps(&self) -> Option<(i64, i64)> {
+        self.timestamps
+    }
+
+    /// The same records, all with this timestamp.
+    ///
+    /// # Errors
+    /// [`BatchError::TooLarge`].
+    pub fn stamped(&self, timestamp: i64) -> Result<Self, BatchError> {
+        let mut out = Self::default();
+        out.bytes.reserve(self.bytes.len());
+        for payload in self.iter() {
+            out.push(&Record { timestamp: Some(timestamp), ..Record::from_payload(payload) })?;
+        }
+        Ok(out)
+    }
+
+    fn push(&mut self, record: &Record<'_>) -> Result<(), BatchError> {
+        record.write_envelope(&mut self.bytes).map_err(|_| BatchError::TooLarge)?;
+        self.ends.push(self.bytes.len());
+        self.has_null_key |= record.key.is_none();
+        if let Some(time) = record.timestamp {
+            let (lowest, highest) = self.timestamps.unwrap_or((time, time));
+            self.timestamps = Some((lowest.min(time), highest.max(time)));
+        }
+        Ok(())
     }
 }
 
@@ -176,9 +213,8 @@ impl<'a> Batch<'a> {
                 return Err(BatchError::TooLarge);
             }
             let start = out.bytes.len();
-            record.write_envelope(&mut out.bytes).map_err(|_| BatchError::TooLarge)?;
+            out.push(&record)?;
             deduct(&mut limits.envelopes, out.bytes.len() - start)?;
-            out.ends.push(out.bytes.len());
         }
         if rest.is_empty() {
             Ok(out)
@@ -222,6 +258,7 @@ pub struct Writer {
     /// The offset of the next record, relative to the first.
     next: i32,
     attributes: i16,
+    leader_epoch: i32,
     /// The first and the highest.
     timestamps: Option<(i64, i64)>,
 }
@@ -231,16 +268,31 @@ impl Writer {
     pub fn new(capacity: usize) -> Self {
         let mut out = Vec::with_capacity(capacity);
         out.resize(HEADER_BYTES, 0);
-        Self { out, count: 0, next: 0, attributes: 0, timestamps: None }
+        Self { out, count: 0, next: 0, attributes: 0, leader_epoch: -1, timestamps: None }
+    }
+
+    /// Sets the leader epoch of the batch, which is -1 by default.
+    #[must_use]
+    pub fn with_leader_epoch(self, leader_epoch: i32) -> Self {
+        Self { leader_epoch, ..self }
+    }
+
+    /// Says that the broker has set the timestamps. Consumers then give all records of the batch the highest one.
+    #[must_use]
+    pub fn with_append_time(self, is_append_time: bool) -> Self {
+        Self { attributes: if is_append_time { APPEND_TIME } else { 0 }, ..self }
     }
 
     /// A commit marker at `offset`. Consumers show nothing for it, and continue behind it.
-    pub fn marker(offset: i64, timestamp: i64) -> Vec<u8> {
+    pub fn marker(offset: i64, timestamp: i64, leader_epoch: i32) -> Vec<u8> {
         // The key is a version and the type, and the value a version and the coordinator's epoch.
         let (key, value) = (Some(Cow::from(&[0, 0, 0, 1][..])), Some(Cow::from(&[0; 6][..])));
         let record = Record { key, value, headers: Vec::new(), timestamp: Some(timestamp) };
-        let mut writer =
-            Self { attributes: TRANSACTIONAL | CONTROL, ..Self::new(2 * HEADER_BYTES) };
+        let mut writer = Self {
+            attributes: TRANSACTIONAL | CONTROL,
+            leader_epoch,
+            ..Self::new(2 * HEADER_BYTES)
+        };
         writer.push(&record, usize::MAX);
         writer.finish(offset, Some(Sequence { producer: 0, epoch: 0, first: -1 }))
     }
@@ -311,8 +363,8 @@ impl Writer {
         header.put_i32(self.count);
         prefix.put_i64(base_offset);
         prefix.put_i32(length);
-        // No leader epoch, and the format.
-        prefix.put_i32(-1);
+        prefix.put_i32(self.leader_epoch);
+        // The format.
         prefix.put_u8(2);
         prefix.put_u32(crc32c::crc32c(checked));
         out

@@ -2,6 +2,9 @@
 //!
 //! The key, the value and header values are padded standard base64, or null. `h` is left out if there are no headers, and `t`
 //! if the producer sent no timestamp.
+//!
+//! Either of `h` and `t` marks an envelope. Without them, ordinary JSON such as `{"k":"user","v":null}` has the same form, so
+//! the key or the value must be more than a plain word. A record that would fail this test is stored with `"h":[]`.
 
 use std::borrow::Cow;
 use std::io::Write;
@@ -28,11 +31,21 @@ pub struct Record<'a> {
 pub type Header<'a> = (Cow<'a, str>, Option<Cow<'a, [u8]>>);
 
 impl<'a> Record<'a> {
-    /// Reads an envelope: an object with `k` and `v`, optionally `h` and `t`, and nothing else.
+    /// Reads an envelope: an object with `k` and `v`, optionally `h` and `t`, and nothing else. With neither, `k` and `v`
+    /// must not both be null or plain words.
     pub fn from_envelope(payload: &'a [u8]) -> Option<Self> {
         let Object(Envelope { k, v, h, t }) = serde_json::from_slice(payload).ok()?;
-        let headers = h.into_iter().map(|Object(header)| (header.k, header.v.0)).collect();
-        Some(Self { key: k.0, value: v.0, headers, timestamp: t })
+        let is_marked = h.is_some();
+        let headers = h.into_iter().flatten().map(|Object(it)| (it.k, it.v.0)).collect();
+        let record = Self { key: k.0, value: v.0, headers, timestamp: t };
+        (is_marked || !record.needs_mark()).then_some(record)
+    }
+
+    /// Whether the envelope would be taken for plain JSON.
+    fn needs_mark(&self) -> bool {
+        self.timestamp.is_none()
+            && self.headers.is_empty()
+            && [&self.key, &self.value].into_iter().flatten().all(|bytes| is_word(bytes))
     }
 
     /// The record that a Kafka consumer receives. A payload that is not an envelope is the value.
@@ -63,6 +76,8 @@ impl<'a> Record<'a> {
                 out.push(b'}');
             }
             out.extend_from_slice(b"],");
+        } else if self.needs_mark() {
+            out.extend_from_slice(b"\"h\":[],");
         }
         put_base64(out, b"\"k\":", self.key.as_deref())?;
         if let Some(timestamp) = self.timestamp {
@@ -72,6 +87,20 @@ impl<'a> Record<'a> {
         put_base64(out, b",\"v\":", self.value.as_deref())?;
         out.write_all(b"}")
     }
+}
+
+/// Whether the base64 form of these bytes is more likely a word, a number or a hash that happens to be valid base64.
+/// `crates/dash/page/envelope.js` has the same rule.
+fn is_word(bytes: &[u8]) -> bool {
+    if bytes.len() > 48 {
+        return false;
+    }
+    let word = STANDARD.encode(bytes).into_bytes();
+    let is_text = std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(char::is_control));
+    let is_mixed =
+        word.iter().any(u8::is_ascii_lowercase) && word.iter().any(u8::is_ascii_uppercase);
+    word.iter().all(u8::is_ascii_lowercase)
+        || word.iter().all(u8::is_ascii_alphanumeric) && !is_text && (word.len() <= 16 || !is_mixed)
 }
 
 fn put_base64(out: &mut Vec<u8>, field: &[u8], bytes: Option<&[u8]>) -> std::io::Result<()> {
@@ -92,8 +121,8 @@ struct Envelope<'a> {
     k: Base64,
     #[serde(deserialize_with = "Base64::deserialize")]
     v: Base64,
-    #[serde(default, borrow)]
-    h: Vec<Object<EnvelopeHeader<'a>>>,
+    #[serde(default, borrow, deserialize_with = "not_null")]
+    h: Option<Vec<Object<EnvelopeHeader<'a>>>>,
     #[serde(default, deserialize_with = "not_null")]
     t: Option<i64>,
 }
@@ -107,8 +136,10 @@ struct EnvelopeHeader<'a> {
     v: Base64,
 }
 
-fn not_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
-    i64::deserialize(from).map(Some)
+fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
 }
 
 /// Decoded bytes, or null. Its fields use `deserialize_with`, because serde would otherwise read a missing one as null.
@@ -177,6 +208,9 @@ mod tests {
             r#"{"k":null,"v":null,"t":1.5}"#,
             r#"{"k":null,"v":null,"h":[{"k":"a"}]}"#,
             r#"{"k":null,"v":null,"h":[["a",null]]}"#,
+            r#"{"k":"user","v":null}"#,
+            r#"{"k":null,"v":null}"#,
+            r#"{"k":null,"v":null,"h":null}"#,
             "[null,null]",
             "null",
         ] {

@@ -81,6 +81,10 @@ impl Reader {
         self.rest.try_get_i64().map_err(|_| Malformed::Truncated)
     }
 
+    pub(crate) fn uuid(&mut self) -> Read<[u8; 16]> {
+        self.rest.try_get_u128().map(u128::to_be_bytes).map_err(|_| Malformed::Truncated)
+    }
+
     /// Reads a field that exists from `version` on.
     pub(crate) fn since<T>(
         &mut self,

@@ -14,8 +14,9 @@ use queen_api::{
 };
 use queen_kafka_wire::batch::{HEADER_BYTES, Writer};
 use queen_kafka_wire::envelope::Record;
-use queen_kafka_wire::request::Fetch;
+use queen_kafka_wire::request::{Fetch, FetchTopics};
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use crate::budget::Share;
 use crate::call::Call;
@@ -29,7 +30,7 @@ const MIN_BYTES_MAX: usize = 1 << 20;
 /// The memory for each partition that a fetch waits for.
 const WAITING_BYTES: usize = 512;
 /// The largest record that a fetch is expected to meet.
-const RECORD_BYTES_MAX: usize = 64 << 20;
+pub(crate) const RECORD_BYTES_MAX: usize = 64 << 20;
 /// How long a fetch pauses if there is no memory for it.
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -43,6 +44,8 @@ struct Part<'a> {
     status: Result<(), Code>,
     /// A paused partition has no records for anybody.
     is_paused: bool,
+    leader_epoch: i32,
+    has_append_time: bool,
     batch: Vec<u8>,
 }
 
@@ -57,7 +60,7 @@ impl Part<'_> {
         if self.status.is_ok() && !self.is_paused && !self.has_records() && next > self.offset {
             let now =
                 UNIX_EPOCH.elapsed().map_or(0, |time| i64::try_from(time.as_millis()).unwrap_or(0));
-            self.batch = Writer::marker(next - 1, now);
+            self.batch = Writer::marker(next - 1, now, self.leader_epoch);
         }
     }
 
@@ -83,17 +86,21 @@ fn size(bytes: i32) -> usize {
 /// `turn` rotates the partition that is read first, so that a busy one cannot starve the others. `held` is the request's own memory.
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
-    request: &Fetch,
+    mut topics: FetchTopics,
     turn: usize,
     held: &mut [Share; 2],
 ) -> (FetchResponse, Share) {
+    for (topic, name) in topics.fetch.topics.iter_mut().zip(call.topic_names(&topics.ids)) {
+        topic.name = name.unwrap_or_default();
+    }
+    let request = &topics.fetch;
     if request.session_id != 0 {
         return (
             FetchResponse::default().with_error_code(Code::FetchSessionIdNotFound.code()),
             Share::default(),
         );
     }
-    let mut parts = locate(call, request).await;
+    let mut parts = locate(call, &topics).await;
     let time = Duration::from_millis(size(request.max_wait_ms) as u64).min(FETCH_WAIT_MAX);
     let (until, min_bytes) = (Instant::now() + time, size(request.min_bytes).min(MIN_BYTES_MAX));
     let may_wait = min_bytes > 0 && !time.is_zero() && parts.iter().all(|part| part.status.is_ok());
@@ -107,7 +114,7 @@ pub(crate) async fn handle<A: Api>(
             part.batch = Vec::new();
         }
         let waited = wait(call, &parts, (min_bytes, until), held).await;
-        parts = locate(call, request).await;
+        parts = locate(call, &topics).await;
         if let Err(failure) = waited {
             for part in &mut parts {
                 part.status = Err(failure.code);
@@ -115,7 +122,7 @@ pub(crate) async fn handle<A: Api>(
         }
         share = read(call, request, &mut parts, turn).await;
     }
-    (response(request, parts), share.unwrap_or_default())
+    (response(&topics, parts), share.unwrap_or_default())
 }
 
 fn total(parts: &[Part<'_>]) -> usize {
@@ -123,24 +130,40 @@ fn total(parts: &[Part<'_>]) -> usize {
 }
 
 /// Checks each partition, from memory only.
-async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a Fetch) -> Vec<Part<'a>> {
+async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a FetchTopics) -> Vec<Part<'a>> {
     let (is_leader, mut parts) = (call.is_leader().await, Vec::new());
-    for asked in &request.topics {
+    let mut leader_epochs = request.leader_epochs.iter().copied();
+    for (at, asked) in request.fetch.topics.iter().enumerate() {
         let topic = if is_leader {
             call.topic(&asked.name).map_err(|it| it.code)
         } else {
             Err(Code::NotLeaderOrFollower)
         };
+        let is_gone = request.ids.get(at).is_some_and(|id| match &topic {
+            Ok(topic) => topic.id != *id,
+            Err(code) => *code == Code::UnknownTopicOrPartition,
+        });
+        let topic = if is_gone { Err(Code::UnknownTopicId) } else { topic };
+        let (leader_epoch, has_append_time) =
+            topic.as_ref().map_or((-1, false), |it| (it.leader_epoch, it.has_append_time()));
         let readers: Vec<_> =
             asked.partitions.iter().map(|it| (it.index, it.offset.unsigned_abs())).collect();
         let readable = call.api.numbered_readable(call.tenant, &asked.name, &readers);
         let paused = paused(call, &asked.name);
         parts.extend(asked.partitions.iter().zip(readable).map(|(partition, readable)| {
             let (index, offset, bounds) = (partition.index, partition.offset, readable.bounds);
-            let allowed =
-                call.require(Need::Fetch(&asked.name, index), Code::TopicAuthorizationFailed);
-            let known =
-                allowed.and_then(|()| topic.as_ref().map_err(|code| *code)?.check_partition(index));
+            // An unknown ID has no name that a grant could cover.
+            let allowed = if asked.name.is_empty() {
+                Ok(())
+            } else {
+                call.require(Need::Fetch(&asked.name, index), Code::TopicAuthorizationFailed)
+            };
+            let known_epoch = leader_epochs.next().unwrap_or(-1);
+            let known = allowed.and_then(|()| {
+                let topic = topic.as_ref().map_err(|code| *code)?;
+                topic.check_partition(index)?;
+                if topic.is_stale(known_epoch) { Err(Code::FencedLeaderEpoch) } else { Ok(()) }
+            });
             let is_within =
                 (signed(bounds.log_start)..=signed(bounds.high_watermark)).contains(&offset);
             let status = known.and(is_within.then_some(()).ok_or(Code::OffsetOutOfRange));
@@ -155,6 +178,8 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a Fetch) -> Vec<Part<
                 readable,
                 status,
                 is_paused,
+                leader_epoch,
+                has_append_time,
                 batch: Vec::new(),
             }
         }));
@@ -299,28 +324,39 @@ fn encode(part: &mut Part<'_>, fetched: &Fetched, room: usize, is_first: bool) -
     };
     let (limit, mut count) = (room.min(part.bytes_max), 0);
     let expected: usize = fetched.messages.iter().map(|message| message.data.len()).sum();
-    let mut writer = Writer::new(expected.min(limit) + HEADER_BYTES);
-    let base = fetched.messages.first().map_or(0, |message| message.offset.0);
+    let (epoch, has_append_time) = (part.leader_epoch, part.has_append_time);
+    let start =
+        |bytes| Writer::new(bytes).with_leader_epoch(epoch).with_append_time(has_append_time);
+    let mut writer = start(expected.min(limit) + HEADER_BYTES);
+    let mut base = fetched.messages.first().map_or(0, |message| message.offset.0);
+    let (mut batches, mut last_time) = (Vec::new(), None);
     for message in &fetched.messages {
-        let Ok(position) = i32::try_from(message.offset.0 - base) else { break };
         let mut record = Record::from_payload(&message.data);
         record.timestamp = record.timestamp.or(Some(message.created.0 / 1000));
+        // Such a batch has one time for all its records.
+        if has_append_time && count > 0 && record.timestamp != last_time {
+            batches.extend(std::mem::replace(&mut writer, start(0)).finish(signed(base), None));
+            base = message.offset.0;
+        }
+        let Ok(position) = i32::try_from(message.offset.0 - base) else { break };
+        let left = limit.saturating_sub(batches.len());
         if !writer.push_at(
             position,
             &record,
-            if is_first && count == 0 { usize::MAX } else { limit },
+            if is_first && count == 0 { usize::MAX } else { left },
         ) {
             break;
         }
-        count += 1;
+        (count, last_time) = (count + 1, record.timestamp);
     }
-    part.batch = writer.finish(signed(base), None);
+    let last = writer.finish(signed(base), None);
+    part.batch = if batches.is_empty() { last } else { [batches, last].concat() };
     count
 }
 
-fn response(request: &Fetch, parts: Vec<Part<'_>>) -> FetchResponse {
-    let mut parts = parts.into_iter();
-    let topics = request.topics.iter().map(|topic| {
+fn response(request: &FetchTopics, parts: Vec<Part<'_>>) -> FetchResponse {
+    let (mut parts, mut ids) = (parts.into_iter(), request.ids.iter().copied());
+    let topics = request.fetch.topics.iter().map(|topic| {
         let partitions = parts.by_ref().take(topic.partitions.len()).map(|part| {
             let shown = |offset| {
                 if matches!(part.status, Ok(()) | Err(Code::OffsetOutOfRange)) {
@@ -340,6 +376,7 @@ fn response(request: &Fetch, parts: Vec<Part<'_>>) -> FetchResponse {
         });
         FetchableTopicResponse::default()
             .with_topic(topic_name(&*topic.name))
+            .with_topic_id(Uuid::from_bytes(ids.next().unwrap_or_default()))
             .with_partitions(partitions.collect())
     });
     FetchResponse::default().with_responses(topics.collect())

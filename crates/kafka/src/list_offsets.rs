@@ -1,53 +1,92 @@
-//! `ListOffsets`: a partition's first and next offset, or the first one appended at or after a time.
+//! `ListOffsets` and `OffsetForLeaderEpoch`: where a partition starts and ends, and where its records reach a time.
 
-use kafka_protocol::messages::ListOffsetsResponse;
+use std::time::Duration;
+
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
+use kafka_protocol::messages::offset_for_leader_epoch_response::{
+    EpochEndOffset, OffsetForLeaderTopicResult,
+};
+use kafka_protocol::messages::{ListOffsetsResponse, OffsetForLeaderEpochResponse};
 use queen_access::Need;
-use queen_api::{Api, Bounds, OffsetQuery};
-use queen_kafka_wire::request::{ListOffsets, Topic};
-use queen_record::ids::Micros;
+use queen_api::{Api, Readable};
+use queen_kafka_wire::request::{EpochQuery, ListOffsets, Topic};
+use tokio::time::Instant;
 
 use crate::call::Call;
-use crate::error::{Code, Failure, number};
+use crate::error::{Code, number};
 use crate::response::{signed, topic_name};
+use crate::time_index::Lookup;
+use crate::topics;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const HIGHEST_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+/// How long one request reads records. Clients wait 30 s for a response.
+const READ_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A deposed leader would report an old end, from which a consumer would then read too much.
+async fn is_leader<A: Api>(call: &Call<'_, A>) -> bool {
+    call.is_leader().await && call.is_current().await
+}
+
+fn topic<A: Api>(call: &Call<'_, A>, name: &str, is_leader: bool) -> Result<topics::Topic, Code> {
+    if is_leader { call.topic(name).map_err(|it| it.code) } else { Err(Code::NotLeaderOrFollower) }
+}
+
+/// The topic of a partition that the caller may read, and the partition's offsets.
+fn locate<'a, A: Api>(
+    call: &Call<'_, A>,
+    (name, topic): (&str, &'a Result<topics::Topic, Code>),
+    index: i32,
+) -> Result<(&'a topics::Topic, Readable), Code> {
+    call.require(Need::Fetch(name, index), Code::TopicAuthorizationFailed)?;
+    let topic = topic.as_ref().map_err(|code| *code)?;
+    topic.check_partition(index)?;
+    let readable = call.api.numbered_readable(call.tenant, name, &[(index, 0)]).pop();
+    Ok((topic, readable.unwrap_or_default()))
+}
 
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
     ListOffsets { reads_committed, topics, .. }: ListOffsets,
+    version: i16,
 ) -> ListOffsetsResponse {
-    // A deposed leader would report an old end, from which a consumer would then read too much.
-    let is_leader = call.is_leader().await && call.is_current().await;
+    let (is_leader, deadline) = (is_leader(call).await, Instant::now() + READ_TIME_MAX);
     let mut responses = Vec::with_capacity(topics.len());
     for Topic { name, partitions } in topics {
-        let topic = if is_leader {
-            call.topic(&name).map_err(|it| it.code)
-        } else {
-            Err(Code::NotLeaderOrFollower)
-        };
-        let readers: Vec<_> = partitions.iter().map(|(index, _)| (*index, 0)).collect();
+        let topic = topic(call, &name, is_leader);
         let mut results = Vec::with_capacity(partitions.len());
-        for ((index, time), readable) in
-            partitions.into_iter().zip(call.api.numbered_readable(call.tenant, &name, &readers))
-        {
-            let end =
-                if reads_committed { readable.stable_end } else { readable.bounds.high_watermark };
-            let bounds = Bounds { high_watermark: end, ..readable.bounds };
+        for (index, time) in partitions {
             let found = async {
-                call.require(Need::Fetch(&name, index), Code::TopicAuthorizationFailed)?;
-                topic.as_ref().map_err(|code| *code)?.check_partition(index)?;
-                find(call, (&name, index), bounds, time).await
+                let (topic, Readable { bounds, stable_end: end, .. }) =
+                    locate(call, (&name, &topic), index)?;
+                let start = bounds.log_start;
+                let lookup = Lookup { call, topic: (&name, topic.id), index, start, end, deadline };
+                let found = match time {
+                    LATEST if reads_committed => Some((end, -1)),
+                    LATEST => Some((bounds.high_watermark, -1)),
+                    EARLIEST | EARLIEST_LOCAL => Some((start, -1)),
+                    LATEST_TIERED => None,
+                    ..LATEST_TIERED => return Err(Code::UnsupportedVersion),
+                    _ if start >= end => None,
+                    HIGHEST_TIMESTAMP => Box::pin(lookup.find(None)).await?,
+                    _ => Box::pin(lookup.find(Some(time))).await?,
+                };
+                let epoch = if version >= 4 { topic.leader_epoch } else { -1 };
+                Ok(found.map(|(offset, time)| (signed(offset), time, epoch)))
             };
             let found = found.await;
-            let (offset, timestamp) = found.unwrap_or((-1, -1));
+            let (offset, timestamp, epoch) = found.ok().flatten().unwrap_or((-1, -1, -1));
             let result = ListOffsetsPartitionResponse::default()
                 .with_partition_index(index)
                 .with_error_code(number(&found));
-            results.push(result.with_offset(offset).with_timestamp(timestamp));
+            results.push(
+                result.with_offset(offset).with_timestamp(timestamp).with_leader_epoch(epoch),
+            );
         }
         responses.push(
             ListOffsetsTopicResponse::default()
@@ -58,28 +97,33 @@ pub(crate) async fn handle<A: Api>(
     ListOffsetsResponse::default().with_topics(responses)
 }
 
-/// The offset and its time; -1 for what there is not.
-async fn find<A: Api>(
+/// Another epoch is that of a deleted topic of the same name. It ends where this topic starts, so its consumers continue there.
+pub(crate) async fn for_leader_epoch<A: Api>(
     call: &Call<'_, A>,
-    (topic, index): (&str, i32),
-    bounds: Bounds,
-    time: i64,
-) -> Result<(i64, i64), Code> {
-    match time {
-        LATEST => Ok((signed(bounds.high_watermark), -1)),
-        EARLIEST => Ok((signed(bounds.log_start), -1)),
-        ..0 => Err(Code::UnsupportedVersion),
-        _ if bounds.log_start == bounds.high_watermark => Ok((-1, -1)),
-        _ => {
-            let at = Micros(time.saturating_mul(1000));
-            let query = OffsetQuery { queue: topic.to_owned(), partition: index.to_string(), at };
-            let results = call
-                .api
-                .offsets(call.tenant, vec![query])
-                .await
-                .map_err(|error| Failure::from(error).code)?;
-            let found = results.first().and_then(|result| result.found);
-            Ok(found.map_or((-1, -1), |(offset, created)| (signed(offset), created.0 / 1000)))
-        }
-    }
+    topics: Vec<Topic<EpochQuery>>,
+) -> OffsetForLeaderEpochResponse {
+    let is_leader = is_leader(call).await;
+    let topics = topics.into_iter().map(|Topic { name, partitions }| {
+        let topic = topic(call, &name, is_leader);
+        let partitions = partitions.into_iter().map(|query| {
+            let end = locate(call, (&name, &topic), query.index).and_then(|(topic, readable)| {
+                if topic.is_stale(query.current_epoch) {
+                    Err(Code::FencedLeaderEpoch)
+                } else if topic.is_stale(query.epoch) {
+                    Ok((query.epoch, signed(readable.bounds.log_start)))
+                } else {
+                    Ok((
+                        topic.leader_epoch.max(query.epoch),
+                        signed(readable.bounds.high_watermark),
+                    ))
+                }
+            });
+            let (epoch, offset) = end.unwrap_or((-1, -1));
+            let result = EpochEndOffset::default().with_partition(query.index);
+            result.with_error_code(number(&end)).with_leader_epoch(epoch).with_end_offset(offset)
+        });
+        let result = OffsetForLeaderTopicResult::default().with_partitions(partitions.collect());
+        result.with_topic(topic_name(name))
+    });
+    OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }

@@ -33,6 +33,12 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// A caller that may do everything.
+    pub(crate) fn unlimited(tenant: Tenant) -> Self {
+        let (permissions, denials) = (Permissions::unlimited(), AtomicU64::default());
+        Self { tenant, subject: None, permissions, denials, token: String::new() }
+    }
+
     /// Ends the connection once its token has expired, or its key is withdrawn.
     pub(crate) async fn check_token<A>(&self, server: &Server<A>) -> Result<(), Closed> {
         let Some(authenticator) = &server.security.authenticator else { return Ok(()) };
@@ -65,14 +71,7 @@ pub(crate) async fn run<A: Api>(
     writer: &mut (impl AsyncWrite + Unpin),
 ) -> Result<Caller, Closed> {
     let Some(authenticator) = &server.security.authenticator else {
-        let permissions = Permissions::unlimited();
-        return Ok(Caller {
-            tenant: Tenant::DEFAULT,
-            subject: None,
-            permissions,
-            denials: AtomicU64::default(),
-            token: String::new(),
-        });
+        return Ok(Caller::unlimited(Tenant::DEFAULT));
     };
     let (budget, time) = (&server.budgets.logins, server.options.frame_timeout);
     let limits = Limits {

@@ -1,15 +1,16 @@
-//! `Metadata` and `FindCoordinator`: both direct clients to the Raft leader.
+//! `Metadata`, which directs clients to the Raft leader.
 
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use kafka_protocol::messages::{BrokerId, FindCoordinatorResponse, MetadataResponse};
+use kafka_protocol::messages::{BrokerId, MetadataResponse};
 use queen_access::Need;
 use queen_api::Api;
-use queen_api::kafka::transaction_key;
-use queen_kafka_wire::request::Metadata;
+use queen_api::offload::offload;
+use queen_kafka_wire::request::{Metadata, TopicId};
+use uuid::Uuid;
 
 use crate::call::Call;
 use crate::error::{Closed, Code};
@@ -19,15 +20,33 @@ use crate::{Address, topics};
 /// The topics that one request creates. A client asks again for the rest.
 const CREATED_MAX: usize = 16;
 /// A cluster's own ID changes with its members, and clients expect one that does not.
-const CLUSTER_ID: &str = "queen";
-const NO_BROKER: BrokerId = BrokerId(-1);
+pub(crate) const CLUSTER_ID: &str = "queen";
+pub(crate) const NO_BROKER: BrokerId = BrokerId(-1);
+/// The partitions that one listing looks up to find those in use.
+const LOOKUPS_MAX: usize = 4 << 20;
+
+/// What a response says of a topic.
+#[derive(Clone, Copy)]
+struct Shape {
+    partitions: i32,
+    id: TopicId,
+    leader_epoch: i32,
+    has_row: bool,
+}
+
+impl Shape {
+    fn of(topic: &topics::Topic) -> Self {
+        let topics::Topic { partitions, id, leader_epoch, has_row, .. } = *topic;
+        Self { partitions, id, leader_epoch, has_row }
+    }
+}
 
 /// The voters, as Kafka brokers.
 pub(crate) struct Cluster {
     /// On the leader, only those that respond to it: a client that picks a silent one waits for its own timeout.
-    brokers: Vec<(BrokerId, Address)>,
+    pub(crate) brokers: Vec<(BrokerId, Address)>,
     pub(crate) replicas: Vec<BrokerId>,
-    leader: Option<BrokerId>,
+    pub(crate) leader: Option<BrokerId>,
 }
 
 impl Cluster {
@@ -72,16 +91,19 @@ impl Cluster {
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
     request: Metadata,
+    ids: &[TopicId],
 ) -> Result<MetadataResponse, Closed> {
     // A follower must know a topic that its leader has just created.
     let is_current = call.is_current().await;
-    let names: BTreeSet<String> = if let Some(names) = request.topics {
+    let is_listing = request.topics.is_none();
+    let mut names: BTreeSet<String> = if let Some(names) = request.topics {
         names.into_iter().collect()
     } else {
         let queues = call.api.queues(call.tenant, false).await.map_err(Closed::because)?;
         let names = queues.into_iter().map(|queue| queue.name);
         names.filter(|name| topics::is_name(name) && call.may(Need::SeeQueue(name))).collect()
     };
+    let unknown = resolve(call, ids, &mut names, is_current);
     let (mut widths, mut created) = (Vec::with_capacity(names.len()), 0);
     for name in names {
         let width = match width(call, &name) {
@@ -100,6 +122,9 @@ pub(crate) async fn handle<A: Api>(
         };
         widths.push((name, width));
     }
+    if is_listing {
+        narrow(call, &mut widths);
+    }
     let cluster = Cluster::of(call);
     let leader = cluster.leader.filter(|_| is_current);
     let partition = MetadataResponsePartition::default()
@@ -110,12 +135,14 @@ pub(crate) async fn handle<A: Api>(
     let (mut room, mut omitted) = (call.server.options.metadata_partitions_max, 0);
     let topics = widths.into_iter().map(|(name, width)| {
         let topic = MetadataResponseTopic::default().with_name(Some(topic_name(name)));
-        match width.map(|width| (width, room.checked_sub(width.unsigned_abs() as usize))) {
-            Ok((width, Some(left))) => {
+        match width.map(|it| (it, room.checked_sub(it.partitions.unsigned_abs() as usize))) {
+            Ok((shape, Some(left))) => {
                 room = left;
-                topic.with_partitions(
-                    (0..width).map(|index| partition.clone().with_partition_index(index)).collect(),
-                )
+                let partition = partition.clone().with_leader_epoch(shape.leader_epoch);
+                let numbered = |index| partition.clone().with_partition_index(index);
+                topic
+                    .with_topic_id(Uuid::from_bytes(shape.id))
+                    .with_partitions((0..shape.partitions).map(numbered).collect())
             }
             Ok((_, None)) => {
                 omitted += 1;
@@ -124,7 +151,7 @@ pub(crate) async fn handle<A: Api>(
             Err(code) => topic.with_error_code(code.code()),
         }
     });
-    let topics = topics.collect();
+    let topics = topics.chain(unknown).collect();
     if omitted > 0 {
         tracing::warn!(peer = %call.peer, omitted, "topics do not fit QUEEN_KAFKA_METADATA_MAX_PARTITIONS");
     }
@@ -141,44 +168,67 @@ pub(crate) async fn handle<A: Api>(
         .with_topics(topics))
 }
 
-fn width<A: Api>(call: &Call<'_, A>, name: &str) -> Result<i32, Code> {
+/// Adds the names of these topics to `names`, and returns the errors for the other IDs.
+fn resolve<A: Api>(
+    call: &Call<'_, A>,
+    ids: &[TopicId],
+    names: &mut BTreeSet<String>,
+    is_current: bool,
+) -> Vec<MetadataResponseTopic> {
+    let mut errors = Vec::new();
+    for (id, name) in ids.iter().zip(call.topic_names(ids)) {
+        let code = match name.filter(|name| call.has_id(name, *id)) {
+            Some(name) if call.may(Need::SeeQueue(&name)) => {
+                names.insert(name);
+                continue;
+            }
+            Some(_) => Code::TopicAuthorizationFailed,
+            None if is_current => Code::UnknownTopicId,
+            None => Code::LeaderNotAvailable,
+        };
+        let topic = MetadataResponseTopic::default().with_topic_id(Uuid::from_bytes(*id));
+        errors.push(topic.with_name(None).with_error_code(code.code()));
+    }
+    errors
+}
+
+/// If a listing does not fit, the queues that no Kafka client has used end at their last partition that has had a message.
+fn narrow<A: Api>(call: &Call<'_, A>, shapes: &mut [(String, Result<Shape, Code>)]) {
+    let options = &call.server.options;
+    let widths = shapes.iter().flat_map(|(_, shape)| shape).map(|it| it.partitions.unsigned_abs());
+    let total: usize = widths.map(|width| width as usize).sum();
+    if total <= options.metadata_partitions_max {
+        return;
+    }
+    let numbers: Vec<_> = (0..options.default_partitions).collect();
+    let unused = shapes.iter_mut().filter_map(|(name, shape)| {
+        Some((name, shape.as_mut().ok().filter(|shape| !shape.has_row)?))
+    });
+    offload(total, || {
+        for (name, shape) in unused.take(LOOKUPS_MAX / numbers.len().max(1)) {
+            let bounds = call.api.numbered_bounds(call.tenant, name, &numbers);
+            let last = numbers.iter().zip(bounds).rfind(|(_, bounds)| bounds.high_watermark > 0);
+            shape.partitions = last.map_or(1, |(number, _)| number + 1);
+        }
+    });
+}
+
+fn width<A: Api>(call: &Call<'_, A>, name: &str) -> Result<Shape, Code> {
     call.require(Need::SeeQueue(name), Code::TopicAuthorizationFailed)?;
     if !topics::is_name(name) {
         return Err(Code::InvalidTopicException);
     }
-    call.topic(name).map(|topic| topic.partitions).map_err(|failure| match failure.code {
+    call.topic(name).map(|topic| Shape::of(&topic)).map_err(|failure| match failure.code {
         Code::UnknownTopicOrPartition => failure.code,
         _ => Code::LeaderNotAvailable,
     })
 }
 
 /// A follower cannot write. It describes the topic as it will be, and the leader creates it with the first produce request.
-async fn create<A: Api>(call: &Call<'_, A>, name: &str) -> Result<i32, Code> {
-    let Ok(lead) = call.lead().await else { return Ok(call.server.options.default_partitions) };
-    let topic = call.auto_create(&lead, name).await;
-    topic.map(|topic| topic.partitions).map_err(|_| Code::LeaderNotAvailable)
-}
-
-pub(crate) fn find_coordinator<A: Api>(
-    call: &Call<'_, A>,
-    key: &str,
-    key_type: i8,
-) -> FindCoordinatorResponse {
-    let allowed = match key_type {
-        0 => call.require(Need::SeeGroup(key), Code::GroupAuthorizationFailed),
-        1 => call.require(
-            Need::WriteKafkaRow(&transaction_key(key)),
-            Code::TransactionalIdAuthorizationFailed,
-        ),
-        _ => Err(Code::InvalidRequest),
+async fn create<A: Api>(call: &Call<'_, A>, name: &str) -> Result<Shape, Code> {
+    let Ok(lead) = call.lead().await else {
+        return Ok(Shape::of(&topics::Topic::new(call.server.options.default_partitions)));
     };
-    let Cluster { brokers, leader, .. } = Cluster::of(call);
-    let found = brokers.into_iter().find(|(id, _)| Some(*id) == leader);
-    let response = FindCoordinatorResponse::default().with_error_message(None);
-    match allowed.and(found.ok_or(Code::CoordinatorNotAvailable)) {
-        Ok((id, Address { host, port })) => {
-            response.with_node_id(id).with_host(text(host)).with_port(port.into())
-        }
-        Err(code) => response.with_error_code(code.code()).with_node_id(NO_BROKER).with_port(-1),
-    }
+    let topic = call.auto_create(&lead, name).await;
+    topic.map(|topic| Shape::of(&topic)).map_err(|_| Code::LeaderNotAvailable)
 }

@@ -1,6 +1,7 @@
 //! `Produce`: the requests that wait on a connection become one push.
 
 use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
 
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
@@ -19,6 +20,7 @@ use crate::error::{Closed, Code, Failure};
 use crate::lead::{Lead, StreamKey};
 use crate::records::Records;
 use crate::response::{Response, message, signed, topic_name};
+use crate::topic_configs::{AFTER_MAX, BEFORE_MAX, DIFFERENCE_MAX, MESSAGE_BYTES};
 use crate::transactions::{self, Destination};
 use crate::{rows, stage, topics};
 
@@ -54,6 +56,12 @@ struct Part {
     records: Result<Records, Failure>,
 }
 
+/// The time of a write, and the topics whose records get it as their timestamp.
+struct AppendTime {
+    millis: i64,
+    topics: BTreeSet<String>,
+}
+
 /// The base offset, which is -1 in a transaction that is staged.
 type Outcome = Result<i64, Failure>;
 
@@ -66,7 +74,10 @@ pub(crate) async fn handle<A: Api>(
     while !pending.is_empty() {
         let (decoded, _share) = decode_some(call, pending).await;
         let mut must_close = false;
-        for outcomes in store(call, pending.iter().zip(decoded)).await {
+        let millis =
+            UNIX_EPOCH.elapsed().map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(0));
+        let mut time = AppendTime { millis, topics: BTreeSet::new() };
+        for outcomes in store(call, pending.iter().zip(decoded), &mut time).await {
             let Some(request) = pending.split_off_first() else { break };
             let mut failures = request
                 .partitions()
@@ -86,7 +97,7 @@ pub(crate) async fn handle<A: Api>(
             if is_answered {
                 responses.append(Response::new(
                     &request.header,
-                    &response(request, outcomes),
+                    &response(request, outcomes, &time),
                     &call.server.budgets.responses,
                 )?);
             }
@@ -188,18 +199,25 @@ struct Accepted {
 async fn store<A: Api>(
     call: &Call<'_, A>,
     requests: impl Iterator<Item = (&Pending, Vec<Part>)>,
+    time: &mut AppendTime,
 ) -> Vec<Vec<Outcome>> {
     let (lead, mut all, mut accepted) = (call.lead().await, Vec::new(), Vec::new());
     for (pending, parts) in requests {
         let mut outcomes = Vec::with_capacity(parts.len());
-        for Part { stream, records } in parts {
+        for (Part { stream, records }, (.., batch)) in parts.into_iter().zip(pending.partitions()) {
             let outcome = async {
                 let lead = lead.as_ref().map_err(Failure::clone)?;
+                let records = match records {
+                    Ok(records) => {
+                        let topic = check_topic(call, lead, &records).await?;
+                        apply_configs(&topic, records, batch.len(), time)
+                    }
+                    invalid => invalid,
+                };
                 if let (Err(_), Some((key, sequence))) = (&records, &stream) {
                     lead.sequences.lock().announce(key, *sequence)?;
                 }
                 let records = records?;
-                check_topic(call, lead, &records).await?;
                 let mut transaction = None;
                 if let (Some(id), Some(stream)) = (&pending.request.transactional_id, stream) {
                     match transactions::destination(call, lead, id, stream.1).await? {
@@ -254,7 +272,7 @@ async fn check_topic<A: Api>(
     call: &Call<'_, A>,
     lead: &Lead<A>,
     records: &Records,
-) -> Result<(), Failure> {
+) -> Result<topics::Topic, Failure> {
     let topic = call.topic_to_produce(lead, &records.topic, records.sequence.is_some()).await?;
     // A produce response has no place for a warning.
     if let Some(gap) = call.api.encryption_gap(call.tenant, &records.topic)
@@ -262,7 +280,43 @@ async fn check_topic<A: Api>(
     {
         tracing::warn!(peer = %call.peer, "Kafka topic {:?} {gap}", records.topic);
     }
-    Ok(topic.check_partition(records.index)?)
+    topic.check_partition(records.index)?;
+    Ok(topic)
+}
+
+/// Checks the records of a batch of `size` bytes against their topic's configs, and sets their time if the topic asks for that.
+fn apply_configs(
+    topic: &topics::Topic,
+    mut records: Records,
+    size: usize,
+    time: &mut AppendTime,
+) -> Result<Records, Failure> {
+    if let Some(limit) = topic.limit(MESSAGE_BYTES).filter(|limit| signed(size as u64) > *limit) {
+        let reason = format_args!("the batch has {size} bytes, and {MESSAGE_BYTES} is {limit}");
+        return Err(Failure::new(Code::MessageTooLarge, reason));
+    }
+    if topic.cleanup.compaction && records.envelopes.has_null_key() {
+        return Err(Failure::new(Code::InvalidRecord, "a record of a compacted topic needs a key"));
+    }
+    if topic.has_append_time() {
+        let stamped = offload(records.envelopes.size(), || records.envelopes.stamped(time.millis));
+        records.envelopes = stamped.map_err(failure)?;
+        time.topics.insert(records.topic.clone());
+    } else if let Some((lowest, highest)) = records.envelopes.timestamps() {
+        let (before, after) =
+            (time.millis.saturating_sub(lowest), highest.saturating_sub(time.millis));
+        for (name, distance) in
+            [(BEFORE_MAX, before), (AFTER_MAX, after), (DIFFERENCE_MAX, before.max(after))]
+        {
+            if let Some(limit) = topic.limit(name).filter(|limit| distance > *limit) {
+                let reason = format_args!(
+                    "a timestamp is {distance} ms from the broker's time, and {name} is {limit}"
+                );
+                return Err(Failure::new(Code::InvalidTimestamp, reason));
+            }
+        }
+    }
+    Ok(records)
 }
 
 /// Tells the producer's sequence numbers what became of a batch that they had accepted.
@@ -355,11 +409,13 @@ async fn push<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome>
     accepted.iter().map(outcome).collect()
 }
 
-fn response(pending: &Pending, outcomes: Vec<Outcome>) -> ProduceResponse {
+fn response(pending: &Pending, outcomes: Vec<Outcome>, time: &AppendTime) -> ProduceResponse {
     let mut outcomes = outcomes.into_iter();
     let topics = pending.request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut outcomes).map(|((index, _), outcome)| {
+            let is_stamped = outcome.is_ok() && time.topics.contains(&topic.name);
             PartitionProduceResponse::default()
+                .with_log_append_time_ms(if is_stamped { time.millis } else { -1 })
                 .with_index(*index)
                 .with_error_message(message(&outcome))
                 .with_error_code(outcome.as_ref().err().map_or(0, |failure| failure.code.code()))

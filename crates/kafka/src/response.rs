@@ -21,6 +21,13 @@ fn unencodable(header: &Header, error: impl std::fmt::Display) -> Closed {
     Closed::because(format_args!("cannot encode a {} response: {error}", header.api.name))
 }
 
+fn reserve(budget: &Budget, size: usize) -> Result<Share, Closed> {
+    let share = if size > FREE_BYTES { budget.try_take(size) } else { Some(Share::default()) };
+    share.ok_or_else(|| {
+        Closed::because("responses that clients have not read fill QUEEN_KAFKA_INFLIGHT_BYTES")
+    })
+}
+
 impl Response {
     /// Encodes a response within `budget`.
     pub(crate) fn new(
@@ -29,11 +36,15 @@ impl Response {
         budget: &Budget,
     ) -> Result<Self, Closed> {
         let size = body.compute_size(header.version).map_err(|error| unencodable(header, error))?;
-        let share = if size > FREE_BYTES { budget.try_take(size) } else { Some(Share::default()) };
-        let full = || {
-            Closed::because("responses that clients have not read fill QUEEN_KAFKA_INFLIGHT_BYTES")
-        };
-        Self::within(header, body, share.ok_or_else(full)?)
+        Self::within(header, body, reserve(budget, size)?)
+    }
+
+    /// A response that is already encoded, in a version without tagged fields.
+    pub(crate) fn encoded(header: &Header, body: &[u8], budget: &Budget) -> Result<Self, Closed> {
+        let length = i32::try_from(4 + body.len()).map_err(|error| unencodable(header, error))?;
+        let (start, share) =
+            ([length, header.correlation_id].map(i32::to_be_bytes), reserve(budget, body.len())?);
+        Ok(Self { bytes: [start.as_flattened(), body].concat(), share })
     }
 
     /// Encodes a response whose memory is already reserved.

@@ -11,7 +11,7 @@ use queen_api::{Api, CallError};
 use queen_record::ids::Tenant;
 use queen_tls::Handshake;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -21,7 +21,9 @@ use crate::connection::{self, Stream};
 use crate::error::Closed;
 use crate::lead::Leads;
 use crate::metrics::Metrics;
-use crate::{Options, Security};
+use crate::time_index::TimeIndexes;
+use crate::topics::Names;
+use crate::{Options, Security, forward};
 
 /// How long a stop waits for the requests in progress.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -30,6 +32,11 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const LOGIN_BYTES: usize = 16 << 20;
 /// The open transactions of a node.
 const STAGED_BYTES: usize = 256 << 20;
+/// The requests from followers that wait, and those that are handled at once.
+const FORWARDED_MAX: usize = 256;
+
+/// A request from a follower's listener, and the place for its response.
+type Forwarded = (Vec<u8>, oneshot::Sender<Vec<u8>>);
 
 /// Finds the Raft group that serves a tenant, and its broker.
 pub type Brokers<A> = Box<dyn Fn(Tenant) -> Result<(usize, Arc<A>), CallError> + Send + Sync>;
@@ -43,6 +50,9 @@ pub struct Server<A> {
     pub(crate) budgets: Budgets,
     pub(crate) metrics: Metrics,
     pub(crate) stopping: watch::Sender<bool>,
+    pub(crate) topic_names: Names,
+    pub(crate) time_indexes: TimeIndexes,
+    forwarded: Option<mpsc::Receiver<Forwarded>>,
     plain_text_warned: Mutex<Option<Instant>>,
 }
 
@@ -92,8 +102,18 @@ impl<A: Api> Server<A> {
             budgets,
             metrics,
             stopping: watch::Sender::new(false),
+            topic_names: Names::default(),
+            time_indexes: TimeIndexes::default(),
+            forwarded: None,
             plain_text_warned: Mutex::default(),
         }
+    }
+
+    /// Where this node's brokers put the requests that other nodes send with [`Api::forward_kafka`].
+    pub fn accept_forwarded(&mut self) -> mpsc::Sender<Forwarded> {
+        let (sender, receiver) = mpsc::channel(FORWARDED_MAX);
+        self.forwarded = Some(receiver);
+        sender
     }
 
     /// True at most once a minute.
@@ -107,7 +127,9 @@ impl<A: Api> Server<A> {
     }
 
     /// Serves until `shutdown` completes, and then finishes the requests in progress.
-    pub async fn serve(self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
+    pub async fn serve(mut self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
+        let mut forwarded = self.forwarded.take().unwrap_or_else(|| mpsc::channel(1).1);
+        let mut responses = JoinSet::new();
         let (server, mut connections, mut shutdown) =
             (Arc::new(self), JoinSet::new(), pin!(shutdown));
         loop {
@@ -116,6 +138,10 @@ impl<A: Api> Server<A> {
                 () = &mut shutdown => break,
                 // The panic hook has logged a panic, which ends only its connection.
                 Some(_) = connections.join_next() => {}
+                Some(_) = responses.join_next() => {}
+                Some((request, reply)) = forwarded.recv(), if responses.len() < FORWARDED_MAX => {
+                    responses.spawn(forward::respond(server.clone(), request, reply));
+                }
                 accepted = listener.accept() => match accepted {
                     Ok((_, peer)) if connections.len() >= server.options.connections_max => {
                         server.report(peer, Closed::because("QUEEN_KAFKA_MAX_CONNECTIONS is reached"));
@@ -129,9 +155,12 @@ impl<A: Api> Server<A> {
             }
             server.metrics.connections.set(u32::try_from(connections.len()).unwrap_or(u32::MAX));
         }
-        drop(listener);
+        drop((listener, forwarded));
         server.stopping.send_replace(true);
-        let finished = async { while connections.join_next().await.is_some() {} };
+        let finished = async {
+            while connections.join_next().await.is_some() {}
+            while responses.join_next().await.is_some() {}
+        };
         if timeout(STOP_GRACE, finished).await.is_err() {
             warn!("closing Kafka connections whose requests have not finished");
         }

@@ -8,18 +8,23 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{
     CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse,
 };
+use kafka_protocol::protocol::StrBytes;
 use queen_access::Need;
 use queen_api::Api;
 use queen_api::kafka::topic_key;
-use queen_kafka_wire::request::{CreatePartitions, CreateTopics, NewTopic};
+use queen_kafka_wire::request::{CreatePartitions, CreateTopics, NewTopic, TopicId};
+use uuid::Uuid;
 
 use crate::call::Call;
-use crate::configs::Retention;
 use crate::error::{Code, Failure};
 use crate::metadata::Cluster;
 use crate::response::{message, text, topic_name};
 use crate::rows;
+use crate::topic_configs::{self, Config, FROM_DEFAULT};
 use crate::topics::{self, Topic};
+
+/// The topics of one `CreateTopics` response whose configs include the defaults.
+const DESCRIBED_MAX: usize = 256;
 
 /// The `error_code` field of a request to the controller.
 pub(crate) fn code<T>(result: &Result<T, Failure>) -> i16 {
@@ -31,10 +36,10 @@ pub(crate) async fn create<A: Api>(
     request: CreateTopics,
     version: i16,
 ) -> CreateTopicsResponse {
-    let replicas = i16::try_from(Cluster::of(call).replicas.len()).unwrap_or(i16::MAX);
+    let voters = Cluster::of(call).replicas.len();
     let mut results = Vec::with_capacity(request.topics.len());
     for new in request.topics {
-        let created = create_one(call, &new, request.validate_only).await;
+        let created = create_one(call, &new, voters, request.validate_only).await;
         if !request.validate_only {
             call.audit("CreateTopics", &new.name, &created);
         }
@@ -42,15 +47,18 @@ pub(crate) async fn create<A: Api>(
             .with_error_code(code(&created))
             .with_error_message(message(&created));
         let mut result = result.with_name(topic_name(new.name));
-        if let (Ok((partitions, retention)), 5..) = (created, version) {
-            let configs = retention.configs().map(|config| {
-                let described = CreatableTopicConfigs::default().with_name(text(config.name));
-                described.with_value(Some(text(config.value))).with_config_source(config.source)
+        if let (Ok((topic, mut configs)), 5..) = (created, version) {
+            configs.retain(|config| results.len() < DESCRIBED_MAX || config.source != FROM_DEFAULT);
+            let configs = configs.iter().map(|config| {
+                let name = StrBytes::from_static_str(config.name);
+                let described = CreatableTopicConfigs::default().with_name(name);
+                described.with_value(Some(text(&*config.value))).with_config_source(config.source)
             });
             result = result
-                .with_num_partitions(partitions)
-                .with_replication_factor(replicas)
-                .with_configs(Some(configs.into()));
+                .with_topic_id(Uuid::from_bytes(topic.id))
+                .with_num_partitions(topic.partitions)
+                .with_replication_factor(i16::try_from(voters).unwrap_or(i16::MAX))
+                .with_configs(Some(configs.collect()));
         }
         results.push(result);
     }
@@ -60,8 +68,9 @@ pub(crate) async fn create<A: Api>(
 async fn create_one<A: Api>(
     call: &Call<'_, A>,
     new: &NewTopic,
+    voters: usize,
     validate_only: bool,
-) -> Result<(i32, Retention), Failure> {
+) -> Result<(Topic, Vec<Config>), Failure> {
     call.require(Need::ConfigureQueue(&new.name), Code::TopicAuthorizationFailed)?;
     topics::check_new_name(&new.name)?;
     let mut assigned = new.assigned.clone();
@@ -84,8 +93,7 @@ async fn create_one<A: Api>(
             "the replication factor must be positive, or -1",
         ));
     }
-    let mut topic = Topic::new(partitions);
-    let retention = Retention::of(&topic).changed(&new.name, &new.configs)?;
+    let changes = topic_configs::check(&new.configs, voters)?;
     let lead = call.lead().await?;
     let _changing = lead.topics.lock().await;
     if call.api.queue_options(call.tenant, &new.name).is_some() {
@@ -94,28 +102,55 @@ async fn create_one<A: Api>(
             format_args!("Topic '{}' already exists.", new.name),
         ));
     }
+    // A single node raises its version with its first write.
+    let health = call.api.health();
+    let least = if health.is_clustered { 0 } else { queen_model::EXTENSION_VERSION };
+    let mut topic =
+        Topic { cluster_version: health.catalogue.max(least), ..Topic::new(partitions) };
+    let (patch, configs) = topic.configure((&changes, true), call.dedup_patch())?;
     if !validate_only {
-        let patch = retention.apply(&mut topic, call.dedup_patch());
         call.save_topic(&new.name, &topic, Some(patch)).await?;
+        topic = call.topic(&new.name)?;
     }
-    Ok((partitions, retention))
+    Ok((topic, topic_configs::describe(configs, voters)))
 }
 
-pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, names: Vec<String>) -> DeleteTopicsResponse {
-    let mut results = Vec::with_capacity(names.len());
-    for name in names {
-        let deleted = delete_one(call, &name).await;
-        call.audit("DeleteTopics", &name, &deleted);
-        let result = DeletableTopicResult::default().with_name(Some(topic_name(name)));
+pub(crate) async fn delete<A: Api>(
+    call: &Call<'_, A>,
+    names: Vec<String>,
+    ids: &[TopicId],
+) -> DeleteTopicsResponse {
+    // A follower may not know an ID yet.
+    let unknown =
+        if call.is_leader().await { Code::UnknownTopicId } else { Code::NotLeaderOrFollower };
+    let by_id = call.topic_names(ids).into_iter().zip(ids.iter().copied().map(Some));
+    let mut results = Vec::with_capacity(names.len() + ids.len());
+    for (name, id) in names.into_iter().map(|name| (Some(name), None)).chain(by_id) {
+        let mut deleted = Err(unknown.into());
+        if let Some(name) = &name {
+            deleted = delete_one(call, name, id).await;
+            call.audit("DeleteTopics", name, &deleted);
+        }
+        let name = name.filter(|_| id.is_none() || deleted.is_ok());
+        let result = DeletableTopicResult::default()
+            .with_name(name.map(topic_name))
+            .with_topic_id(Uuid::from_bytes(id.unwrap_or_default()));
         results.push(result.with_error_code(code(&deleted)).with_error_message(message(&deleted)));
     }
     DeleteTopicsResponse::default().with_responses(results)
 }
 
-async fn delete_one<A: Api>(call: &Call<'_, A>, name: &str) -> Result<(), Failure> {
+async fn delete_one<A: Api>(
+    call: &Call<'_, A>,
+    name: &str,
+    id: Option<TopicId>,
+) -> Result<(), Failure> {
     call.require(Need::DeleteQueue(name), Code::TopicAuthorizationFailed)?;
     let lead = call.lead().await?;
     let _changing = lead.topics.lock().await;
+    if id.is_some_and(|id| !call.has_id(name, id)) {
+        return Err(Code::UnknownTopicId.into());
+    }
     let timeout = call.server.options.write_timeout;
     if !topics::is_name(name)
         || !call.api.delete_queue(call.tenant, name.to_owned(), timeout).await?

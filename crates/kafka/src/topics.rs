@@ -1,11 +1,15 @@
 //! Topics: a queue, and a row with its number of partitions.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
+use parking_lot::Mutex;
 use queen_access::Need;
 use queen_api::kafka::topic_key;
 use queen_api::{Api, Expiry, QueueChange};
-use queen_model::{OptionChanges, QueueOptions};
+use queen_kafka_wire::request::TopicId;
+use queen_model::{CleanupOptions, EXTENSION_VERSION, OptionChanges, QueueOptions};
+use queen_record::ids::{Micros, Tenant, Uuid};
 use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
@@ -17,6 +21,13 @@ const NAME_BYTES_MAX: usize = 249;
 /// The partitions that a client may ask for.
 const DECLARED_PARTITIONS_MAX: i32 = 10_000;
 pub(crate) const DEFAULT_POLICY: &str = "delete";
+/// Kafka's own topics. Tools that find one of them expect Kafka's records in it.
+const RESERVED: [&str; 4] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"];
+const NAMES_CACHED_MAX: usize = 65_536;
+
+/// The names of the topics that were last asked for by ID. A name may since have gone to another topic.
+pub(crate) type Names = Mutex<BTreeMap<(Tenant, TopicId), String>>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -24,6 +35,8 @@ struct Row {
     partitions: NonZeroU32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cleanup_policy: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    configs: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug)]
@@ -31,20 +44,49 @@ pub(crate) struct Topic {
     pub(crate) partitions: i32,
     pub(crate) cleanup_policy: String,
     pub(crate) options: QueueOptions,
+    pub(crate) cleanup: CleanupOptions,
+    /// As they were given.
+    pub(crate) configs: BTreeMap<String, String>,
+    /// The queue's ID.
+    pub(crate) id: TopicId,
+    /// Of every partition; -1 below cluster version 8.
+    pub(crate) leader_epoch: i32,
+    pub(crate) cluster_version: u32,
     /// False for a queue that no Kafka client has written to or committed in.
-    has_row: bool,
+    pub(crate) has_row: bool,
 }
 
 impl Topic {
     /// A topic that is about to be created.
     pub(crate) fn new(partitions: i32) -> Self {
         let (cleanup_policy, options) = (DEFAULT_POLICY.to_owned(), QueueOptions::configured());
-        Self { partitions, cleanup_policy, options, has_row: false }
+        Self {
+            partitions,
+            cleanup_policy,
+            options,
+            cleanup: queen_model::RetryOptions::default().cleanup,
+            configs: BTreeMap::new(),
+            id: TopicId::default(),
+            leader_epoch: -1,
+            cluster_version: 0,
+            has_row: false,
+        }
+    }
+
+    /// Whether a leader epoch from a client is that of an earlier topic of this name.
+    pub(crate) fn is_stale(&self, leader_epoch: i32) -> bool {
+        leader_epoch >= 0 && self.leader_epoch >= 0 && leader_epoch != self.leader_epoch
     }
 
     pub(crate) fn check_partition(&self, index: i32) -> Result<(), Code> {
         (0..self.partitions).contains(&index).then_some(()).ok_or(Code::UnknownTopicOrPartition)
     }
+}
+
+/// Raft never takes back what a consumer has read, so a leader change needs no new epoch. A topic that is created again does:
+/// consumers keep their position when only the topic ID changes. The epoch is the creation time in tenths of a second.
+fn leader_epoch(created: Micros) -> i32 {
+    i32::try_from((created.0 / 100_000) & i64::from(i32::MAX)).unwrap_or(0)
 }
 
 /// Queues with other names are hidden.
@@ -57,11 +99,14 @@ pub(crate) fn is_name(name: &str) -> bool {
 }
 
 pub(crate) fn check_new_name(name: &str) -> Result<(), Failure> {
-    let rule =
-        "a topic name has 1 to 249 letters, digits, '.', '_' or '-', and does not start with '__'";
-    (is_name(name) && !name.starts_with("__"))
-        .then_some(())
-        .ok_or_else(|| Failure::new(Code::InvalidTopicException, rule))
+    let rule = if RESERVED.contains(&name) {
+        "this name is reserved for one of Kafka's internal topics"
+    } else if is_name(name) {
+        return Ok(());
+    } else {
+        "a topic name has 1 to 249 letters, digits, '.', '_' or '-'"
+    };
+    Err(Failure::new(Code::InvalidTopicException, rule))
 }
 
 pub(crate) fn check_partitions(count: i32) -> Result<i32, Failure> {
@@ -77,17 +122,60 @@ pub(crate) fn check_partitions(count: i32) -> Result<i32, Failure> {
 impl<A: Api> Call<'_, A> {
     /// A topic in this node's state.
     pub(crate) fn topic(&self, name: &str) -> Result<Topic, Failure> {
-        let options = is_name(name).then(|| self.api.queue_options(self.tenant, name)).flatten();
-        let options = options.ok_or(Code::UnknownTopicOrPartition)?;
-        let Some((row, _)) = self.rows().get::<Row>(&topic_key(name))? else {
-            return Ok(Topic { options, ..Topic::new(self.server.options.default_partitions) });
+        let queue = is_name(name).then(|| self.api.queue_definition(self.tenant, name)).flatten();
+        let queue = queue.ok_or(Code::UnknownTopicOrPartition)?;
+        let row = self.rows().get::<Row>(&topic_key(name))?.map(|(row, _)| row);
+        let has_row = row.is_some();
+        let (partitions, policy, configs) = match row {
+            Some(Row { partitions, cleanup_policy, configs }) => {
+                (i32::try_from(partitions.get()).unwrap_or(i32::MAX), cleanup_policy, configs)
+            }
+            None => (self.server.options.default_partitions, None, BTreeMap::new()),
         };
+        let has_epoch = queue.cluster_version >= EXTENSION_VERSION;
         Ok(Topic {
-            partitions: i32::try_from(row.partitions.get()).unwrap_or(i32::MAX),
-            cleanup_policy: row.cleanup_policy.unwrap_or_else(|| DEFAULT_POLICY.to_owned()),
-            options,
-            has_row: true,
+            partitions,
+            cleanup_policy: policy.unwrap_or_else(|| DEFAULT_POLICY.to_owned()),
+            options: queue.options,
+            cleanup: queue.retry.cleanup,
+            configs,
+            id: queue.id.0,
+            leader_epoch: if has_epoch { leader_epoch(queue.created) } else { -1 },
+            cluster_version: queue.cluster_version,
+            has_row,
         })
+    }
+
+    /// The name that each of these topics has or had. The caller must compare the ID of the topic that has the name now.
+    pub(crate) fn topic_names(&self, ids: &[TopicId]) -> Vec<Option<String>> {
+        if ids.is_empty() {
+            return Vec::new();
+        }
+        let cache = &self.server.topic_names;
+        let mut names: Vec<_> = {
+            let cache = cache.lock();
+            ids.iter().map(|id| cache.get(&(self.tenant, *id)).cloned()).collect()
+        };
+        let missing = ids.iter().zip(&names).filter(|(_, name)| name.is_none());
+        let missing: BTreeSet<_> = missing.map(|(id, _)| Uuid(*id)).collect();
+        if !missing.is_empty() {
+            let mut found = self.api.queue_names(self.tenant, &missing);
+            found.retain(|_, name| is_name(name));
+            for (id, name) in ids.iter().zip(&mut names).filter(|(_, name)| name.is_none()) {
+                *name = found.get(&Uuid(*id)).cloned();
+            }
+            let mut cache = cache.lock();
+            if cache.len() + found.len() > NAMES_CACHED_MAX {
+                cache.clear();
+            }
+            cache.extend(found.into_iter().map(|(id, name)| ((self.tenant, id.0), name)));
+        }
+        names
+    }
+
+    /// Whether the topic of this name has this ID.
+    pub(crate) fn has_id(&self, name: &str, id: TopicId) -> bool {
+        self.api.queue_definition(self.tenant, name).is_some_and(|queue| queue.id.0 == id)
     }
 
     /// Writes a topic's row and then changes or creates its queue, so that a queue never appears with the wrong width. The
@@ -102,8 +190,8 @@ impl<A: Api> Call<'_, A> {
             NonZeroU32::new(topic.partitions.unsigned_abs()).ok_or(Code::InvalidPartitions)?;
         let cleanup_policy =
             Some(topic.cleanup_policy.clone()).filter(|policy| policy != DEFAULT_POLICY);
-        let row =
-            rows::put(topic_key(name), &Row { partitions, cleanup_policy }, Expiry::Never, None)?;
+        let row = Row { partitions, cleanup_policy, configs: topic.configs.clone() };
+        let row = rows::put(topic_key(name), &row, Expiry::Never, None)?;
         self.rows().write(vec![row]).await?;
         if let Some(patch) = patch {
             let timeout = self.server.options.write_timeout;

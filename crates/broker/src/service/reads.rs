@@ -240,8 +240,55 @@ impl Reads for Broker {
             .is_some_and(queen_state::Group::is_consumer)
     }
 
+    fn subscribed_at(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        group: &str,
+    ) -> Option<queen_record::ids::Micros> {
+        let state = self.shared.state.read();
+        Some(state.queue(tenant, queue)?.group(group)?.subscription.as_ref()?.registered)
+    }
+
+    fn numbered_bounds_since(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        numbers: &[i32],
+        time: queen_record::ids::Micros,
+    ) -> Vec<Option<queen_api::Bounds>> {
+        let since = |number: &i32| {
+            let state = self.shared.state.read();
+            let id = state.partition_named(state.queue(tenant, queue)?, &number.to_string());
+            let Some(row) = id.and_then(|id| state.partition(id)) else {
+                return Some(queen_api::Bounds::default());
+            };
+            let (log_start, high_watermark) = (row.log_start().0, row.next_offset().0);
+            (log_start == high_watermark || row.is_all_since(time))
+                .then_some(queen_api::Bounds { log_start, high_watermark })
+        };
+        numbers.iter().map(since).collect()
+    }
+
+    fn is_standby_cluster(&self) -> bool {
+        self.shared.lifecycle.is_standby()
+    }
+
     fn queue_options(&self, tenant: Tenant, queue: &str) -> Option<queen_model::QueueOptions> {
         self.shared.state.read().queue(tenant, queue).map(|queue| queue.options.clone())
+    }
+
+    fn queue_definition(&self, tenant: Tenant, queue: &str) -> Option<queen_api::QueueDefinition> {
+        let state = self.shared.state.read();
+        let queue = state.queue(tenant, queue)?;
+        let (identity, options) = ((queue.id, queue.created), queue.options.clone());
+        Some(queen_api::QueueDefinition::new(identity, options, queue.retry, state.catalogue()))
+    }
+
+    fn queue_names(&self, tenant: Tenant, ids: &BTreeSet<Uuid>) -> BTreeMap<Uuid, String> {
+        let state = self.shared.state.read();
+        let queues = state.queues(tenant).filter(|queue| ids.contains(&queue.id));
+        queues.map(|queue| (queue.id, queue.name.to_string())).collect()
     }
 
     fn numbered_bounds(

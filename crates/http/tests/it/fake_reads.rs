@@ -297,6 +297,9 @@ impl Reads for Fake {
         [] partition_names(Tenant, PartitionId) -> Option<(String, String)> = None;
         [] is_consumer(Tenant, &str, &str) -> bool = true;
         [] queue_options(Tenant, &str) -> Option<QueueOptions> = None;
+        [] queue_definition(Tenant, &str) -> Option<queen_api::QueueDefinition> = None;
+        [] queue_names(Tenant, &std::collections::BTreeSet<queen_record::ids::Uuid>)
+            -> std::collections::BTreeMap<queen_record::ids::Uuid, String> = std::collections::BTreeMap::new();
         [] kafka_row(Tenant, &str) -> Option<KvRead> = None;
         [] query_source(Tenant, &str) -> Option<String> = None;
         [] query_source_by_id(Tenant, queen_record::ids::Uuid) -> Option<String> = None;

@@ -6,7 +6,7 @@ use crate::reader::{Malformed, Read, Reader};
 /// The most topics, groups or resources in one of these requests. Each has a much larger response, or is a write of its own.
 const NAMES_MAX: usize = 10_000;
 
-fn limited<T>(items: Vec<T>) -> Read<Vec<T>> {
+pub(super) fn limited<T>(items: Vec<T>) -> Read<Vec<T>> {
     if items.len() > NAMES_MAX { Err(Malformed::TooManyItems(NAMES_MAX)) } else { Ok(items) }
 }
 
@@ -23,11 +23,22 @@ pub(super) fn delete_groups(from: &mut Reader) -> Read<Incoming> {
 }
 
 pub(super) fn list_groups(from: &mut Reader) -> Read<Incoming> {
-    Ok(Incoming::ListGroups { states: from.since(4, names)?.unwrap_or_default() })
+    let states = from.since(4, names)?.unwrap_or_default();
+    Ok(Incoming::ListGroups { states, types: from.since(5, names)?.unwrap_or_default() })
 }
 
 pub(super) fn delete_topics(from: &mut Reader) -> Read<Incoming> {
-    names(from).map(Incoming::DeleteTopics)
+    if from.version < 6 {
+        return Ok(Incoming::DeleteTopics(names(from)?, Vec::new()));
+    }
+    let topics = limited(from.structs(|from| Ok((from.nullable_string()?, from.uuid()?)))?)?;
+    let (names, ids) = super::data::names_and_ids(topics);
+    Ok(Incoming::DeleteTopics(names, ids))
+}
+
+pub(super) fn describe_cluster(from: &mut Reader) -> Read<Incoming> {
+    let _include_operations = from.bool()?;
+    Ok(Incoming::DescribeCluster { endpoint_type: from.since(1, Reader::i8)?.unwrap_or(1) })
 }
 
 #[derive(Debug)]
@@ -55,10 +66,11 @@ pub struct ConfigChange {
     pub value: Option<String>,
 }
 
+fn config(from: &mut Reader) -> Read<ConfigChange> {
+    Ok(ConfigChange { name: from.string()?, operation: 0, value: from.nullable_string()? })
+}
+
 pub(super) fn create_topics(from: &mut Reader) -> Read<Incoming> {
-    let config = |from: &mut Reader| {
-        Ok(ConfigChange { name: from.string()?, operation: 0, value: from.nullable_string()? })
-    };
     let topics = limited(from.structs(|from| {
         Ok(NewTopic {
             name: from.string()?,
@@ -69,7 +81,8 @@ pub(super) fn create_topics(from: &mut Reader) -> Read<Incoming> {
         })
     })?)?;
     let _timeout = from.i32()?;
-    Ok(Incoming::CreateTopics(CreateTopics { topics, validate_only: from.bool()? }))
+    let validate_only = from.since(1, Reader::bool)?.unwrap_or(false);
+    Ok(Incoming::CreateTopics(CreateTopics { topics, validate_only }))
 }
 
 #[derive(Debug)]
@@ -122,4 +135,9 @@ pub(super) fn alter_configs(from: &mut Reader) -> Read<Incoming> {
     };
     let resources = limited(from.structs(|from| Ok((resource(from)?, from.structs(change)?)))?)?;
     Ok(Incoming::AlterConfigs(AlterConfigs { resources, validate_only: from.bool()? }))
+}
+
+pub(super) fn replace_configs(from: &mut Reader) -> Read<Incoming> {
+    let resources = limited(from.structs(|from| Ok((resource(from)?, from.structs(config)?)))?)?;
+    Ok(Incoming::ReplaceConfigs(AlterConfigs { resources, validate_only: from.bool()? }))
 }

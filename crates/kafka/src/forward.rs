@@ -1,0 +1,68 @@
+//! Config changes that a follower sends to its leader. Clients send them to any broker, and do not follow a redirect.
+//!
+//! The follower checks the caller's permissions and writes the audit line. The leader trusts it, as it does with a push.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use queen_api::Api;
+use queen_record::ids::{Tenant, Uuid};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use crate::Server;
+use crate::call::Call;
+use crate::configs::{self, Alteration};
+use crate::error::{Code, Failure};
+use crate::login::Caller;
+use crate::response::message;
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    tenant: [u8; 16],
+    alteration: Alteration,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Response {
+    code: i16,
+    message: Option<String>,
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Failure {
+    Failure::new(Code::UnknownServerError, format_args!("cannot forward the change: {error}"))
+}
+
+pub(crate) async fn send<A: Api>(
+    call: &Call<'_, A>,
+    alteration: Alteration,
+) -> Result<(), Failure> {
+    let request = Request { tenant: call.tenant.0.0, alteration };
+    let request = serde_json::to_vec(&request).map_err(unreadable)?;
+    let response = call.api.forward_kafka(request, call.server.options.write_timeout).await?;
+    let Response { code, message } = serde_json::from_slice(&response).map_err(unreadable)?;
+    Code::try_from_code(code).map_or(Ok(()), |code| Err(Failure { code, message }))
+}
+
+/// A request is forwarded once: a node that no longer leads refuses it.
+pub(crate) async fn respond<A: Api>(
+    server: Arc<Server<A>>,
+    request: Vec<u8>,
+    reply: oneshot::Sender<Vec<u8>>,
+) {
+    let result = async {
+        let Request { tenant, alteration } =
+            serde_json::from_slice(&request).map_err(unreadable)?;
+        let caller = Caller::unlimited(Tenant(Uuid(tenant)));
+        let call = Call::new(&server, &caller, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        let call = call.map_err(|_| Code::NotLeaderOrFollower)?;
+        configs::store(&call, &alteration).await
+    };
+    let result = result.await;
+    let response = Response {
+        code: result.as_ref().err().map_or(0, |failure| failure.code.code()),
+        message: message(&result).map(|text| text.to_string()),
+    };
+    // The follower may have stopped waiting.
+    drop(reply.send(serde_json::to_vec(&response).unwrap_or_default()));
+}
