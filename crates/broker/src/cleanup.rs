@@ -40,7 +40,7 @@ pub(crate) fn run_step(handles: &Handles, cleaner: &mut Cleaner) -> Duration {
         }
         // The next round proposes again whatever was not removed.
         Ok(Some(Task::Trim(trims))) => {
-            ask(handles, |reply| Command::Trim(trims, reply)).unwrap_or(())
+            ask(handles, |reply| Command::Trim(trims, reply)).unwrap_or(());
         }
         Err(error) => report(&handles.damage, error),
     }

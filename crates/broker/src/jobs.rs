@@ -129,7 +129,7 @@ impl Jobs<'_> {
             let scanner = retention.scanner(&options.cycle);
             let cleaner = Cleaner::new(retention.interval, options.cycle.retention_terms());
             self.start("retention", move |stopped| {
-                retention::run(&handles, scanner, cleaner, stopped)
+                retention::run(&handles, scanner, cleaner, stopped);
             })?;
         }
         let ephemeral = shared.ephemeral.clone();

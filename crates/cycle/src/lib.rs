@@ -74,6 +74,7 @@ pub use admin::{
     DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand, ResubscribeCommand, SeekCommand,
 };
 pub use budgets::Budgets;
+use cleanup::Cleanup;
 pub use command::Command;
 #[expect(deprecated, reason = "released paths")]
 pub use compat::{
@@ -170,7 +171,7 @@ pub struct Cycle {
     left_over: VecDeque<Command>,
     /// What retention may remove, to be judged.
     proposed_retention: VecDeque<Proposal>,
-    cleanups: Vec<cleanup::Cleanup>,
+    cleanups: Vec<Cleanup>,
     /// Plans up to which the log was complete when the questions now under way were asked.
     asked: BTreeMap<u64, u32>,
     /// Leases whose responses were not delivered.
@@ -388,10 +389,8 @@ impl Cycle {
             Command::Resubscribe(command) => self.resubscribe(state, draft, command),
             Command::Seek(command) => self.seek(state, draft, command),
             Command::Retention(proposals) => self.propose_retention(proposals),
-            Command::Compact(step, reply) => {
-                self.cleanups.push(cleanup::Cleanup::Compact(step, reply));
-            }
-            Command::Trim(trims, reply) => self.cleanups.push(cleanup::Cleanup::Trim(trims, reply)),
+            Command::Compact(step, reply) => self.cleanups.push(Cleanup::Compact(step, reply)),
+            Command::Trim(trims, reply) => self.cleanups.push(Cleanup::Trim(trims, reply)),
             Command::Found(found) => self.found(state, reader, draft, found),
             Command::Answer(answer) => self.looked_up(state, reader, draft, answer),
             Command::Digest => {
@@ -453,9 +452,7 @@ impl Cycle {
                     ExtensionEffect::Pause { tenant, queue, since: None, .. } => {
                         self.engine.resumed(*tenant, queue);
                     }
-                    ExtensionEffect::Compaction(step) if !step.removed.is_empty() => {
-                        self.engine.appended(state, step.id);
-                    }
+                    ExtensionEffect::Compaction(step) => self.engine.appended(state, step.id),
                     ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
                         for id in partitions {
                             self.engine.appended(state, *id);
