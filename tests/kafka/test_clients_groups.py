@@ -109,18 +109,18 @@ def test_a_silent_member_loses_its_partitions_after_the_session_timeout(broker):
         assert len(only(client.describe_consumer_groups([group])).members) == 1
 
 
-def test_a_running_member_rejoins_after_a_kill(tmp_path):
+def test_a_running_member_keeps_its_partitions_after_a_kill(tmp_path):
     with Node(tmp_path) as node:
         topic = create_topic(node.start().bootstrap)
-        with Member(node, "billing", topic) as member:
+        with Member(node, "billing", topic, session_timeout_ms=60_000) as member:
             send(producer(node.bootstrap), topic, [b"before"])
             member.client.commit(take(member.client, 1)[0], asynchronous=False)
             node.kill()
             node.start()
-            until(lambda: poll(member.client) or member.revoked)
-            balance(member)
             send(producer(node.bootstrap), topic, [b"after"])
-            assert values(take(member.client, 1)) == [b"after"]
+            (message,) = take(member.client, 1)
+            member.client.commit(message, asynchronous=False)
+            assert (message.value(), member.revoked) == (b"after", [])
 
 
 def test_a_new_producer_fences_the_old_one(broker):

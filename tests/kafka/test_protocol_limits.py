@@ -284,13 +284,13 @@ def test_the_largest_offset_metadata(connect, client):
     assert [it["metadata"] for it in partitions(response)] == ["m" * 4096] * 3900
 
 
-def join(client, group, size=0, version=3, session=300_000):
-    return client.call("JoinGroup", version, group=group, session=session, protocols=[{"metadata": bytes(size)}])
+def join(client, group, size=0, version=3, session=1_800_000):
+    return client.call("JoinGroup", version, group=group, session=session, rebalance=session, protocols=[{"metadata": bytes(size)}])
 
 
 @settings(GROUP_MAX_MEMBERS=5)
 def test_group_members(client):
-    assert [join(client, f"g{it}", session=it)["error"] for it in (5999, 6000, 300_000, 300_001)] == [26, 0, 0, 26]
+    assert [join(client, f"g{it}", session=it)["error"] for it in (5999, 6000, 1_800_000, 1_800_001)] == [26, 0, 0, 26]
     assert [join(client, "crowd", version=4)["error"] for _ in range(6)] == [79] * 5 + [81]
     assert join(client, "large", MIB)["error"] == 42
     joined = join(client, "assigned")
