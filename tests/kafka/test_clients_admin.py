@@ -59,9 +59,9 @@ def test_describe_the_cluster_and_its_broker(broker, client):
     ("name", "partitions", "configs", "code"),
     [
         ("a/b", 1, {}, KafkaError.TOPIC_EXCEPTION),
-        ("__internal", 1, {}, KafkaError.TOPIC_EXCEPTION),
+        ("__consumer_offsets", 1, {}, KafkaError.TOPIC_EXCEPTION),
         ("too-wide", 10_001, {}, KafkaError.INVALID_PARTITIONS),
-        ("too-brief", 1, {"retention.ms": "999"}, KafkaError.INVALID_CONFIG),
+        ("misspelled", 1, {"retention.mss": "1000"}, KafkaError.INVALID_CONFIG),
     ],
 )
 def test_an_invalid_topic_is_not_created(client, name, partitions, configs, code):
@@ -100,7 +100,7 @@ def test_alter_configs(client, topic):
         only(client.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])]))
         return only(client.describe_configs([ConfigResource("topic", topic)]))[name].value
 
-    assert alter("retention.ms", AlterConfigOpType.SET, "90999") == "90000"
+    assert alter("retention.ms", AlterConfigOpType.SET, "90999") == "90999"
     assert alter("cleanup.policy", AlterConfigOpType.APPEND, "compact") == "compact,delete"
     assert alter("cleanup.policy", AlterConfigOpType.SUBTRACT, "delete") == "compact"
     assert alter("retention.ms", AlterConfigOpType.DELETE, None) == "-1"
@@ -151,5 +151,5 @@ def test_list_describe_reset_and_delete_a_group(broker, client, topic):
     assert error_code(lambda: only(client.delete_consumer_groups([group]))) == KafkaError.GROUP_ID_NOT_FOUND
 
 
-def test_an_unsupported_request_fails_in_the_client(client, topic):
-    assert error_code(lambda: only(client.delete_records([TopicPartition(topic, 0, 0)]))) == KafkaError._UNSUPPORTED_FEATURE
+def test_an_unsupported_request_fails_in_the_client(client):
+    assert error_code(lambda: client.describe_user_scram_credentials().result(TIMEOUT)) == KafkaError._UNSUPPORTED_FEATURE

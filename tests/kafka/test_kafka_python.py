@@ -27,26 +27,20 @@ SpawnedService = None
 
 EXPECTED_FAILURES = {
     "producer": {
-        "test_transactional_producer_offsets": "It commits an offset beyond the end of the partition, and expects a stored leader epoch.",
+        "test_transactional_producer_offsets": "It expects a stored leader epoch.",
     },
     "consumer": {
-        "test_kafka_version_infer": "The advertised API versions match no Kafka release, and the client infers 2.8.",
+        "test_kafka_version_infer": "The advertised API versions match no Kafka release.",
         "test_kafka_consumer_unsupported_encoding": "It expects a compressed Fetch response.",
-        "test_kafka_consumer_offsets_for_time": "ListOffsets searches by append time, not by the record's timestamp.",
-        "test_kafka_consumer_offsets_search_many_partitions": "ListOffsets returns the append time, not the record's timestamp.",
     },
     "admin": {
         "test_create_describe_delete_acls": "There are no ACLs.",
         "test_describe_configs_broker_resource_returns_configs": "Brokers have no config advertised.listeners.",
-        "test_describe_configs_topic_resource_returns_configs": "Topics have no config retention.bytes.",
-        "test_delete_records": "DeleteRecords is not supported.",
-        "test_delete_records_with_errors": "DeleteRecords is not supported.",
         "test_elect_leaders": "ElectLeaders is not supported.",
-        "test_describe_log_dirs": "DescribeLogDirs is not supported.",
-        "test_alter_replica_log_dirs": "The requests for log directories are not supported.",
+        "test_alter_replica_log_dirs": "AlterReplicaLogDirs is not supported.",
     },
 }
-PASSES = {"producer": 16, "consumer": 12, "admin": 8}
+PASSES = {"producer": 16, "consumer": 14, "admin": 12}
 
 
 @pytest.fixture(scope="module")

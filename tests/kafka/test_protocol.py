@@ -68,7 +68,7 @@ def succeeds(client, name, version, **fields):
     return response
 
 
-@pytest.mark.parametrize("version", [*versions("ApiVersions"), 4, 32767])
+@pytest.mark.parametrize("version", [*versions("ApiVersions"), 5, 32767])
 def test_api_versions(client, version):
     if version in versions("ApiVersions"):
         response = succeeds(client, "ApiVersions", version)
@@ -85,61 +85,63 @@ def test_versions_of_data_requests(node, client, topic):
     for offset, version in enumerate(versions("Produce")):
         response = succeeds(client, "Produce", version, topics=one(topic, records=batch(b"v")))
         assert partitions(response)[0]["offset"] == offset
+    [described] = succeeds(client, "Metadata", 12, topics=[{"name": topic}])["topics"]
     for version in versions("Fetch"):
-        [result] = partitions(succeeds(client, "Fetch", version, topics=one(topic, offset=5)))
-        assert (result["end"], result["stable"], records(result["records"])) == (7, 7, {5: Record(b"v"), 6: Record(b"v")})
+        asked = {"name": topic, "id": described["id"], "partitions": [{"offset": 7}]}
+        [result] = partitions(succeeds(client, "Fetch", version, topics=[asked]))
+        assert (result["end"], result["stable"], records(result["records"])) == (9, 9, {7: Record(b"v"), 8: Record(b"v")})
     for version in versions("ListOffsets"):
-        assert partitions(succeeds(client, "ListOffsets", version, topics=one(topic)))[0]["offset"] == 7
+        assert partitions(succeeds(client, "ListOffsets", version, topics=one(topic)))[0]["offset"] == 9
     for version in versions("Metadata"):
         response = succeeds(client, "Metadata", version, topics=[{"name": topic}])
         [broker] = response["brokers"]
         assert f"{broker['host']}:{broker['port']}" == node.bootstrap
         assert [(it["index"], it["leader"]) for it in partitions(response)] == [(index, broker["id"]) for index in range(4)]
-    for version in versions("FindCoordinator"):
+    for version in range(4):
         assert succeeds(client, "FindCoordinator", version, key="group")["port"] == node.port
 
 
 def test_versions_of_group_requests(client, topic):
-    client.produce(topic, batch(*[b"v"] * 7))
+    client.produce(topic, batch(*[b"v"] * 9))
     for version in versions("JoinGroup"):
         join = {"group": next(NAMES), "protocols": [{"metadata": b"wish"}]}
         if version >= 4:
             first = client.call("JoinGroup", version, **join)
             assert first["error"] == 79
             join["member"] = first["member"]
-        joined, other = succeeds(client, "JoinGroup", version, **join), min(version, 3)
+        joined, other = succeeds(client, "JoinGroup", version, **join), min(version, 5)
         group, name = join["group"], joined["member"]
         assert (joined["leader"], [it["metadata"] for it in joined["members"]]) == (name, [b"wish"])
         member = {"group": group, "generation": joined["generation"], "member": name}
-        succeeds(client, "Heartbeat", other, **member)
+        succeeds(client, "Heartbeat", min(version, 4), **member)
         synced = succeeds(client, "SyncGroup", other, **member, assignments=[{"member": name, "assignment": b"share"}])
         assert synced["assignment"] == b"share"
-        [described] = succeeds(client, "DescribeGroups", other, groups=[group])["groups"]
+        [described] = succeeds(client, "DescribeGroups", min(version, 6), groups=[group])["groups"]
         assert (described["state"], [it["assignment"] for it in described["members"]]) == ("Stable", [b"share"])
-        assert group in [it["group"] for it in succeeds(client, "ListGroups", min(version, 4))["groups"]]
+        assert group in [it["group"] for it in succeeds(client, "ListGroups", other)["groups"]]
         succeeds(client, "LeaveGroup", other, group=group, member=name, members=[{"member": name}])
         succeeds(client, "DeleteGroups", min(version, 2), groups=[group])
     for version in versions("OffsetCommit"):
         succeeds(client, "OffsetCommit", version, group=topic, topics=one(topic, offset=version, metadata="note"))
         assert client.committed(topic, topic) == [(0, version)]
-    for version in versions("OffsetFetch"):
+    for version in range(8):
         response = succeeds(client, "OffsetFetch", version, group=topic, topics=[{"name": topic, "partitions": [0, 1]}])
-        assert [(it["offset"], it["metadata"]) for it in partitions(response)] == [(7, "note"), (-1, "")]
+        assert [(it["offset"], it["metadata"]) for it in partitions(response)] == [(9, "note"), (-1, "")]
     succeeds(client, "OffsetDelete", 0, group=topic, topics=one(topic))
     assert client.committed(topic, topic) == [(0, -1)]
 
 
 def test_versions_of_admin_requests(client):
-    for step in range(5):
+    for step in range(8):
         name, retention = next(NAMES), str(1000 * (step + 60))
-        succeeds(client, "CreateTopics", 2 + step, topics=[{"name": name, "partitions": 1}])
+        succeeds(client, "CreateTopics", step, topics=[{"name": name, "partitions": 1}])
         succeeds(client, "CreatePartitions", min(step, 3), topics=[{"name": name, "count": 3}])
         assert len(partitions(client.call("Metadata", topics=[{"name": name}]))) == 3
         change = {"name": name, "configs": [{"name": "retention.ms", "value": retention}]}
         succeeds(client, "IncrementalAlterConfigs", min(step, 1), resources=[change])
-        [described] = succeeds(client, "DescribeConfigs", min(1 + step, 4), resources=[{"name": name}])["resources"]
+        [described] = succeeds(client, "DescribeConfigs", min(step, 4), resources=[{"name": name}])["resources"]
         assert {it["name"]: it["value"] for it in described["configs"]}["retention.ms"] == retention
-        succeeds(client, "DeleteTopics", 1 + step, topics=[name])
+        succeeds(client, "DeleteTopics", min(step, 6), topics=[name], states=[{"name": name}])
         assert errors(client.call("Metadata", topics=[{"name": name}])) == [3]
 
 
@@ -179,7 +181,7 @@ def assert_rejected(node, data, reason):
 def test_unsupported_requests_close_the_connection(node):
     older = [(api.key, api.versions[0] - 1) for api in APIS.values()]
     newer = [(api.key, api.versions[-1] + 1) for api in APIS.values() if api.key != 18]
-    for key, version in [(-1, 0), (21, 0), (32767, 0), (0, 0), *older, *newer]:
+    for key, version in [(-1, 0), (50, 0), (32767, 0), (0, 0), *older, *newer]:
         assert_rejected(node, framed(header(key, version)), f"request type {key}, version {version} is not supported")
 
 
@@ -401,7 +403,7 @@ def test_a_kill_keeps_what_was_acknowledged(node, client, topic):
         assert done.end() == 0
         assert (lost.add(topic, [1]), lost.produce(topic, 1, b"more", index=1), lost.end(commit=False)) == (0, 0, 0)
         assert client.values(topic, 1) == [b"done"]
-        assert client.call("Heartbeat", **member)["error"] == 25
+        assert client.call("Heartbeat", **member)["error"] == 0
         assert client.committed(topic, topic, require_stable=True) == [(0, 1)]
 
 
@@ -431,8 +433,8 @@ def test_a_commit_rejects_each_bad_partition_alone(client, topic):
     offsets = [{"offset": 1, "metadata": "m" * 4096}, {"offset": 1}, {"metadata": "m" * 4097}, {}, {}]
     offsets = [it | {"index": index} for index, it in enumerate(offsets)]
     response = client.call("OffsetCommit", group=topic, topics=[{"name": topic, "partitions": offsets}, *one("absent")])
-    assert errors(response) == [0, 1, 12, 0, 3, 3]
-    assert client.committed(topic, topic, range(4)) == [(0, 1), (0, -1), (0, -1), (0, 0)]
+    assert errors(response) == [0, 0, 12, 0, 3, 3]
+    assert client.committed(topic, topic, range(4)) == [(0, 1), (0, 1), (0, -1), (0, 0)]
 
 
 def test_fetch_limits_and_the_first_record(client, topic):

@@ -4,7 +4,18 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from clients import TIMEOUT, consumer, create_topic, poll, read_all, send, take, transactional, unique, values
+from clients import (
+    TIMEOUT,
+    consumer,
+    create_topic,
+    poll,
+    read_all,
+    send,
+    take,
+    transactional,
+    unique,
+    values,
+)
 from confluent_kafka import TopicPartition
 from nodes import Cluster, Node, until
 from wire import GZIP, Client, Transactional, batch, one, partitions, records

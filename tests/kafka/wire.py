@@ -35,7 +35,7 @@ def parse(tokens: Iterator[str]) -> list[Field]:
         assert match, token
         name, kind, first, last, given = match.groups()
         is_array = kind[0] in "[{"
-        default: Any = () if is_array else {"str": "", "bytes": b""}.get(kind, 0)
+        default: Any = () if is_array else {"str": "", "bytes": b"", "uuid": bytes(16)}.get(kind, 0)
         if given:
             default = None if given == "null" else int(given) if kind in NUMBERS else given
         versions = range(int(first or 0), int(last or NEVER) + 1)
@@ -54,77 +54,93 @@ MEMBER = "group:str generation:i32=-1 member:str"
 ERRORS = "topics:{ name:str partitions:{ index:i32 error:i16 } }"
 APIS = {
     "Produce": Api(
-        0, 3, 9, 9,
+        0, 3, 11, 9,
         "transactional_id:str=null acks:i16=-1 timeout:i32=30000 topics:{ name:str partitions:{ index:i32 records:bytes } }",
         """topics:{ name:str partitions:{ index:i32 error:i16 offset:i64 time:i64 start:i64@5
         record_errors:{@8 index:i32 message:str } message:str@8 } } throttle:i32""",
     ),
     "Fetch": Api(
-        1, 4, 11, NEVER,
-        """replica:i32=-1 wait:i32 min_bytes:i32=1 max_bytes:i32=2147483647 isolation:i8 session:i32@7 session_epoch:i32@7=-1
-        topics:{ name:str partitions:{ index:i32 leader_epoch:i32@9=-1 offset:i64 start:i64@5=-1 max_bytes:i32=2147483647 } }
+        1, 4, 18, 12,
+        """replica:i32@0-14=-1 wait:i32 min_bytes:i32=1 max_bytes:i32=2147483647 isolation:i8 session:i32@7 session_epoch:i32@7=-1
+        topics:{ name:str@0-12 id:uuid@13
+        partitions:{ index:i32 leader_epoch:i32@9=-1 offset:i64 last_epoch:i32@12=-1 start:i64@5=-1 max_bytes:i32=2147483647 } }
         forgotten:{@7 name:str partitions:[i32] } rack:str@11""",
-        """throttle:i32 error:i16@7 session:i32@7 topics:{ name:str partitions:{ index:i32 error:i16 end:i64 stable:i64
+        """throttle:i32 error:i16@7 session:i32@7 topics:{ name:str@0-12 id:uuid@13 partitions:{ index:i32 error:i16 end:i64 stable:i64
         start:i64@5 aborted:{ producer:i64 offset:i64 } replica:i32@11 records:bytes } }""",
     ),
     "ListOffsets": Api(
-        2, 1, 5, NEVER,
-        "replica:i32=-1 isolation:i8@2 topics:{ name:str partitions:{ index:i32 leader_epoch:i32@4=-1 time:i64=-1 } }",
+        2, 1, 10, 6,
+        "replica:i32=-1 isolation:i8@2 topics:{ name:str partitions:{ index:i32 leader_epoch:i32@4=-1 time:i64=-1 } } timeout:i32@10",
         "throttle:i32@2 topics:{ name:str partitions:{ index:i32 error:i16 time:i64 offset:i64 leader_epoch:i32@4 } }",
     ),
     "Metadata": Api(
-        3, 0, 9, 9,
-        "topics:{ name:str } create:i8@4 cluster_operations:i8@8 topic_operations:i8@8",
+        3, 0, 13, 9,
+        "topics:{ id:uuid@10 name:str } create:i8@4 cluster_operations:i8@8-10 topic_operations:i8@8",
         """throttle:i32@3 brokers:{ id:i32 host:str port:i32 rack:str@1 } cluster:str@2 controller:i32@1
-        topics:{ error:i16 name:str internal:i8@1 partitions:{ error:i16 index:i32 leader:i32 leader_epoch:i32@7
-        replicas:[i32] in_sync:[i32] offline:[i32]@5 } operations:i32@8 } operations:i32@8""",
+        topics:{ error:i16 name:str id:uuid@10 internal:i8@1 partitions:{ error:i16 index:i32 leader:i32 leader_epoch:i32@7
+        replicas:[i32] in_sync:[i32] offline:[i32]@5 } operations:i32@8 } operations:i32@8-10 error:i16@13""",
     ),
     "OffsetCommit": Api(
-        8, 2, 7, NEVER,
-        MEMBER + """ instance:str@7=null retention:i64@2-4=-1
-        topics:{ name:str partitions:{ index:i32 offset:i64 leader_epoch:i32@6=-1 metadata:str } }""",
+        8, 0, 9, 8,
+        """group:str generation:i32@1=-1 member:str@1 instance:str@7=null retention:i64@2-4=-1
+        topics:{ name:str partitions:{ index:i32 offset:i64 leader_epoch:i32@6=-1 time:i64@1-1=-1 metadata:str } }""",
         "throttle:i32@3 " + ERRORS,
     ),
     "OffsetFetch": Api(
-        9, 1, 7, 6,
-        "group:str topics:{ name:str partitions:[i32] } require_stable:i8@7",
-        "throttle:i32@3 topics:{ name:str partitions:{ index:i32 offset:i64 leader_epoch:i32@5 metadata:str error:i16 } } error:i16@2",
+        9, 0, 9, 6,
+        """group:str@0-7 topics:{@0-7 name:str partitions:[i32] }
+        groups:{@8 group:str member:str@9=null epoch:i32@9=-1 topics:{ name:str partitions:[i32] } } require_stable:i8@7""",
+        """throttle:i32@3 topics:{@0-7 name:str partitions:{ index:i32 offset:i64 leader_epoch:i32@5 metadata:str error:i16 } }
+        error:i16@2-7 groups:{@8 group:str topics:{ name:str partitions:{ index:i32 offset:i64 leader_epoch:i32 metadata:str
+        error:i16 } } error:i16 }""",
     ),
-    "FindCoordinator": Api(10, 0, 3, 3, "key:str kind:i8@1", "throttle:i32@1 error:i16 message:str@1 id:i32 host:str port:i32"),
+    "FindCoordinator": Api(
+        10, 0, 6, 3,
+        "key:str@0-3 kind:i8@1 keys:[str]@4",
+        """throttle:i32@1 error:i16@0-3 message:str@1-3 id:i32@0-3 host:str@0-3 port:i32@0-3
+        coordinators:{@4 key:str id:i32 host:str port:i32 error:i16 message:str }""",
+    ),
     "JoinGroup": Api(
-        11, 0, 5, NEVER,
+        11, 0, 9, 6,
         """group:str session:i32=30000 rebalance:i32@1=30000 member:str instance:str@5=null kind:str=consumer
-        protocols:{ name:str=range metadata:bytes }""",
-        "throttle:i32@2 error:i16 generation:i32 protocol:str leader:str member:str members:{ member:str instance:str@5 metadata:bytes }",
+        protocols:{ name:str=range metadata:bytes } reason:str@8=null""",
+        """throttle:i32@2 error:i16 generation:i32 kind:str@7 protocol:str leader:str skip_assignment:i8@9 member:str
+        members:{ member:str instance:str@5 metadata:bytes }""",
     ),
-    "Heartbeat": Api(12, 0, 3, NEVER, MEMBER + " instance:str@3=null", "throttle:i32@1 error:i16"),
+    "Heartbeat": Api(12, 0, 4, 4, MEMBER + " instance:str@3=null", "throttle:i32@1 error:i16"),
     "LeaveGroup": Api(
-        13, 0, 3, NEVER,
-        "group:str member:str@0-2 members:{@3 member:str instance:str=null }",
+        13, 0, 5, 4,
+        "group:str member:str@0-2 members:{@3 member:str instance:str=null reason:str@5=null }",
         "throttle:i32@1 error:i16 members:{@3 member:str instance:str error:i16 }",
     ),
     "SyncGroup": Api(
-        14, 0, 3, NEVER,
-        MEMBER + " instance:str@3=null assignments:{ member:str assignment:bytes }",
-        "throttle:i32@1 error:i16 assignment:bytes",
+        14, 0, 5, 4,
+        MEMBER + " instance:str@3=null kind:str@5=null protocol:str@5=null assignments:{ member:str assignment:bytes }",
+        "throttle:i32@1 error:i16 kind:str@5 protocol:str@5 assignment:bytes",
     ),
     "DescribeGroups": Api(
-        15, 0, 3, NEVER,
+        15, 0, 6, 5,
         "groups:[str] operations:i8@3",
-        """throttle:i32@1 groups:{ error:i16 group:str state:str kind:str protocol:str
-        members:{ member:str client:str host:str metadata:bytes assignment:bytes } operations:i32@3 }""",
+        """throttle:i32@1 groups:{ error:i16 message:str@6 group:str state:str kind:str protocol:str
+        members:{ member:str instance:str@4 client:str host:str metadata:bytes assignment:bytes } operations:i32@3 }""",
     ),
-    "ListGroups": Api(16, 0, 4, 3, "states:[str]@4", "throttle:i32@1 error:i16 groups:{ group:str kind:str state:str@4 }"),
+    "ListGroups": Api(
+        16, 0, 5, 3, "states:[str]@4 types:[str]@5", "throttle:i32@1 error:i16 groups:{ group:str kind:str state:str@4 type:str@5 }"
+    ),
     "SaslHandshake": Api(17, 1, 1, NEVER, "mechanism:str=PLAIN", "error:i16 mechanisms:[str]"),
-    "ApiVersions": Api(18, 0, 3, 3, "software:str@3=wire release:str@3=1", "error:i16 apis:{ key:i16 first:i16 last:i16 } throttle:i32@1"),
+    "ApiVersions": Api(18, 0, 4, 3, "software:str@3=wire release:str@3=1", "error:i16 apis:{ key:i16 first:i16 last:i16 } throttle:i32@1"),
     "CreateTopics": Api(
-        19, 2, 6, 5,
+        19, 0, 7, 5,
         """topics:{ name:str partitions:i32=-1 replicas:i16=-1 assignments:{ index:i32 brokers:[i32] }
-        configs:{ name:str value:str } } timeout:i32=30000 validate:i8""",
-        """throttle:i32 topics:{ name:str error:i16 message:str partitions:i32@5 replicas:i16@5
+        configs:{ name:str value:str } } timeout:i32=30000 validate:i8@1""",
+        """throttle:i32@2 topics:{ name:str id:uuid@7 error:i16 message:str@1 partitions:i32@5 replicas:i16@5
         configs:{@5 name:str value:str read_only:i8 source:i8 sensitive:i8 } }""",
     ),
-    "DeleteTopics": Api(20, 1, 5, 4, "topics:[str] timeout:i32=30000", "throttle:i32 topics:{ name:str error:i16 message:str@5 }"),
+    "DeleteTopics": Api(
+        20, 0, 6, 4,
+        "topics:[str]@0-5 states:{@6 name:str=null id:uuid } timeout:i32=30000",
+        "throttle:i32@1 topics:{ name:str id:uuid@6 error:i16 message:str@5 }",
+    ),
     "InitProducerId": Api(
         22, 0, 4, 2,
         "transactional_id:str=null timeout:i32=60000 producer:i64@3=-1 epoch:i16@3=-1",
@@ -140,12 +156,12 @@ APIS = {
         "throttle:i32 " + ERRORS,
     ),
     "DescribeConfigs": Api(
-        32, 1, 4, 4,
-        "resources:{ kind:i8=2 name:str keys:[str]=null } synonyms:i8 documentation:i8@3",
+        32, 0, 4, 4,
+        "resources:{ kind:i8=2 name:str keys:[str]=null } synonyms:i8@1 documentation:i8@3",
         """throttle:i32 resources:{ error:i16 message:str kind:i8 name:str configs:{ name:str value:str read_only:i8 source:i8
-        sensitive:i8 synonyms:{ name:str value:str source:i8 } kind:i8@3 documentation:str@3 } }""",
+        sensitive:i8 synonyms:{@1 name:str value:str source:i8 } kind:i8@3 documentation:str@3 } }""",
     ),
-    "SaslAuthenticate": Api(36, 0, 1, NEVER, "data:bytes", "error:i16 message:str data:bytes lifetime:i64@1"),
+    "SaslAuthenticate": Api(36, 0, 2, 2, "data:bytes", "error:i16 message:str data:bytes lifetime:i64@1"),
     "CreatePartitions": Api(
         37, 0, 3, 2,
         "topics:{ name:str count:i32 assignments:{=null brokers:[i32] } } timeout:i32=30000 validate:i8",
@@ -157,7 +173,42 @@ APIS = {
         "resources:{ kind:i8=2 name:str configs:{ name:str operation:i8 value:str } } validate:i8",
         "throttle:i32 resources:{ error:i16 message:str kind:i8 name:str }",
     ),
+    "AlterConfigs": Api(
+        33, 0, 2, 2,
+        "resources:{ kind:i8=2 name:str configs:{ name:str value:str } } validate:i8",
+        "throttle:i32 resources:{ error:i16 message:str kind:i8 name:str }",
+    ),
+    "OffsetForLeaderEpoch": Api(
+        23, 2, 4, 4,
+        "replica:i32@3=-1 topics:{ name:str partitions:{ index:i32 current:i32=-1 epoch:i32 } }",
+        "throttle:i32 topics:{ name:str partitions:{ error:i16 index:i32 epoch:i32 end:i64 } }",
+    ),
+    "DescribeAcls": Api(
+        29, 0, 3, 2,
+        "kind:i8=1 name:str=null pattern:i8@1=1 principal:str=null host:str=null operation:i8=1 permission:i8=1",
+        "throttle:i32 error:i16 message:str resources:{ kind:i8 }",
+    ),
+    "DescribeLogDirs": Api(
+        35, 0, 4, 2,
+        "topics:{=null name:str partitions:[i32] }",
+        """throttle:i32 error:i16@3 dirs:{ error:i16 path:str topics:{ name:str partitions:{ index:i32 size:i64 lag:i64 future:i8 } }
+        total:i64@4 usable:i64@4 }""",
+    ),
+    "ListPartitionReassignments": Api(
+        46, 0, 0, 0, "timeout:i32 topics:{=null name:str partitions:[i32] }", "throttle:i32 error:i16 message:str topics:{ name:str }"
+    ),
+    "DescribeCluster": Api(
+        60, 0, 2, 0,
+        "operations:i8 endpoint:i8@1=1 fenced:i8@2",
+        """throttle:i32 error:i16 message:str endpoint:i8@1 cluster:str controller:i32
+        brokers:{ id:i32 host:str port:i32 rack:str fenced:i8@2 } operations:i32""",
+    ),
     "OffsetDelete": Api(47, 0, 0, NEVER, "group:str topics:{ name:str partitions:{ index:i32 } }", "error:i16 throttle:i32 " + ERRORS),
+    "DeleteRecords": Api(
+        21, 0, 2, 2,
+        "topics:{ name:str partitions:{ index:i32 offset:i64 } } timeout:i32",
+        "throttle:i32 topics:{ name:str partitions:{ index:i32 start:i64 error:i16 } }",
+    ),
     "DescribeProducers": Api(
         61, 0, 0, 0,
         "topics:{ name:str partitions:[i32] }",
@@ -231,6 +282,8 @@ class Codec:
             present = (field for field in kind if self.version in field.versions)
             parts = (self.encode(field.kind, value.get(field.name, field.default), field.is_array) for field in present)
             return b"".join(parts) + b"\0" * self.is_flexible
+        if kind == "uuid":
+            return bytes(value)
         if kind in NUMBERS:
             return struct.pack(NUMBERS[kind], value)
         data: bytes | None = value.encode() if isinstance(value, str) else value
@@ -249,6 +302,8 @@ class Codec:
                 return message
             if kind in NUMBERS:
                 return source.number(kind)
+            if kind == "uuid":
+                return source.take(16)
         is_text = kind == "str" and not is_array
         size = source.unsigned() - 1 if self.is_flexible else source.number("i16" if is_text else "i32")
         if size == -1:
@@ -267,9 +322,15 @@ def header(key: int, version: int, correlation: int = 0) -> bytes:
     return struct.pack(">hhih", key, version, correlation, 4) + b"wire"
 
 
+# The default is the highest version, except for these. They have the simpler form, and older releases serve them too.
+USUAL_VERSIONS = {"OffsetCommit": 7, "OffsetFetch": 7, "FindCoordinator": 3, "JoinGroup": 5, "ListGroups": 4}
+USUAL_VERSIONS |= {"Produce": 9, "Fetch": 11, "ListOffsets": 5, "Metadata": 9, "CreateTopics": 6, "DeleteTopics": 5}
+USUAL_VERSIONS |= {"ApiVersions": 3, "SaslAuthenticate": 1}
+USUAL_VERSIONS |= dict.fromkeys(["Heartbeat", "LeaveGroup", "SyncGroup", "DescribeGroups"], 3)
+
+
 def codec(name: str, version: int | None) -> Codec:
-    """The default is the highest version."""
-    version = APIS[name].versions[-1] if version is None else version
+    version = USUAL_VERSIONS.get(name, APIS[name].versions[-1]) if version is None else version
     return Codec(version, version >= APIS[name].flexible)
 
 

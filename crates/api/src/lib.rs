@@ -107,8 +107,8 @@ pub use queen_planner::stream::{Registered, Registration, StateOp};
 pub use queen_planner::timer::{TimerAction, TimerOp, TimerResult};
 pub use queen_state::QUEUE_MODE;
 pub use queues::{
-    Configured, Counts, PartitionSummary, QueueChange, QueueDetail, QueueLiveness, QueueSummary,
-    QueueTally, Stored,
+    Configured, Counts, PartitionSummary, QueueChange, QueueDefinition, QueueDetail, QueueLiveness,
+    QueueSummary, QueueTally, Stored,
 };
 pub use reads::Reads;
 pub use rendered::{MESSAGE_JSON_MAX, escaped_len};

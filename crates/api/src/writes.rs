@@ -191,6 +191,15 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         fallback::configure_queue(self, request, deadline)
     }
 
+    /// Sends a request to the leader's Kafka listener, and returns its response. It needs cluster version 8.
+    fn forward_kafka(
+        &self,
+        _request: Vec<u8>,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<u8>, CallError>> + Send {
+        async { Err(CallError::NoLeader) }
+    }
+
     /// Removes a queue with everything in it; whether it existed.
     fn delete_queue(
         &self,

@@ -14,6 +14,7 @@ mod encryption;
 mod ephemeral;
 mod inbox;
 mod jobs;
+mod kafka_relay;
 mod letter_limits;
 mod lifecycle;
 pub mod machine;

@@ -83,6 +83,11 @@ const KEYS_SHARE: usize = 8;
 const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
 
 impl Broker {
+    /// Passes the requests of [`Api::forward_kafka`] to this node's listener. Only the first call counts.
+    pub fn set_kafka_listener(&self, listener: crate::kafka_relay::Listener) {
+        self.shared.lifecycle.kafka.get_or_init(|| listener);
+    }
+
     pub(crate) fn new(shared: Arc<Shared>, ids: Arc<dyn MintIds>, options: BrokerOptions) -> Self {
         let metrics = &shared.metrics;
         let series = AdmissionSeries {
@@ -215,6 +220,7 @@ impl Api for Broker {
     ) -> Result<TransactionAnswer, CallError> {
         let idempotency =
             request.idempotency_key.map(|key| (key, self.shared.memory.share(KEYS_SHARE)));
+        let positions_may_pass_end = request.positions_may_pass_end;
         let CommitRequest {
             tenant, acks, pushes, positions, kv, mut timers, request, step, ..
         } = request;
@@ -233,6 +239,7 @@ impl Api for Broker {
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);
+        transaction.positions_may_pass_end = positions_may_pass_end;
         let command = |reply| Command::Commit(Box::new(transaction), reply);
         let outcome = self.shared.call(deadline, command).await?;
         Ok(match outcome {
@@ -411,6 +418,14 @@ impl Api for Broker {
             self.shared.reader.vault().warn_of_plain_text(&name);
         }
         Ok(configured)
+    }
+
+    async fn forward_kafka(
+        &self,
+        request: Vec<u8>,
+        deadline: Duration,
+    ) -> Result<Vec<u8>, CallError> {
+        crate::kafka_relay::forward(&self.shared, &request, deadline).await
     }
 
     async fn delete_queue(

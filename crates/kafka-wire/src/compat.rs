@@ -10,12 +10,20 @@ use crate::request::{
     Producer, SERVED, Sync, Topic,
 };
 
+/// The first and the last version of each of [`APIS`]. A program that advertises them gets only requests that [`decode`] can return.
+#[rustfmt::skip]
+const RELEASED_VERSIONS: [(i16, i16); 28] = [
+    (3, 9), (4, 11), (1, 5), (0, 9), (2, 7), (1, 7), (0, 3), (0, 5), (0, 3), (0, 3), (0, 3), (0, 3), (0, 4), (1, 1),
+    (0, 3), (2, 6), (1, 5), (0, 4), (0, 3), (0, 3), (0, 3), (0, 3), (1, 4), (0, 1), (0, 3), (0, 2), (0, 1), (0, 0),
+];
+
 /// The request types that [`Request`] covers. Replaced by [`SERVED`].
 #[expect(clippy::indexing_slicing, reason = "it is evaluated by the compiler")]
 pub static APIS: [Api; 28] = {
     let (mut all, mut at) = ([const { SERVED[0].copy() }; 28], 0);
     while at < all.len() {
         all[at] = SERVED[at].copy();
+        all[at].versions = RELEASED_VERSIONS[at].0..=RELEASED_VERSIONS[at].1;
         at += 1;
     }
     all
@@ -77,19 +85,19 @@ pub fn decode(frame: Bytes) -> Result<(Header, Request), Malformed> {
     let (header, incoming) = request::read(frame)?;
     let request = match incoming {
         Incoming::Produce(it) => Request::Produce(it),
-        Incoming::Fetch(it) => Request::Fetch(it),
-        Incoming::Metadata(it) => Request::Metadata(it),
+        Incoming::Fetch(it) if it.ids.is_empty() => Request::Fetch(it.fetch),
+        Incoming::Metadata(it, ids) if ids.is_empty() => Request::Metadata(it),
         Incoming::OffsetCommit(it) => Request::OffsetCommit(it),
         Incoming::OffsetFetch(it) => Request::OffsetFetch(it),
         Incoming::JoinGroup(it) => Request::JoinGroup(it),
         Incoming::Heartbeat(it) => Request::Heartbeat(it),
-        Incoming::SyncGroup(it) => Request::SyncGroup(it),
+        Incoming::SyncGroup(it, _) => Request::SyncGroup(it),
         Incoming::DescribeGroups(it) => Request::DescribeGroups(it),
         Incoming::DeleteGroups(it) => Request::DeleteGroups(it),
         Incoming::SaslHandshake(it) => Request::SaslHandshake(it),
         Incoming::SaslAuthenticate(it) => Request::SaslAuthenticate(it),
         Incoming::CreateTopics(it) => Request::CreateTopics(it),
-        Incoming::DeleteTopics(it) => Request::DeleteTopics(it),
+        Incoming::DeleteTopics(it, ids) if ids.is_empty() => Request::DeleteTopics(it),
         Incoming::CreatePartitions(it) => Request::CreatePartitions(it),
         Incoming::DescribeConfigs(it) => Request::DescribeConfigs(it),
         Incoming::AlterConfigs(it) => Request::AlterConfigs(it),
@@ -102,7 +110,7 @@ pub fn decode(frame: Bytes) -> Result<(Header, Request), Malformed> {
         Incoming::OffsetDelete { group, topics } => Request::OffsetDelete { group, topics },
         Incoming::FindCoordinator { key, key_type } => Request::FindCoordinator { key, key_type },
         Incoming::LeaveGroup { group, members } => Request::LeaveGroup { group, members },
-        Incoming::ListGroups { states } => Request::ListGroups { states },
+        Incoming::ListGroups { states, .. } => Request::ListGroups { states },
         Incoming::ApiVersions => Request::ApiVersions,
         Incoming::NewerApiVersions => Request::NewerApiVersions,
         _ => return Err(Malformed::Unsupported { key: header.api.key, version: header.version }),

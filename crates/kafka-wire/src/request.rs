@@ -16,7 +16,9 @@ use crate::reader::{Malformed, Read, Reader};
 pub use admin::{
     AlterConfigs, ConfigChange, CreatePartitions, CreateTopics, DescribeConfigs, NewTopic, Resource,
 };
-pub use data::{Fetch, FetchPartition, ListOffsets, Metadata, Produce};
+pub use data::{
+    EpochQuery, Fetch, FetchPartition, FetchTopics, ListOffsets, Metadata, Produce, TopicId,
+};
 pub use groups::{
     Commit, CommittedOffset, Identity, Join, Member, OffsetFetch, Sync, subscribed_topics,
 };
@@ -67,32 +69,32 @@ const fn api(
 
 /// Every request type that is served. The 28 of [`APIS`] come first.
 pub const SERVED: &[Api] = &[
-    api(PRODUCE, "Produce", 3..=9, 9, data::produce),
-    api(1, "Fetch", 4..=11, NEVER, data::fetch),
-    api(2, "ListOffsets", 1..=5, NEVER, data::list_offsets),
-    api(3, "Metadata", 0..=9, 9, data::metadata),
-    api(8, "OffsetCommit", 2..=7, NEVER, groups::commit),
-    api(9, "OffsetFetch", 1..=7, 6, groups::offset_fetch),
-    api(10, "FindCoordinator", 0..=3, 3, groups::find_coordinator),
-    api(11, "JoinGroup", 0..=5, NEVER, groups::join),
-    api(12, "Heartbeat", 0..=3, NEVER, groups::heartbeat),
-    api(13, "LeaveGroup", 0..=3, NEVER, groups::leave),
-    api(14, "SyncGroup", 0..=3, NEVER, groups::sync),
-    api(15, "DescribeGroups", 0..=3, NEVER, admin::describe_groups),
-    api(16, "ListGroups", 0..=4, 3, admin::list_groups),
+    api(PRODUCE, "Produce", 3..=11, 9, data::produce),
+    api(1, "Fetch", 4..=18, 12, data::fetch),
+    api(2, "ListOffsets", 1..=10, 6, data::list_offsets),
+    api(3, "Metadata", 0..=13, 9, data::metadata),
+    api(8, "OffsetCommit", 0..=9, 8, groups::commit),
+    api(9, "OffsetFetch", 0..=9, 6, groups::offset_fetch),
+    api(10, "FindCoordinator", 0..=6, 3, groups::find_coordinator),
+    api(11, "JoinGroup", 0..=9, 6, groups::join),
+    api(12, "Heartbeat", 0..=4, 4, groups::heartbeat),
+    api(13, "LeaveGroup", 0..=5, 4, groups::leave),
+    api(14, "SyncGroup", 0..=5, 4, groups::sync),
+    api(15, "DescribeGroups", 0..=6, 5, admin::describe_groups),
+    api(16, "ListGroups", 0..=5, 3, admin::list_groups),
     api(SASL_HANDSHAKE, "SaslHandshake", 1..=1, NEVER, |from| {
         from.string().map(Incoming::SaslHandshake)
     }),
-    api(API_VERSIONS, "ApiVersions", 0..=3, 3, |_| Ok(Incoming::ApiVersions)),
-    api(19, "CreateTopics", 2..=6, 5, admin::create_topics),
-    api(20, "DeleteTopics", 1..=5, 4, admin::delete_topics),
+    api(API_VERSIONS, "ApiVersions", 0..=4, 3, |_| Ok(Incoming::ApiVersions)),
+    api(19, "CreateTopics", 0..=7, 5, admin::create_topics),
+    api(20, "DeleteTopics", 0..=6, 4, admin::delete_topics),
     api(22, "InitProducerId", 0..=4, 2, transactions::init),
     api(24, "AddPartitionsToTxn", 0..=3, 3, transactions::add_partitions),
     api(25, "AddOffsetsToTxn", 0..=3, 3, transactions::add_offsets),
     api(26, "EndTxn", 0..=3, 3, transactions::end),
     api(28, "TxnOffsetCommit", 0..=3, 3, transactions::commit),
-    api(32, "DescribeConfigs", 1..=4, 4, admin::describe_configs),
-    api(36, "SaslAuthenticate", 0..=1, NEVER, |from| from.slice().map(Incoming::SaslAuthenticate)),
+    api(32, "DescribeConfigs", 0..=4, 4, admin::describe_configs),
+    api(36, "SaslAuthenticate", 0..=2, 2, |from| from.slice().map(Incoming::SaslAuthenticate)),
     api(37, "CreatePartitions", 0..=3, 2, admin::create_partitions),
     api(42, "DeleteGroups", 0..=2, 2, admin::delete_groups),
     api(44, "IncrementalAlterConfigs", 0..=1, 1, admin::alter_configs),
@@ -104,6 +106,19 @@ pub const SERVED: &[Api] = &[
         from.array(Reader::string).map(Incoming::DescribeTransactions)
     }),
     api(66, "ListTransactions", 0..=1, 0, transactions::list),
+    api(23, "OffsetForLeaderEpoch", 2..=4, 4, data::offset_for_leader_epoch),
+    api(29, "DescribeAcls", 0..=3, 2, |_| Ok(Incoming::DescribeAcls)),
+    api(33, "AlterConfigs", 0..=2, 2, admin::replace_configs),
+    api(35, "DescribeLogDirs", 0..=4, 2, |from| {
+        from.nullable_structs(numbered_topic).map(Incoming::DescribeLogDirs)
+    }),
+    api(46, "ListPartitionReassignments", 0..=0, 0, |_| Ok(Incoming::ListPartitionReassignments)),
+    api(60, "DescribeCluster", 0..=2, 0, admin::describe_cluster),
+    api(21, "DeleteRecords", 0..=2, 2, |from| {
+        let topics = topics(from, |from| Ok((from.i32()?, from.i64()?)))?;
+        // The timeout.
+        from.i32().map(|_| Incoming::DeleteRecords(topics))
+    }),
 ];
 
 /// The partitions of one topic in a request.
@@ -132,9 +147,10 @@ fn numbered_topic(from: &mut Reader) -> Read<Topic<i32>> {
 #[non_exhaustive]
 pub enum Incoming {
     Produce(Produce),
-    Fetch(Fetch),
+    Fetch(FetchTopics),
     ListOffsets(ListOffsets),
-    Metadata(Metadata),
+    /// With the topics that are asked for by ID.
+    Metadata(Metadata, Vec<TopicId>),
     OffsetCommit(Commit),
     OffsetFetch(OffsetFetch),
     OffsetDelete {
@@ -145,16 +161,25 @@ pub enum Incoming {
         key: String,
         key_type: i8,
     },
+    /// `FindCoordinator` from version 4 on.
+    FindCoordinators {
+        keys: Vec<String>,
+        key_type: i8,
+    },
+    /// `OffsetFetch` from version 8 on.
+    OffsetFetches(Vec<OffsetFetch>),
     JoinGroup(Join),
     Heartbeat(Member),
     LeaveGroup {
         group: String,
         members: Vec<Identity>,
     },
-    SyncGroup(Sync),
+    /// With the protocol type and name that the member expects.
+    SyncGroup(Sync, [Option<String>; 2]),
     DescribeGroups(Vec<String>),
     ListGroups {
         states: Vec<String>,
+        types: Vec<String>,
     },
     DeleteGroups(Vec<String>),
     SaslHandshake(String),
@@ -163,10 +188,22 @@ pub enum Incoming {
     /// `ApiVersions` in a newer version. The client retries with one from the response.
     NewerApiVersions,
     CreateTopics(CreateTopics),
-    DeleteTopics(Vec<String>),
+    /// By name, and by ID.
+    DeleteTopics(Vec<String>, Vec<TopicId>),
     CreatePartitions(CreatePartitions),
     DescribeConfigs(DescribeConfigs),
+    /// `IncrementalAlterConfigs`.
     AlterConfigs(AlterConfigs),
+    /// `AlterConfigs`, which resets the configs that it does not name.
+    ReplaceConfigs(AlterConfigs),
+    OffsetForLeaderEpoch(Vec<Topic<EpochQuery>>),
+    DescribeAcls,
+    /// `None` asks for all topics.
+    DescribeLogDirs(Option<Vec<Topic<i32>>>),
+    ListPartitionReassignments,
+    DescribeCluster {
+        endpoint_type: i8,
+    },
     InitProducerId(InitProducerId),
     AddPartitionsToTxn(Producer, Vec<Topic<i32>>),
     AddOffsetsToTxn(Producer, String),
@@ -176,6 +213,8 @@ pub enum Incoming {
     ListTransactions(ListTransactions),
     DescribeTransactions(Vec<String>),
     DescribeProducers(Vec<Topic<i32>>),
+    /// Partitions, each with the offset below which its records are deleted.
+    DeleteRecords(Vec<Topic<(i32, i64)>>),
 }
 
 #[derive(Clone, Debug)]
@@ -237,7 +276,7 @@ mod tests {
         let classic = frame(3, 4, &[0, 0, 0, 1, 0, 1, b't', 0]);
         let flexible = frame(3, 9, &[1, 5, 2, 9, 9, 2, 2, b't', 0, 0]);
         for whole in [classic, flexible] {
-            let (header, Incoming::Metadata(request)) = read(whole.clone()).unwrap() else {
+            let (header, Incoming::Metadata(request, _)) = read(whole.clone()).unwrap() else {
                 panic!()
             };
             assert_eq!((header.correlation_id, &*header.client_id), (7, "c"));
@@ -266,7 +305,7 @@ mod tests {
     fn only_api_versions_may_be_newer() {
         let (header, request) = read(frame(API_VERSIONS, 99, &[])).unwrap();
         assert!(matches!(request, Incoming::NewerApiVersions) && header.version == 0);
-        for (key, version) in [(PRODUCE, 2), (PRODUCE, 10), (21, 0), (-1, 0)] {
+        for (key, version) in [(PRODUCE, 2), (PRODUCE, 12), (21, 3), (-1, 0)] {
             let error = read(frame(key, version, &[])).unwrap_err();
             assert_eq!(error, Malformed::Unsupported { key, version });
         }

@@ -10,8 +10,8 @@ use crate::call::Call;
 use crate::error::{Closed, Code};
 use crate::response::Response;
 use crate::{
-    configs, fetch, group_admin, list_offsets, membership, metadata, offsets, topic_admin,
-    transaction_admin, transactions,
+    cluster_admin, configs, fetch, find_coordinator, group_admin, list_offsets, membership,
+    metadata, offsets, old_versions, topic_admin, transaction_admin, transactions,
 };
 
 pub(crate) fn api_versions(request: &Incoming) -> ApiVersionsResponse {
@@ -28,6 +28,7 @@ pub(crate) fn api_versions(request: &Incoming) -> ApiVersionsResponse {
 }
 
 /// `fetches` counts the fetch requests of the connection, and `held` is the request's memory.
+#[expect(clippy::too_many_lines, reason = "one arm for each request type")]
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
     header: &Header,
@@ -40,40 +41,97 @@ pub(crate) async fn handle<A: Api>(
             Response::new(header, &$body, &call.server.budgets.responses)
         };
     }
-    let version = header.version;
+    let (version, budget) = (header.version, &call.server.budgets.responses);
+    // For responses whose version 0 has the layout of version 1.
+    let since_one = || Header { version: version.max(1), ..header.clone() };
     match request {
         Incoming::ApiVersions | Incoming::NewerApiVersions => respond!(api_versions(&request)),
         Incoming::Fetch(request) => {
-            let (body, share) = fetch::handle(call, &request, fetches, &mut held).await;
+            let (body, share) = fetch::handle(call, request, fetches, &mut held).await;
             Response::within(header, &body, share)
         }
-        Incoming::ListOffsets(request) => respond!(list_offsets::handle(call, request).await),
-        Incoming::Metadata(request) => respond!(metadata::handle(call, request).await?),
-        Incoming::FindCoordinator { key, key_type } => {
-            respond!(metadata::find_coordinator(call, &key, key_type))
+        Incoming::ListOffsets(request) => {
+            respond!(list_offsets::handle(call, request, version).await)
         }
-        Incoming::OffsetCommit(request) => respond!(offsets::commit(call, request).await),
-        Incoming::OffsetFetch(request) => respond!(offsets::fetch(call, request).await),
+        Incoming::OffsetForLeaderEpoch(topics) => {
+            respond!(list_offsets::for_leader_epoch(call, topics).await)
+        }
+        Incoming::Metadata(request, ids) => respond!(metadata::handle(call, request, &ids).await?),
+        Incoming::FindCoordinator { key, key_type } => {
+            respond!(find_coordinator::one(call, &key, key_type))
+        }
+        Incoming::FindCoordinators { keys, key_type } => {
+            respond!(find_coordinator::batch(call, &keys, key_type))
+        }
+        // The library cannot encode the oldest versions of these two, whose responses are the same.
+        Incoming::OffsetCommit(request) => {
+            let header = Header { version: version.max(2), ..header.clone() };
+            let body = offsets::commit(call, request).await;
+            Response::new(&header, &body, &call.server.budgets.responses)
+        }
+        Incoming::OffsetFetch(request) => {
+            let header = Header { version: version.max(1), ..header.clone() };
+            let body = offsets::fetch(call, request).await;
+            Response::new(&header, &body, &call.server.budgets.responses)
+        }
+        Incoming::OffsetFetches(requests) => respond!(offsets::fetch_batch(call, requests).await),
         Incoming::OffsetDelete { group, topics } => {
             respond!(offsets::delete(call, &group, topics).await)
         }
         Incoming::JoinGroup(request) => {
             respond!(membership::join(call, &header.client_id, request).await)
         }
-        Incoming::SyncGroup(request) => respond!(membership::sync(call, request).await),
+        Incoming::SyncGroup(request, protocol) => {
+            respond!(membership::sync(call, request, protocol).await)
+        }
         Incoming::Heartbeat(member) => respond!(membership::heartbeat(call, &member).await),
         Incoming::LeaveGroup { group, members } => {
             respond!(membership::leave(call, &group, members, version).await)
         }
-        Incoming::DescribeGroups(names) => respond!(group_admin::describe(call, names).await),
-        Incoming::ListGroups { states } => respond!(group_admin::list(call, &states).await),
+        Incoming::DescribeGroups(names) => {
+            respond!(group_admin::describe(call, names, version).await)
+        }
+        Incoming::ListGroups { states, types } => {
+            respond!(group_admin::list(call, &states, &types).await)
+        }
         Incoming::DeleteGroups(names) => respond!(group_admin::delete(call, names).await),
         Incoming::CreateTopics(request) => {
-            respond!(topic_admin::create(call, request, version).await)
+            let body = topic_admin::create(call, request, version).await;
+            if version < 2 {
+                old_versions::create_topics(header, &body, budget)
+            } else {
+                respond!(body)
+            }
         }
-        Incoming::DeleteTopics(names) => respond!(topic_admin::delete(call, names).await),
+        Incoming::DeleteTopics(names, ids) => {
+            let body = topic_admin::delete(call, names, &ids).await;
+            if version < 1 {
+                old_versions::delete_topics(header, &body, budget)
+            } else {
+                respond!(body)
+            }
+        }
+        Incoming::DeleteRecords(topics) => {
+            respond!(crate::delete_records::handle(call, topics).await)
+        }
         Incoming::CreatePartitions(request) => respond!(topic_admin::grow(call, request).await),
-        Incoming::DescribeConfigs(request) => respond!(configs::describe(call, request).await),
+        Incoming::DescribeConfigs(request) => {
+            let body = configs::describe(call, request).await;
+            if version < 1 {
+                old_versions::describe_configs(header, &body, budget)
+            } else {
+                respond!(body)
+            }
+        }
+        Incoming::ReplaceConfigs(request) => respond!(configs::replace(call, request).await),
+        Incoming::DescribeCluster { endpoint_type } => {
+            respond!(cluster_admin::describe(call, endpoint_type))
+        }
+        Incoming::DescribeAcls => Response::new(&since_one(), &cluster_admin::acls(), budget),
+        Incoming::DescribeLogDirs(topics) => {
+            Response::new(&since_one(), &cluster_admin::log_dirs(call, topics).await, budget)
+        }
+        Incoming::ListPartitionReassignments => respond!(cluster_admin::reassignments()),
         Incoming::AlterConfigs(request) => respond!(configs::alter(call, request).await),
         Incoming::InitProducerId(request) => {
             respond!(transactions::init(call, request, version).await)

@@ -12,18 +12,25 @@
 //! - K4: a transaction's records and offsets are in the log when they are acknowledged, and one entry makes all of them visible.
 //! - K5: every change of a transaction's state is a conditional write of its row.
 //! - K6: every topic, partition, group and transactional ID is checked against the caller's permissions before it is used.
+//! - K7: a group's generation, members and assignments are in the log before a member is told of them.
 #![forbid(unsafe_code)]
 
 mod budget;
 mod call;
+mod cluster_admin;
 mod configs;
 mod connection;
+mod delete_records;
 mod dispatch;
 mod error;
 mod fetch;
+mod find_coordinator;
+mod forward;
 mod frames;
 mod group_access;
 mod group_admin;
+mod group_start;
+mod group_store;
 mod lead;
 mod list_offsets;
 mod login;
@@ -31,6 +38,7 @@ mod membership;
 mod metadata;
 mod metrics;
 mod offsets;
+mod old_versions;
 mod options;
 mod produce;
 mod records;
@@ -38,7 +46,9 @@ mod response;
 mod rows;
 mod server;
 mod stage;
+mod time_index;
 mod topic_admin;
+mod topic_configs;
 mod topics;
 mod transaction_admin;
 mod transactional_ids;

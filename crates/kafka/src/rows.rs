@@ -65,7 +65,7 @@ impl<A: Api> Rows<'_, A> {
         }
     }
 
-    /// Takes a step of an open transaction, in one entry with what goes with it. A step that does not apply is a retriable error: the
+    /// Takes a step of an open transaction, in one entry with what goes with it. Most refusals are retriable, because the
     /// retry finds the reason in the transaction's row.
     pub(crate) async fn step(
         &self,
@@ -74,6 +74,7 @@ impl<A: Api> Rows<'_, A> {
         positions: Vec<PositionSet>,
         row: Option<KvOp>,
     ) -> Result<Vec<PushAnswer>, Failure> {
+        let (id, adds) = (step.0, step.1 == TransactionStep::Add);
         let mut request = CommitRequest::new(self.tenant, pushes, request_id());
         (request.step, request.positions, request.kv) =
             (Some(step), positions, Vec::from_iter(row));
@@ -81,6 +82,12 @@ impl<A: Api> Rows<'_, A> {
         match self.api.commit(request, self.timeout).await? {
             TransactionAnswer::Committed { pushes, .. } => Ok(pushes),
             TransactionAnswer::KeyRefused(_) => Err(Failure::new(Code::RequestTimedOut, CONFLICT)),
+            // It timed out, or a newer producer has aborted it.
+            TransactionAnswer::RolledBack(it)
+                if adds && !self.api.is_transaction_open(self.tenant, id) =>
+            {
+                Err(Failure::new(Code::InvalidProducerEpoch, it.error))
+            }
             TransactionAnswer::RolledBack(it) if it.reason == RollbackReason::TooLarge => {
                 Err(Failure::new(Code::MessageTooLarge, it.error))
             }

@@ -362,6 +362,10 @@ impl Api for Fake {
         Some(RetryPolicy::new(&options.base, options.retry, 0))
     }
 
+    async fn forward_kafka(&self, _: Vec<u8>, _: Duration) -> Called<Vec<u8>> {
+        Err(CallError::NoLeader)
+    }
+
     async fn delete_queue(&self, _: Tenant, queue: String, _: Duration) -> Called<bool> {
         let existed = queue != "missing";
         self.deleted.lock().unwrap().push(queue);

@@ -300,6 +300,9 @@ impl Reads for Fake {
         [] queue_definition(Tenant, &str) -> Option<queen_api::QueueDefinition> = None;
         [] queue_names(Tenant, &std::collections::BTreeSet<queen_record::ids::Uuid>)
             -> std::collections::BTreeMap<queen_record::ids::Uuid, String> = std::collections::BTreeMap::new();
+        [] numbered_readable(Tenant, &str, &[(i32, u64)]) -> Vec<queen_api::Readable> = Vec::new();
+        [] is_transaction_open(Tenant, queen_model::OpenTransactionId) -> bool = false;
+        [] open_transactions(Tenant, queen_api::OpenTransactionQuery<'_>) -> Vec<queen_api::OpenTransactionView> = Vec::new();
         [] kafka_row(Tenant, &str) -> Option<KvRead> = None;
         [] query_source(Tenant, &str) -> Option<String> = None;
         [] query_source_by_id(Tenant, queen_record::ids::Uuid) -> Option<String> = None;
