@@ -112,6 +112,12 @@ def test_an_http_consumer_retries_and_dead_letters_a_kafka_record(broker):
     assert letter["data"] == envelope
     assert values(read_all(broker.bootstrap, topic)) == [b"\xff"]
 
+    # A replay to the failed group must not give other readers an old value of the key.
+    assert broker.http("POST", f"/api/v1/dlq/{letter['id']}/replay", {"failedGroupOnly": True})[0] == 200
+    assert values(read_all(broker.bootstrap, topic)) == [b"\xff"]
+    send(producer(broker.bootstrap), topic, [b"next"], partition=3)
+    assert [(it.offset(), it.value()) for it in read_all(broker.bootstrap, topic)] == [(0, b"\xff"), (2, b"next")]
+
 
 def test_a_kafka_consumer_fetches_http_pushes(broker):
     topic = unique("pushed")

@@ -52,7 +52,7 @@ impl OpenTransactionView {
     }
 }
 
-/// What a reader at some offset finds in a partition.
+/// What a reader without a group finds from some offset on in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Readable {
@@ -60,13 +60,15 @@ pub struct Readable {
     pub bounds: Bounds,
     /// The first uncommitted offset, or the high watermark.
     pub stable_end: u64,
-    /// The reader's offset, or the end of the gap that it is in.
+    /// The first offset from the reader's on that is neither in a gap nor a replay for one group.
     pub next: u64,
+    /// Where the reader must stop and ask again: at the next such replay, or at `stable_end`.
+    pub run_end: u64,
 }
 
 impl Readable {
-    /// The arguments are the fields of the same names.
+    /// A reader that can read from `next` to `stable_end`.
     pub fn new(bounds: Bounds, stable_end: u64, next: u64) -> Self {
-        Self { bounds, stable_end, next }
+        Self { bounds, stable_end, next, run_end: stable_end }
     }
 }

@@ -330,7 +330,7 @@ fn encode(part: &mut Part<'_>, fetched: &Fetched, room: usize, is_first: bool) -
     let mut writer = start(expected.min(limit) + HEADER_BYTES);
     let mut base = fetched.messages.first().map_or(0, |message| message.offset.0);
     let (mut batches, mut last_time) = (Vec::new(), None);
-    for message in &fetched.messages {
+    for message in fetched.messages.iter().take_while(|it| it.offset.0 < part.readable.run_end) {
         let mut record = Record::from_payload(&message.data);
         record.timestamp = record.timestamp.or(Some(message.created.0 / 1000));
         // Such a batch has one time for all its records.

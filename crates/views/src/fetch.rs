@@ -318,11 +318,13 @@ pub fn numbered_readable(
         let readable = |&(number, offset): &(i32, u64)| {
             let id = state.partition_named(queue?, &number.to_string())?;
             let row = state.partition(id)?;
-            Some(Readable::new(
-                bounds(row),
-                state.stable_end(id, row).0,
-                state.skip_gap(id, Offset(offset)).0,
-            ))
+            // No group has an empty name.
+            let next = state.next_for_group("", (id, row), Offset(offset));
+            let mut found = Readable::new(bounds(row), state.stable_end(id, row).0, next.0);
+            if let Some((replay, _)) = state.addressed_from(id, next).next() {
+                found.run_end = found.run_end.min(replay.0);
+            }
+            Some(found)
         };
         all.extend(readers.iter().map(|reader| readable(reader).unwrap_or_default()));
     }

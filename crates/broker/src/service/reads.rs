@@ -282,7 +282,10 @@ impl Reads for Broker {
         let state = self.shared.state.read();
         let queue = state.queue(tenant, queue)?;
         let (identity, options) = ((queue.id, queue.created), queue.options.clone());
-        Some(queen_api::QueueDefinition::new(identity, options, queue.retry, state.catalogue()))
+        // A single node raises its version with its next write.
+        let is_alone = self.shared.lifecycle.cluster.get().is_none();
+        let version = if is_alone { state.reads() } else { state.catalogue() };
+        Some(queen_api::QueueDefinition::new(identity, options, queue.retry, version))
     }
 
     fn queue_names(&self, tenant: Tenant, ids: &BTreeSet<Uuid>) -> BTreeMap<Uuid, String> {
