@@ -197,7 +197,6 @@ impl Script {
         self.keys(node)?;
         Self::later(node)?;
         self.transact(node)?;
-        self.open_transactions(node)?;
         self.delete_and_remake(node)?;
         self.settle_failures(node)?;
         self.retain(node)?;
@@ -205,6 +204,7 @@ impl Script {
         self.checkpoint_between(node)?;
         self.give_back(node)?;
         self.compact(node)?;
+        self.open_transactions(node)?;
         self.fill(node, 4)
     }
 

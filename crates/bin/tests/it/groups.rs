@@ -54,7 +54,12 @@ fn assert_holds_its_message(address: &str, tenant: &str, consumer_group: &str) {
     let path = format!(
         "/api/v1/pop/queue/orders?batch=10&consumerGroup={consumer_group}&subscriptionMode=all"
     );
-    let (status, body) = call(address, &as_tenant(tenant), ("GET", &path, ""));
+    // After a leader change, the new leader may not know yet that it owns the tenant.
+    let (mut status, mut body) = (0, Value::Null);
+    crate::cluster::trio::wait_or("the pop is still refused", || {
+        (status, body) = call(address, &as_tenant(tenant), ("GET", &path, ""));
+        status != 503
+    });
     assert_eq!(status, 200, "{body}");
     let payloads: Vec<_> = rows(&body["messages"]).map(|it| &it["data"]).collect();
     assert_eq!(payloads, [tenant]);

@@ -43,8 +43,9 @@ async fn shrinks_to(rig: &Rig, most: u64) {
 async fn deleted_queues_give_their_space_back(shards: Shards) {
     let mut rig = Rig::with_shards(shards);
     // Each file of a shared log holds both.
-    for _ in 0..6 {
-        push_many(&rig, "kept", 1, 300).await;
+    let kept = ["0", "1", "2", "3", "4", "5"];
+    for id in kept {
+        rig.push_payloads("kept", "p", &[(id.to_owned(), format!("\"{}\"", id.repeat(300)))]).await;
         rig.advance_seconds(1_000_000);
         push_many(&rig, "gone", 16, 4000).await;
         rig.advance_seconds(1_000_000);
@@ -55,14 +56,13 @@ async fn deleted_queues_give_their_space_back(shards: Shards) {
     // The active file of the shared log is sealed early; its own log goes as a whole.
     rig.advance_seconds(1_000);
     shrinks_to(&rig, 20_000).await;
-    let popped = rig.pop("kept", "g", 100).await;
-    assert_eq!(ids(&popped), ["0"; 6]);
+    assert_eq!(ids(&rig.pop("kept", "g", 100).await), kept);
 
     // The queue comes back, with a new log of the same name.
     push_many(&rig, "gone", 2, 100).await;
     rig.restart();
     assert_eq!(ids(&rig.pop("gone", "g", 100).await), ["0", "1"]);
-    assert_eq!(ids(&rig.pop("kept", "h", 100).await), ["0"; 6]);
+    assert_eq!(ids(&rig.pop("kept", "h", 100).await), kept);
     assert!(log_bytes(&rig) < 25_000, "{}", log_bytes(&rig));
 }
 

@@ -303,6 +303,9 @@ impl Reads for Fake {
         [] numbered_readable(Tenant, &str, &[(i32, u64)]) -> Vec<queen_api::Readable> = Vec::new();
         [] is_transaction_open(Tenant, queen_model::OpenTransactionId) -> bool = false;
         [] open_transactions(Tenant, queen_api::OpenTransactionQuery<'_>) -> Vec<queen_api::OpenTransactionView> = Vec::new();
+        [] subscribed_at(Tenant, &str, &str) -> Option<Micros> = None;
+        [] numbered_bounds_since(Tenant, &str, &[i32], Micros) -> Vec<Option<Bounds>> = Vec::new();
+        [] is_standby_cluster() -> bool = false;
         [] kafka_row(Tenant, &str) -> Option<KvRead> = None;
         [] query_source(Tenant, &str) -> Option<String> = None;
         [] query_source_by_id(Tenant, queen_record::ids::Uuid) -> Option<String> = None;

@@ -161,6 +161,7 @@ fn log_bytes(dir: &Path) -> u64 {
 }
 
 /// Writes each key `times` times on average, and checks what remains in the partition and on disk.
+#[expect(clippy::print_stdout, reason = "a long run reports its figures")]
 fn overwrite(keys: u64, times: u64, is_random: bool) {
     let variables = [&EAGER[..], &[("QUEEN_RAFT_QLOG_PREALLOC_KB", "0")]].concat();
     let home = Scratch::new("compaction").unwrap();

@@ -184,9 +184,11 @@ impl Client {
         step: TransactionStep,
         items: &[(String, String, Vec<u8>)],
     ) -> Option<bool> {
+        let mut places = Vec::new();
         let command = |node: &LiveNode, reply| {
-            let mut transaction =
-                PreparedTransaction::new(Tenant::DEFAULT, prepared(node, QUEUE, items)?.parts);
+            let prepared = prepared(node, QUEUE, items)?;
+            places = prepared.places;
+            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, prepared.parts);
             transaction.positions.extend(items.first().map(|(lane, ..)| PositionSet {
                 queue: QUEUE.to_owned(),
                 partition: lane.clone(),
@@ -200,7 +202,12 @@ impl Client {
             Ok(Command::Commit(Box::new(transaction), reply))
         };
         let outcome = self.call("a step of a transaction", command).await?;
-        Some(matches!(outcome, TransactionOutcome::Committed { .. }))
+        let TransactionOutcome::Committed { parts, .. } = outcome else { return Some(false) };
+        for ((lane, message, _), (part, at)) in items.iter().zip(places) {
+            let verdict = parts.get(part as usize).and_then(|verdicts| verdicts.get(at as usize));
+            self.note_push(&(QUEUE.to_owned(), lane.clone()), message, verdict);
+        }
+        Some(true)
     }
 
     /// Aborts the transactions that would never time out.
