@@ -111,7 +111,6 @@ def test_connect_copies_a_file_exactly(brokers, flights, tmp_path):
             return OPENER.open(urllib.request.Request(f"{url}/connectors/{connector}/config", body, headers, method="PUT"), timeout=90).read()
         except OSError as error:
             print(error)
-            time.sleep(1)
             return None
 
     with reserve_ports() as ports:
