@@ -152,6 +152,7 @@ impl Engine {
             .map(|last| last.error.to_string())
             .filter(|error| !error.is_empty());
         let lease = part.lease;
+        part.uncount_last_failure(offset);
         part.note_incomplete_batch();
         self.end_lease(key);
         let error = error.unwrap_or_else(|| "dead-lettered by an operator".to_owned());

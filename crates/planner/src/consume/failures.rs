@@ -169,6 +169,23 @@ impl Part {
             (self.attempts_behind(self.wanted()), Some(self.wanted()));
     }
 
+    /// Call it before a message is given up. Its dead letter counts the failures before its last delivery, so if that delivery
+    /// has failed too, the failure is taken back.
+    pub(super) fn uncount_last_failure(&mut self, offset: Offset) {
+        let has_failed = match self.last_failure() {
+            Some(last) => last.attempt >= self.attempts && !last.error.starts_with(MAX_DELIVERIES),
+            None => self.retries >= self.attempts,
+        };
+        if !has_failed {
+            return;
+        }
+        self.retries = self.retries.saturating_sub(1);
+        if let Some(count) = self.failure_counts().of(offset).checked_sub(1) {
+            let failures = Arc::make_mut(self.failures.get_or_insert_default());
+            failures.counts = failures.counts.with([(offset, count)]);
+        }
+    }
+
     /// Replaces the last failure, and keeps the counts.
     pub(super) fn set_last_failure(&mut self, failure: Failure) {
         Arc::make_mut(self.failures.get_or_insert_default()).last = Some(failure);
@@ -225,7 +242,7 @@ impl Engine {
         let error = match earlier
             .map(|last| last.error.split_once(EARLIER).map_or(&*last.error, |(_, own)| own))
         {
-            Some(own) if !own.starts_with("maxDeliveries reached") => {
+            Some(own) if !own.starts_with(MAX_DELIVERIES) => {
                 format!("{reason}{EARLIER}{own}")
             }
             _ => reason.to_owned(),
@@ -253,4 +270,6 @@ impl Engine {
     }
 }
 
+/// The start of the error of a message whose final delivery ended without a `failed` ack.
+pub(super) const MAX_DELIVERIES: &str = "maxDeliveries reached";
 const EARLIER: &str = "; last error: ";

@@ -11,6 +11,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::State;
 
 use super::backoff::queue_of;
+use super::failures::MAX_DELIVERIES;
 use super::{
     AckFacts, DeadMessage, Engine, EngineGroup, MessageAck, PartKey, PartitionAcks, Start,
 };
@@ -135,7 +136,7 @@ impl Engine {
             self.unload_if_idle(key);
             return false;
         }
-        let error = format!("maxDeliveries reached: not completed after {deliveries} deliveries");
+        let error = format!("{MAX_DELIVERIES}: not completed after {deliveries} deliveries");
         if queue.retry.on_retries_exhausted == OnRetriesExhausted::Hold {
             self.hold_at(state, key, offset, (&error, now));
         } else {

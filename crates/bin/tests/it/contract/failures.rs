@@ -229,6 +229,23 @@ fn a_delivery_limit_holds_too_and_a_seek_ends_the_hold() {
 }
 
 #[test]
+fn an_unblocked_dead_letter_counts_the_same_retries_as_an_automatic_one() {
+    let mut rig = Rig::with_queue("q", &json!({"retryLimit": 2}));
+    rig.push("q", "p", 0..4);
+    assert_eq!([(); 3].map(|()| rig.fail_next()), [0; 3]);
+    rig.configure("q", &json!({"onRetriesExhausted": "hold"}));
+    assert_eq!([(); 3].map(|()| rig.fail_next()), [1; 3]);
+    assert_eq!(rig.unblock("dlq").0, 200);
+    // The third message is never retried, and the fourth is taken during its first retry.
+    assert_eq!(rig.fail_next(), 2);
+    assert_eq!(rig.unblock("dlq").0, 200);
+    assert_eq!((rig.fail_next(), numbers(&rig.pop("q", G))), (3, vec![3]));
+    assert_eq!(rig.unblock("dlq").0, 200);
+    let counts: Vec<_> = rig.retry_counts().into_iter().map(|(_, count)| count).collect();
+    assert_eq!(counts, [2, 2, 0, 1]);
+}
+
+#[test]
 fn dead_lettering_a_leased_message_starts_no_second_job() {
     let mut rig = Rig::with_messages("q", 0..2);
     let popped = rig.pop("q", &format!("{G}&batch=1&leaseSeconds=600"));
