@@ -22,6 +22,7 @@ use crate::damage::DamageReporter;
 use crate::inbox::Inbox;
 use crate::letter_limits::{self, LetterLimits};
 use crate::lifecycle::Lifecycle;
+use crate::metrics::CompactionMetrics;
 use crate::options::NodeOptions;
 use crate::retention::{self};
 use crate::scrub::{self};
@@ -121,6 +122,7 @@ impl Jobs<'_> {
                 state: shared.state.clone(),
                 clock: shared.clock.clone(),
                 metrics: shared.metrics.clone(),
+                compaction: CompactionMetrics::new(recorder),
                 inbox: shared.inbox.clone(),
                 lifecycle: shared.lifecycle.clone(),
                 damage: shared.damage.clone(),

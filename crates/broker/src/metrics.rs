@@ -1,10 +1,12 @@
 //! The series this crate feeds, as handles: no recorder is global, so a process can hold several nodes.
 
+mod compaction;
 mod ephemeral;
 
 use metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder};
 use queen_cycle::RetentionDone;
 
+pub(crate) use compaction::CompactionMetrics;
 pub(crate) use ephemeral::EphemeralMetrics;
 
 /// Declares a struct of handles, the list of their descriptions, and `new`, which registers them.

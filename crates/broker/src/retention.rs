@@ -28,7 +28,7 @@ use crate::cleanup::{self, Cleaner, Source};
 use crate::damage::DamageReporter;
 use crate::inbox::Inbox;
 use crate::lifecycle::Lifecycle;
-use crate::metrics::BrokerMetrics;
+use crate::metrics::{BrokerMetrics, CompactionMetrics};
 pub use queen_reclaim::retention::{Scanner, ScannerOptions, Visit};
 
 /// Proposals that may wait to be judged.
@@ -48,6 +48,7 @@ pub(crate) struct Handles {
     pub(crate) reader: Reader,
     pub(crate) clock: Arc<LeaderClock>,
     pub(crate) metrics: Arc<BrokerMetrics>,
+    pub(crate) compaction: CompactionMetrics,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) damage: Arc<DamageReporter>,
@@ -70,6 +71,7 @@ pub(crate) fn run(
         if !leads {
             cleaner.reset();
         }
+        handles.compaction.count(&cleaner.take_progress());
         let now = handles.clock.own();
         let cleaner_rest = cleaner_rests_until.saturating_duration_since(Instant::now());
         let cleaner_rest = cleaner_rest.max(until(cleaner.next_due(), now));

@@ -83,10 +83,10 @@ struct Replay {
 
 #[derive(Debug, clap::Args)]
 struct Recipients {
-    /// Deliver only to the consumer group that failed the message. The default with the recommended preset.
+    /// Deliver only to the consumer group that failed the message. The default with the recommended preset or compaction.
     #[arg(long)]
     failed_group_only: bool,
-    /// Deliver to every consumer group. The default without the recommended preset.
+    /// Deliver to every consumer group. The default for other queues. A compacted queue refuses it.
     #[arg(long, conflicts_with = "failed_group_only")]
     all_groups: bool,
 }

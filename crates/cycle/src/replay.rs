@@ -3,6 +3,7 @@
 //! - R1: a dead letter is removed in the entry that stores its copy. So it is replayed once, and the copy needs no deduplication.
 //! - R2: the dead letters of several groups for one message share a copy that went to all groups. A group that will not get that
 //!   copy any more gets one of its own.
+//! - R3: a compacted queue takes no copy for all groups, because it would supersede the values written since its original.
 
 use queen_api::{Rollback, RollbackReason};
 use queen_lookup::{Answer, Found, Reader};
@@ -81,6 +82,7 @@ impl Cycle {
         state: &State,
         tenant: Tenant,
         letters: &[ReplayedLetter],
+        parts: &[(PushPart, PushFacts)],
     ) -> Result<(), TransactionOutcome> {
         let refuse = |error| {
             Err(TransactionOutcome::RolledBack(Rollback {
@@ -103,6 +105,15 @@ impl Cycle {
                     "consumer group {group:?} was deleted, so the message cannot be delivered: replay it with failedGroupOnly=false"
                 ));
             }
+        }
+        let is_compacted =
+            |queue: &&String| self.overlay.retry_options(state, tenant, queue).cleanup.compaction;
+        if letters.iter().any(|letter| letter.only_for.is_none())
+            && let Some(queue) = parts.iter().map(|(part, _)| &part.queue).find(is_compacted)
+        {
+            return refuse(format!(
+                "queue {queue:?} is compacted, so a copy for all groups would replace newer values of its key: replay it with failedGroupOnly=true, or to a queue without compaction"
+            ));
         }
         Ok(())
     }

@@ -283,7 +283,9 @@ impl Cycle {
         ticket: u64,
         pending: &PendingTransaction,
     ) -> Judged {
-        if let Err(outcome) = self.judge_letters(state, pending.tenant, &pending.letters) {
+        if let Err(outcome) =
+            self.judge_letters(state, pending.tenant, &pending.letters, &pending.parts)
+        {
             return Judged::Ends(outcome);
         }
         if let Some(cycle) = &pending.cycle

@@ -25,7 +25,7 @@ export const recipients = () =>
   field(
     "Deliver to",
     choice("recipients", RECIPIENTS, "default"),
-    "The default is the failed group with the recommended preset, and otherwise all groups. " +
+    "The default is the failed group with the recommended preset or compaction, and otherwise all groups. " +
       "With all groups, those that already processed the message receive it again.",
   );
 

@@ -154,7 +154,8 @@ pub(crate) struct DeadLetterRow<'a> {
 /// and partition in the request body. It has the original's `transactionId`, `traceId` and `producerSub`.
 ///
 /// If the dead letter of another group has already been replayed to all groups, this one is deleted and `replayedAs` is that copy.
-/// `failedGroupOnly` defaults to true in a queue with the `recommended` preset, and otherwise to false.
+/// `failedGroupOnly` defaults to true in a queue with the `recommended` preset or `compaction`, and otherwise to false. A compacted queue
+/// refuses a copy for all groups.
 #[utoipa::path(
     post, path = "/api/v1/dlq/{id}/replay", tag = "dead letters", operation_id = "ReplayLetter",
     request_body = Option<ReplayRequest<'static>>,

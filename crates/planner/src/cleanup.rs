@@ -66,6 +66,10 @@ pub struct Compacted {
     pub blocked_at: Option<Offset>,
     /// Whether an expired tombstone had to be kept.
     pub kept_tombstone: bool,
+    /// The messages that it removed.
+    pub messages: u64,
+    /// What they counted as retained.
+    pub bytes: u64,
 }
 
 /// A proposal to remove the first messages of a partition.
@@ -120,6 +124,7 @@ impl<'a> RetentionContext<'a> {
                 done.kept_tombstone |= superseded_by.is_none();
             } else if !self.state.is_gap(id, offset) {
                 effect.freed += bytes;
+                (done.messages, done.bytes) = (done.messages + 1, done.bytes + bytes);
                 match effect.removed.last_mut() {
                     Some(run) if run.end == offset => run.end.0 += 1,
                     _ => effect.removed.push(offset..Offset(offset.0 + 1)),

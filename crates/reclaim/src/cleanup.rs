@@ -53,6 +53,24 @@ pub enum Task {
     Trim(Vec<Trim>),
 }
 
+/// What compaction has done since the last [`Cleaner::take_progress`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The messages removed.
+    pub messages: u64,
+    /// What they counted as retained.
+    pub bytes: u64,
+    /// Passes that removed everything that they found.
+    pub completed: u64,
+    /// Passes that had to keep a message that is in use.
+    pub blocked: u64,
+    /// Passes that could not read their partition.
+    pub failed: u64,
+    /// The most offsets above the clean mark that a partition had in this round or the last.
+    pub backlog: u64,
+}
+
 /// The leader's work on compaction and size-based retention.
 pub struct Cleaner {
     compactor: Compactor,
@@ -109,5 +127,10 @@ impl Cleaner {
     /// Takes the cycle's reply to the last [`Task::Compact`]. If there was no reply, call [`Cleaner::reset`] instead.
     pub fn compacted(&mut self, result: Option<Compacted>, now: Micros) {
         self.compactor.judged(result, now);
+    }
+
+    /// The counts since the last call, and the current backlog.
+    pub fn take_progress(&mut self) -> Progress {
+        self.compactor.take_progress()
     }
 }

@@ -32,7 +32,7 @@ routes! {
         ("queue" = Option<String>, Query, description = "Queue name. Required"),
         FilterParameters,
         ("max" = Option<i64>, Query, description = "Maximum number of dead letters to replay. Default and maximum: 10000"),
-        ("failedGroupOnly" = Option<bool>, Query, description = "Deliver each copy only to the group in which it failed. Default: true with the `recommended` preset, otherwise false"),
+        ("failedGroupOnly" = Option<bool>, Query, description = "Deliver each copy only to the group in which it failed. Default: true with the `recommended` preset or `compaction`, otherwise false"),
         ("dryRun" = Option<bool>, Query, description = "Count the matches without replaying them"),
     ),
     responses(

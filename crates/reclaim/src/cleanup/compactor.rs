@@ -3,6 +3,7 @@
 //! A pass reads all messages of its partition. The next one therefore waits until as many new ones have arrived, or for a time
 //! that grows with their number. A partition without new messages is read only when its tombstones expire.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
@@ -12,10 +13,10 @@ use queen_planner::retention::{Cutoffs, RetentionTerms};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
-use super::KeyReader;
 use super::pass::Pass;
 use super::source::{CleanupError, Source};
 use super::walk::{Walk, held_seconds};
+use super::{KeyReader, Progress};
 
 /// The rest after a pass, for each message that remains.
 const REST_PER_MESSAGE_US: i64 = 1000;
@@ -42,17 +43,26 @@ pub(super) struct Compactor {
     pass: Option<(Pass, Offset)>,
     paused: Option<Micros>,
     rests: BTreeMap<PartitionId, Rest>,
+    progress: Progress,
+    /// The largest backlog of a partition in the last round, and so far in this one.
+    backlogs: (u64, u64),
 }
 
 impl Compactor {
     pub(super) fn new(walk: Walk, terms: RetentionTerms, limits: (usize, usize)) -> Self {
-        Self { walk, terms, limits, pass: None, paused: None, rests: BTreeMap::new() }
+        let (rests, progress, backlogs) = Default::default();
+        Self { walk, terms, limits, pass: None, paused: None, rests, progress, backlogs }
     }
 
     pub(super) fn reset(&mut self) {
         self.walk.reset();
-        (self.pass, self.paused) = (None, None);
+        (self.pass, self.paused, self.backlogs) = (None, None, (0, 0));
         self.rests.clear();
+    }
+
+    pub(super) fn take_progress(&mut self) -> Progress {
+        let backlog = self.backlogs.0.max(self.backlogs.1);
+        Progress { backlog, ..std::mem::take(&mut self.progress) }
     }
 
     pub(super) fn follow_clock(&mut self, now: Micros) {
@@ -93,6 +103,7 @@ impl Compactor {
             // The next step starts at the new log start.
             Err(CleanupError::Overtaken) => Ok(None),
             Err(error) => {
+                self.progress.failed += 1;
                 self.end_pass(true, now);
                 Err(error)
             }
@@ -101,10 +112,19 @@ impl Compactor {
 
     pub(super) fn judged(&mut self, result: Option<Compacted>, now: Micros) {
         let Some((pass, _)) = &mut self.pass else { return };
-        match result {
-            None => self.paused = Some(now),
-            Some(done) if pass.advance(done) => self.end_pass(done.kept_tombstone, now),
-            Some(_) => {}
+        let Some(done) = result else {
+            self.paused = Some(now);
+            return;
+        };
+        self.progress.messages += done.messages;
+        self.progress.bytes += done.bytes;
+        if pass.advance(done) {
+            if done.kept_tombstone || pass.blocked_at.is_some() {
+                self.progress.blocked += 1;
+            } else {
+                self.progress.completed += 1;
+            }
+            self.end_pass(done.kept_tombstone, now);
         }
     }
 
@@ -131,13 +151,18 @@ impl Compactor {
         let state = source.state.read();
         if self.walk.is_between_rounds() {
             self.rests.retain(|id, rest| rest.ended <= now && state.partition(*id).is_some());
+            self.backlogs = (self.backlogs.1, 0);
         }
+        let backlog = Cell::new(self.backlogs.1);
         let has_work = |queue: &Queue, id, row: &Partition| {
-            state.compaction(id).clean.max(row.log_start()) < state.stable_end(id, row)
+            let clean = state.compaction(id).clean.max(row.log_start());
+            backlog.set(backlog.get().max(row.next_offset().0.saturating_sub(clean.0)));
+            clean < state.stable_end(id, row)
                 || expired(&state, queue, id, now).is_some()
                 || state.gap_count(id, unreleased(&state, id)) > 0
         };
         let due = self.walk.next(&state, (now, 1), |options| options.compaction, has_work);
+        self.backlogs.1 = backlog.get();
         let Some((id, row)) = due.first().and_then(|id| Some((*id, state.partition(*id)?))) else {
             return Ok(None);
         };

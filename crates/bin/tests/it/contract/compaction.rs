@@ -134,6 +134,57 @@ fn leased_held_and_young_messages_and_their_tombstones_wait() {
 }
 
 #[test]
+fn a_replayed_dead_letter_never_replaces_a_newer_value() {
+    let mut rig = Rig::with(&EAGER);
+    for name in ["q", "other"] {
+        rig.configure(name, &json!({"compaction": true}));
+    }
+    push_keys(&mut rig, "q", &[1, 2]);
+    let group = "consumerGroup=g&subscriptionMode=all&batch=2";
+    let popped = rig.pop("q", group);
+    assert!(all_succeed(&rig.ack(Some("g"), &popped, "dlq")));
+    push_keys(&mut rig, "q", &[1, 2]);
+    let one = format!("/api/v1/dlq/{}/replay", rig.letters("q")[0]["id"].as_str().unwrap());
+    for (path, body) in [
+        (&*one, r#"{"failedGroupOnly": false}"#),
+        (&*one, r#"{"queue": "other"}"#),
+        ("/api/v1/dlq/replay?queue=q&failedGroupOnly=false", ""),
+    ] {
+        let (status, refusal) = rig.client.send("POST", path, body);
+        assert!(status == 409 && refusal.to_string().contains("is compacted"), "{refusal}");
+    }
+    rig.client.post(&one, &json!({}));
+    assert_eq!(rig.client.send("POST", "/api/v1/dlq/replay?queue=q", "").1["replayed"], 1);
+    wait_offsets(&mut rig, "q", &[2, 3, 4, 5]);
+    let_a_round_pass(&mut rig);
+    let all = "subscriptionMode=all&batch=9&autoAck=true";
+    assert_eq!(offsets_of(&rig.pop("q", &format!("consumerGroup=g&{all}"))), [2, 3, 4, 5]);
+    assert_eq!(offsets_of(&rig.pop("q", &format!("consumerGroup=h&{all}"))), [2, 3]);
+}
+
+#[test]
+fn metrics_count_removals_and_show_a_partition_that_is_behind() {
+    let metric = |rig: &Rig, name: &str| -> u64 {
+        let text = rig.node.ask("GET", "/metrics/prometheus", "");
+        let prefix = format!("queen_compaction_{name} ");
+        text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
+    };
+    let mut rig = Rig::with(&EAGER);
+    push_keys(&mut rig, "q", &[1, 2, 2, 1, 3]);
+    let leased = rig.pop("q", "batch=1");
+    rig.configure("q", &json!({"compaction": true}));
+    wait_or("no pass is blocked", || metric(&rig, r#"passes_total{outcome="blocked"}"#) > 0);
+    wait_or("another backlog", || metric(&rig, "backlog_max_messages") == 2);
+    assert_eq!(metric(&rig, "messages_total"), 1);
+    assert!(all_succeed(&rig.ack(None, &leased, "completed")));
+    wait_or("a backlog remains", || metric(&rig, "backlog_max_messages") == 0);
+    assert_eq!(metric(&rig, "messages_total"), 2);
+    assert_eq!(metric(&rig, "bytes_total"), retained_bytes(&mut rig, "q") / 3 * 2);
+    assert_eq!(metric(&rig, r#"passes_total{outcome="completed"}"#), 1);
+    assert_eq!(metric(&rig, r#"passes_total{outcome="failed"}"#), 0);
+}
+
+#[test]
 fn a_partition_keeps_its_size_limit_and_less_than_one_append_more() {
     let mut rig = Rig::with(&EAGER);
     for (name, compacts) in [("plain", false), ("compacted", true)] {
