@@ -155,6 +155,12 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("deleting records")) }
     }
 
+    /// The offset below which every group that reads a partition has consumed it, from memory only. It is at least the log
+    /// start, and no more if no group reads the partition.
+    fn consumed_end(&self, _tenant: Tenant, _queue: &str, _partition: &str) -> u64 {
+        0
+    }
+
     /// Ends a lease without counting its delivery; returns how many partitions it had.
     fn release_lease(
         &self,

@@ -19,7 +19,7 @@ pub use queen_reclaim::cleanup::{Cleaner, CleanupError, Key, Source, Task};
 /// The message cannot be decrypted.
 pub fn key_of(vault: &Vault, frame: &FrameRef<'_>) -> Result<Option<Key>, String> {
     let payload = vault.opened(frame.data, frame.encrypted).map_err(|error| error.to_string())?;
-    let record = Record::from_payload(&payload);
+    let record = Record::from_message(&payload, frame.transaction_id.as_bytes());
     let digest = record.key.as_deref().and_then(|key| Sha256::digest(key).first_chunk().copied());
     Ok(digest.map(|digest| Key::new(digest, record.value.is_none())))
 }

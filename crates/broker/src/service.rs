@@ -386,6 +386,11 @@ impl Api for Broker {
         self.trim_partitions((tenant, &queue), &ends, deadline).await
     }
 
+    fn consumed_end(&self, tenant: Tenant, queue: &str, partition: &str) -> u64 {
+        delete_records::consumed_end(&self.shared.state.read(), (tenant, queue), partition)
+            .unwrap_or(0)
+    }
+
     fn cursor_status(&self, cursor: &CursorName) -> Option<CursorStatus> {
         queen_views::cursor_status(&self.shared.views, cursor)
     }

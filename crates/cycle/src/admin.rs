@@ -202,8 +202,8 @@ impl Cycle {
     ) {
         let DeleteGroupCommand { tenant, group, queue, metadata, reply } = command;
         let plan = self.proposed + 1;
-        let queues = match queue {
-            Some(queue) => vec![queue],
+        let queues = match &queue {
+            Some(queue) => vec![queue.clone()],
             None => state.queues(tenant).map(|queue| queue.name.to_string()).collect(),
         };
         let too_long = queues.iter().find_map(|queue| check_names(queue, &group).err());
@@ -218,6 +218,21 @@ impl Cycle {
             deleted.partitions += cursors;
             deleted.metadata |= subscription;
             deleted.queues.push(queue);
+        }
+        if metadata {
+            // A group that loses its last queue is deleted altogether.
+            let remains = |name: &&str| {
+                deleted.queues.is_empty()
+                    || state
+                        .queues(tenant)
+                        .any(|it| &*it.name != *name && it.group(&group).is_some())
+            };
+            self.delete_kafka_rows(
+                state,
+                draft,
+                (tenant, &group),
+                queue.as_deref().filter(remains),
+            );
         }
         self.engine.drop_group(plan, tenant, &deleted.queues, &group);
         self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(deleted))))));

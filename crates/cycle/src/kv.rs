@@ -1,8 +1,11 @@
 //! Keys and their values, in the cycle.
 
+use std::ops::Bound;
+
 use queen_api::CallError;
+use queen_api::kafka::{NAMESPACE, chunk_key, group_key, members_key, start_key};
 use queen_planner::draft::Draft;
-use queen_planner::kv::{self, KvOp, KvOutcome};
+use queen_planner::kv::{self, KvAction, KvOp, KvOutcome};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 
@@ -73,6 +76,40 @@ impl Cycle {
             _ => self.requests.ended(request),
         }
         KvOutcome::Done(results)
+    }
+
+    /// Removes the Kafka listener's rows of a group that is deleted from one queue, or with `None` from all.
+    pub(super) fn delete_kafka_rows(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        (tenant, group): (Tenant, &str),
+        queue: Option<&str>,
+    ) {
+        let exists = |key: &String| state.kv(tenant, NAMESPACE, key).is_some();
+        let prefix = start_key(group, "");
+        let is_deleted = |topic: &&str| !topic.contains('/') && queue.is_none_or(|it| it == *topic);
+        let starts = state.kv_from(tenant, NAMESPACE, Bound::Included(prefix.as_str()));
+        let topics = starts.map_while(|row| row.key().strip_prefix(prefix.as_str()));
+        let mut keys: Vec<_> = topics.filter(is_deleted).map(|it| start_key(group, it)).collect();
+        if queue.is_none() {
+            keys.push(group_key(group));
+        }
+        // Chunks without this row belong to a first write that is in progress.
+        if queue.is_none() && exists(&members_key(group)) {
+            keys.push(members_key(group));
+            for set in [0, 1] {
+                keys.extend((0..usize::MAX).map(|at| chunk_key(group, set, at)).take_while(exists));
+            }
+        }
+        let delete = |key| KvOp {
+            namespace: NAMESPACE.to_owned(),
+            action: KvAction::Delete { key, expect: None },
+            is_required: false,
+        };
+        let ops: Vec<_> = keys.into_iter().map(delete).collect();
+        // Without a condition, nothing is refused.
+        self.carry_out_keys(state, draft, tenant, &ops, None);
     }
 
     /// Removes keys that have expired, now and then.

@@ -100,6 +100,15 @@ impl<K: Ord + Clone> Groups<K> {
         }
     }
 
+    /// Call it if nothing of a group is stored. An unused group is forgotten, and one with members must be saved.
+    pub fn note_not_stored(&mut self, key: &K) {
+        let Some(group) = self.by_key.get_mut(key) else { return };
+        group.is_unsaved |= !group.members().is_empty();
+        if group.is_unused() {
+            self.by_key.remove(key);
+        }
+    }
+
     /// Runs a change that may use memory.
     fn change<T>(
         &mut self,

@@ -5,6 +5,7 @@
 //!
 //! Either of `h` and `t` marks an envelope. Without them, ordinary JSON such as `{"k":"user","v":null}` has the same form, so
 //! the key or the value must be more than a plain word. A record that would fail this test is stored with `"h":[]`.
+//! Earlier releases stored it without that mark. If its producer was idempotent, its transaction ID still identifies it.
 
 use std::borrow::Cow;
 use std::io::Write;
@@ -34,11 +35,15 @@ impl<'a> Record<'a> {
     /// Reads an envelope: an object with `k` and `v`, optionally `h` and `t`, and nothing else. With neither, `k` and `v`
     /// must not both be null or plain words.
     pub fn from_envelope(payload: &'a [u8]) -> Option<Self> {
+        Self::read(payload, b"")
+    }
+
+    fn read(payload: &'a [u8], transaction_id: &[u8]) -> Option<Self> {
         let Object(Envelope { k, v, h, t }) = serde_json::from_slice(payload).ok()?;
         let is_marked = h.is_some();
         let headers = h.into_iter().flatten().map(|Object(it)| (it.k, it.v.0)).collect();
         let record = Self { key: k.0, value: v.0, headers, timestamp: t };
-        (is_marked || !record.needs_mark()).then_some(record)
+        (is_marked || !record.needs_mark() || is_producer_id(transaction_id)).then_some(record)
     }
 
     /// Whether the envelope would be taken for plain JSON.
@@ -50,8 +55,13 @@ impl<'a> Record<'a> {
 
     /// The record that a Kafka consumer receives. A payload that is not an envelope is the value.
     pub fn from_payload(payload: &'a [u8]) -> Self {
+        Self::from_message(payload, b"")
+    }
+
+    /// Like [`Record::from_payload`] for a stored message. One from an idempotent Kafka producer needs no mark.
+    pub fn from_message(payload: &'a [u8], transaction_id: &[u8]) -> Self {
         let plain = || Self { value: Some(payload.into()), ..Self::default() };
-        Self::from_envelope(payload).unwrap_or_else(plain)
+        Self::read(payload, transaction_id).unwrap_or_else(plain)
     }
 
     /// The most bytes that [`Record::write_envelope`] appends.
@@ -87,6 +97,14 @@ impl<'a> Record<'a> {
         put_base64(out, b",\"v\":", self.value.as_deref())?;
         out.write_all(b"}")
     }
+}
+
+/// Whether a transaction ID is `kPRODUCER.EPOCH.SEQUENCE`, which the listener gives to the records of an idempotent producer.
+fn is_producer_id(id: &[u8]) -> bool {
+    let Some(numbers) = id.strip_prefix(b"k") else { return false };
+    let is_number = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
+    let mut numbers = numbers.split(|byte| *byte == b'.');
+    numbers.clone().count() == 3 && numbers.all(is_number)
 }
 
 /// Whether the base64 form of these bytes is more likely a word, a number or a hash that happens to be valid base64.

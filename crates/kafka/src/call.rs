@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use queen_access::Need;
 use queen_api::{Api, Place, QUEUE_MODE};
@@ -90,6 +90,11 @@ impl<'a, A: Api> Call<'a, A> {
         Ok(self.server.leads.current(self.raft_group, &self.api, &self.server.options))
     }
 
+    /// How long this node has served Kafka clients in its term. Call it on the leader.
+    pub(crate) fn time_as_leader(&self) -> Duration {
+        self.server.leads.current(self.raft_group, &self.api, &self.server.options).began.elapsed()
+    }
+
     /// The coordinator of a group, for a caller that has `need`.
     pub(crate) async fn coordinator(
         &self,
@@ -102,6 +107,7 @@ impl<'a, A: Api> Call<'a, A> {
         }
         let lead = self.lead().await.map_err(|failure| failure.of_coordinator())?;
         lead.load_groups(self.tenant).await.map_err(|failure| failure.of_coordinator())?;
+        lead.follow_deletion(&self.key(group)).await;
         Ok(lead)
     }
 
@@ -123,4 +129,9 @@ pub(crate) fn is_group_name(name: &str) -> bool {
     (1..NAMES_BYTES_MAX).contains(&name.len())
         && name != QUEUE_MODE
         && !name.contains(char::is_control)
+}
+
+/// The wall clock, in milliseconds since the Unix epoch.
+pub(crate) fn now_ms() -> i64 {
+    UNIX_EPOCH.elapsed().map_or(0, |time| i64::try_from(time.as_millis()).unwrap_or(0))
 }

@@ -1,4 +1,7 @@
 //! `DeleteRecords`: raises the first offset of partitions.
+//!
+//! Kafka Streams purges its repartition topics this way, and must not need the right to delete topics for that. A caller that
+//! may only configure the topic can delete what every group has consumed, as it could with `completedRetentionSeconds`.
 
 use kafka_protocol::messages::DeleteRecordsResponse;
 use kafka_protocol::messages::delete_records_response::{
@@ -44,7 +47,10 @@ async fn delete<A: Api>(
     name: &str,
     partitions: &[(i32, i64)],
 ) -> Result<Vec<Result<u64, Code>>, Failure> {
-    call.require(Need::DeleteQueue(name), Code::TopicAuthorizationFailed)?;
+    let may_delete_unread = call.may(Need::DeleteQueue(name));
+    if !may_delete_unread {
+        call.require(Need::ConfigureQueue(name), Code::TopicAuthorizationFailed)?;
+    }
     if !is_leader {
         return Err(Code::NotLeaderOrFollower.into());
     }
@@ -52,10 +58,16 @@ async fn delete<A: Api>(
     let is_compacted_only = topic.policy() == "compact";
     let check = |&(index, offset): &(i32, i64)| {
         topic.check_partition(index)?;
+        let partition = index.to_string();
+        let is_consumed = |end| end <= call.api.consumed_end(call.tenant, name, &partition);
         match u64::try_from(offset) {
             _ if is_compacted_only => Err(Code::PolicyViolation),
             Err(_) if offset != HIGH_WATERMARK => Err(Code::OffsetOutOfRange),
-            end => Ok((index.to_string(), end.ok())),
+            end if may_delete_unread || end.is_ok_and(is_consumed) => Ok((partition, end.ok())),
+            _ => Err(call.deny(
+                format_args!("deleting records of {name:?} that not every group has consumed"),
+                Code::TopicAuthorizationFailed,
+            )),
         }
     };
     let checked: Vec<_> = partitions.iter().map(check).collect();

@@ -1,7 +1,7 @@
 //! `Fetch`: waits without holding memory, then reads the partitions that have records.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::future::select_all;
 use kafka_protocol::messages::FetchResponse;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::budget::Share;
-use crate::call::Call;
+use crate::call::{Call, now_ms};
 use crate::error::{Code, Failure, number};
 use crate::response::{FREE_BYTES, signed, topic_name};
 
@@ -58,9 +58,7 @@ impl Part<'_> {
     fn pass_last_gap(&mut self) {
         let next = signed(self.readable.next);
         if self.status.is_ok() && !self.is_paused && !self.has_records() && next > self.offset {
-            let now =
-                UNIX_EPOCH.elapsed().map_or(0, |time| i64::try_from(time.as_millis()).unwrap_or(0));
-            self.batch = Writer::marker(next - 1, now, self.leader_epoch);
+            self.batch = Writer::marker(next - 1, now_ms(), self.leader_epoch);
         }
     }
 
@@ -331,7 +329,7 @@ fn encode(part: &mut Part<'_>, fetched: &Fetched, room: usize, is_first: bool) -
     let mut base = fetched.messages.first().map_or(0, |message| message.offset.0);
     let (mut batches, mut last_time) = (Vec::new(), None);
     for message in fetched.messages.iter().take_while(|it| it.offset.0 < part.readable.run_end) {
-        let mut record = Record::from_payload(&message.data);
+        let mut record = Record::from_message(&message.data, &message.transaction_id);
         record.timestamp = record.timestamp.or(Some(message.created.0 / 1000));
         // Such a batch has one time for all its records.
         if has_append_time && count > 0 && record.timestamp != last_time {

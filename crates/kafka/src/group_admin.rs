@@ -19,7 +19,6 @@ use crate::call::{Call, is_group_name};
 use crate::error::{Code, Failure, number};
 use crate::group_access::Access;
 use crate::response::text;
-use crate::{group_start, rows};
 
 const EMPTY: &str = "Empty";
 const DEAD: &str = "Dead";
@@ -52,6 +51,7 @@ pub(crate) async fn list<A: Api>(
     if let Err(failure) = lead.load_groups(call.tenant).await {
         return ListGroupsResponse::default().with_error_code(failure.of_coordinator().code());
     }
+    lead.follow_deletions().await;
     let stored = match call.api.groups(call.tenant).await {
         Ok(mut rows) => {
             rows.retain(|row| call.may(Need::SeeGroupOn(Some(&row.queue), &row.group)));
@@ -178,7 +178,5 @@ async fn delete_one<A: Api>(call: &Call<'_, A>, name: &str) -> Result<(), Failur
     lead.forget_commits(&key);
     let timeout = call.server.options.write_timeout;
     let deleted = call.api.delete_group(call.tenant, name.to_owned(), None, true, timeout).await?;
-    call.rows().write(vec![rows::delete(group_key(name))]).await?;
-    group_start::delete(call, name).await?;
     if was_known || !deleted.queues.is_empty() { Ok(()) } else { Err(Code::GroupIdNotFound.into()) }
 }

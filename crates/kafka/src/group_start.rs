@@ -4,6 +4,7 @@
 //! `auto.offset.reset=latest` would skip what reached them while it was down. So a partition that has only records from after the
 //! group began answers its start. A group that has never committed in the topic gets no such offsets: it may want only new records.
 
+use queen_api::kafka::start_key;
 use queen_api::{Api, Expiry, KvOp};
 use queen_record::ids::Micros;
 
@@ -15,11 +16,6 @@ use crate::rows;
 /// Once the row has expired, the group's first commit counts as its beginning.
 const JOINED_SECONDS: i64 = 30 * 86_400;
 const ROWS_PER_WRITE: usize = 1000;
-
-/// The time of the row's last write is the beginning. A topic's name has no slash.
-fn key(group: &str, topic: &str) -> String {
-    format!("qk:start:{group}/{topic}")
-}
 
 async fn write<A: Api>(call: &Call<'_, A>, operations: Vec<KvOp>) -> Result<(), Failure> {
     for batch in operations.chunks(ROWS_PER_WRITE) {
@@ -34,7 +30,7 @@ async fn begin<A: Api>(call: &Call<'_, A>, group: &str, topics: Vec<String>, exp
         .into_iter()
         .filter(|topic| topic.len() + group.len() <= NAMES_BYTES_MAX && call.topic(topic).is_ok());
     let puts: Result<Vec<_>, _> =
-        topics.map(|topic| rows::put(key(group, &topic), &true, expires, None)).collect();
+        topics.map(|topic| rows::put(start_key(group, &topic), &true, expires, None)).collect();
     if let Err(failure) = async { write(call, puts?).await }.await {
         tracing::debug!(?failure, group, "cannot record the start of a Kafka group");
     }
@@ -61,13 +57,6 @@ pub(crate) async fn restart<A: Api>(call: &Call<'_, A>, group: &str, mut topics:
     begin(call, group, topics, Expiry::Never).await;
 }
 
-pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, group: &str) -> Result<(), Failure> {
-    let prefix = key(group, "");
-    let mut keys = call.rows().keys(&prefix).await?;
-    keys.retain(|key| key.strip_prefix(&prefix).is_some_and(|topic| !topic.contains('/')));
-    write(call, keys.into_iter().map(rows::delete).collect()).await
-}
-
 /// The offsets of those partitions without a commit that were empty when the group began.
 pub(crate) fn offsets<A: Api>(
     call: &Call<'_, A>,
@@ -80,8 +69,10 @@ pub(crate) fn offsets<A: Api>(
     else {
         return Vec::new();
     };
-    let began: Micros =
-        call.api.kafka_row(call.tenant, &key(group, topic)).map_or(first_commit, |row| row.updated);
+    let began: Micros = call
+        .api
+        .kafka_row(call.tenant, &start_key(group, topic))
+        .map_or(first_commit, |row| row.updated);
     indexes.retain(|index| found.check_partition(*index).is_ok());
     let bounds = call.api.numbered_bounds_since(call.tenant, topic, &indexes, began);
     let start = |(index, bounds): (i32, Option<queen_api::Bounds>)| {

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use queen_api::kafka::NAMESPACE;
+use queen_api::kafka::{MEMBERS_PREFIX, NAMESPACE, chunk_key, members_key};
 use queen_api::{Api, CallError, Expiry, KvAction, KvOp, KvOutcome, KvResult};
 use queen_kafka_coordinator::Snapshot;
 use queen_model::EXTENSION_VERSION;
@@ -20,7 +20,6 @@ use crate::error::{Code, Failure};
 use crate::lead::{Key, Lead};
 use crate::rows::{self, Rows};
 
-const HEADER_PREFIX: &str = "qk:members:";
 /// A chunk is a JSON string of JSON text. Escaping at most doubles it, and a KV value has up to 64 KiB.
 const CHUNK_BYTES: usize = 30_000;
 const CHUNKS_PER_WRITE: usize = 32;
@@ -34,14 +33,6 @@ const LOCKS: usize = 64;
 enum Header {
     Group(Snapshot),
     Chunks { set: u8, count: usize },
-}
-
-fn header_key(group: &str) -> String {
-    format!("{HEADER_PREFIX}{group}")
-}
-
-fn chunk_key(group: &str, set: u8, number: usize) -> String {
-    format!("qk:chunk:{set}.{number}:{group}")
 }
 
 /// What one term knows about the rows.
@@ -125,7 +116,7 @@ impl<A: Api> Rows<'_, A> {
 
     /// A group whose rows are invalid counts as absent: its members join again, which replaces the rows.
     fn snapshot(&self, group: &str) -> Option<Snapshot> {
-        let (set, count) = match self.get(&header_key(group)).ok()??.0 {
+        let (set, count) = match self.get(&members_key(group)).ok()??.0 {
             Header::Group(snapshot) => return Some(snapshot),
             Header::Chunks { set, count } => (set, count),
         };
@@ -168,11 +159,11 @@ impl<A: Api> Rows<'_, A> {
         let expires =
             if snapshot.is_empty() { Expiry::After(EMPTY_SECONDS) } else { Expiry::Never };
         let is_first_used =
-            matches!(self.get(&header_key(group)), Ok(Some((Header::Chunks { set: 0, .. }, _))));
+            matches!(self.get(&members_key(group)), Ok(Some((Header::Chunks { set: 0, .. }, _))));
         let (set, mut count) = (u8::from(is_first_used), 0);
         let mut rest = if text.len() > 2 * CHUNK_BYTES { &*text } else { "" };
         while !rest.is_empty() {
-            let action = KvAction::Check { key: header_key(group), expect: version };
+            let action = KvAction::Check { key: members_key(group), expect: version };
             let mut batch =
                 vec![KvOp { namespace: NAMESPACE.to_owned(), action, is_required: true }];
             while !rest.is_empty() && batch.len() <= CHUNKS_PER_WRITE {
@@ -184,7 +175,7 @@ impl<A: Api> Rows<'_, A> {
         }
         let header =
             if count > 0 { Header::Chunks { set, count } } else { Header::Group(snapshot) };
-        let mut switch = vec![rows::put(header_key(group), &header, expires, Some(version))?];
+        let mut switch = vec![rows::put(members_key(group), &header, expires, Some(version))?];
         switch.extend(self.chunk_deletions(group, set, count));
         switch.extend(self.chunk_deletions(group, 1 - set, 0));
         self.write_members(switch).await
@@ -193,11 +184,14 @@ impl<A: Api> Rows<'_, A> {
     /// Deletes a group whose header has `version`.
     async fn delete_group(&self, group: &str, version: u64) -> Result<(), Failure> {
         let mut deletions = [0, 1].map(|set| self.chunk_deletions(group, set, 0)).concat();
-        if version != 0 {
-            let action = KvAction::Delete { key: header_key(group), expect: Some(version) };
-            deletions.push(KvOp { namespace: NAMESPACE.to_owned(), action, is_required: true });
-        }
-        if deletions.is_empty() { Ok(()) } else { self.write(deletions).await.map(drop) }
+        let action = match version {
+            0 if deletions.is_empty() => return Ok(()),
+            // The chunks are those of an interrupted write, unless a later leader has written a header for them.
+            0 => KvAction::Check { key: members_key(group), expect: 0 },
+            _ => KvAction::Delete { key: members_key(group), expect: Some(version) },
+        };
+        deletions.push(KvOp { namespace: NAMESPACE.to_owned(), action, is_required: true });
+        self.write(deletions).await.map(drop)
     }
 }
 
@@ -213,7 +207,7 @@ impl<A: Api> Lead<A> {
 
     /// The version of a group's header. It was written in this term or before, so a later leader's write changes it.
     fn header_version(&self, (tenant, group): &Key) -> Result<u64, Failure> {
-        let version = self.api.kafka_row(*tenant, &header_key(group)).map_or(0, |row| row.version);
+        let version = self.api.kafka_row(*tenant, &members_key(group)).map_or(0, |row| row.version);
         self.check_term().map(|()| version)
     }
 
@@ -228,8 +222,8 @@ impl<A: Api> Lead<A> {
             return Ok(());
         }
         let rows = self.rows(tenant);
-        for key in rows.keys(HEADER_PREFIX).await? {
-            let Some(group) = key.strip_prefix(HEADER_PREFIX) else { continue };
+        for key in rows.keys(MEMBERS_PREFIX).await? {
+            let Some(group) = key.strip_prefix(MEMBERS_PREFIX) else { continue };
             if let Some(snapshot) = rows.snapshot(group).filter(|it| !it.is_empty()) {
                 self.groups.lock().restore(&(tenant, group.to_owned()), snapshot, Instant::now());
             }
@@ -238,6 +232,29 @@ impl<A: Api> Lead<A> {
         self.check_term()?;
         self.store.loaded.lock().insert(tenant);
         Ok(())
+    }
+
+    /// A group can be deleted over HTTP, which removes its rows. It is then forgotten, or stored again if it has members.
+    pub(crate) async fn follow_deletion(&self, key: &Key) {
+        let has_no_rows = || self.api.kafka_row(key.0, &members_key(&key.1)).is_none();
+        let is_known = self.groups.lock().get(key).is_some();
+        if !(is_known && self.stores_groups() && has_no_rows()) {
+            return;
+        }
+        // Its first write may be in progress.
+        let _writing = self.store.lock(key).await;
+        if has_no_rows() {
+            self.groups.lock().note_not_stored(key);
+        }
+    }
+
+    /// Applies [`Lead::follow_deletion`] to every group in memory.
+    pub(crate) async fn follow_deletions(&self) {
+        let keys: Vec<Key> = self.groups.lock().iter().map(|(key, _)| key.clone()).collect();
+        for key in &keys {
+            self.follow_deletion(key).await;
+            tokio::task::coop::consume_budget().await;
+        }
     }
 
     /// The stored generation of a group that is not in memory.
@@ -281,6 +298,7 @@ impl<A: Api> Lead<A> {
         if !self.stores_groups() {
             return;
         }
+        self.follow_deletions().await;
         let unsaved: Vec<Key> = self.groups.lock().unsaved().cloned().collect();
         for keys in unsaved.chunks(LOCKS) {
             let saves: Vec<_> = keys.iter().map(|key| self.save_group(key)).collect();

@@ -148,6 +148,13 @@ impl<A: Api> Lead<A> {
                 .kafka_row(tenant, &row_key)
                 .and_then(|row| KafkaGroup::read(&row, SystemTime::now()));
             let is_active = group.live_members > 0 || committers.contains(&key);
+            if is_active && stored.is_none() && group.live_members == 0 {
+                // The group may have been deleted since its commit.
+                let queues = self.api.group_limited(tenant, key.1.clone(), 1).await;
+                if queues.is_ok_and(|queues| queues.is_empty()) {
+                    continue;
+                }
+            }
             let is_due = stored.map_or(is_active, |stored| {
                 stored.live_members != group.live_members
                     || is_active && stored.inactive >= GROUP_REFRESH

@@ -1,7 +1,6 @@
 //! `Produce`: the requests that wait on a connection become one push.
 
 use std::collections::BTreeSet;
-use std::time::UNIX_EPOCH;
 
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
@@ -15,7 +14,7 @@ use queen_model::OpenTransactionId;
 use queen_record::hash::queue_id;
 
 use crate::budget::Share;
-use crate::call::Call;
+use crate::call::{Call, now_ms};
 use crate::error::{Closed, Code, Failure};
 use crate::lead::{Lead, StreamKey};
 use crate::records::Records;
@@ -74,9 +73,7 @@ pub(crate) async fn handle<A: Api>(
     while !pending.is_empty() {
         let (decoded, _share) = decode_some(call, pending).await;
         let mut must_close = false;
-        let millis =
-            UNIX_EPOCH.elapsed().map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(0));
-        let mut time = AppendTime { millis, topics: BTreeSet::new() };
+        let mut time = AppendTime { millis: now_ms(), topics: BTreeSet::new() };
         for outcomes in store(call, pending.iter().zip(decoded), &mut time).await {
             let Some(request) = pending.split_off_first() else { break };
             let mut failures = request

@@ -1,7 +1,6 @@
 //! `ListTransactions`, `DescribeTransactions` and `DescribeProducers`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::UNIX_EPOCH;
 
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -17,7 +16,7 @@ use queen_api::{Api, KvQuery, OpenTransactionQuery, OpenTransactionView};
 use queen_kafka_wire::request::{ListTransactions, Topic};
 use queen_record::hash::queue_id;
 
-use crate::call::Call;
+use crate::call::{Call, now_ms};
 use crate::error::{Code, Failure, number};
 use crate::lead::Lead;
 use crate::response::{signed, text, topic_name};
@@ -86,8 +85,7 @@ async fn select<A: Api>(
 ) -> Result<Vec<list_transactions_response::TransactionState>, Failure> {
     let states: BTreeSet<_> = request.states.iter().map(String::as_str).collect();
     let producers: BTreeSet<_> = request.producers.iter().collect();
-    let now_ms =
-        UNIX_EPOCH.elapsed().map_or(0, |time| i64::try_from(time.as_millis()).unwrap_or(0));
+    let now = now_ms();
     let (prefix, mut room, mut listed) = (transaction_key(""), ITEMS_MAX, Vec::new());
     let mut query = KvQuery {
         tenant: call.tenant,
@@ -106,7 +104,7 @@ async fn select<A: Api>(
             let Some((row, _)) = call.rows().get::<Row>(key)? else { continue };
             let state = state(call, &row);
             let is_older =
-                |millis| open(call, &row).is_some_and(|it| now_ms - it.started.0 / 1000 > millis);
+                |millis| open(call, &row).is_some_and(|it| now - it.started.0 / 1000 > millis);
             if (states.is_empty() || states.contains(state))
                 && (producers.is_empty() || producers.contains(&row.producer_id))
                 && request.duration_ms.is_none_or(is_older)

@@ -18,6 +18,24 @@ pub fn group_key(group: &str) -> String {
     format!("qk:group:{group}")
 }
 
+/// What the keys of [`members_key`] start with.
+pub const MEMBERS_PREFIX: &str = "qk:members:";
+
+/// The row with a group's generation and members, or with the number of chunks that hold them.
+pub fn members_key(group: &str) -> String {
+    format!("{MEMBERS_PREFIX}{group}")
+}
+
+/// A piece of a large group. There are two sets, and the numbers in each have no holes.
+pub fn chunk_key(group: &str, set: u8, number: usize) -> String {
+    format!("qk:chunk:{set}.{number}:{group}")
+}
+
+/// The row that was last written when a group began to read a topic. A topic's name has no slash.
+pub fn start_key(group: &str, topic: &str) -> String {
+    format!("qk:start:{group}/{topic}")
+}
+
 /// The row with the producer and the state of a transactional ID.
 pub fn transaction_key(id: &str) -> String {
     format!("qk:txn:{id}")
