@@ -6,6 +6,7 @@ import struct
 from itertools import count
 
 import pytest
+from clients import JWT, token
 from nodes import OPENER, Node, until
 from wire import (
     APIS,
@@ -77,7 +78,7 @@ def test_api_versions(client, version):
         response = client.receive(("ApiVersions", 0, 7))
         assert response["error"] == 35
         succeeds(client, "ApiVersions", 3)
-    expected = {api.key: (0 if api.key in (0, 17) else api.versions[0], api.versions[-1]) for api in APIS.values()}
+    expected = {api.key: (0 if api.key == 0 else api.versions[0], api.versions[-1]) for api in APIS.values()}
     assert {api["key"]: (api["first"], api["last"]) for api in response["apis"]} == expected
 
 
@@ -90,7 +91,7 @@ def test_versions_of_data_requests(node, client, topic):
         asked = {"name": topic, "id": described["id"], "partitions": [{"offset": 7}]}
         [result] = partitions(succeeds(client, "Fetch", version, topics=[asked]))
         assert (result["end"], result["stable"], records(result["records"])) == (9, 9, {7: Record(b"v"), 8: Record(b"v")})
-    for version in versions("ListOffsets"):
+    for version in versions("ListOffsets")[1:]:
         assert partitions(succeeds(client, "ListOffsets", version, topics=one(topic)))[0]["offset"] == 9
     for version in versions("Metadata"):
         response = succeeds(client, "Metadata", version, topics=[{"name": topic}])
@@ -99,6 +100,14 @@ def test_versions_of_data_requests(node, client, topic):
         assert [(it["index"], it["leader"]) for it in partitions(response)] == [(index, broker["id"]) for index in range(4)]
     for version in range(4):
         assert succeeds(client, "FindCoordinator", version, key="group")["port"] == node.port
+
+
+@pytest.mark.differs("Kafka 4 has removed this version.")
+def test_list_offsets_version_0(client, topic):
+    client.produce(topic, batch(Record(b"a", timestamp=10), Record(b"b", timestamp=20)))
+    asked = [*({"time": time} for time in (-2, -1, 11, 21)), {"index": 1}, {"index": 4}]
+    found = partitions(client.call("ListOffsets", 0, topics=[{"name": topic, "partitions": asked}]))
+    assert [(it["error"], it["offsets"]) for it in found] == [(0, [0]), (0, [2]), (0, [1]), (0, [2]), (0, [0]), (3, [])]
 
 
 def test_versions_of_group_requests(client, topic):
@@ -158,13 +167,23 @@ def test_versions_of_transaction_requests(client, topic):
 
 
 def test_versions_of_login_requests(tmp_path):
-    with Node(tmp_path, JWT_ENABLED="true", JWT_SECRET="a secret of at least thirty-two bytes") as node:
+    with Node(tmp_path, **JWT) as node:
         node.start()
         for version in versions("SaslAuthenticate"):
             with Client(node.port) as client:
                 assert succeeds(client, "SaslHandshake", 1)["mechanisms"] == ["PLAIN"]
                 assert client.call("SaslAuthenticate", version, data=b"\0user\0not a token")["error"] == 58
         assert_rejected(node, struct.pack(">i", (512 << 10) + 1), "the limit before a login")
+        with Client(node.port) as client:
+            succeeds(client, "SaslHandshake", 0)
+            client.socket.sendall(framed(b"\0user\0" + token(node, "--role", "read-only").encode()))
+            assert client.frame() == b""
+            assert errors(client.call("CreateTopics", topics=[{"name": "topic"}])) == [29]
+        for data in (framed(b"\0user\0not a token"), framed(b""), request("Metadata"), struct.pack(">i", (512 << 10) + 1)):
+            with Client(node.port) as client:
+                succeeds(client, "SaslHandshake", 0)
+                client.socket.sendall(data)
+                assert client.is_closed()
 
 
 def assert_rejected(node, data, reason):

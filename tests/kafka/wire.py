@@ -69,9 +69,10 @@ APIS = {
         start:i64@5 aborted:{ producer:i64 offset:i64 } replica:i32@11 records:bytes } }""",
     ),
     "ListOffsets": Api(
-        2, 1, 10, 6,
-        "replica:i32=-1 isolation:i8@2 topics:{ name:str partitions:{ index:i32 leader_epoch:i32@4=-1 time:i64=-1 } } timeout:i32@10",
-        "throttle:i32@2 topics:{ name:str partitions:{ index:i32 error:i16 time:i64 offset:i64 leader_epoch:i32@4 } }",
+        2, 0, 10, 6,
+        """replica:i32=-1 isolation:i8@2 topics:{ name:str partitions:{ index:i32 leader_epoch:i32@4=-1 time:i64=-1 count:i32@0-0=1 } }
+        timeout:i32@10""",
+        "throttle:i32@2 topics:{ name:str partitions:{ index:i32 error:i16 offsets:[i64]@0-0 time:i64@1 offset:i64@1 leader_epoch:i32@4 } }",
     ),
     "Metadata": Api(
         3, 0, 13, 9,
@@ -127,7 +128,7 @@ APIS = {
     "ListGroups": Api(
         16, 0, 5, 3, "states:[str]@4 types:[str]@5", "throttle:i32@1 error:i16 groups:{ group:str kind:str state:str@4 type:str@5 }"
     ),
-    "SaslHandshake": Api(17, 1, 1, NEVER, "mechanism:str=PLAIN", "error:i16 mechanisms:[str]"),
+    "SaslHandshake": Api(17, 0, 1, NEVER, "mechanism:str=PLAIN", "error:i16 mechanisms:[str]"),
     "ApiVersions": Api(18, 0, 4, 3, "software:str@3=wire release:str@3=1", "error:i16 apis:{ key:i16 first:i16 last:i16 } throttle:i32@1"),
     "CreateTopics": Api(
         19, 0, 7, 5,

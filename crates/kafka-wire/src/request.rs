@@ -71,7 +71,7 @@ const fn api(
 pub const SERVED: &[Api] = &[
     api(PRODUCE, "Produce", 3..=11, 9, data::produce),
     api(1, "Fetch", 4..=18, 12, data::fetch),
-    api(2, "ListOffsets", 1..=10, 6, data::list_offsets),
+    api(2, "ListOffsets", 0..=10, 6, data::list_offsets),
     api(3, "Metadata", 0..=13, 9, data::metadata),
     api(8, "OffsetCommit", 0..=9, 8, groups::commit),
     api(9, "OffsetFetch", 0..=9, 6, groups::offset_fetch),
@@ -82,7 +82,7 @@ pub const SERVED: &[Api] = &[
     api(14, "SyncGroup", 0..=5, 4, groups::sync),
     api(15, "DescribeGroups", 0..=6, 5, admin::describe_groups),
     api(16, "ListGroups", 0..=5, 3, admin::list_groups),
-    api(SASL_HANDSHAKE, "SaslHandshake", 1..=1, NEVER, |from| {
+    api(SASL_HANDSHAKE, "SaslHandshake", 0..=1, NEVER, |from| {
         from.string().map(Incoming::SaslHandshake)
     }),
     api(API_VERSIONS, "ApiVersions", 0..=4, 3, |_| Ok(Incoming::ApiVersions)),

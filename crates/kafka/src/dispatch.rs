@@ -51,7 +51,12 @@ pub(crate) async fn handle<A: Api>(
             Response::within(header, &body, share)
         }
         Incoming::ListOffsets(request) => {
-            respond!(list_offsets::handle(call, request, version).await)
+            let body = list_offsets::handle(call, request, version).await;
+            if version < 1 {
+                old_versions::list_offsets(header, &body, budget)
+            } else {
+                respond!(body)
+            }
         }
         Incoming::OffsetForLeaderEpoch(topics) => {
             respond!(list_offsets::for_leader_epoch(call, topics).await)

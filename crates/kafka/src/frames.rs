@@ -49,6 +49,27 @@ pub(crate) async fn read(
     limits: &Limits<'_>,
     is_alone: impl Fn() -> bool,
 ) -> Result<Frame, Closed> {
+    let (bytes, share) = read_bytes(from, limits, is_alone).await?;
+    let decode = || request::read(bytes.clone()).map_err(Closed::because);
+    let (mut header, mut request) = decode()?;
+    let memory = if header.memory <= FREE_ITEM_BYTES { 0 } else { header.memory };
+    let items = if let Some(items) = limits.items.try_take(memory) {
+        items
+    } else {
+        drop(request);
+        let items = limits.items.take(memory).await;
+        (header, request) = decode()?;
+        items
+    };
+    Ok(Frame { header, request, size: bytes.len(), share: [share, items] })
+}
+
+/// Waits for the next frame, and does not decode it.
+pub(crate) async fn read_bytes(
+    from: &mut (impl AsyncBufRead + Unpin),
+    limits: &Limits<'_>,
+    is_alone: impl Fn() -> bool,
+) -> Result<(Bytes, Share), Closed> {
     if from.fill_buf().await.map_or(true, <[u8]>::is_empty) {
         return Err(Closed::Normally);
     }
@@ -84,19 +105,7 @@ pub(crate) async fn read(
     };
     bytes.reserve_exact(size - bytes.len());
     timeout(time_left, fill(from, &mut bytes, size)).await.map_err(late)?.ok_or_else(cut)?;
-    let bytes = Bytes::from(bytes);
-    let decode = || request::read(bytes.clone()).map_err(Closed::because);
-    let (mut header, mut request) = decode()?;
-    let memory = if header.memory <= FREE_ITEM_BYTES { 0 } else { header.memory };
-    let items = if let Some(items) = limits.items.try_take(memory) {
-        items
-    } else {
-        drop(request);
-        let items = limits.items.take(memory).await;
-        (header, request) = decode()?;
-        items
-    };
-    Ok(Frame { header, request, size, share: [share, items] })
+    Ok((bytes.into(), share))
 }
 
 /// Reads until there are `size` bytes; `None` if the connection ends first.

@@ -28,6 +28,16 @@ const LATEST_TIERED: i64 = -5;
 /// How long one request reads records. Clients wait 30 s for a response.
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// Each of these versions has added one of the special times.
+fn lowest_time(version: i16) -> i64 {
+    match version {
+        ..7 => EARLIEST,
+        7 => HIGHEST_TIMESTAMP,
+        8 => EARLIEST_LOCAL,
+        _ => LATEST_TIERED,
+    }
+}
+
 /// A deposed leader would report an old end, from which a consumer would then read too much.
 async fn is_leader<A: Api>(call: &Call<'_, A>) -> bool {
     call.is_leader().await && call.is_current().await
@@ -69,13 +79,15 @@ pub(crate) async fn handle<A: Api>(
                 let found = match time {
                     LATEST if reads_committed => Some((end, -1)),
                     LATEST => Some((bounds.high_watermark, -1)),
+                    _ if time < lowest_time(version) => return Err(Code::UnsupportedVersion),
                     EARLIEST | EARLIEST_LOCAL => Some((start, -1)),
                     LATEST_TIERED => None,
-                    ..LATEST_TIERED => return Err(Code::UnsupportedVersion),
                     _ if start >= end => None,
                     HIGHEST_TIMESTAMP => Box::pin(lookup.find(None)).await?,
                     _ => Box::pin(lookup.find(Some(time))).await?,
                 };
+                // Version 0 asks where to start reading, which is the end if no record has reached the time.
+                let found = found.or((version == 0).then_some((end, -1)));
                 let epoch = if version >= 4 { topic.leader_epoch } else { -1 };
                 Ok(found.map(|(offset, time)| (signed(offset), time, epoch)))
             };

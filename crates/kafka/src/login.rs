@@ -7,7 +7,7 @@ use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use queen_access::Permissions;
 use queen_api::Api;
 use queen_auth::{Authenticator, Principal, Rejected};
-use queen_kafka_wire::request::Incoming;
+use queen_kafka_wire::request::{Incoming, SASL_HANDSHAKE};
 use queen_record::ids::Tenant;
 use tokio::io::{AsyncBufRead, AsyncWrite};
 use tokio::time::timeout;
@@ -83,12 +83,12 @@ pub(crate) async fn run<A: Api>(
         time,
     };
     let mut has_mechanism = false;
+    let late = |_| Closed::because("the login timed out");
     for _ in 0..REQUESTS_MAX {
         let frame = timeout(time, frames::read(reader, &limits, || true)).await;
-        let Frame { header, request, .. } =
-            frame.map_err(|_| Closed::because("the login timed out"))??;
+        let Frame { header, request, .. } = frame.map_err(late)??;
         server.metrics.count(header.api);
-        let (response, outcome) = match request {
+        let (response, mut outcome) = match request {
             Incoming::ApiVersions | Incoming::NewerApiVersions => {
                 (Response::new(&header, &dispatch::api_versions(&request), budget), None)
             }
@@ -104,15 +104,7 @@ pub(crate) async fn run<A: Api>(
                 (Response::new(&header, &body, budget), refused)
             }
             Incoming::SaslAuthenticate(bytes) if has_mechanism => {
-                let caller = match password(&bytes) {
-                    Ok(token) => {
-                        let principal = verify(authenticator, token).await?;
-                        principal.and_then(|principal| caller(server, &principal, token))
-                    }
-                    Err(reason) => Err(reason.to_owned()),
-                };
-                let caller =
-                    caller.map_err(|reason| Failure::new(Code::SaslAuthenticationFailed, reason));
+                let caller = authenticate(server, authenticator, &bytes).await?;
                 let body = SaslAuthenticateResponse::default()
                     .with_error_code(caller.as_ref().err().map_or(0, |failure| failure.code.code()))
                     .with_error_message(message(&caller));
@@ -121,6 +113,16 @@ pub(crate) async fn run<A: Api>(
             _ => break,
         };
         frames::write(writer, response?, &server.options).await?;
+        // After version 0 of the handshake, the messages have no headers, so a refusal can only close the connection.
+        if has_mechanism && (header.api.key, header.version) == (SASL_HANDSHAKE, 0) {
+            let frame = timeout(time, frames::read_bytes(reader, &limits, || true)).await;
+            let (bytes, _share) = frame.map_err(late)??;
+            let caller = authenticate(server, authenticator, &bytes).await?;
+            if caller.is_ok() {
+                frames::write(writer, Response::empty(), &server.options).await?;
+            }
+            outcome = Some(caller);
+        }
         match outcome {
             None => {}
             Some(Ok(caller)) => return Ok(caller),
@@ -136,6 +138,22 @@ pub(crate) async fn run<A: Api>(
     Err(Closed::because(
         "a login is required: set the client's security.protocol to SASL_PLAINTEXT or SASL_SSL",
     ))
+}
+
+/// Checks a PLAIN message. The errors are those of [`verify`].
+async fn authenticate<A>(
+    server: &Server<A>,
+    authenticator: &Authenticator,
+    message: &[u8],
+) -> Result<Result<Caller, Failure>, Closed> {
+    let caller = match password(message) {
+        Ok(token) => {
+            let principal = verify(authenticator, token).await?;
+            principal.and_then(|principal| caller(server, &principal, token))
+        }
+        Err(reason) => Err(reason.to_owned()),
+    };
+    Ok(caller.map_err(|reason| Failure::new(Code::SaslAuthenticationFailed, reason)))
 }
 
 /// The user name is ignored: the token says who the caller is.

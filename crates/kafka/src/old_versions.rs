@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 use kafka_protocol::messages::{
-    CreateTopicsResponse, DeleteTopicsResponse, DescribeConfigsResponse,
+    CreateTopicsResponse, DeleteTopicsResponse, DescribeConfigsResponse, ListOffsetsResponse,
 };
 use queen_kafka_wire::request::Header;
 
@@ -23,6 +23,25 @@ fn put_array<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) 
     for item in items {
         put(out, item);
     }
+}
+
+/// Version 0, which has a list of offsets: one for each log segment in Kafka, and a single one here.
+pub(crate) fn list_offsets(
+    header: &Header,
+    body: &ListOffsetsResponse,
+    budget: &Budget,
+) -> Result<Response, Closed> {
+    let mut out = Vec::new();
+    put_array(&mut out, &body.topics, |out, topic| {
+        put_text(out, Some(topic.name.as_str()));
+        put_array(out, &topic.partitions, |out, partition| {
+            out.put_i32(partition.partition_index);
+            out.put_i16(partition.error_code);
+            let offset = (partition.error_code == 0).then_some(partition.offset);
+            put_array(out, offset.as_slice(), |out, offset| out.put_i64(*offset));
+        });
+    });
+    Response::encoded(header, &out, budget)
 }
 
 /// Versions 0 and 1.

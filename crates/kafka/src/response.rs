@@ -47,6 +47,11 @@ impl Response {
         Ok(Self { bytes: [start.as_flattened(), body].concat(), share })
     }
 
+    /// A frame without a header or a body.
+    pub(crate) fn empty() -> Self {
+        Self { bytes: vec![0; 4], share: Share::default() }
+    }
+
     /// Encodes a response whose memory is already reserved.
     pub(crate) fn within(
         header: &Header,

@@ -104,7 +104,11 @@ pub(super) fn list_offsets(from: &mut Reader) -> Read<Incoming> {
     let (_replica, reads_committed) = (from.i32()?, from.since(2, Reader::i8)? == Some(1));
     let partition = |from: &mut Reader| {
         let (index, _leader_epoch) = (from.i32()?, from.since(4, Reader::i32)?);
-        Ok((index, from.i64()?))
+        let time = from.i64()?;
+        if from.version == 0 {
+            let _max_offsets = from.i32()?;
+        }
+        Ok((index, time))
     };
     Ok(Incoming::ListOffsets(ListOffsets { reads_committed, topics: topics(from, partition)? }))
 }
