@@ -31,6 +31,8 @@ pub(crate) type StreamKey = (QueueId, i32, i64);
 pub(crate) struct Lead<A> {
     pub(crate) api: Arc<A>,
     term: u64,
+    /// The time of the term's first request.
+    pub(crate) began: Instant,
     write_timeout: Duration,
     limits: GroupLimits,
     pub(crate) groups: Mutex<Groups<Key>>,
@@ -73,6 +75,7 @@ impl<A: Api> Leads<A> {
         let lead = Arc::new(Lead {
             api: api.clone(),
             term,
+            began: Instant::now(),
             write_timeout: options.write_timeout,
             limits,
             groups: Mutex::new(Groups::new(limits)),

@@ -1,6 +1,7 @@
 //! `Metadata`, which directs clients to the Raft leader.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -24,6 +25,9 @@ pub(crate) const CLUSTER_ID: &str = "queen";
 pub(crate) const NO_BROKER: BrokerId = BrokerId(-1);
 /// The partitions that one listing looks up to find those in use.
 const LOOKUPS_MAX: usize = 4 << 20;
+/// How long a node that does not respond is still listed, as with Kafka's `broker.session.timeout.ms`. A restart or a leader change
+/// must not remove it: librdkafka can hang in `send_offsets_to_transaction` when its last group coordinator leaves the list.
+const SILENCE_MAX: Duration = Duration::from_secs(9);
 
 /// What a response says of a topic.
 #[derive(Clone, Copy)]
@@ -77,7 +81,8 @@ impl Cluster {
         let is_live = |member: &&queen_api::Member| {
             !view.leads
                 || member.node == view.node
-                || member.answered.is_some_and(|age| age <= view.live_within)
+                || member.answered.unwrap_or_else(|| call.time_as_leader())
+                    <= view.live_within.max(SILENCE_MAX)
         };
         let mut brokers: Vec<_> = voters.filter(is_live).filter_map(broker).collect();
         if brokers.is_empty() {
