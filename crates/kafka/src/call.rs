@@ -95,11 +95,6 @@ impl<'a, A: Api> Call<'a, A> {
         self.server.leads.current(self.raft_group, &self.api, &self.server.options).began.elapsed()
     }
 
-    /// How long this node has served Kafka clients in its term. Call it on the leader.
-    pub(crate) fn time_as_leader(&self) -> Duration {
-        self.server.leads.current(self.raft_group, &self.api, &self.server.options).began.elapsed()
-    }
-
     /// The coordinator of a group, for a caller that has `need`.
     pub(crate) async fn coordinator(
         &self,
