@@ -322,3 +322,6 @@ impl<A: Api> Lead<A> {
         Ok(groups.remove(key)? || version != 0)
     }
 }
+
+#[cfg(test)]
+mod tests;
