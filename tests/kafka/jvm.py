@@ -6,8 +6,9 @@ import subprocess
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Self
 
 from nodes import HOST, Cluster, reserve_ports, until
 
@@ -101,16 +102,19 @@ class Brokers:
             leader.start()
 
 
-@contextmanager
-def apache_kafka(home: Path) -> Iterator[Brokers]:
-    with reserve_ports() as ports:
-        port = ports.getsockname()[1]
+class ApacheKafka:
+    """A single KRaft node. Its data survives `kill` and `start`."""
+
+    def __init__(self, home: Path, overrides: Mapping[str, object] | None = None) -> None:
+        self.ports, self.process, self.log_path = reserve_ports(), ExitStack(), home / "log"
+        self.port: int = self.ports.getsockname()[1]
+        self.bootstrap, controller = f"{HOST}:{self.port}", f"{HOST}:{self.port + 1}"
         settings = {
             "process.roles": "broker,controller",
             "node.id": 1,
-            "controller.quorum.voters": f"1@{HOST}:{port + 1}",
+            "controller.quorum.voters": f"1@{controller}",
             "controller.listener.names": "CONTROLLER",
-            "listeners": f"PLAINTEXT://{HOST}:{port},CONTROLLER://{HOST}:{port + 1}",
+            "listeners": f"PLAINTEXT://{self.bootstrap},CONTROLLER://{controller}",
             "log.dirs": home / "data",
             "log.cleaner.dedupe.buffer.size": 8 << 20,
             "group.initial.rebalance.delay.ms": 0,
@@ -119,25 +123,38 @@ def apache_kafka(home: Path) -> Iterator[Brokers]:
             "transaction.state.log.num.partitions": 1,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.min.isr": 1,
+            **(overrides or {}),
         }
-        config = properties(home / "server.properties", settings)
-        run([*java("kafka.tools.StorageTool"), "format", "--cluster-id", "queen-control-broker-A", "--config", config])
-        with running([*java("kafka.Kafka"), config], home / "log") as check:
+        self.config = properties(home / "server.properties", settings)
+        run([*java("kafka.tools.StorageTool"), "format", "--cluster-id", "queen-control-broker-A", "--config", self.config])
 
-            def is_ready() -> bool:
-                check()
-                return is_listening(port)
+    def start(self) -> Self:
+        check = self.process.enter_context(running([*java("kafka.Kafka"), self.config], self.log_path))
 
-            until(is_ready, LIMIT)
-            yield Brokers(f"{HOST}:{port}")
+        def is_ready() -> bool:
+            check()
+            return is_listening(self.port)
+
+        until(is_ready, LIMIT)
+        return self
+
+    def kill(self) -> None:
+        self.process.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+        self.ports.close()
 
 
 @contextmanager
 def start(kind: str, home: Path) -> Iterator[Brokers]:
     """Three nodes for "queen", or the control for "apache"."""
     if kind == "apache":
-        with apache_kafka(home) as brokers:
-            yield brokers
+        with ApacheKafka(home) as broker:
+            yield Brokers(broker.start().bootstrap)
     else:
         with Cluster(home) as cluster:
             cluster.start().wait_for_version()

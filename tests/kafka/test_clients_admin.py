@@ -30,6 +30,7 @@ from confluent_kafka.admin import (
     NewTopic,
     OffsetSpec,
 )
+from control import settle
 
 pytestmark = pytest.mark.slow
 
@@ -41,13 +42,16 @@ def client(broker):
 
 @pytest.fixture
 def topic(broker):
-    return create_topic(broker.bootstrap)
+    name = create_topic(broker.bootstrap)
+    settle(broker)
+    return name
 
 
 def width(client, topic):
     return len(only(client.describe_topics(TopicCollection([topic]))).partitions)
 
 
+@pytest.mark.control
 def test_describe_the_cluster_and_its_broker(broker, client):
     cluster = client.describe_cluster().result(TIMEOUT)
     assert [(node.id, node.port) for node in cluster.nodes] == [(cluster.controller.id, broker.port)]
@@ -64,55 +68,70 @@ def test_describe_the_cluster_and_its_broker(broker, client):
         ("misspelled", 1, {"retention.mss": "1000"}, KafkaError.INVALID_CONFIG),
     ],
 )
-def test_an_invalid_topic_is_not_created(client, name, partitions, configs, code):
+@pytest.mark.control
+@pytest.mark.differs("Kafka's internal topics exist, and it has another code for too many partitions.")
+def test_an_invalid_topic_is_not_created(client, name, partitions, configs, code, apache):
+    if apache:
+        code = {"__consumer_offsets": KafkaError.TOPIC_ALREADY_EXISTS, "too-wide": KafkaError.POLICY_VIOLATION}.get(name, code)
     assert error_code(lambda: only(client.create_topics([NewTopic(name, partitions, config=configs)]))) == code
-    assert name not in client.list_topics(timeout=TIMEOUT).topics
+    assert (name in client.list_topics(timeout=TIMEOUT).topics) == (code == KafkaError.TOPIC_ALREADY_EXISTS)
 
 
-def test_create_topics_validates_and_uses_defaults(client):
+@pytest.mark.control
+@pytest.mark.differs("Kafka refuses more replicas than it has brokers.")
+def test_create_topics_validates_and_uses_defaults(broker, client, apache):
     topic = unique("topic")
     only(client.create_topics([NewTopic(topic)], validate_only=True))
     assert error_code(lambda: width(client, topic)) == KafkaError.UNKNOWN_TOPIC_OR_PART
-    only(client.create_topics([NewTopic(topic, replication_factor=3, config={"segment.ms": "1"})]))
+    only(client.create_topics([NewTopic(topic, replication_factor=1 if apache else 3, config={"segment.ms": "1"})]))
+    settle(broker)
     assert width(client, topic) == 4
     assert error_code(lambda: only(client.create_topics([NewTopic(topic)]))) == KafkaError.TOPIC_ALREADY_EXISTS
 
 
+@pytest.mark.control
 def test_partitions_only_grow(broker, client, topic):
     only(client.create_partitions([NewPartitions(topic, 9)], validate_only=True))
     only(client.create_partitions([NewPartitions(topic, 6)]))
     assert error_code(lambda: only(client.create_partitions([NewPartitions(topic, 5)]))) == KafkaError.INVALID_PARTITIONS
+    settle(broker)
     assert width(client, topic) == 6
     assert send(producer(broker.bootstrap), topic, [b"a"], partition=5) == [0]
 
 
+@pytest.mark.control
 def test_a_recreated_topic_is_empty(broker, client, topic):
     send(producer(broker.bootstrap), topic, [b"old"])
     only(client.delete_topics([topic]))
     only(client.create_topics([NewTopic(topic, 2)]))
+    settle(broker)
     assert send(producer(broker.bootstrap), topic, [b"new"]) == [0]
     assert (width(client, topic), values(read_all(broker.bootstrap, topic))) == (2, [b"new"])
 
 
-def test_alter_configs(client, topic):
+@pytest.mark.control
+def test_alter_configs(broker, client, topic):
     def alter(name, operation, value):
         entry = ConfigEntry(name, value, incremental_operation=operation)
         only(client.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])]))
+        settle(broker)
         return only(client.describe_configs([ConfigResource("topic", topic)]))[name].value
 
     assert alter("retention.ms", AlterConfigOpType.SET, "90999") == "90999"
-    assert alter("cleanup.policy", AlterConfigOpType.APPEND, "compact") == "compact,delete"
+    assert alter("cleanup.policy", AlterConfigOpType.APPEND, "compact") == "delete,compact"
     assert alter("cleanup.policy", AlterConfigOpType.SUBTRACT, "delete") == "compact"
     assert alter("retention.ms", AlterConfigOpType.DELETE, None) == "-1"
     assert error_code(lambda: alter("retention.ms", AlterConfigOpType.SET, "soon")) == KafkaError.INVALID_CONFIG
 
 
+@pytest.mark.control
 def test_list_offsets(broker, client, topic):
     send(producer(broker.bootstrap), topic, [b"a", b"b"])
     specs = [OffsetSpec.earliest(), OffsetSpec.latest(), OffsetSpec.for_timestamp(1), OffsetSpec.for_timestamp(4_000_000_000_000)]
     assert [only(client.list_offsets({TopicPartition(topic, 0): spec})).offset for spec in specs] == [0, 2, 0, -1]
 
 
+@pytest.mark.control
 def test_list_describe_reset_and_delete_a_group(broker, client, topic):
     group = unique("group")
 

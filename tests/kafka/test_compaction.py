@@ -26,7 +26,7 @@ EAGER = {"RETENTION_INTERVAL": "50"}
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory):
+def queen(tmp_path_factory):
     with Node(tmp_path_factory.mktemp("node"), **EAGER) as started:
         yield started.start()
 
@@ -57,34 +57,51 @@ def retained_bytes(node, topic):
     return node.http("GET", f"/api/v1/resources/queues/{topic}")[1]["retainedBytes"]
 
 
-def test_open_and_aborted_transactions_supersede_nothing(node):
-    topic = create(node.bootstrap, {"cleanup.policy": "compact", "delete.retention.ms": "0"})
-    plain, client = producer(node.bootstrap), transactional(node.bootstrap, unique("id"))
+@pytest.mark.differs("Kafka compacts only closed segments, and its transaction markers take offsets.")
+def test_open_and_aborted_transactions_supersede_nothing(broker):
+    topic = create(broker.bootstrap, {"cleanup.policy": "compact", "delete.retention.ms": "0"})
+    plain, client = producer(broker.bootstrap), transactional(broker.bootstrap, unique("id"))
     send(plain, topic, [b"1", b"2"], key=b"kept")
     send(plain, topic, [b"1"], key=b"deleted")
     client.begin_transaction()
     send(client, topic, [b"aborted", None], key=b"kept")
     send(plain, topic, [None], key=b"deleted")
-    until(lambda: records(node.bootstrap, topic) == [(1, b"kept", b"2"), (2, b"deleted", b"1")])
+    until(lambda: records(broker.bootstrap, topic) == [(1, b"kept", b"2"), (2, b"deleted", b"1")])
     client.abort_transaction(TIMEOUT)
-    until(lambda: records(node.bootstrap, topic) == [(1, b"kept", b"2")])
-    assert error_code(lambda: delete(node.bootstrap, topic, 2)) == KafkaError.POLICY_VIOLATION
+    until(lambda: records(broker.bootstrap, topic) == [(1, b"kept", b"2")])
 
 
-def test_delete_records_cuts_within_a_batch(node):
-    topic = create_topic(node.bootstrap)
-    send(producer(node.bootstrap, linger_ms=200), topic, [b"%d" % number for number in range(10)])
-    before = retained_bytes(node, topic)
-    assert delete(node.bootstrap, topic, 4) == 4
-    assert [offset for offset, _, _ in records(node.bootstrap, topic)] == list(range(4, 10))
-    assert 0.5 * before < retained_bytes(node, topic) < 0.7 * before
-    assert delete(node.bootstrap, topic, 2) == 4
-    assert error_code(lambda: delete(node.bootstrap, topic, 11)) == KafkaError.OFFSET_OUT_OF_RANGE
-    assert delete(node.bootstrap, topic, -1, partition=1) == 0
-    assert delete(node.bootstrap, topic, -1) == 10
-    assert retained_bytes(node, topic) == 0
-    assert send(producer(node.bootstrap), topic, [b"next"]) == [10]
-    assert records(node.bootstrap, topic) == [(10, None, b"next")]
+@pytest.mark.control
+def test_the_newest_record_of_each_key_stays_at_its_offset(broker):
+    def is_compacted():
+        # Kafka needs further records to close a segment.
+        send(source, topic, [b""], key=b"other")
+        return [it for it in records(broker.bootstrap, topic) if it[1] != b"other"] == [(1, b"kept", b"2")]
+
+    configs = {"cleanup.policy": "compact", "delete.retention.ms": "0", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"}
+    topic, source = create(broker.bootstrap, configs), producer(broker.bootstrap)
+    send(source, topic, [b"1", b"2"], key=b"kept")
+    send(source, topic, [b"1", None], key=b"deleted")
+    assert error_code(lambda: send(source, topic, [b"no key"])) == KafkaError.INVALID_RECORD
+    until(is_compacted)
+    assert error_code(lambda: delete(broker.bootstrap, topic, 2)) == KafkaError.POLICY_VIOLATION
+
+
+@pytest.mark.control
+def test_delete_records_cuts_within_a_batch(broker, apache):
+    topic = create_topic(broker.bootstrap)
+    send(producer(broker.bootstrap, linger_ms=200), topic, [b"%d" % number for number in range(10)])
+    before = apache or retained_bytes(broker, topic)
+    assert delete(broker.bootstrap, topic, 4) == 4
+    assert [offset for offset, _, _ in records(broker.bootstrap, topic)] == list(range(4, 10))
+    assert apache or 0.5 * before < retained_bytes(broker, topic) < 0.7 * before
+    assert delete(broker.bootstrap, topic, 2) == 4
+    assert error_code(lambda: delete(broker.bootstrap, topic, 11)) == KafkaError.OFFSET_OUT_OF_RANGE
+    assert delete(broker.bootstrap, topic, -1, partition=1) == 0
+    assert delete(broker.bootstrap, topic, -1) == 10
+    assert apache or retained_bytes(broker, topic) == 0
+    assert send(producer(broker.bootstrap), topic, [b"next"]) == [10]
+    assert records(broker.bootstrap, topic) == [(10, None, b"next")]
 
 
 def test_delete_records_needs_the_right_to_delete_the_topic(tmp_path):

@@ -6,16 +6,11 @@ import time
 import pytest
 from clients import JWT, consumer, take, token, unique
 from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME, TopicPartition
+from control import restart
 from nodes import Cluster, until
 from wire import GZIP, Client, Record, batch, errors, one, partitions
 
-INVALID_CONFIG = 40
-
-
-@pytest.fixture
-def client(broker):
-    with Client(broker.port) as client:
-        yield client
+INVALID_CONFIG, INVALID_REQUEST = 40, 42
 
 
 def listed(configs):
@@ -52,17 +47,26 @@ def options_of(node, topic, **changes):
         ("segment.ms", None),
     ],
 )
-def test_an_unknown_name_or_an_invalid_value_is_refused(client, name, value):
+@pytest.mark.control
+@pytest.mark.differs("Kafka accepts NaN as a ratio, and has two codes for a missing value.")
+def test_an_unknown_name_or_an_invalid_value_is_refused(client, name, value, apache):
     topic = unique("topic")
     [result] = client.call("CreateTopics", topics=[{"name": topic, "configs": listed({name: value})}])["topics"]
-    assert (result["error"], name in (result["message"] or "")) == (INVALID_CONFIG, True)
-    assert alter(client, client.create(topic), {"segment.bytes": "1048576", name: value}) == INVALID_CONFIG
+    if apache and value == "NaN":
+        assert result["error"] == 0
+        return
+    assert result["error"] == INVALID_CONFIG
+    assert apache or name in result["message"]
+    code = INVALID_REQUEST if apache and value is None else INVALID_CONFIG
+    assert alter(client, client.create(topic), {"segment.bytes": "1048576", name: value}) == code
     assert configs_of(client, topic) == {}
 
 
-def test_configs_are_read_back_after_a_restart(broker, client):
+@pytest.mark.control
+@pytest.mark.differs("Kafka refuses more replicas than it has brokers.")
+def test_configs_are_read_back_after_a_restart(broker, client, apache):
     configs = {
-        "cleanup.policy": "compact,delete",
+        "cleanup.policy": "delete,compact",
         "delete.retention.ms": "1500",
         "min.compaction.lag.ms": "60000",
         "retention.bytes": "1048576",
@@ -73,10 +77,9 @@ def test_configs_are_read_back_after_a_restart(broker, client):
         "min.insync.replicas": "2",
     }
     topic = unique("topic")
-    [created] = client.call("CreateTopics", topics=[{"name": topic, "replicas": 3, "configs": listed(configs)}])["topics"]
+    [created] = client.call("CreateTopics", topics=[{"name": topic, "replicas": 1 if apache else 3, "configs": listed(configs)}])["topics"]
     assert (created["replicas"], {it["name"]: it["value"] for it in created["configs"] if it["source"] == 1}) == (1, configs)
-    broker.kill()
-    with Client(broker.start().port) as again:
+    with restart(broker) as again:
         assert configs_of(again, topic) == configs
 
 
@@ -107,6 +110,7 @@ def test_a_policy_from_an_earlier_release_compacts_only_once_it_is_set_again(bro
 
 
 @pytest.mark.parametrize("version", range(3))
+@pytest.mark.control
 def test_alter_configs_resets_what_it_does_not_name(client, version):
     topic = client.create(unique("topic"), 1, {"retention.ms": "5000", "segment.ms": "1"})
     assert alter(client, topic, {}, "AlterConfigs", version, validate=True) == 0
@@ -115,6 +119,7 @@ def test_alter_configs_resets_what_it_does_not_name(client, version):
     assert configs_of(client, topic) == {"max.message.bytes": "9"}
 
 
+@pytest.mark.control
 def test_max_message_bytes_limits_a_batch_as_it_is_sent(client):
     fits = batch(bytes(900))
     topic = client.create(unique("topic"), 1, {"max.message.bytes": str(len(fits))})
@@ -123,6 +128,7 @@ def test_max_message_bytes_limits_a_batch_as_it_is_sent(client):
     assert client.produce(topic, batch(bytes(5000), attributes=GZIP)) == (0, 1)
 
 
+@pytest.mark.control
 def test_timestamps_outside_their_limits_are_refused(client):
     limits = {"message.timestamp.before.max.ms": "7200000", "message.timestamp.after.max.ms": "3600000"}
     topic, now = client.create(unique("topic"), 1, limits), int(time.time() * 1000)
@@ -133,6 +139,7 @@ def test_timestamps_outside_their_limits_are_refused(client):
     assert [produce(minutes) for minutes in (-150, -90, 30, 90)] == [32, 0, 0, 32]
 
 
+@pytest.mark.control
 def test_log_append_time_replaces_the_timestamps(broker, client):
     topic, times = client.create(unique("topic"), 1, {"message.timestamp.type": "LogAppendTime"}), []
     while len(set(times)) < 2:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 from clients import consumer, take, unique, values
-from nodes import Node
+from nodes import Cluster, Node, until
 from wire import (
     APIS,
     TRANSACTIONAL,
@@ -23,12 +23,6 @@ UNKNOWN_TOPIC_ID = 100
 
 
 @pytest.fixture
-def client(broker):
-    with Client(broker.port) as client:
-        yield client
-
-
-@pytest.fixture
 def topic(client):
     return client.create(unique("topic"), 1)
 
@@ -43,18 +37,22 @@ def timed(*times, size=1):
 
 
 def lookup(client, topic, time):
-    [result] = partitions(client.call("ListOffsets", topics=one(topic, time=time)))
+    [result] = partitions(client.call("ListOffsets", 7, topics=one(topic, time=time)))
     assert result["error"] == 0
     return result["offset"], result["time"]
 
 
+@pytest.mark.control
 def test_a_lookup_by_time_uses_the_timestamps_of_the_records(client, topic):
     assert lookup(client, topic, 0) == (-1, -1)
     client.produce(topic, batch(*timed(*range(HOUR, 11 * HOUR, HOUR))))
     found = [lookup(client, topic, time) for time in (6 * HOUR, 6 * HOUR + 1, 0, 10 * HOUR + 1, -3)]
     assert found == [(5, 6 * HOUR), (6, 7 * HOUR), (0, HOUR), (-1, -1), (9, 10 * HOUR)]
+    codes = [errors(client.call("ListOffsets", version, topics=one(topic, time=time))) for version, time in [(6, -3), (7, -4), (8, -4), (8, -5)]]
+    assert codes == [[35], [35], [0], [35]]
 
 
+@pytest.mark.control
 def test_timestamps_out_of_order_in_several_blocks(client, topic):
     times = []
     for added in [(5, 3, 9, 1), (2, 20, 4, 20), (8, 7, 15, 30), (30, 6, 25, 0)]:
@@ -66,6 +64,7 @@ def test_timestamps_out_of_order_in_several_blocks(client, topic):
         assert lookup(client, topic, -3) == (times.index(max(times)), max(times))
 
 
+@pytest.mark.differs("Kafka's lookups find aborted records.")
 def test_a_lookup_skips_uncommitted_and_aborted_records(client, topic):
     client.produce(topic, batch(*timed(10)))
     producer = Transactional(client, topic)
@@ -104,6 +103,7 @@ def recreate(client, topic):
     client.create(topic, 1)
 
 
+@pytest.mark.control
 def test_a_topic_has_an_id_until_it_is_deleted(client):
     def by_id():
         [described] = client.call("Metadata", 12, topics=[{"id": created["id"], "name": None}])["topics"]
@@ -124,6 +124,7 @@ def test_a_topic_has_an_id_until_it_is_deleted(client):
 
 
 @pytest.mark.parametrize("version", APIS["OffsetForLeaderEpoch"].versions)
+@pytest.mark.differs("Kafka starts the epochs of every topic at 0.")
 def test_the_leader_epoch_of_a_deleted_topic_ends_at_the_start(client, topic, version):
     def end(**epochs):
         [result] = partitions(client.call("OffsetForLeaderEpoch", version, topics=one(topic, **epochs)))
@@ -136,6 +137,7 @@ def test_the_leader_epoch_of_a_deleted_topic_ends_at_the_start(client, topic, ve
     assert errors(client.call("Fetch", topics=one(topic, leader_epoch=epoch - 1))) == [0, 74]
 
 
+@pytest.mark.differs("Kafka starts the epochs of every topic at 0.")
 def test_a_running_consumer_reads_all_of_a_recreated_topic(broker, client, topic):
     client.produce(topic, batch(*[b"old"] * 5))
     with consumer(broker.bootstrap, unique("group"), fetch_wait_max_ms=200) as reader:
@@ -149,9 +151,11 @@ def test_a_running_consumer_reads_all_of_a_recreated_topic(broker, client, topic
         assert values(take(reader, 5)) == new[:5]
 
 
-def test_a_name_may_start_with_two_underscores(client):
+@pytest.mark.control
+@pytest.mark.differs("Kafka's internal topics exist.")
+def test_a_name_may_start_with_two_underscores(client, apache):
     assert client.produce(client.create("__connect-offsets"), batch(b"v")) == (0, 0)
-    assert errors(client.call("CreateTopics", topics=[{"name": "__consumer_offsets"}])) == [17]
+    assert errors(client.call("CreateTopics", topics=[{"name": "__consumer_offsets"}])) == [36 if apache else 17]
 
 
 def test_hundreds_of_http_queues_are_listed_under_the_default_width(tmp_path):
@@ -167,20 +171,41 @@ def test_hundreds_of_http_queues_are_listed_under_the_default_width(tmp_path):
             assert len(partitions(client.call("Metadata", topics=[{"name": "queue0"}]))) == 1024
 
 
-def test_requests_that_describe_the_cluster(broker, client):
+@pytest.mark.control
+@pytest.mark.differs("Kafka 4 has removed version 0 of DescribeAcls.")
+def test_requests_that_describe_the_cluster(broker, client, apache):
     for version in APIS["DescribeCluster"].versions:
         cluster = client.call("DescribeCluster", version)
         assert [(it["id"], it["port"]) for it in cluster["brokers"]] == [(cluster["controller"], broker.port)]
     assert client.call("DescribeCluster", endpoint=2)["error"] == 114
-    assert {client.call("DescribeAcls", version)["error"] for version in APIS["DescribeAcls"].versions} == {54}
+    assert {client.call("DescribeAcls", version)["error"] for version in APIS["DescribeAcls"].versions if version > 0 or not apache} == {54}
     assert errors(client.call("ListPartitionReassignments")) == [0]
 
 
+@pytest.mark.slow
+def test_a_dead_leader_stays_listed_for_a_while(tmp_path):
+    def listed():
+        return {it["port"] for it in client.call("Metadata", topics=[])["brokers"]}
+
+    with Cluster(tmp_path) as cluster:
+        old = cluster.start().leader()
+        old.kill()
+        with Client(cluster.leader().port) as client:
+            assert listed() == {node.port for node in cluster.nodes}
+            until(lambda: listed() == {node.port for node in cluster.nodes if node is not old})
+
+
 @pytest.mark.parametrize("version", APIS["DescribeLogDirs"].versions)
-def test_log_dirs_have_the_size_of_each_partition(client, version):
+@pytest.mark.control
+@pytest.mark.differs("Kafka 4 has removed version 0.")
+def test_log_dirs_have_the_size_of_each_partition(client, version, apache):
+    if apache and version == 0:
+        with pytest.raises(ConnectionError):
+            client.call("DescribeLogDirs", version)
+        return
     topic = client.create(unique("topic"), 2)
     client.produce(topic, batch(b"v"), 1)
     for asked in (None, [{"name": topic, "partitions": [0, 1, 2]}, {"name": "absent", "partitions": [0]}]):
         [found] = client.call("DescribeLogDirs", version, topics=asked)["dirs"]
         [sizes] = [it["partitions"] for it in found["topics"] if it["name"] == topic]
-        assert [(it["index"], it["size"] > 0) for it in sizes] == [(0, False), (1, True)]
+        assert sorted((it["index"], it["size"] > 0) for it in sizes) == [(0, False), (1, True)]

@@ -22,12 +22,6 @@ from wire import GZIP, Client, Transactional, batch, one, partitions, records
 
 
 @pytest.fixture
-def client(broker):
-    with Client(broker.port) as client:
-        yield client
-
-
-@pytest.fixture
 def topic(client):
     return client.create(unique("topic"), 2)
 
@@ -58,14 +52,17 @@ def interleave(client, topic):
     return first, second
 
 
-def test_kafka_readers_wait_at_the_last_stable_offset_and_skip_what_was_aborted(client, topic):
+@pytest.mark.control
+@pytest.mark.differs("Kafka's markers take offsets, and its consumers filter the records.")
+def test_kafka_readers_wait_at_the_last_stable_offset_and_skip_what_was_aborted(client, topic, apache):
     first, second = interleave(client, topic)
-    assert [fetch(client, topic, isolation=level) for level in (0, 1)] == [([0], 1, 7)] * 2
+    assert [fetch(client, topic, isolation=level) for level in (0, 1)] == [(list(range(7)) if apache else [0], 1, 7), ([0], 1, 7)]
     latest = [partitions(client.call("ListOffsets", topics=one(topic), isolation=level))[0]["offset"] for level in (0, 1)]
     assert latest == [7, 1]
-    assert (first.end(), fetch(client, topic)) == (0, ([0, 1], 2, 7))
-    assert (second.end(commit=False), fetch(client, topic)) == (0, ([0, 1, 4, 5], 7, 7))
-    assert fetch(client, topic, 2) == ([4, 5], 7, 7)
+    assert (first.end(), fetch(client, topic, isolation=1)) == (0, ([0, 1], 2, 8 if apache else 7))
+    delivered, end = (list(range(7)), 9) if apache else ([0, 1, 4, 5], 7)
+    assert (second.end(commit=False), fetch(client, topic)) == (0, (delivered, end, end))
+    assert fetch(client, topic, 2) == (delivered[2:], end, end)
 
 
 def test_http_readers_do_the_same(broker, client, topic):
@@ -106,7 +103,9 @@ def test_a_commit_wakes_waiting_readers(broker, client, topic):
         assert list(records(partitions(reader.receive(waiting))[0]["records"])) in ([], [1])
 
 
-def test_a_consumer_reaches_the_end_behind_aborted_records(broker):
+@pytest.mark.control
+@pytest.mark.differs("Kafka's markers take offsets.")
+def test_a_consumer_reaches_the_end_behind_aborted_records(broker, apache):
     topic, client = create_topic(broker.bootstrap), transactional(broker.bootstrap, unique("transaction"))
     for value, end in ((b"kept", client.commit_transaction), (b"aborted", client.abort_transaction)):
         client.begin_transaction()
@@ -115,14 +114,16 @@ def test_a_consumer_reaches_the_end_behind_aborted_records(broker):
     with consumer(broker.bootstrap) as reader:
         reader.assign([TopicPartition(topic, 0, 0)])
         assert values(take(reader, 2)) == [b"kept"] * 2
-        until(lambda: poll(reader) is None and reader.position([TopicPartition(topic, 0)])[0].offset == 4)
+        until(lambda: poll(reader) is None and reader.position([TopicPartition(topic, 0)])[0].offset == (6 if apache else 4))
 
 
-def test_a_transaction_has_no_limit_of_its_own(client):
+@pytest.mark.control
+@pytest.mark.differs("Kafka's markers take offsets.")
+def test_a_transaction_has_no_limit_of_its_own(client, apache):
     topic, producer = client.create(unique("wide"), 1001), Transactional(client, unique("wide"))
     assert producer.add(topic, range(1001)) == 0
     assert [producer.produce(topic, first, bytes(900_000), index=1000, attributes=GZIP) for first in range(10)] == [0] * 10
-    assert (producer.end(), client.offset(topic, index=1000)) == (0, 10)
+    assert (producer.end(), client.offset(topic, index=1000)) == (0, 11 if apache else 10)
 
 
 def test_a_timeout_aborts_after_a_restart_without_a_kafka_listener(tmp_path):
@@ -135,6 +136,7 @@ def test_a_timeout_aborts_after_a_restart_without_a_kafka_listener(tmp_path):
         assert pop(node.start(), topic, "&wait=true&timeout=25000") == [1]
 
 
+@pytest.mark.control
 def test_a_deleted_topic_leaves_nothing_in_a_transaction(client, topic):
     kept, producer = client.create(unique("kept"), 1), Transactional(client, topic)
     assert (producer.add(topic), producer.produce(topic, 0, b"gone"), producer.commit_offset(topic, topic, 1)) == (0, 0, 0)
@@ -145,6 +147,7 @@ def test_a_deleted_topic_leaves_nothing_in_a_transaction(client, topic):
     assert client.committed(topic, topic, require_stable=True)[0][1] <= 0
 
 
+@pytest.mark.control
 def test_transactions_and_producers_are_listed(client, topic):
     first, second = interleave(client, topic)
     assert first.end() == 0

@@ -125,6 +125,12 @@ fn words(list: &str) -> BTreeSet<&str> {
     list.split(',').map(str::trim).collect()
 }
 
+/// The words of a list in their order, each once, without those that are `removed`.
+fn in_order(list: &str, removed: &str) -> String {
+    let mut seen = words(removed);
+    list.split(',').map(str::trim).filter(|word| seen.insert(word)).collect::<Vec<_>>().join(",")
+}
+
 /// The voters that have every acknowledged write.
 pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
@@ -148,9 +154,7 @@ impl Kind {
             }
             OneOf(all) if all.contains(&value) => Ok(value.to_owned()),
             OneOf(all) => Err(format!("one of {}", all.join(", "))),
-            Policy if words(value).is_subset(&words(BOTH)) => {
-                Ok(Vec::from_iter(words(value)).join(","))
-            }
+            Policy if words(value).is_subset(&words(BOTH)) => Ok(in_order(value, "")),
             Policy => Err("delete, compact or both".to_owned()),
             Absent if value.eq_ignore_ascii_case(default) => Ok(default.to_owned()),
             Absent => Err(format!("{default:?}, because this feature is not supported")),
@@ -243,7 +247,7 @@ impl Topic {
     /// The configs that are set, in the row or by a queue option.
     fn set_configs(&self) -> BTreeMap<String, String> {
         let (mut configs, policy, cleanup) = (self.configs.clone(), self.policy(), self.cleanup);
-        if policy != DEFAULT_POLICY || configs.contains_key(POLICY) {
+        if words(policy) != words(configs.get(POLICY).map_or(DEFAULT_POLICY, String::as_str)) {
             configs.insert(POLICY.to_owned(), policy.to_owned());
         }
         // A compacted topic keeps its retention time in the queue, with retention switched off.
@@ -281,19 +285,20 @@ impl Topic {
     ) -> Result<(OptionChanges, BTreeMap<String, String>), Failure> {
         let mut configs = if replaces { BTreeMap::new() } else { self.set_configs() };
         for Change { name, operation, value } in changes {
-            let current = words(configs.get(name).map_or(DEFAULT_POLICY, String::as_str));
+            let current = configs.get(name).map_or(DEFAULT_POLICY, String::as_str);
             let value = match *operation {
                 DELETE => {
                     configs.remove(name);
                     continue;
                 }
-                APPEND => Vec::from_iter(&current | &words(value)).join(","),
-                SUBTRACT => Vec::from_iter(&current - &words(value)).join(","),
+                APPEND => in_order(&format!("{current},{value}"), ""),
+                SUBTRACT => in_order(current, value),
                 _ => value.clone(),
             };
             configs.insert(name.clone(), value);
         }
-        let policy = configs.get(POLICY).map_or(DEFAULT_POLICY, String::as_str).to_owned();
+        let policy = words(configs.get(POLICY).map_or(DEFAULT_POLICY, String::as_str));
+        let policy = Vec::from_iter(policy).join(",");
         if policy.is_empty() {
             return Err(invalid("cleanup.policy must be delete, compact or both"));
         }
