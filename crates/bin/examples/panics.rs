@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use queen_broker::{BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts};
+use queen_broker::{BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts, SpaceLimits};
 use queen_http::{App, AppOptions, Gate, HttpMetrics, HttpStats, ServeOptions, SubscribeDefault};
 use queen_io::{Clock, DirEntry, Disk, DiskFile, OpenMode, RealDisk, SystemClock};
 use queen_store::{LmdbOptions, LmdbStore};
@@ -169,7 +169,8 @@ fn node_options(dir: &Path) -> NodeOptions {
         scrub: Default::default(),
         store_scrub: Default::default(),
         readiness: Default::default(),
-        space: Default::default(),
+        // A machine that runs tests may have a fuller disk than a server.
+        space: SpaceLimits { high_percent: 100, low_percent: 100, ..SpaceLimits::default() },
     }
 }
 
