@@ -85,6 +85,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> Result<Vec<Line>> {
         "push-1" => push::push(bed, 64, Shape::OneLane(1)).await?,
         "push-100" => push::push(bed, 8, Shape::OneLane(100)).await?,
         "push-100-tls" => tls::against_plain(bed).await?,
+        "kafka" if options.baseline.is_some() => kafka::alone(bed).await?,
         "kafka" => return kafka::against_http(bed).await,
         "push-pop-ack" | "ack-and-pop" => {
             let is_combined = scenario == "ack-and-pop";

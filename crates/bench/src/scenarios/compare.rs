@@ -10,14 +10,15 @@ use crate::scenarios::{Bed, on};
 use crate::site::Through;
 use crate::table::{median, requirement_row, sorted};
 
-/// The scenarios that can be compared, each with the field that holds its throughput.
-pub(crate) const RATES: [(&str, &str); 6] = [
-    ("push-1", "push_msg_s"),
-    ("push-100", "push_msg_s"),
-    ("push-pop-ack", "msg_s"),
-    ("queues-10k", "push_msg_s"),
-    ("txn-3q", "txn_s"),
-    ("kv-put", "calls_s"),
+/// The scenarios that can be compared, each with the fields that hold its throughputs.
+pub(crate) const RATES: [(&str, &[&str]); 7] = [
+    ("push-1", &["push_msg_s"]),
+    ("push-100", &["push_msg_s"]),
+    ("push-pop-ack", &["msg_s"]),
+    ("queues-10k", &["push_msg_s"]),
+    ("txn-3q", &["txn_s"]),
+    ("kv-put", &["calls_s"]),
+    ("kafka", &super::kafka::RATES),
 ];
 
 const RATIO_MIN: f64 = 0.95;
@@ -30,7 +31,7 @@ pub(super) async fn compare(
     baseline: &Path,
 ) -> anyhow::Result<Vec<Line>> {
     let rate = RATES.iter().find(|(name, _)| *name == scenario);
-    let (_, rate) = rate.with_context(|| format!("{scenario} has no throughput to compare"))?;
+    let (_, rates) = rate.with_context(|| format!("{scenario} has no throughput to compare"))?;
     let sides = [&Options { binary: baseline.to_owned(), ..options.clone() }, options];
     let mut lines = Vec::new();
     for through in [None].into_iter().chain(options.has_three.then_some(Some(Through::Leader))) {
@@ -39,11 +40,13 @@ pub(super) async fn compare(
             runs[side].push(on(&Bed { through, ..Bed::new(sides[side]) }, scenario).await?);
         }
         let nodes = if through.is_some() { "three nodes" } else { "one node" };
-        for load in 0..runs[0][0].len() {
+        let loads = 0..runs[0][0].len();
+        for (load, rate) in loads.flat_map(|load| rates.iter().map(move |rate| (load, *rate))) {
+            let case = if rates.len() > 1 { format!(" {rate}") } else { String::new() };
             let [old, new] =
                 runs.each_ref().map(|runs| runs.iter().map(|run| &run[load]).collect::<Vec<_>>());
             let mut line = summary(
-                (&format!("{scenario}, {nodes}"), "the baseline"),
+                (&format!("{scenario}{case}, {nodes}"), "the baseline"),
                 (rate, RATIO_MIN),
                 &old,
                 &new,

@@ -24,6 +24,7 @@ const RATIO_MIN: f64 = 0.8;
 /// The byte limits of a fetch over HTTP and over Kafka: the clients' default, and those that return 100 records.
 const FETCHES: [(&str, [i32; 2]); 2] =
     [("fetch of 1 MiB", [1 << 20; 2]), ("fetch of 100", [25_700, 28_500])];
+pub(super) const RATES: [&str; 3] = ["produce", FETCHES[0].0, FETCHES[1].0];
 const IDLE_PARTITIONS: i32 = 1024;
 /// CPU time is counted in steps of 10 ms, so a short run could not show 1%.
 const IDLE_TIME_FACTOR: u32 = 5;
@@ -39,13 +40,17 @@ pub(super) async fn against_http(bed: &Bed<'_>) -> Result<Vec<Line>> {
         runs[side].push(run(bed, side).await?);
     }
     let [http, kafka] = runs.each_ref().map(|runs| runs.iter().collect::<Vec<_>>());
-    let cases = ["produce"].into_iter().chain(FETCHES.map(|(name, _)| name));
     let summary = |name| {
         compare::summary((&format!("Kafka {name}"), "HTTP"), (name, RATIO_MIN), &http, &kafka)
     };
-    let mut lines: Vec<_> = cases.map(summary).collect();
+    let mut lines = Vec::from(RATES.map(summary));
     lines.push(idle(bed).await?);
     Ok(lines)
+}
+
+/// Only the Kafka side, for a comparison of two binaries.
+pub(super) async fn alone(bed: &Bed<'_>) -> Result<Line> {
+    run(bed, 1).await
 }
 
 async fn start(bed: &Bed<'_>, scratch: &Scratch) -> Result<(Node, u16)> {
