@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use queen_api::{
-    AckAnswer, AckItem, Acks, Api, Configured, Extended, LeaseExtension, LetterRef, PopAnswer,
-    PopRequest, QueueChange, QueueDetail, Replay, ReplayRequest, ReplayTo, Transaction,
-    TransactionAnswer, compat,
+    AckAnswer, AckItem, Acks, Api, Configured, Extended, LeaseExtension, LetterRef, Limited,
+    MessageDetail, MessagePage, MessageQuery, PartitionRef, PopAnswer, PopRequest, QueueChange,
+    QueueDetail, Replay, ReplayRequest, ReplayTo, Transaction, TransactionAnswer, compat,
 };
 use queen_model::{OptionsPatch, RetryPatch};
 use queen_record::ids::Tenant;
@@ -15,6 +15,28 @@ use queen_record::ids::Tenant;
 use crate::{Error, Scoped};
 
 impl<A: Api> Scoped<'_, A> {
+    /// The earlier form of [`Scoped::list_messages`].
+    #[deprecated(note = "use `list_messages`")]
+    pub async fn messages_limited(
+        self,
+        query: MessageQuery,
+    ) -> Result<Limited<MessagePage>, Error> {
+        let status = query.status.map(Into::into);
+        let Limited { value, truncated } = self.list_messages(query, status).await?;
+        Ok(Limited { value: value.page, truncated })
+    }
+
+    /// The earlier form of [`Scoped::message_report`].
+    #[deprecated(note = "use `message_report`")]
+    pub async fn message(
+        self,
+        tenant: Tenant,
+        partition: PartitionRef,
+        transaction_id: String,
+    ) -> Result<Option<MessageDetail>, Error> {
+        Ok(self.message_report(tenant, partition, transaction_id).await?.map(|it| it.detail))
+    }
+
     /// The earlier form of [`Scoped::consume`].
     #[deprecated(note = "use `consume`")]
     pub async fn pop(self, request: PopRequest) -> Result<PopAnswer, Error> {

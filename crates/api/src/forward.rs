@@ -162,6 +162,26 @@ macro_rules! forward_superseded {
         }
 
         #[allow(deprecated, reason = "a superseded method")]
+        async fn messages_limited(
+            &self,
+            query: $crate::MessageQuery,
+        ) -> Result<$crate::Limited<$crate::MessagePage>, CallError> {
+            let status = query.status.map(Into::into);
+            let $crate::Limited { value, truncated } = self.list_messages(query, status).await?;
+            Ok($crate::Limited { value: value.page, truncated })
+        }
+
+        #[allow(deprecated, reason = "a superseded method")]
+        async fn message(
+            &self,
+            tenant: Tenant,
+            partition: $crate::PartitionRef,
+            transaction_id: String,
+        ) -> Result<Option<$crate::MessageDetail>, CallError> {
+            Ok(self.message_report(tenant, partition, transaction_id).await?.map(|it| it.detail))
+        }
+
+        #[allow(deprecated, reason = "a superseded method")]
         async fn group(
             &self,
             tenant: Tenant,

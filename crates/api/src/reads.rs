@@ -9,10 +9,9 @@ use super::monitoring::{LagReport, Limited, QueueTotals};
 use super::{
     BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery,
     FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label,
-    LabelSummary, LaggingCursor, MessageDetail, MessagePage, MessageQuery, OffsetFound,
-    OffsetQuery, Overview, PartitionRef, Position, QueryStateQuery, QueryStateRow, QueueDepth,
-    QueueDetail, QueueLiveness, QueueSummary, QueueTally, Stored, TimerPage, TimerQuery, TimerRow,
-    TraceNames, TracePage, TraceQuery,
+    LabelSummary, LaggingCursor, MessageQuery, OffsetFound, OffsetQuery, Overview, PartitionRef,
+    Position, QueryStateQuery, QueryStateRow, QueueDepth, QueueDetail, QueueLiveness, QueueSummary,
+    QueueTally, Stored, TimerPage, TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
 };
 #[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 use crate::compat::fallback;
@@ -212,15 +211,7 @@ pub trait Reads: Send + Sync + 'static {
         query: DeadLetterQuery,
     ) -> impl Future<Output = Result<DeadLetterPage, CallError>> + Send;
 
-    /// One message by its partition and transactionId.
-    fn message(
-        &self,
-        tenant: Tenant,
-        partition: PartitionRef,
-        transaction_id: String,
-    ) -> impl Future<Output = Result<Option<MessageDetail>, CallError>> + Send;
-
-    /// Like [`Reads::message`], with the status for each group.
+    /// One message by its partition and transactionId, with its status for each group.
     fn message_report(
         &self,
         tenant: Tenant,
@@ -230,7 +221,7 @@ pub trait Reads: Send + Sync + 'static {
         async move { Ok(self.message(tenant, partition, transaction_id).await?.map(Into::into)) }
     }
 
-    /// Like [`Reads::messages_limited`], with every status. `status` replaces the query's own.
+    /// A page of messages, newest first. `status` replaces the query's own.
     fn list_messages(
         &self,
         query: MessageQuery,
@@ -358,14 +349,6 @@ pub trait Reads: Send + Sync + 'static {
         cursors_max: usize,
     ) -> impl Future<Output = Result<Vec<Limited<GroupOnQueue>>, CallError>> + Send {
         fallback::group_limited(self, tenant, group, cursors_max)
-    }
-
-    /// A page of messages, newest first.
-    fn messages_limited(
-        &self,
-        query: MessageQuery,
-    ) -> impl Future<Output = Result<Limited<MessagePage>, CallError>> + Send {
-        fallback::messages_limited(self, query)
     }
 
     /// One queue with its partitions and totals.

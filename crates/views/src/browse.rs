@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use queen_api::{
-    CallError, ConsumeMode, DeliveryStatus, Limited, MESSAGES_DEPTH_MAX, MessageList, MessagePage,
-    MessageQuery, MessageRow, QUEUE_MODE, escaped_len,
+    CallError, ConsumeMode, DeliveryStatus, Limited, MESSAGES_DEPTH_MAX, MessageList, MessageQuery,
+    MessageRow, QUEUE_MODE, escaped_len,
 };
 use queen_model::Refusal;
 use queen_record::ids::{Micros, Offset, PartitionId};
@@ -41,19 +41,10 @@ const ROW_JSON_MAX: u64 = 1024;
 const READ_MAX: usize = 128 * 1024 * 1024;
 const MINUTE_US: i64 = 60_000_000;
 
-/// A page of messages.
+/// A page of messages. `status` replaces the query's own.
 ///
 /// # Errors
 /// A refusal when the page is too deep, or its filter leaves too many partitions to look into.
-pub fn messages(views: &Views, query: &MessageQuery) -> Result<Limited<MessagePage>, CallError> {
-    let Limited { value, truncated } = list_messages(views, query, query.status.map(Into::into))?;
-    Ok(Limited { value: value.page, truncated })
-}
-
-/// The same with every status. `status` replaces the query's own.
-///
-/// # Errors
-/// As [`messages`].
 pub fn list_messages(
     views: &Views,
     query: &MessageQuery,

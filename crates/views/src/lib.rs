@@ -46,8 +46,10 @@ pub mod trace_queue;
 mod traces;
 mod walk;
 
-pub use browse::{list_messages, messages};
+pub use browse::list_messages;
 pub use changed::changed;
+#[expect(deprecated, reason = "exported at their old paths")]
+pub use compat::{message, messages};
 pub use context::{Storage, Views};
 pub use control::{cursor_status, held_partitions, pauses};
 pub use dead_letters::{dead_letters, listed_letters, oldest_letters};
@@ -57,7 +59,7 @@ pub use groups::{group, groups, positions, positions_in};
 pub use kv::{kv_namespaces, kv_page};
 pub use lag_report::lag_report;
 pub use lagging::lagging;
-pub use message::{message, message_report};
+pub use message::message_report;
 pub use open_transactions::open_transactions;
 pub use overview::{labels, liveness, overview};
 pub use partition_ids::{numbered, partition_numbers};

@@ -18,17 +18,7 @@ use super::stored_letters::load_error;
 use super::walk::{At, Target};
 use crate::Views;
 
-/// One message by its partition and transactionId.
-pub fn message(
-    views: &Views,
-    tenant: Tenant,
-    partition: PartitionRef,
-    transaction_id: &str,
-) -> Result<Option<MessageDetail>, CallError> {
-    Ok(message_report(views, tenant, partition, transaction_id)?.map(|report| report.detail))
-}
-
-/// The same with the status for each group.
+/// One message by its partition and transactionId, with its status for each group.
 pub fn message_report(
     views: &Views,
     tenant: Tenant,

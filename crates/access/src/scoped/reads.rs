@@ -2,11 +2,11 @@
 
 use queen_api::{
     Api, BusyPartitions, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery, FetchRequest,
-    Fetched, Label, LabelSummary, Limited, MessageDetail, MessagePage, MessageQuery, OffsetFound,
-    OffsetQuery, Overview, PartitionLag, PartitionLagQuery, PartitionRef, QueueDepth, QueueDetail,
-    QueueTotals, SearchPage, SearchQuery,
+    Fetched, Label, LabelSummary, Limited, MessageQuery, OffsetFound, OffsetQuery, Overview,
+    PartitionLag, PartitionLagQuery, PartitionRef, QueueDepth, QueueDetail, QueueTotals,
+    SearchPage, SearchQuery,
 };
-use queen_api::{DeliveryStatus, MessageList, MessageReport};
+use queen_api::{DeliveryStatus, MessageDetail, MessageList, MessageReport};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -74,15 +74,6 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on what the query selects.
-    pub async fn messages_limited(
-        self,
-        query: MessageQuery,
-    ) -> Result<Limited<MessagePage>, Error> {
-        self.require(Read, Resource::filtered(query.queue.as_deref(), query.partition.as_deref()))?;
-        Ok(self.api.messages_limited(query).await?)
-    }
-
-    /// Needs `read` on what the query selects.
     pub async fn list_messages(
         self,
         query: MessageQuery,
@@ -99,19 +90,6 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on the partition, and shows only the groups that the caller may read.
-    pub async fn message(
-        self,
-        tenant: Tenant,
-        partition: PartitionRef,
-        transaction_id: String,
-    ) -> Result<Option<MessageDetail>, Error> {
-        Ok(self
-            .message_report(tenant, partition, transaction_id)
-            .await?
-            .map(|report| report.detail))
-    }
-
-    /// Needs the same as [`Scoped::message`].
     pub async fn message_report(
         self,
         tenant: Tenant,

@@ -156,11 +156,29 @@ macro_rules! superseded_reads {
         ) -> impl Future<Output = Result<Option<$crate::QueueDetail>, CallError>> + Send;
 
         /// A page of messages, newest first.
-        #[deprecated(note = "use `messages_limited`")]
+        #[deprecated(note = "use `list_messages`")]
         fn messages(
             &self,
             query: $crate::MessageQuery,
         ) -> impl Future<Output = Result<$crate::MessagePage, CallError>> + Send;
+
+        /// A page of messages, newest first.
+        #[deprecated(note = "use `list_messages`")]
+        fn messages_limited(
+            &self,
+            query: $crate::MessageQuery,
+        ) -> impl Future<Output = Result<Limited<$crate::MessagePage>, CallError>> + Send {
+            fallback::messages_limited(self, query)
+        }
+
+        /// One message by its partition and transactionId.
+        #[deprecated(note = "use `message_report`")]
+        fn message(
+            &self,
+            tenant: Tenant,
+            partition: PartitionRef,
+            transaction_id: String,
+        ) -> impl Future<Output = Result<Option<$crate::MessageDetail>, CallError>> + Send;
 
         /// A group's cursors, queue by queue.
         #[deprecated(note = "use `group_limited`")]

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use queen_api::{
     BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery,
     FETCH_WAIT_MAX, FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage,
-    KvQuery, Label, LabelSummary, LaggingCursor, MessageDetail, MessagePage, MessageQuery,
-    OffsetFound, OffsetQuery, Overview, PartitionRef, Position, QueryStateQuery, QueryStateRow,
-    QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally, Reads, Stored, TimerPage,
-    TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
+    KvQuery, Label, LabelSummary, LaggingCursor, MessageQuery, OffsetFound, OffsetQuery, Overview,
+    PartitionRef, Position, QueryStateQuery, QueryStateRow, QueueDepth, QueueDetail, QueueLiveness,
+    QueueSummary, QueueTally, Reads, Stored, TimerPage, TimerQuery, TimerRow, TraceNames,
+    TracePage, TraceQuery,
 };
 use queen_api::{ConsumerActivity, PartitionLag, PartitionLagQuery, SearchPage, SearchQuery};
 use queen_api::{DeliveryStatus, LagReport, Limited, MessageList, MessageReport, QueueTotals};
@@ -138,23 +138,6 @@ impl Reads for Broker {
 
     async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage, CallError> {
         self.read(move |shared| views::dead_letters(&shared.views, &query)).await
-    }
-
-    async fn message(
-        &self,
-        tenant: Tenant,
-        partition: PartitionRef,
-        transaction_id: String,
-    ) -> Result<Option<MessageDetail>, CallError> {
-        self.read(move |shared| views::message(&shared.views, tenant, partition, &transaction_id))
-            .await
-    }
-
-    async fn messages_limited(
-        &self,
-        query: MessageQuery,
-    ) -> Result<Limited<MessagePage>, CallError> {
-        self.read(move |shared| views::messages(&shared.views, &query)).await
     }
 
     async fn message_report(

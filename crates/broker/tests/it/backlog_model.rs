@@ -267,7 +267,17 @@ impl Run {
             assert_eq!(of_queue, slowest);
             let status = Some(MessageStatus::Pending);
             let query = MessageQuery { tenant: T, status, limit: 1, ..MessageQuery::default() };
-            assert_eq!(self.rig.api().messages_limited(query).await.unwrap().value.rows, []);
+            assert_eq!(
+                self.rig
+                    .api()
+                    .list_messages(query, status.map(Into::into))
+                    .await
+                    .unwrap()
+                    .value
+                    .page
+                    .rows,
+                []
+            );
         } else if listed.is_empty() {
             assert_eq!(of_queue, self.drain(QUEUE_MODE).await);
         }

@@ -98,16 +98,16 @@ async fn message_detail_shows_who_consumed_it() {
     let rig = Rig::new();
     rig.push("q", "p", &["1"]).await;
     let partition = PartitionRef::Number(queen_record::ids::PartitionId(1));
-    let detail = rig.api().message(T, partition, "1".into()).await.unwrap().unwrap();
+    let detail = rig.api().message_report(T, partition, "1".into()).await.unwrap().unwrap().detail;
     assert_eq!(detail.status, MessageStatus::Pending);
     let request = PopRequest { commit_on_delivery: true, ..pop("q", QUEUE_MODE, 1) };
     let popped = rig.consume(request).await;
     assert_eq!((popped.lease, ids(&popped)), (None, vec!["1".to_owned()]));
-    let detail = rig.api().message(T, partition, "1".into()).await.unwrap().unwrap();
+    let detail = rig.api().message_report(T, partition, "1".into()).await.unwrap().unwrap().detail;
     assert_eq!(detail.status, MessageStatus::Completed);
     assert_eq!(detail.groups.len(), 1);
     assert!(detail.groups[0].consumed);
-    assert!(rig.api().message(T, partition, "2".into()).await.unwrap().is_none());
+    assert!(rig.api().message_report(T, partition, "2".into()).await.unwrap().is_none());
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ fn payloads(answer: &PopAnswer) -> Vec<String> {
 
 async fn detail(rig: &Rig, id: &str) -> Result<MessageDetail, CallError> {
     let partition = PartitionRef::Number(PartitionId(1));
-    rig.api().message(T, partition, id.to_owned()).await.map(Option::unwrap)
+    rig.api().message_report(T, partition, id.to_owned()).await.map(|found| found.unwrap().detail)
 }
 
 async fn dead_payloads(rig: &Rig) -> Result<Vec<String>, CallError> {
@@ -231,7 +231,7 @@ async fn by_offset(rig: &Rig, offset: u64) -> Result<(String, String, bool), Cal
     let request = fetch(vec![FetchEntry { bytes_max: 1, ..entry("q", "p", offset) }]);
     let fetched = rig.api().fetch(request).await;
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
-    let listed = rig.api().messages_limited(query).await?.value;
+    let listed = rig.api().list_messages(query, None).await?.value.page;
     assert_eq!(fetched.is_err(), !listed.damaged.is_empty(), "{listed:?}");
     let mut fetched = fetched?;
     let message = fetched.remove(0).messages.remove(0);

@@ -109,7 +109,7 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
             Op::Look(queue) => {
                 let queue = QUEUES[..2].get(queue).map(|queue| (*queue).into());
                 let query = MessageQuery { tenant: T, queue, limit: 3, ..MessageQuery::default() };
-                rig.api().messages_limited(query).await.unwrap();
+                rig.api().list_messages(query, None).await.unwrap();
             }
         }
     }
@@ -170,8 +170,8 @@ async fn check_fetch_of_all(rig: &Rig, model: &Model) -> Vec<Part> {
                     (id.as_bytes(), data.as_bytes())
                 );
                 let partition = PartitionRef::Uuid(row.uuid);
-                let detail = rig.api().message(T, partition, id.clone()).await.unwrap();
-                let status = Some(detail.unwrap().status);
+                let detail = rig.api().message_report(T, partition, id.clone()).await.unwrap();
+                let status = Some(detail.unwrap().detail.status);
                 let (id, data, created) = (id.clone(), data.clone(), message.created);
                 messages.push(Known { id, data, created, status });
             }
@@ -310,7 +310,13 @@ async fn check_browse(rig: &Rig, parts: &[Part], dice: &mut Roll) {
             )
         })
         .collect();
-    let page = rig.api().messages_limited(query.clone()).await.unwrap().value;
+    let page = rig
+        .api()
+        .list_messages(query.clone(), query.status.map(Into::into))
+        .await
+        .unwrap()
+        .value
+        .page;
     let found: Vec<_> = page
         .rows
         .iter()

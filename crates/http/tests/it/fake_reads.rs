@@ -133,23 +133,14 @@ impl Reads for Fake {
         Ok(self.reads.letters.lock().unwrap().clone())
     }
 
-    async fn message(
+    async fn message_report(
         &self,
         _: Tenant,
         partition: PartitionRef,
         transaction_id: String,
-    ) -> Called<Option<MessageDetail>> {
-        self.reads.messages.lock().unwrap().push((partition, transaction_id));
-        Ok(self.reads.message.lock().unwrap().clone())
-    }
-
-    async fn message_report(
-        &self,
-        tenant: Tenant,
-        partition: PartitionRef,
-        transaction_id: String,
     ) -> Called<Option<queen_api::MessageReport>> {
-        Ok(self.message(tenant, partition, transaction_id).await?.map(Into::into))
+        self.reads.messages.lock().unwrap().push((partition, transaction_id));
+        Ok(self.reads.message.lock().unwrap().clone().map(Into::into))
     }
 
     async fn list_messages(
@@ -157,9 +148,9 @@ impl Reads for Fake {
         query: MessageQuery,
         status: Option<queen_api::DeliveryStatus>,
     ) -> Called<Limited<queen_api::MessageList>> {
-        let page =
-            self.messages_limited(MessageQuery { status: status.map(Into::into), ..query }).await?;
-        Ok(Limited::whole(page.value.into()))
+        let query = MessageQuery { status: status.map(Into::into), ..query };
+        self.reads.page_queries.lock().unwrap().push(query);
+        Ok(Limited::whole(self.reads.page.lock().unwrap().clone().into()))
     }
 
     fn partition_numbers(
@@ -168,11 +159,6 @@ impl Reads for Fake {
         _: &std::collections::BTreeSet<queen_record::ids::Uuid>,
     ) -> std::collections::BTreeMap<queen_record::ids::Uuid, PartitionId> {
         std::collections::BTreeMap::new()
-    }
-
-    async fn messages_limited(&self, query: MessageQuery) -> Called<Limited<MessagePage>> {
-        self.reads.page_queries.lock().unwrap().push(query);
-        Ok(Limited::whole(self.reads.page.lock().unwrap().clone()))
     }
 
     async fn query_state(&self, query: QueryStateQuery) -> Called<Option<Vec<QueryStateRow>>> {
