@@ -237,7 +237,15 @@ fn overwrite(keys: u64, times: u64, is_random: bool) {
     }
     let mut expected: Vec<u64> = newest.into_values().collect();
     expected.sort_unstable();
-    wait_or("it is not compacted", || queue(&mut rig, "q")["totals"]["total"] == expected.len());
+    // A long run takes longer than one wait may, so each waits only for progress.
+    let mut left = u64::MAX;
+    while left != expected.len() as u64 {
+        let before = left;
+        wait_or("it is not compacted", || {
+            left = queue(&mut rig, "q")["totals"]["total"].as_u64().unwrap();
+            left < before
+        });
+    }
     let live = retained_bytes(&mut rig, "q");
     wait_or("the space is not freed", || log_bytes(&dir.join("qlog")) <= 2 * live);
     println!("{live} live bytes, {} on disk", log_bytes(&dir.join("qlog")));
