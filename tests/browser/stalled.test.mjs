@@ -84,3 +84,21 @@ test("the preset is chosen from a list", async () => {
 });
 
 test("the page logged no errors", () => assert.deepEqual(dash.trouble, []));
+
+test("limits are set, explained and removed on the page of their queue", async () => {
+  await push(["a/1", "a/2"].map((partition) => ({ queue: "calls", partition, payload: 1 })));
+  await dash.go("queues", "calls");
+  await press("Set limits");
+  const limits = { perKey: { separator: "/", maxInFlight: 1 }, keys: { "<i>b": { weight: 3 } } };
+  await dialog().getByLabel("Limits as JSON").fill(JSON.stringify(limits));
+  await press("Save", dialog());
+  await page.getByText("<i>b: weight 3").waitFor();
+  assert.deepEqual(await api("GET", "api/v1/limits/calls"), limits);
+  await pop("calls", "callers", { batch: 1 });
+  await page.reload();
+  await page.getByText("at maxInFlight", { exact: true }).waitFor();
+  await press("Remove");
+  await press("Remove", dialog());
+  await page.getByText("<i>b: weight 3").waitFor({ state: "detached" });
+  assert.deepEqual(await api("GET", "api/v1/limits/calls"), {});
+});

@@ -15,7 +15,8 @@ use crate::test::Tally;
 const LIMIT: Duration = Duration::from_mins(1);
 /// The module that the Node.js programs import.
 const LIBRARY: &str = "queen.mjs";
-const GUIDES: [&str; 4] = ["workers", "retries", "transactions", "kv-locks-timers"];
+const GUIDES: &[&str] =
+    &["workers", "retries", "transactions", "kv-locks-timers", "limits", "autoscaling"];
 
 const RETRIES: &str = "payment-1: attempt 1\npayment-1: attempt 2\npayment-1: attempt 3\npayment-2: attempt 1\n\
                        dead letter payment-1: card declined\n";
@@ -26,6 +27,7 @@ fn expected(file: &str) -> Option<String> {
         ("worker", _) => "customer-42: order 1\ncustomer-42: order 2\ncustomer-42: order 3\n",
         ("retries", "py") => RETRIES,
         ("retries", _) => return Some(format!("{RETRIES}replayed: expired card\n")),
+        ("limits", _) => "acme: 429\nglobex: 200\nacme: 200\nacme: 200\nworkers needed: 0\n",
         ("pipeline", _) => {
             "repeated transaction: rolled back\ninvoice-order-1: 10\ninvoice-order-2: 20\ninvoice-order-3: 30\nrevenue: 60\n"
         }
@@ -51,7 +53,7 @@ pub(crate) fn run(binary: &Path, python: &Python) -> anyhow::Result<Tally> {
         }
     }
     node.stop()?;
-    results.extend(GUIDES.map(|guide| check_guide(guide, &sources)));
+    results.extend(GUIDES.iter().map(|guide| check_guide(guide, &sources)));
     let mut tally = Tally::default();
     for result in results {
         tally.add(Tally::one(result.inspect_err(|error| println!("{error:#}")).is_ok()));

@@ -15,6 +15,8 @@ pub(crate) enum Names<'a> {
     /// Any name.
     All,
     One(&'a str),
+    /// Any name with this prefix.
+    From(&'a str),
 }
 
 impl<'a> Names<'a> {
@@ -28,6 +30,7 @@ impl<'a> Names<'a> {
             Self::Irrelevant => true,
             Self::All => pattern.matches_all_from(""),
             Self::One(name) => pattern.matches(name),
+            Self::From(prefix) => pattern.matches_all_from(prefix),
         }
     }
 }
@@ -73,6 +76,7 @@ impl fmt::Display for Resource<'_> {
             match names {
                 Names::Irrelevant => continue,
                 Names::All => write!(f, "{separator}all {kind}s")?,
+                Names::From(prefix) => write!(f, "{separator}{kind}s from {}", Quoted(prefix))?,
                 Names::One(QUEUE_MODE) if kind == "group" => write!(f, "{separator}no group")?,
                 Names::One(name) => write!(f, "{separator}{kind} {}", Quoted(name))?,
             }

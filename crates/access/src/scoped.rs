@@ -7,6 +7,7 @@
 mod control;
 mod ephemeral;
 pub(crate) mod kafka;
+mod limits;
 mod listings;
 mod manage;
 mod messages;

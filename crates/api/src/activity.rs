@@ -68,6 +68,8 @@ pub enum LagReason {
     Backoff(Micros),
     /// `delayedProcessing` or `windowBuffer` holds the message until this time.
     Delayed(Micros),
+    /// A delivery limit keeps it back.
+    Limited(crate::Throttle),
     /// No consumer is polling for this partition.
     NoConsumer,
     /// The message can be delivered, and consumers are polling.

@@ -220,6 +220,8 @@ pub struct Ack {
     pub error: Option<String>,
     /// The redelivery delay that replaces the queue's policy.
     pub delay_ms: Option<u32>,
+    /// Whether that delay applies to every partition of the same key.
+    pub delays_key: bool,
     /// The start of the request's status word, if it is not a documented one and [`Ack::status`] was inferred from it.
     pub unknown_status: Option<String>,
 }
@@ -240,6 +242,7 @@ impl Ack {
             status,
             error: None,
             delay_ms: None,
+            delays_key: false,
             unknown_status: None,
         }
     }

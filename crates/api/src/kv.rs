@@ -1,7 +1,7 @@
 //! Keys as a person looks through them.
 
 use bytes::Bytes;
-use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_record::ids::{Micros, Tenant};
 
 /// A namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +58,3 @@ pub struct KvPage {
     /// Bytes of the keys and values shown.
     pub bytes: u64,
 }
-
-/// The tenant under which the broker stores its own keys. Clients cannot use it, and the `kv` switch does not apply to it.
-pub const INTERNAL_TENANT: Tenant = Tenant(Uuid(*b"queen placement\0"));

@@ -12,6 +12,7 @@ pub mod compat;
 mod consume;
 mod control;
 mod dead_letters;
+mod delivery_limits;
 mod depth;
 pub mod encryption;
 pub mod ephemeral;
@@ -63,6 +64,7 @@ pub use control::{
     Unblock, Unblocked,
 };
 pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetter, DeadLetterPage, DeadLetterQuery};
+pub use delivery_limits::{Demand, GroupDemand, LimitScope, LimitsChanged, StoredLimits};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
 pub use error::CallError;
 pub use fetch::{
@@ -77,7 +79,7 @@ pub use groups::{
     SubscriptionView,
 };
 pub use health::{Health, MemoryPressure, Place};
-pub use kv::{INTERNAL_TENANT, KvNamespace, KvPage, KvQuery, KvRow};
+pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};
 pub use letters::{
     LetterRef, LetterSelect, Replay, ReplayEnd, ReplayRequest, ReplayTo, Seek, SeekTo,
     replays_to_failed_group,
@@ -97,6 +99,8 @@ pub use queen_cluster_types::{
     LinkChange, LinkDetail, LinkError, LinkStatus, OtherCluster, PeerStats, ReaderStatus, Refused,
     Skipped, Traffic, WriteHold,
 };
+pub use queen_model::INTERNAL_TENANT;
+pub use queen_planner::consume::Throttle;
 pub use queen_planner::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
 pub use queen_planner::kafka;
 pub use queen_planner::kv::{

@@ -134,6 +134,45 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("pausing")) }
     }
 
+    /// Replaces the delivery limits of a scope, or removes them with `None`.
+    fn set_limits(
+        &self,
+        _scope: crate::LimitScope,
+        _limits: Option<queen_model::DeliveryLimits>,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<crate::LimitsChanged, CallError>> + Send {
+        async { Err(fallback::unsupported("delivery limits")) }
+    }
+
+    /// The limits that apply to a scope, from memory only; `None` if the queue does not exist.
+    fn limits(&self, _scope: &crate::LimitScope) -> Option<queen_model::DeliveryLimits> {
+        None
+    }
+
+    /// The limits that have been set for a tenant or for one queue, from memory only.
+    fn stored_limits(
+        &self,
+        _tenant: Tenant,
+        _queue: Option<&str>,
+    ) -> crate::Limited<Vec<crate::StoredLimits>> {
+        crate::Limited::whole(Vec::new())
+    }
+
+    /// The demand of one group; `None` if the queue does not exist.
+    fn demand(
+        &self,
+        _tenant: Tenant,
+        _queue: String,
+        _group: String,
+    ) -> impl Future<Output = Result<Option<crate::Demand>, CallError>> + Send {
+        async { Err(fallback::unsupported("counting deliverable partitions")) }
+    }
+
+    /// The demand of every group of all tenants.
+    fn demands(&self) -> impl Future<Output = Result<Vec<crate::GroupDemand>, CallError>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
     /// Retries or dead-letters the message that blocks a partition.
     fn unblock(
         &self,

@@ -142,6 +142,8 @@ enum Command {
     Client(client::Command),
     #[command(flatten)]
     Delivery(client::DeliveryCommand),
+    #[command(flatten)]
+    Limits(client::LimitsCommand),
     /// Create tokens, for installations without an identity provider.
     #[command(subcommand)]
     Token(token::Command),
@@ -171,6 +173,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     match command {
         Some(Command::Client(command)) => return Ok(client::run(&command)),
         Some(Command::Delivery(command)) => return Ok(command.run()),
+        Some(Command::Limits(command)) => return Ok(command.run()),
         Some(Command::Examine(command)) => {
             return Ok(examine::run(&command, &command_settings(&flags)?));
         }

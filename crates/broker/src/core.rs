@@ -240,6 +240,7 @@ impl Core {
         let [groups, parts] = &metrics.engine;
         groups.set(engine.groups as f64);
         parts.set(engine.parts as f64);
+        metrics.limit_keys.set(self.machine.cycle().limit_keys() as f64);
         metrics.filter_bytes.set(self.machine.cycle().filter_bytes() as f64);
         let parked = self.machine.cycle().parked() + self.shared.arrivals.waiting();
         metrics.parked.set(parked as f64);

@@ -78,6 +78,7 @@ series! {
         pub parked: Gauge = gauge("queen_parked_long_polls"), "long polls currently waiting";
         pub engine: [Gauge; 2] = gauge("queen_consume_engine", kind: ["groups", "parts"]),
             "consumer state in memory by kind: groups, parts";
+        pub limit_keys: Gauge = gauge("queen_limit_keys"), "keys of delivery limits in memory";
         pub filter_bytes: Gauge = gauge("queen_raft_dedup_filter_bytes"),
             "bytes of the duplicate filter";
         pub log_storage: [Gauge; 2] = gauge("queen_raft_log_storage", kind: ["files", "bytes"]),

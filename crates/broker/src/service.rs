@@ -5,6 +5,7 @@ mod ephemeral;
 mod flags;
 mod handed;
 mod letters;
+mod limits;
 mod link;
 mod moves;
 mod pops;
@@ -370,6 +371,42 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<Option<PauseChanged>, CallError> {
         self.shared.call(deadline, |reply| Command::Pause(request, reply)).await
+    }
+
+    async fn set_limits(
+        &self,
+        scope: queen_api::LimitScope,
+        limits: Option<queen_model::DeliveryLimits>,
+        deadline: Duration,
+    ) -> Result<queen_api::LimitsChanged, CallError> {
+        self.shared
+            .call(deadline, |reply| Command::SetLimits(scope, limits.map(Box::new), reply))
+            .await
+    }
+
+    fn limits(&self, scope: &queen_api::LimitScope) -> Option<queen_model::DeliveryLimits> {
+        queen_views::limits(&self.shared.state.read(), scope)
+    }
+
+    fn stored_limits(
+        &self,
+        tenant: Tenant,
+        queue: Option<&str>,
+    ) -> queen_api::Limited<Vec<queen_api::StoredLimits>> {
+        queen_views::stored_limits(&self.shared.state.read(), tenant, queue)
+    }
+
+    async fn demand(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        group: String,
+    ) -> Result<Option<queen_api::Demand>, CallError> {
+        self.read(move |shared| queen_views::demand(&shared.views, tenant, &queue, &group)).await
+    }
+
+    async fn demands(&self) -> Result<Vec<queen_api::GroupDemand>, CallError> {
+        self.read(|shared| queen_views::demands(&shared.views)).await
     }
 
     async fn unblock(&self, request: Unblock, deadline: Duration) -> Result<Unblocked, CallError> {

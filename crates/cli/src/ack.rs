@@ -51,6 +51,9 @@ pub struct Args {
     /// Delay before the redelivery, for the statuses failed and retry.
     #[arg(long, value_name = "DURATION", value_parser = time::millis)]
     delay: Option<u64>,
+    /// Apply the delay to every partition of the same key.
+    #[arg(long, requires = "delay")]
+    delay_key: bool,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -82,6 +85,8 @@ pub(crate) struct Ack<'a> {
     pub(crate) error: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) delay_ms: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) delay_key: bool,
 }
 
 /// The result of one acknowledgment.
@@ -140,15 +145,15 @@ impl Args {
     }
 
     fn ack<'a>(&'a self, id: &'a str, partition_id: &'a str, lease: Option<&'a str>) -> Ack<'a> {
+        let is_negative = matches!(self.status(), Status::Failed | Status::Retry);
         Ack {
             transaction_id: id,
             partition_id,
             lease_id: lease,
             status: self.status(),
             error: self.error.as_deref(),
-            delay_ms: self
-                .delay
-                .filter(|_| matches!(self.status(), Status::Failed | Status::Retry)),
+            delay_ms: self.delay.filter(|_| is_negative),
+            delay_key: self.delay_key && is_negative,
         }
     }
 }

@@ -115,7 +115,7 @@ struct Pause {
     since: String,
 }
 
-fn describe(queue: &str, group: Option<&str>, partition: Option<&str>) -> String {
+pub(crate) fn describe(queue: &str, group: Option<&str>, partition: Option<&str>) -> String {
     let partition = partition.map(|name| format!("partition {name} of ")).unwrap_or_default();
     let group = group.map(|name| format!(" for group {name}")).unwrap_or_default();
     format!("{partition}queue {queue}{group}")

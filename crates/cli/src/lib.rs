@@ -27,6 +27,7 @@ mod groups;
 mod input;
 mod kv;
 mod lag;
+mod limits;
 mod names;
 mod node;
 pub mod output;
@@ -51,6 +52,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 pub use delivery::DeliveryCommand;
+pub use limits::LimitsCommand;
 pub use time::positive_seconds;
 
 use failure::Failure;

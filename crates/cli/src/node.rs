@@ -379,6 +379,10 @@ impl Call {
         Ok(Self { body: Some(body), ..Self::new(Method::POST, segments) })
     }
 
+    pub(super) fn put(segments: &[&str], body: &impl Serialize) -> Result<Self, Failure> {
+        Ok(Self { method: Method::PUT, ..Self::post(segments, body)? })
+    }
+
     /// With a parameter.
     pub(super) fn query(mut self, name: &str, value: impl Display) -> Self {
         self.target.push(if self.target.contains('?') { '&' } else { '?' });

@@ -173,6 +173,7 @@ fn settle(args: &Args, node: &Node, messages: &[Popped<'_>]) -> Result<(), Failu
         status: Status::Completed,
         error: None,
         delay_ms: None,
+        delay_key: false,
     });
     let call = ack::request(args.group.as_deref(), &acks.collect::<Vec<_>>())?;
     let again = "the messages were printed but not acknowledged, so they will be redelivered";

@@ -338,7 +338,7 @@ pub(super) fn group_items(
             group.items.push(at);
             let (hash, verdict) = (tx_hash(&item.transaction_id), verdict(item.status, is_full));
             let mut ack = MessageAck::new(hash, verdict, item.error);
-            ack.delay_ms = item.delay_ms;
+            (ack.delay_ms, ack.delays_key) = (item.delay_ms, item.delays_key);
             group.call.items.push(ack);
         }
     }

@@ -186,6 +186,7 @@ impl Cycle {
         if self.overlay.queue(state, *tenant, queue).is_some_and(|view| view.encryption_enabled) {
             self.remember_encrypted(state, draft, (*tenant, queue));
         }
+        self.delete_limits(state, draft, (*tenant, queue));
         let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
         let existed = catalog.delete_queue(draft, *tenant, queue);
         if existed {

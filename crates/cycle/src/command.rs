@@ -1,8 +1,9 @@
 //! Everything that the cycle accepts.
 
 use queen_api::{
-    Acks, Configured, ConsumeRequest, Extended, LeaseExtension, LeaseRelease, PauseChange,
-    PauseChanged, QueueChange, QuietClaim, QuietClaimed, Unblock, Unblocked,
+    Acks, Configured, ConsumeRequest, CursorName, Extended, LeaseExtension, LeaseRelease,
+    LimitScope, LimitsChanged, PauseChange, PauseChanged, QueueChange, QuietClaim, QuietClaimed,
+    Throttle, Unblock, Unblocked,
 };
 use queen_lookup::{Answer, Found};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
@@ -36,6 +37,10 @@ pub enum Command {
     ReleaseLease(LeaseRelease, Reply<u32>),
     /// Pauses or resumes deliveries.
     Pause(PauseChange, Reply<Option<PauseChanged>>),
+    /// Replaces the delivery limits of a scope, or removes them.
+    SetLimits(LimitScope, Option<Box<queen_model::DeliveryLimits>>, Reply<LimitsChanged>),
+    /// Asks which limit keeps each of these partitions waiting.
+    ExplainLimits(Vec<CursorName>, Reply<Vec<Option<Throttle>>>),
     /// Retries or dead-letters the message that blocks a partition.
     Unblock(Unblock, Reply<Unblocked>),
     /// A transaction.
@@ -130,9 +135,11 @@ impl Command {
             Self::Claim(..) => "claim",
             Self::Kv(_) => "kv",
             Self::Timers(_) => "timers",
-            Self::Register(_) | Self::Declare(_) | Self::ConfigureQueue(..) | Self::Pause(..) => {
-                "configure"
-            }
+            Self::Register(_)
+            | Self::Declare(_)
+            | Self::ConfigureQueue(..)
+            | Self::Pause(..)
+            | Self::SetLimits(..) => "configure",
             Self::Flags(_) => "flags",
             Self::DeleteQueue(_)
             | Self::DeleteGroup(_)
@@ -141,6 +148,7 @@ impl Command {
             Self::Resubscribe(_) | Self::Seek(_) | Self::Unblock(..) => "seek",
             Self::Abandon(_)
             | Self::GiveBack(_)
+            | Self::ExplainLimits(..)
             | Self::Retention(_)
             | Self::Compact(..)
             | Self::Answer(_)

@@ -8,7 +8,7 @@ use queen_api::INTERNAL_TENANT;
 use queen_api::encryption::{DELETED_NAMESPACE, deleted_key};
 use queen_model::EXTENSION_VERSION;
 use queen_planner::draft::Draft;
-use queen_planner::kv::{self, Expiry, KvAction, KvOp};
+use queen_planner::kv::{Expiry, KvAction};
 use queen_record::ids::Tenant;
 use queen_state::State;
 
@@ -41,7 +41,7 @@ impl Cycle {
             .collect();
         let value = "true".into();
         actions.push(KvAction::Put { key, value, expires: Expiry::Never, expect: None });
-        self.change_rows(state, draft, actions);
+        self.change_internal_rows(state, draft, DELETED_NAMESPACE, actions);
     }
 
     pub(super) fn forget_encrypted(
@@ -51,16 +51,11 @@ impl Cycle {
         (tenant, queue): (Tenant, &str),
     ) {
         let key = deleted_key(tenant, queue);
-        self.change_rows(state, draft, vec![KvAction::Delete { key, expect: None }]);
-    }
-
-    fn change_rows(&mut self, state: &State, draft: &mut Draft<'_>, actions: Vec<KvAction>) {
-        let op =
-            |action| KvOp { namespace: DELETED_NAMESPACE.to_owned(), action, is_required: false };
-        let ops: Vec<_> = actions.into_iter().map(op).collect();
-        let Ok(judged) = kv::judge(state, &self.kv, draft, INTERNAL_TENANT, &ops) else {
-            unreachable!("only a required operation can be refused")
-        };
-        judged.carry_out(draft, &mut self.kv, self.proposed + 1, INTERNAL_TENANT);
+        self.change_internal_rows(
+            state,
+            draft,
+            DELETED_NAMESPACE,
+            vec![KvAction::Delete { key, expect: None }],
+        );
     }
 }

@@ -112,6 +112,19 @@ impl Cycle {
         self.carry_out_keys(state, draft, tenant, &ops, None);
     }
 
+    /// Changes rows of the broker's own, without conditions.
+    pub(super) fn change_internal_rows(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        namespace: &str,
+        actions: Vec<KvAction>,
+    ) {
+        let op = |action| KvOp { namespace: namespace.to_owned(), action, is_required: false };
+        let ops: Vec<_> = actions.into_iter().map(op).collect();
+        self.carry_out_keys(state, draft, queen_model::INTERNAL_TENANT, &ops, None);
+    }
+
     /// Removes keys that have expired, now and then.
     pub(super) fn sweep_keys(&mut self, state: &State, draft: &mut Draft<'_>) {
         let now = draft.now();

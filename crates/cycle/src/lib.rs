@@ -20,6 +20,7 @@ mod command;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
 mod control;
+mod dispatch;
 mod duplicates;
 mod encryption;
 mod ephemeral;
@@ -39,6 +40,7 @@ mod retention;
 mod retries;
 mod streams;
 mod tallies;
+mod throttle;
 mod timers;
 mod transaction_facts;
 mod transaction_outcome;
@@ -51,7 +53,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_api::{CallError, QuietClaimed, Unblock, Unblocked};
-use queen_lookup::{Found, Lookup, Reader};
+use queen_lookup::{Lookup, Reader};
 use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, Flags, TransactionEffect};
 use queen_planner::consume::{Engine, EngineGroup, EngineStats};
 use queen_planner::draft::{Draft, Route, Stamp};
@@ -327,6 +329,7 @@ impl Cycle {
         self.hand_over_appended(state, reader.vault(), &mut draft);
         self.read_exhausted(state);
         self.log_held(state, now);
+        self.store_key_delays(state, &mut draft);
         self.engine.flush(self.proposed + 1, &mut draft);
         let retention = self.judge_retention(state, &mut draft);
         self.judge_cleanups(state, &mut draft);
@@ -356,84 +359,13 @@ impl Cycle {
         Planned { entry, lookups: std::mem::take(&mut self.lookups), retention }
     }
 
-    fn take_command(
-        &mut self,
-        state: &State,
-        reader: &Reader,
-        draft: &mut Draft<'_>,
-        command: Command,
-    ) {
-        match command {
-            Command::Push(command) => self.push(state, draft, command),
-            Command::Consume(token, request, reply) => {
-                self.pop(state, reader, draft, (token, request), reply);
-            }
-            Command::Abandon(token) => self.abandon(state, token),
-            Command::GiveBack(lease) => self.revoke.push(lease),
-            Command::Acknowledge(acks, reply) => self.ack(state, draft, acks, reply),
-            Command::ExtendLease(request, reply) => self.extend(state, draft, request, reply),
-            Command::ReleaseLease(request, reply) => self.release_lease(state, &request, reply),
-            Command::Pause(request, reply) => self.pause(state, draft, request, reply),
-            Command::Unblock(request, reply) => self.unblock(state, draft, (request, reply), None),
-            Command::Commit(request, reply) => self.transaction(state, draft, *request, reply),
-            Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
-            Command::Kv(command) => self.kv(state, draft, command),
-            Command::Timers(command) => self.set_timers(state, draft, command),
-            Command::Register(command) => self.register_query(state, draft, command),
-            Command::Declare(command) => self.declare(state, draft, command),
-            Command::Flags(command) => self.set_flags(draft, command),
-            Command::ConfigureQueue(request, reply) => self.configure(state, draft, request, reply),
-            Command::DeleteQueue(command) => self.delete_queue(state, draft, &command.0, command.1),
-            Command::DeleteGroup(command) => self.delete_group(state, draft, command),
-            Command::DeleteLetters(command) => self.delete_letters(state, draft, command),
-            Command::Resubscribe(command) => self.resubscribe(state, draft, command),
-            Command::Seek(command) => self.seek(state, draft, command),
-            Command::Retention(proposals) => self.propose_retention(proposals),
-            Command::Compact(step, reply) => self.cleanups.push(Cleanup::Compact(step, reply)),
-            Command::Trim(trims, reply) => self.cleanups.push(Cleanup::Trim(trims, reply)),
-            Command::Found(found) => self.found(state, reader, draft, found),
-            Command::Answer(answer) => self.looked_up(state, reader, draft, answer),
-            Command::Digest => {
-                let id = draft.mint();
-                draft.remember(id, outcome::of_digest());
-            }
-            Command::Stop => self.stop_pops(state),
-            Command::Progress => {}
-            #[expect(deprecated, reason = "released variants")]
-            command::superseded!() => unreachable!("`plan_commands` has replaced it"),
-        }
-    }
-
-    fn found(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>, found: Found) {
-        match found {
-            Found::Originals { push, of, facts } => {
-                let facts = of.unless_overtaken(state, facts);
-                self.originals_found(state, draft, push, facts);
-            }
-            Found::Claims { pop, reads } => self.claims_read(state, reader, draft, pop, reads),
-            Found::Offsets { ack, of, offsets } => {
-                let offsets = of.unless_overtaken(state, offsets);
-                self.offsets_found(state, draft, ack, offsets);
-            }
-            Found::Messages { ack, of, messages } => {
-                let messages = of.unless_overtaken(state, messages);
-                if let Some(pending) = self.unblocks.remove(&ack.0) {
-                    return self.blocker_read(state, draft, pending, messages);
-                }
-                match self.retries.reading.remove(&ack.0) {
-                    Some(exhausted) => self.exhausted_read(state, draft, &exhausted, messages),
-                    None => self.messages_found(state, draft, ack, messages),
-                }
-            }
-        }
-    }
-
     /// The entry of a plan is applied to `state`.
     pub fn applied(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
         assert!(index.0 == self.applied + 1, "entry {index} is applied after {}", self.applied);
         self.applied = index.0;
         self.timeline.applied(entry.now);
         self.engine.applied(index.0);
+        self.engine.limits_applied(state, index.0);
         self.overlay.retire(index.0);
         self.kv.retire(index.0);
         self.first_expiry = state.kv_first_expiry();
@@ -604,6 +536,11 @@ impl Cycle {
     /// What the engine holds.
     pub fn engine_stats(&self) -> EngineStats {
         self.engine.stats()
+    }
+
+    /// The keys of delivery limits that are in memory.
+    pub fn limit_keys(&self) -> usize {
+        self.engine.limit_keys()
     }
 
     /// Bytes of the duplicate filter.

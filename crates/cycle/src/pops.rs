@@ -147,6 +147,8 @@ impl Cycle {
         let margin = self.limits.pop_margin_us.min(timeout_us / 4);
         let deadline = Micros(draft.now().0.saturating_add(timeout_us - margin));
         for group in &groups {
+            // What the limits allow goes first to those who have waited for it.
+            self.serve_limited(state, reader, draft, *group);
             *self.popping.entry(*group).or_default() += 1;
         }
         let pop = PendingPop {
@@ -289,17 +291,32 @@ impl Cycle {
         while draft.bytes() < self.limits.plan_bytes_max
             && let Some((group, partition)) = self.waiters.next_woken()
         {
+            if !self.serve_limited(state, reader, draft, group) {
+                return self.waiters.wake_again(group, partition);
+            }
             let name = state.partition(partition).map(|row| state.partition_name(row));
             let pinned = name.map(|name| Place::Partition(group, name.into()));
             let places = pinned.into_iter().chain([Place::Group(group)]);
             for place in places {
                 let Some(token) = self.first_waiter(&place) else { continue };
-                match self.attempt(state, reader, draft, token) {
-                    Attempt::Taken => {}
-                    Attempt::Nothing => self.park_or_answer(state, draft.now(), token),
-                }
+                self.retry_waiter(state, reader, draft, token);
             }
         }
+    }
+
+    /// Lets a parked pop claim again; returns whether it got something.
+    pub(super) fn retry_waiter(
+        &mut self,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+        token: u64,
+    ) -> bool {
+        let is_taken = matches!(self.attempt(state, reader, draft, token), Attempt::Taken);
+        if !is_taken {
+            self.park_or_answer(state, draft.now(), token);
+        }
+        is_taken
     }
 
     /// Whether a pop receives only the newest message: by the group's policy, or as it asks if the group has no subscription.

@@ -77,6 +77,11 @@ impl Waiters {
         }
     }
 
+    /// Returns what [`Waiters::next_woken`] gave, for the next plan.
+    pub(super) fn wake_again(&mut self, group: EngineGroup, partition: PartitionId) {
+        self.woken.push_front((group, partition));
+    }
+
     pub(super) fn next_woken(&mut self) -> Option<(EngineGroup, PartitionId)> {
         self.woken.pop_front()
     }

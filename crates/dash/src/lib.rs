@@ -81,6 +81,7 @@ static EMBEDDED: &[(&str, &[u8])] = embedded! {
     "groups.js"
     "history.js"
     "lag.js"
+    "limits.js"
     "members.js"
     "node.js"
     "options.js"

@@ -14,6 +14,7 @@ pub mod configure;
 mod control;
 mod dead_letters;
 mod groups;
+mod limits;
 pub mod link;
 pub mod members;
 pub mod queues;
@@ -23,5 +24,5 @@ mod schemas;
 mod switches;
 
 queen_http_core::routes_of! {
-    pub mod backup, configure, control, dead_letters, dead_letters::bulk, groups, link, members, queues, raft, retries, switches,
+    pub mod backup, configure, control, dead_letters, dead_letters::bulk, groups, limits, link, members, queues, raft, retries, switches,
 }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use queen_access::KafkaGroup;
 use queen_api::{
-    Api, CursorName, CursorStatus, LagReason, Limited, PartitionLag, PartitionLagQuery,
+    Api, CursorName, CursorStatus, LagReason, Limited, PartitionLag, PartitionLagQuery, Throttle,
 };
 use queen_http_core::blocker::Blocker;
 use queen_http_core::call::Call;
@@ -79,6 +79,9 @@ pub(crate) struct ActivityRow<'a> {
 /// - `open_transaction`: the message is in or behind an open Kafka transaction, which times out at `until`.
 /// - `backoff`: the message failed and is retried at `until`.
 /// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
+/// - `key_delayed`: a consumer has delayed its key until `until`.
+/// - `max_in_flight`: its key or its group has as many leased partitions as its limits allow.
+/// - `rate_limited`: its key or its group has used up its rate until `until`.
 /// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds, and the group has no live Kafka members.
 /// - `redelivered`: it can be delivered, and has already been delivered more than once.
 /// - `ready`: it can be delivered, and consumers are polling or the group has live Kafka members.
@@ -167,6 +170,7 @@ fn row<'a>(
             Some(at),
             format!("Delayed by the queue's options until {}.", time(at)),
         ),
+        LagReason::Limited(throttle) if members.is_none() => limited(throttle),
         _ if is_hidden => {
             let text = "Kafka clients cannot see this partition, because its name is not one of the topic's partition numbers.";
             (Reason::NoConsumer, None, text.to_owned())
@@ -175,7 +179,7 @@ fn row<'a>(
             let text = "The Kafka group has live members, but has not committed these messages.";
             (Reason::Ready, None, text.to_owned())
         }
-        LagReason::NoConsumer | LagReason::Paused if members.is_some() => {
+        LagReason::NoConsumer | LagReason::Paused | LagReason::Limited(_) if members.is_some() => {
             (Reason::NoConsumer, None, "The Kafka group has no live members.".to_owned())
         }
         LagReason::NoConsumer => {
@@ -207,6 +211,24 @@ fn row<'a>(
         offset: status.offset.map(|offset| offset.0),
         expired_leases: status.expired_leases,
         blocker: Blocker::of(status),
+    }
+}
+
+fn limited(throttle: Throttle) -> (Reason, Option<Micros>, String) {
+    match throttle {
+        Throttle::KeyDelay(at) => (
+            Reason::KeyDelayed,
+            Some(at),
+            format!("A consumer has delayed its key until {}.", time(at)),
+        ),
+        Throttle::Rate(at) => (
+            Reason::RateLimited,
+            Some(at),
+            format!("A rate limit allows the next delivery at {}.", time(at)),
+        ),
+        _ => {
+            (Reason::MaxInFlight, None, "Its key or its group has reached maxInFlight.".to_owned())
+        }
     }
 }
 
@@ -266,6 +288,9 @@ enum Reason {
     OpenTransaction,
     Backoff,
     Delayed,
+    KeyDelayed,
+    MaxInFlight,
+    RateLimited,
     NoConsumer,
     Redelivered,
     Ready,

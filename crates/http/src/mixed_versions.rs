@@ -36,7 +36,8 @@ pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<()
 /// Whether [`check`] can refuse a request to this route.
 pub(crate) fn applies_to(path: &str) -> bool {
     let name = path.strip_prefix("/api/v1/").unwrap_or_default();
-    name.starts_with("transaction") || matches!(name, "configure" | "pause" | "resume" | "unblock")
+    name.starts_with("transaction")
+        || matches!(name, "configure" | "pause" | "resume" | "unblock" | "limits/{queue}")
 }
 
 /// The fields of a body that earlier releases do not know.
@@ -87,6 +88,7 @@ fn new_feature<'a>(path: &'a str, body: &Bytes) -> Option<&'a str> {
         name if name.starts_with("transaction") => {
             Fields::of(body)?.idempotency_key.map(|_| "idempotencyKey")
         }
+        "limits/{queue}" => Some("a limit"),
         name => Some(name),
     }
 }

@@ -24,6 +24,9 @@ use crate::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 /// The cluster version from which entries may hold an [`ExtensionEffect`].
 pub const EXTENSION_VERSION: u32 = 8;
 
+/// The tenant under which the broker stores its own keys. Clients cannot use it, and the `kv` switch does not apply to it.
+pub const INTERNAL_TENANT: Tenant = Tenant(Uuid(*b"queen placement\0"));
+
 pub(crate) const FIRST_KIND: u16 = 0x8100;
 pub(crate) const LAST_KIND: u16 = 0x81ff;
 const CURSOR_FAILURES: u16 = 0x8100;

@@ -10,6 +10,7 @@ mod codec;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
 mod delivery;
+mod delivery_limits;
 mod effect;
 mod effect_codec;
 mod entry;
@@ -30,6 +31,7 @@ pub use codec::DecodeError;
 #[expect(deprecated, reason = "released paths")]
 pub use compat::{OptionsPatch, RetryPatch};
 pub use delivery::{DELIVERY_VERSION, DeliveryEffect};
+pub use delivery_limits::{DeliveryLimits, KeyLimits, Limit};
 pub use effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
     PartitionCreate, QuerySet, QueryStatePut, Released, SubscriptionMode, TimerSet, Watermark,
@@ -44,8 +46,8 @@ pub use ephemeral::{
     ephemeral_to_bytes,
 };
 pub use extension::{
-    EXTENSION_VERSION, EffectOwner, ExtensionEffect, PauseScope, failures_from_bytes,
-    failures_to_bytes,
+    EXTENSION_VERSION, EffectOwner, ExtensionEffect, INTERNAL_TENANT, PauseScope,
+    failures_from_bytes, failures_to_bytes,
 };
 pub use failure::{FailedRange, Failure, FailureCounts, Failures};
 pub use flag::{Flag, Flags};

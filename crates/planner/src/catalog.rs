@@ -151,10 +151,7 @@ impl Catalog<'_> {
         terms: GroupTerms,
     ) -> Result<QueueView, Refusal> {
         check_names(queue, group)?;
-        let view = match self.overlay.queue(self.state, tenant, queue) {
-            Some(view) => view,
-            None => create_queue(self.overlay, self.plan, draft, (tenant, queue)),
-        };
+        let view = self.queue_or_new(draft, (tenant, queue));
         if self.overlay.subscription(self.state, tenant, queue, group).is_none() {
             // Queue mode is registered too, so that retention waits for workers that have received nothing yet.
             let terms = match group {
@@ -164,6 +161,16 @@ impl Catalog<'_> {
             self.subscribe(draft, (tenant, queue), group, &view, terms);
         }
         Ok(view)
+    }
+
+    /// A queue, which is created with the default options if it does not exist. The caller has checked its name.
+    pub fn queue_or_new(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (tenant, queue): (Tenant, &str),
+    ) -> QueueView {
+        let view = self.overlay.queue(self.state, tenant, queue);
+        view.unwrap_or_else(|| create_queue(self.overlay, self.plan, draft, (tenant, queue)))
     }
 
     fn subscribe(

@@ -22,6 +22,7 @@ mod compaction;
 mod control;
 mod failures;
 mod group;
+mod leases;
 mod letter;
 mod named;
 mod part;
@@ -32,6 +33,7 @@ mod position;
 mod probe;
 mod quiet;
 mod retention;
+mod throttle;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -67,6 +69,8 @@ use polls::Polls;
 pub use position::Place;
 pub use queen_state::QUEUE_MODE;
 pub use quiet::QuietStatus;
+use throttle::Throttles;
+pub use throttle::{KeyDelay, NextPop, Throttle};
 
 /// A consumer group on one queue, by its number in the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -118,6 +122,7 @@ pub struct Engine {
     cluster_version: u32,
     woken: Vec<(EngineGroup, PartitionId)>,
     polls: Polls,
+    throttles: Throttles,
 }
 
 /// What is going on in a group.
@@ -201,16 +206,20 @@ impl Engine {
             .copied()
             .collect();
         let in_use = |group: EngineGroup| in_use(group) || deleting.contains(&group);
+        let now = self.throttles.now;
         for at in 0..self.groups.len() {
             let group = EngineGroup(u32::try_from(at).unwrap_or(u32::MAX));
             let state = self.state_of_mut(group);
             let used = std::mem::take(&mut state.used);
-            if used || state.collected || state.parts > 0 || in_use(group) {
+            let remembers = state.throttle.scheduler.as_ref().is_some_and(|it| it.remembers(now));
+            if used || state.collected || state.parts > 0 || remembers || in_use(group) {
                 continue;
             }
             state.collected = true;
+            let throttle = std::mem::take(&mut state.throttle);
             state.unload();
             let (tenant, queue, name) = (state.tenant, state.queue.clone(), state.name.clone());
+            self.throttles.keys -= throttle.keys;
             self.index.remove(&(tenant, queue, name));
             self.free.push(group);
             gone.insert(group);
@@ -226,6 +235,7 @@ impl Engine {
         });
         self.held.retain(|key, _| !gone.contains(&key.1));
         self.due.retain(|(_, key)| !gone.contains(&key.1));
+        self.throttles.due.retain(|(_, group)| !gone.contains(group));
         self.woken.retain(|(woken, _)| !gone.contains(woken));
     }
 
@@ -271,6 +281,7 @@ impl Engine {
 
     /// The groups and partitions that something became ready for since the last call.
     pub fn take_woken(&mut self) -> Vec<(EngineGroup, PartitionId)> {
+        self.review_throttles();
         std::mem::take(&mut self.woken)
     }
 
@@ -281,12 +292,14 @@ impl Engine {
 
     /// When the engine must be called next although nothing was asked.
     pub fn next_due(&self) -> Option<Micros> {
-        self.due.first().map(|(at, _)| *at)
+        let throttle = self.throttles.due.first().map(|(at, _)| *at);
+        self.due.first().map(|(at, _)| *at).into_iter().chain(throttle).min()
     }
 
     /// Ends leases and delays that are over at `now`.
     pub fn fire_due(&mut self, now: Micros) {
         self.polls.turn(now);
+        self.fire_throttles(now);
         while let Some((at, key)) = self.due.first().copied()
             && at <= now
         {
@@ -360,6 +373,7 @@ impl Engine {
 
     /// Adds one row per changed part to the draft; `plan` is the number of this plan.
     pub fn flush(&mut self, plan: u64, draft: &mut Draft<'_>) {
+        self.review_throttles();
         if self.dirty.is_empty() {
             return;
         }
@@ -419,42 +433,13 @@ impl Engine {
         }
     }
 
-    /// Moves the expiry of the live parts under a lease id whose queue, partition and group names `is_allowed` accepts. Returns how
-    /// many there are, and the new expiry.
-    pub fn extend_where(
-        &mut self,
-        state: &State,
-        (tenant, lease): (Tenant, Uuid),
-        (now, seconds): (Micros, i64),
-        is_allowed: impl Fn(&str, &str, &str) -> bool,
-    ) -> (u32, Option<Micros>) {
-        let keys = self.leases.get(&lease).cloned().unwrap_or_default();
-        let expires = now.plus_seconds(seconds.max(1));
-        let mut renewed = 0;
-        for key in keys {
-            let (group, Some(row)) = (self.state_of(key.1), state.partition(key.0)) else {
-                continue;
-            };
-            let partition = state.partition_name(row);
-            if group.tenant != tenant || !is_allowed(&group.queue, partition, &group.name) {
-                continue;
-            }
-            let Some(part) = self.parts.get_mut(&key) else { continue };
-            let Some(held) = part.lease.as_mut().filter(|held| held.expires >= now) else {
-                continue;
-            };
-            let before = std::mem::replace(&mut held.expires, expires);
-            renewed += 1;
-            self.due.remove(&(over(before), key));
-            self.due.insert((over(expires), key));
-            self.mark_dirty(key);
-        }
-        (renewed, (renewed > 0).then_some(expires))
-    }
-
     /// A queue is deleted by this plan: nothing of it is held any more.
     pub fn drop_queue(&mut self, plan: u64, tenant: Tenant, queue: &str) {
         let groups = self.known_groups(tenant, queue);
+        for group in &groups {
+            self.drop_scheduler(*group);
+        }
+        self.limits_change(plan, tenant, queue);
         self.drop_parts(&groups);
         self.fresh.extend(groups.into_iter().map(|group| (group, plan)));
     }
@@ -463,8 +448,7 @@ impl Engine {
     pub fn drop_group(&mut self, plan: u64, tenant: Tenant, queues: &[String], name: &str) {
         let groups: Vec<EngineGroup> =
             queues.iter().map(|queue| self.group(tenant, queue, name)).collect();
-        let mut parts = self.drop_parts(&groups);
-        parts.sort_unstable();
+        let parts = self.drop_parts(&groups);
         // Its leases and delays are gone with it: whoever waited for their end looks again, and whoever waits for any.
         self.woken.extend(parts.into_iter().map(|(partition, group)| (group, partition)));
         for group in groups {
@@ -551,6 +535,10 @@ impl Engine {
             state.parts = 0;
             state.unload();
         }
+        parts.sort_unstable();
+        for key in &parts {
+            self.release_if_free(*key);
+        }
         parts
     }
 
@@ -577,6 +565,7 @@ impl Engine {
     }
 
     fn mark_dirty(&mut self, key: PartKey) {
+        self.release_if_free(key);
         if let Some(part) = self.parts.get_mut(&key)
             && !part.dirty
         {
@@ -585,45 +574,8 @@ impl Engine {
         }
     }
 
-    /// Takes the lease off a part, if it has one.
-    fn end_lease(&mut self, key: PartKey) {
-        if let Some(part) = self.parts.get_mut(&key)
-            && let Some(lease) = part.lease.take()
-        {
-            (part.keys, part.holder) = (None, None);
-            self.due.remove(&(over(lease.expires), key));
-            self.forget_lease(lease.worker, key);
-        }
-    }
-
-    /// Notes that a lease holds a part.
-    fn note_lease(&mut self, lease: Uuid, key: PartKey) {
-        let keys = self.leases.entry(lease).or_default();
-        let is_first = keys.iter().all(|held| held.1 != key.1);
-        keys.push(key);
-        if is_first {
-            self.state_of_mut(key.1).holders += 1;
-        }
-    }
-
-    fn forget_lease(&mut self, lease: Uuid, key: PartKey) {
-        if let Some(keys) = self.leases.get_mut(&lease) {
-            let before = keys.len();
-            keys.retain(|held| *held != key);
-            let was_last = keys.len() < before && keys.iter().all(|held| held.1 != key.1);
-            if was_last && let Some(group) = self.groups.get_mut(key.1.0 as usize) {
-                group.holders -= 1;
-            }
-            if keys.is_empty() {
-                self.leases.remove(&lease);
-            }
-        }
-        if self.leases.capacity() > 4096 && self.leases.len() < self.leases.capacity() / 8 {
-            self.leases.shrink_to_fit();
-        }
-    }
-
     fn unload_if_idle(&mut self, key: PartKey) {
+        self.release_if_free(key);
         if self.parts.get(&key).is_some_and(Part::is_idle) {
             self.parts.remove(&key);
             self.state_of_mut(key.1).parts -= 1;
@@ -632,6 +584,7 @@ impl Engine {
 
     /// Fills a group's ready list from the applied state when that has not been done.
     fn load_group(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) {
+        self.load_throttle(state, group);
         if self.state_of(group).is_loaded() {
             return self.catch_up(group);
         }

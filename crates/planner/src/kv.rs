@@ -303,6 +303,11 @@ impl KvPlan<'_> {
         self.results
     }
 
+    /// The results of a call that only reads.
+    pub fn into_results(self) -> Vec<KvResult> {
+        self.results
+    }
+
     /// Whether nothing changes.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()

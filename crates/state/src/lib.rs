@@ -14,6 +14,7 @@ mod copies;
 mod counts;
 mod cursor;
 mod cut;
+mod delivery_limits;
 mod describe;
 mod digest;
 mod ephemeral;
@@ -45,6 +46,7 @@ pub use apply::ApplyError;
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
 pub use cut::StoredRow;
+pub use delivery_limits::{KEY_DELAYS_NAMESPACE, LIMITS_NAMESPACE, key_delay_row, limits_row};
 pub use describe::{
     Field, FieldValue, describe_ephemeral, describe_kv, describe_letter, describe_row,
 };

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 
-use queen_api::{CallError, Counts};
+use queen_api::{CallError, Counts, Demand};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{GroupNumber, Partition, Queue};
 
 use super::backlog::{self, Backlogs};
+use super::demand::DemandSum;
 use super::oldest::Oldest;
 use super::sampled::Extent;
 use super::walk::{At, Target, Walked};
@@ -72,6 +73,7 @@ pub(crate) struct GroupFigures {
     pub(crate) with_lag: u64,
     pub(crate) lag: u64,
     pub(crate) consumed: u64,
+    pub(crate) demand: Demand,
     /// The oldest message that it has not consumed.
     pub(crate) oldest: Option<Micros>,
 }
@@ -82,6 +84,8 @@ struct GroupSum {
     with_lag: u64,
     lag: u64,
     consumed: u64,
+    /// From its first partition with a backlog on.
+    demand: Option<DemandSum>,
     oldest: Oldest,
 }
 
@@ -141,11 +145,15 @@ impl Gathering {
             let sum = self.groups.entry(group.number).or_default();
             let left = state.group_backlog(&group.name, (id, row), done, None);
             sum.partitions += 1;
-            sum.consumed += state.cursor(id, group.number).map_or(0, |cursor| cursor.consumed);
+            let cursor = state.cursor(id, group.number);
+            sum.consumed += cursor.map_or(0, |cursor| cursor.consumed);
             sum.lag += left.pending;
             if left.pending > 0 {
                 sum.with_lag += 1;
                 sum.oldest.add(id, left.first, row);
+                let demand =
+                    sum.demand.get_or_insert_with(|| DemandSum::new(state, queue, &group.name));
+                demand.visit(backlogs.at, (&group.name, cursor), left, self.now);
             }
         }
     }
@@ -161,7 +169,10 @@ impl Gathering {
         [total, pending, processing, completed].into_iter().for_each(scaled);
         self.writes.within.iter_mut().chain([&mut self.writes.made]).for_each(scaled);
         for sum in self.groups.values_mut() {
-            let GroupSum { partitions, with_lag, lag, consumed, .. } = sum;
+            let GroupSum { partitions, with_lag, lag, consumed, demand, .. } = sum;
+            if let Some(demand) = demand {
+                demand.scale(scaled);
+            }
             [partitions, with_lag, lag, consumed].into_iter().for_each(scaled);
         }
     }
@@ -181,9 +192,18 @@ impl Gathering {
         let oldest = self.oldest.find(views, route, lookups)?;
         let mut groups = Vec::with_capacity(self.groups.len());
         for (number, sum) in self.groups {
-            let GroupSum { partitions, with_lag, lag, consumed, oldest } = sum;
+            let GroupSum { partitions, with_lag, lag, consumed, demand, oldest } = sum;
+            let demand = demand.map(|sum| sum.finish()).unwrap_or_default();
             let oldest = oldest.find(views, route, lookups)?;
-            groups.push(GroupFigures { number, partitions, with_lag, lag, consumed, oldest });
+            groups.push(GroupFigures {
+                number,
+                partitions,
+                with_lag,
+                lag,
+                consumed,
+                demand,
+                oldest,
+            });
         }
         Ok(QueueFigures {
             counts,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use queen_api::{CallError, LagReport, QueueLag};
 use queen_record::ids::Tenant;
+use queen_state::{Queue, State};
 
 use super::oldest::seconds_since;
 use super::{groups, sampled};
@@ -13,12 +14,7 @@ use crate::trace_queue as traces;
 
 /// The backlog of every queue and group, for the metrics.
 pub fn lag_report(views: &Arc<Views>) -> Result<LagReport, CallError> {
-    let figured = sampled::of_queues(views, |state| {
-        let tenants: BTreeSet<Tenant> =
-            state.all_queues().map(|queue| queue.tenant).chain([Tenant::DEFAULT]).collect();
-        let of_traces: BTreeSet<Tenant> = tenants.into_iter().map(traces::keeper).collect();
-        state.all_queues().filter(|queue| !of_traces.contains(&queue.tenant)).collect()
-    })?;
+    let figured = sampled::of_queues(views, reported_queues)?;
     let now = views.clock.now();
     let mut report =
         LagReport { age_seconds: sampled::age_seconds(&figured, now), ..LagReport::default() };
@@ -36,4 +32,12 @@ pub fn lag_report(views: &Arc<Views>) -> Result<LagReport, CallError> {
     report.exceeds_cursor_limit =
         views.sampled.lag_cursors_max.lock().is_some_and(|max| cursors > max);
     Ok(report)
+}
+
+/// The queues of all tenants, except those of traces.
+pub(super) fn reported_queues(state: &State) -> Vec<&Queue> {
+    let tenants: BTreeSet<Tenant> =
+        state.all_queues().map(|queue| queue.tenant).chain([Tenant::DEFAULT]).collect();
+    let of_traces: BTreeSet<Tenant> = tenants.into_iter().map(traces::keeper).collect();
+    state.all_queues().filter(|queue| !of_traces.contains(&queue.tenant)).collect()
 }

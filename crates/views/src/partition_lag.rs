@@ -74,7 +74,7 @@ fn blocking_deadline(
     Some(state.open_transaction(transaction)?.deadline)
 }
 
-fn deliverable_at(queue: &Queue, appended: Micros) -> Micros {
+pub(super) fn deliverable_at(queue: &Queue, appended: Micros) -> Micros {
     let delay_s = queue.options.delayed_processing.max(queue.options.window_buffer);
     if delay_s > 0 { appended.plus_seconds(delay_s.into()) } else { Micros(0) }
 }

@@ -95,7 +95,12 @@ impl<A: Api> Scoped<'_, A> {
             match known.entry(id).or_insert_with(|| self.api.partition_names(tenant, id)) {
                 None => item.partition_id = None,
                 Some((queue, name))
-                    if grants.allows(Consume, Resource::partition(queue, name).group(group)) => {}
+                    if grants.allows(Consume, Resource::partition(queue, name).group(group)) =>
+                {
+                    if item.delays_key {
+                        self.check_key_delay(tenant, (queue, name, group))?;
+                    }
+                }
                 Some(_) => {
                     let group = Quoted(group);
                     let text = "the token has no consume grant for partition ID";

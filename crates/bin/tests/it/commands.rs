@@ -3,6 +3,7 @@
 mod admin;
 mod delivery;
 mod import;
+mod limits;
 mod pop;
 mod push;
 mod reads;

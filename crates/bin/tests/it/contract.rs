@@ -10,6 +10,7 @@ mod dead_letters;
 mod failures;
 mod idempotency;
 mod input;
+mod limits;
 mod message_status;
 mod messages;
 mod next;

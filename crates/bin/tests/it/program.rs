@@ -103,6 +103,11 @@ impl Program {
         self.json("POST", path, &body.to_string())
     }
 
+    /// The current value of a series.
+    pub(crate) fn metric(&self, series: &str) -> Option<f64> {
+        queen_testkit::http::metric(&self.ask("GET", "/metrics/prometheus", ""), series)
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         send_signal(&self.node, signal);
     }

@@ -89,7 +89,10 @@ impl Reads for Broker {
         &self,
         query: PartitionLagQuery,
     ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
-        self.read(move |shared| views::partition_lag(&shared.views, &query)).await
+        let tenant = query.tenant;
+        let mut lag = self.read(move |shared| views::partition_lag(&shared.views, &query)).await?;
+        self.explain_limits(tenant, &mut lag.value).await?;
+        Ok(lag)
     }
 
     async fn search(&self, query: SearchQuery) -> Result<Option<SearchPage>, CallError> {

@@ -125,7 +125,7 @@ impl Cycle {
     }
 
     /// Who has waited longest at a place and is still there.
-    pub(super) fn first_waiter(&mut self, place: &Place) -> Option<u64> {
+    pub(crate) fn first_waiter(&mut self, place: &Place) -> Option<u64> {
         while let Some(token) = self.waiters.first(place) {
             if self.pops.get(&token).is_some_and(|pop| !pop.reply.is_closed()) {
                 return Some(token);

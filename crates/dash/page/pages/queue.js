@@ -11,6 +11,7 @@ import { bytes, count, of, short, span } from "../format.js";
 import { confirm, field, isTyped, text } from "../forms.js";
 import { groups } from "../groups.js";
 import { lagging } from "../lag.js";
+import { editLimits, limits } from "../limits.js";
 import { edit, loadOptions, notable } from "../options.js";
 import { bar, button, facts, figure, figures, head, link, part, say, section, table, to, when } from "../parts.js";
 import { push } from "../push.js";
@@ -62,19 +63,21 @@ export function open(root, [queue], life) {
   const actions = [
     button("Push message", () => push({ queue }, refresh), "main"),
     editor,
+    button("Set limits", () => editLimits(queue, null, refresh)),
     button("Pause", () => pause({ queue }, refresh)),
     button("Delete", () => remove(queue, row), "danger"),
   ];
   const links = h("span", null, link("Browse messages", "messages", queue), " · ", link("Browse dead letters", "dead-letters", queue));
   const lag = lagging(life, { queue });
   const paused = pauses(life, { queue }, refresh);
+  const limited = limits(life, queue, refresh);
   const sections = [
     h("section", { class: "charts" }, work.element, waits.element, waiting.element),
     section("Consumer groups", readers),
     lag.element,
     h("div", { class: "columns" }, section("Partitions", cells.element, places), section("Options", options)),
   ];
-  root.append(head(queue, links, ...actions), numbers, paused.element, ...sections);
+  root.append(head(queue, links, ...actions), numbers, paused.element, limited.element, ...sections);
   const look = watch(
     life,
     (signal) => load(queue, signal),
@@ -144,6 +147,7 @@ export function open(root, [queue], life) {
     lookAtGroups();
     lag.look();
     paused.look();
+    limited.look();
   }
 }
 

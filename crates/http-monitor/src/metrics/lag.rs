@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use queen_api::{Api, GroupSummary, LagReport, QueueLag};
+use queen_api::{Api, Demand, GroupDemand, GroupSummary, LagReport, QueueLag};
 
 use super::queues::{One, SERIES_MAX, Series};
 
@@ -11,9 +11,10 @@ use super::queues::{One, SERIES_MAX, Series};
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) async fn add(series: &mut Series, api: &impl Api) {
-    let report = tokio::time::timeout(REPORT_TIMEOUT, api.lag_report()).await;
+    let reports = async { (api.lag_report().await, api.demands().await) };
     let mut is_complete = false;
-    if let Ok(Ok(report)) = report {
+    if let Ok((Ok(report), Ok(demands))) = tokio::time::timeout(REPORT_TIMEOUT, reports).await {
+        demand(series, &demands);
         queues(series, &report);
         groups(series, &report);
         series.single(
@@ -72,6 +73,25 @@ fn groups(series: &mut Series, report: &LagReport) {
         "queen_consumer_group_partitions_behind",
         "Partitions in which the group has pending messages",
         of(0, |group| group.with_lag),
+    );
+}
+
+fn demand(series: &mut Series, groups: &[GroupDemand]) {
+    let of = |least: u64, value: fn(&Demand) -> u64| {
+        largest_first(groups.iter().filter(|row| value(&row.demand) >= least).map(|row| {
+            let labels = vec![("queue", row.queue.to_string()), ("group", row.group.to_string())];
+            (row.tenant, labels, value(&row.demand))
+        }))
+    };
+    series.gauge(
+        "queen_consumer_group_deliverable_partitions",
+        "Partitions that the group has leased or could lease now: the workers that it can use",
+        of(0, Demand::deliverable),
+    );
+    series.gauge(
+        "queen_consumer_group_limited_partitions",
+        "Partitions that delivery limits keep back, for each group that has any",
+        of(1, |demand| demand.limited),
     );
 }
 

@@ -45,7 +45,7 @@ routes! {
 /// - **Without `leaseId` the lease is not checked**, and the ack applies to whichever lease is current.
 /// - An ack that reports no success, for example with an unknown status or with `"success": false`, is
 ///   [treated as failed](input.md#ack-status). A queue with the recommended preset refuses an unknown status with 400.
-/// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack.
+/// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack. With `delayKey`, it [delays the whole key](limits.md#delay-a-key-after-a-429).
 /// - A dead letter keeps the first 8 KiB of the ack's `error`.
 /// - In a batch, `"answer":"counts"` returns three counts and the first error instead of the list.
 /// - A request with more than 131,072 acks is rejected with 413, and none is applied.
@@ -137,6 +137,7 @@ pub(crate) fn request(body: &[u8]) -> Result<Request, ApiError> {
     let items = body.items()?;
     // A client may copy the group from each popped message instead of naming it once.
     let named = group.iter().chain(items.iter().filter_map(|item| item.group.as_ref()));
+    items.iter().try_for_each(Acknowledgment::check_delay).map_err(ApiError::bad_request)?;
     let mut named = named.map(|group| &*group.0).filter(|group| !group.is_empty());
     let group = shared::group(named.next());
     if named.any(|other| other != group) {
@@ -230,6 +231,7 @@ impl<'a> Body<'a> {
                     report,
                     error,
                     delay,
+                    delays_key,
                     ..
                 } = &self.single;
                 if transaction_id.is_some()
@@ -244,6 +246,7 @@ impl<'a> Body<'a> {
                 let with_defaults = |Object(item): Object<Acknowledgment<'a>>| Acknowledgment {
                     report: item.report.or_batch(report),
                     delay: item.delay.or(*delay),
+                    delays_key: item.delays_key.or(*delays_key),
                     ..item
                 };
                 Ok(list.items.into_iter().map(with_defaults).collect())
@@ -274,6 +277,8 @@ pub(crate) struct Acknowledgment<'a> {
     #[serde(rename = "delayMs")]
     #[schema(value_type = Option<f64>)]
     pub(super) delay: Option<Delay>,
+    #[serde(rename = "delayKey")]
+    pub(super) delays_key: Option<bool>,
 }
 
 impl<'de> Fields<'de> for Acknowledgment<'de> {
@@ -286,6 +291,7 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
             "leaseId" => self.lease = map.next_value()?,
             "consumerGroup" => self.group = map.next_value()?,
             "delayMs" => self.delay = map.next_value()?,
+            "delayKey" => self.delays_key = map.next_value()?,
             "error" => {
                 self.error = map.next_value()?;
                 self.report.note_error(self.error);
@@ -302,6 +308,11 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
 }
 
 impl Acknowledgment<'_> {
+    pub(super) fn check_delay(&self) -> Result<(), &'static str> {
+        let is_missing = self.delays_key == Some(true) && self.delay.is_none();
+        if is_missing { Err("delayKey needs delayMs") } else { Ok(()) }
+    }
+
     pub(super) fn into_item(self) -> Ack {
         let owned = |text: Text<'_>| text.0.into_owned();
         let (error, status) = (self.error.and_then(|raw| reason(raw.0)), self.report.status());
@@ -315,6 +326,7 @@ impl Acknowledgment<'_> {
             .with_partition(partition_id)
             .with_error(error)
             .with_delay_ms(self.delay.map(|delay| delay.0));
+        ack.delays_key = self.delays_key == Some(true);
         ack.unknown_status = self.report.unknown_word().map(str::to_owned);
         ack
     }

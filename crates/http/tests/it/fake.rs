@@ -466,6 +466,12 @@ impl Api for Fake {
         [] held_partitions(&queen_api::StopQuery) -> Vec<queen_api::HeldGroup> = Vec::new();
         [] pauses(&queen_api::StopQuery) -> Vec<queen_api::Pause> = Vec::new();
         [async] pause(queen_api::PauseChange, Duration) -> Called<Option<queen_api::PauseChanged>> = Ok(None);
+        [async] set_limits(queen_api::LimitScope, Option<queen_model::DeliveryLimits>, Duration) -> Called<queen_api::LimitsChanged> =
+            Ok(queen_api::LimitsChanged::default());
+        [] limits(&queen_api::LimitScope) -> Option<queen_model::DeliveryLimits> = None;
+        [] stored_limits(Tenant, Option<&str>) -> queen_api::Limited<Vec<queen_api::StoredLimits>> = queen_api::Limited::whole(Vec::new());
+        [async] demand(Tenant, String, String) -> Called<Option<queen_api::Demand>> = Ok(None);
+        [async] demands() -> Called<Vec<queen_api::GroupDemand>> = Ok(Vec::new());
         [async] unblock(queen_api::Unblock, Duration) -> Called<queen_api::Unblocked> = Ok(Err(queen_api::NotUnblocked::Missing));
         [async] delete_records(Tenant, String, Vec<(String, Option<u64>)>, Duration) -> Called<Vec<Option<u64>>> = Ok(Vec::new());
         [async] release_lease(queen_api::LeaseRelease, Duration) -> Called<u32> = Ok(0);

@@ -30,12 +30,14 @@ pub struct MessageAck {
     pub error: Option<String>,
     /// The redelivery delay that replaces the queue's policy.
     pub delay_ms: Option<u32>,
+    /// Whether that delay applies to every partition of the same key.
+    pub delays_key: bool,
 }
 
 impl MessageAck {
     /// An acknowledgment without a delay.
     pub fn new(hash: TxHash, verdict: Verdict, error: Option<String>) -> Self {
-        Self { hash, verdict, error, delay_ms: None }
+        Self { hash, verdict, error, delay_ms: None, delays_key: false }
     }
 }
 
@@ -240,6 +242,7 @@ impl Engine {
         settlement: &Settlement,
     ) {
         self.file(state, draft, key, (call, facts, &settlement.decision));
+        self.delay_key_of(state, key, (call, &settlement.decision), draft.now());
         let retry_at = self.retry_time(state, draft, key, settlement);
         self.settle(state, key, settlement, draft.now(), retry_at);
     }

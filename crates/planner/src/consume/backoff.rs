@@ -3,12 +3,13 @@
 //! The end of a wait is stored with the cursor, so it survives restart and failover. A waiting partition is outside its group's
 //! ready list and has no part: pops of other partitions do not visit it.
 
-use queen_model::RetryPolicy;
+use queen_model::{EXTENSION_VERSION, RetryPolicy};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{Queue, State};
 
 use super::failures::Settlement;
-use super::{Engine, PartKey};
+use super::{Engine, PartKey, PartitionAcks};
+use crate::ack::{AckDecision, ItemVerdict, Verdict};
 use crate::draft::Draft;
 
 pub(super) fn queue_of(state: &State, id: PartitionId) -> Option<&Queue> {
@@ -41,6 +42,28 @@ impl Engine {
             None => 0,
         };
         (delay_us > 0).then(|| Micros(draft.now().0.saturating_add(delay_us)))
+    }
+
+    /// Delays the partition's key if an accepted negative ack asks for it, also one that dead-letters its message.
+    ///
+    /// Below cluster version 8 there are no limits. A key is then one partition, which has its own wait.
+    pub(super) fn delay_key_of(
+        &mut self,
+        state: &State,
+        key: PartKey,
+        (call, decision): (&PartitionAcks, &AckDecision),
+        now: Micros,
+    ) {
+        let asked = call.items.iter().zip(&decision.items).filter(|(item, result)| {
+            item.delays_key
+                && matches!(item.verdict, Verdict::Failed | Verdict::Retry)
+                && matches!(result, ItemVerdict::Done | ItemVerdict::DeadLettered)
+        });
+        if let Some(delay_ms) = asked.filter_map(|(item, _)| item.delay_ms).max()
+            && self.cluster_version >= EXTENSION_VERSION
+        {
+            self.delay_key(state, key, Micros(now.0 + i64::from(delay_ms) * 1000));
+        }
     }
 
     /// Starts a wait.

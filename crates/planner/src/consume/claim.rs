@@ -164,10 +164,10 @@ impl Engine {
         if self.is_group_paused(state, group) {
             return claims;
         }
-        let mut left = request.messages_max;
+        let (mut left, mut sorted) = (request.messages_max, 0);
         while left > 0
             && claims.len() < request.partitions_max as usize
-            && let Some(partition) = self.state_of_mut(group).take()
+            && let Some(partition) = self.take_ready(state, group, &mut sorted)
         {
             let claim = self.reserve(state, overlay, (partition, group), request, left);
             let Some(claim) = claim else { continue };
@@ -176,7 +176,7 @@ impl Engine {
                     return vec![claim];
                 }
                 // The next pop takes it alone.
-                self.state_of_mut(group).offer_first(partition);
+                self.return_ready(state, (partition, group));
                 self.give_back(state, group, request.token, &claim);
                 break;
             }
@@ -224,6 +224,7 @@ impl Engine {
             || self.held.contains_key(&key)
             || self.addressing.contains_key(&key.0)
             || self.is_paused(state, row, key.1)
+            || !self.allows_overtaking(key.1)
         {
             return None;
         }
@@ -232,17 +233,19 @@ impl Engine {
             && part.seed_time.is_none()
             && part.wanted() == first
             && !part.is_taken();
-        if !is_next {
+        let wanted = u32::try_from(count).unwrap_or(u32::MAX).min(request.messages_max);
+        let Some(messages_max) = is_next.then(|| self.admit(state, key, wanted)).flatten() else {
             self.unload_if_idle(key);
             return None;
-        }
+        };
+        let part = self.parts.get_mut(&key)?;
         (part.reserved, part.probe_window_us) = (Some(request.token), None);
         Some(Claim {
             partition: key.0,
             route: request.queue.route,
             from: ClaimFrom::Offset(first),
             start: row.log_start(),
-            messages_max: u32::try_from(count).unwrap_or(u32::MAX).min(request.messages_max),
+            messages_max,
             deliver_until: None,
         })
     }
@@ -277,6 +280,11 @@ impl Engine {
                 self.unload_if_idle(key);
                 return None;
             }
+        };
+        let Some(messages_max) = self.admit(state, key, messages_max) else {
+            self.await_turn(state, key);
+            self.unload_if_idle(key);
+            return None;
         };
         let part = self.parts.get_mut(&key)?;
         (part.reserved, part.probe_window_us) = (Some(request.token), probe_window_us);
@@ -480,6 +488,7 @@ impl Engine {
                 Grant { attempt, passed_over }
             }
         };
+        self.count_delivered(key, count);
         self.mark_dirty(key);
         self.offer_rest(state, key);
         Taken::Granted(taken)

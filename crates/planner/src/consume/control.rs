@@ -5,7 +5,7 @@
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::{Partition, State};
 
-use super::{DeadMessage, Engine, EngineGroup, PartKey, Start};
+use super::{DeadMessage, Engine, EngineGroup, PartKey, Start, Throttle};
 use crate::draft::Draft;
 
 /// Waiting pops of one group that a resume wakes at most. Each later ack or push wakes another.
@@ -63,6 +63,8 @@ impl Engine {
         for group in self.known_groups(tenant, queue) {
             let ready: Vec<_> = self.state_of(group).ready().take(WOKEN_MAX).collect();
             self.woken.extend(ready.into_iter().map(|partition| (group, partition)));
+            // Its scheduler has the other ready partitions.
+            self.woken.extend(self.is_limited(group).then_some((group, PartitionId(0))));
         }
         self.release_held(tenant, queue);
     }
@@ -103,12 +105,13 @@ impl Engine {
     ) -> Result<Offset, NotUnblocked> {
         let row = state.partition(key.0).ok_or(NotUnblocked::Missing)?;
         let start = self.log_start(key.0, row);
+        let is_delayed = matches!(self.throttle_of(state, key), Some(Throttle::KeyDelay(_)));
         let part = self.load_current(state, key, now).ok_or(NotUnblocked::Missing)?;
         let (next, lease) = (part.wanted(), part.lease);
         let is_suspect = part.retry.expired_leases > 0
             || part.failures.is_none() && part.retries > 0
             || lease.is_some() && expected.is_some()
-            || action == UnblockAction::Retry && part.retry.not_before.is_some_and(|at| at > now);
+            || action == UnblockAction::Retry && (is_delayed || part.retry.not_before > Some(now));
         let offset = part.last_failure().map(|last| last.offset).or(is_suspect.then_some(next));
         self.unload_if_idle(key);
         let offset = offset.filter(|offset| (start..row.next_offset()).contains(offset));
@@ -123,8 +126,8 @@ impl Engine {
         }
     }
 
-    /// Ends the wait or the hold of a message that [`Engine::blocking_offset`] returned in this plan. Its counts stay, so a held
-    /// message gets one more delivery.
+    /// Ends the wait or the hold of a message that [`Engine::blocking_offset`] returned in this plan, and the delay of its key. Its
+    /// counts stay, so a held message gets one more delivery.
     pub fn retry_now(&mut self, state: &State, key: (PartitionId, EngineGroup), now: Micros) {
         let Some(part) = self.load_current(state, key, now) else { return };
         (part.retry.not_before, part.retry.final_delivery) = (None, None);
@@ -133,6 +136,7 @@ impl Engine {
             part.set_last_failure(failure);
         }
         self.mark_dirty(key);
+        self.end_key_delay(state, key);
         self.release_hold(key);
         self.offer_rest(state, key);
     }

@@ -27,6 +27,7 @@ pub(super) struct GroupState {
     drain_rate: u64,
     /// For each partition whose `windowBuffer` has passed, the end of the messages that it had accumulated.
     pub(super) buffered: super::Table<PartitionId, Offset>,
+    pub(super) throttle: super::throttle::GroupThrottle,
     ready: VecDeque<PartitionId>,
     queued: HashSet<PartitionId, FixedState>,
 }
@@ -45,6 +46,7 @@ impl GroupState {
             holders: 0,
             drain_rate: 0,
             buffered: super::Table::default(),
+            throttle: super::throttle::GroupThrottle::default(),
             ready: VecDeque::new(),
             queued: HashSet::with_hasher(FixedState::default()),
         }
@@ -86,9 +88,11 @@ impl GroupState {
         self.ready.iter().copied()
     }
 
-    /// Partitions in the list.
+    /// Partitions in the list or with its scheduler, up to as many as may be leased at once.
     pub(super) fn ready_count(&self) -> usize {
-        self.ready.len()
+        let scheduler = self.throttle.scheduler.as_ref();
+        scheduler
+            .map_or(self.ready.len(), |it| (self.ready.len() + it.ready_count()).min(it.width()))
     }
 
     /// Notes a batch that was settled whole.

@@ -71,6 +71,7 @@ impl Engine {
         self.end_lease(key);
         self.release_hold(key);
         let planned = self.parts.remove(&key).inspect(|_| self.state_of_mut(group).parts -= 1);
+        self.release_if_free(key);
         let stored =
             queue.group(&name).is_some_and(|known| state.cursor(partition, known.number).is_some())
                 && !self.fresh.contains_key(&group)

@@ -14,7 +14,7 @@ use super::{Engine, EngineGroup, PartKey, Start};
 pub enum QuietStatus {
     /// It is leased to the caller.
     Claimed,
-    /// Another consumer holds it, or it is paused.
+    /// Another consumer holds it, or it is paused or limited.
     Busy,
     /// The group has unread messages in it.
     Backlog,
@@ -62,6 +62,9 @@ impl Engine {
         }
         if self.skip_addressed(state, key, wanted, now) <= batch_end {
             return Some(QuietStatus::Backlog);
+        }
+        if self.admit(state, key, 0).is_none() {
+            return Some(QuietStatus::Busy);
         }
         let part = self.parts.get_mut(&key)?;
         pass_removed(part, start);

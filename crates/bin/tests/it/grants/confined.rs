@@ -73,3 +73,26 @@ fn a_cycle_needs_the_source_of_its_query() {
     Caller::granted(node.address(), "consume queue=q")
         .refused(&format!("POST /streams/v1/cycle {cycle}"));
 }
+
+#[test]
+fn only_a_token_for_all_partitions_of_a_key_can_delay_it() {
+    let node = start(&[]);
+    let admin = Caller::admin(node.address());
+    admin.ok(r#"PUT /api/v1/limits/q {"perKey":{"separator":"/"}}"#);
+    admin.ok(&push(&[("q", "a/1"), ("q", "a/2"), ("q", "a/3")]));
+    let mut ack = ack_of(&admin.pop("q", "a%2F1"));
+    (ack["status"], ack["delayMs"], ack["delayKey"]) =
+        (json!("retry"), json!(3_600_000), json!(true));
+    let requests = [
+        format!("POST /api/v1/transaction {}", json!({"operations": [ack]})),
+        format!("POST /api/v1/ack {ack}"),
+    ];
+    for request in &requests {
+        let error =
+            Caller::granted(node.address(), "consume queue=q partition=a/1").refused(request);
+        assert!(error.contains("delayKey"), "{error}");
+    }
+    assert_eq!(admin.pop("q", "a%2F2")["offset"], 0);
+    Caller::granted(node.address(), "consume queue=q partition=a/*").ok(&requests[1]);
+    assert_eq!(admin.pop("q", "a%2F3"), Value::Null);
+}

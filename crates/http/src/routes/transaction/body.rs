@@ -241,6 +241,7 @@ struct Operation<'a> {
     report: Report,
     error: Option<Raw<'a>>,
     delay: Option<ack::Delay>,
+    delays_key: Option<bool>,
     items: Option<Leading<Item<'a>>>,
     /// On the heap, so that the other operations are small.
     inline: Option<Box<item::PushRequestItem<'a>>>,
@@ -274,6 +275,7 @@ impl<'de> Fields<'de> for Operation<'de> {
                 self.report.note_error(self.error);
             }
             "delayMs" => self.delay = map.next_value()?,
+            "delayKey" => self.delays_key = map.next_value()?,
             "items" => self.items = map.next_value()?,
             _ if Report::reads(name) => self.report.field(name, map)?,
             _ => self.inline.get_or_insert_default().field(name, map)?,
@@ -345,7 +347,9 @@ impl Operation<'_> {
             error: self.error,
             group: None,
             delay: self.delay,
+            delays_key: self.delays_key,
         };
+        item.check_delay()?;
         let group = shared::group(self.group.as_ref().map(|group| &*group.0));
         Ok((&id.0, GroupAck::new(group, item.into_item())))
     }

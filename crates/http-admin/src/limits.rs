@@ -1,0 +1,200 @@
+//! The routes that set and show delivery limits, and the one that counts the workers that a group can use.
+
+mod document;
+
+use std::borrow::Cow;
+
+use queen_api::{Api, LimitScope, LimitsChanged};
+use queen_http_core::call::Call;
+use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::warning::{quoted, warn};
+use queen_http_core::wire::{self, ErrorResponse};
+use queen_http_core::{routes, shared};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use document::LimitsDocument;
+
+routes! {
+    put(queue, body).await, delete(queue).await {
+        access: ReadWrite, scope: Granted, effect: Destroys, retry: Safe, locality: Leader, load: Light,
+    }
+    get(queue), list().await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: Light,
+    }
+    demand(queue).await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
+    }
+}
+
+queen_http_core::parameters!(ScopeParameters {
+    "consumerGroup": String = "Only this group. Consumers without a group are `__QUEUE_MODE__`. Default: each group that has no limits of its own",
+});
+
+/// An empty name is refused: a template that failed to fill it in must not widen the scope.
+fn scope<A>(call: &Call<'_, A>, queue: String) -> Result<LimitScope, ApiError> {
+    let group = call.query.text("consumerGroup")?.map(Cow::into_owned);
+    if group.as_ref().is_some_and(String::is_empty) {
+        return Err(ApiError::bad_request("consumerGroup is empty: give a name, or omit it"));
+    }
+    Ok(LimitScope::new(call.tenant, queue, group))
+}
+
+fn no_queue() -> ApiError {
+    ApiError::not_found("Queue not found")
+}
+
+/// Set delivery limits.
+///
+/// Replaces the limits of the queue, which apply to each group separately. With `consumerGroup`, sets those of one group, which
+/// replace the queue's for that group. A queue that does not exist is created. See [Limits and fairness](limits.md).
+#[utoipa::path(
+    put, path = "/api/v1/limits/{queue}", tag = "consumer groups", operation_id = "SetLimits",
+    params(ScopeParameters),
+    request_body = LimitsDocument,
+    responses(
+        (status = 200, body = LimitsDocument, description = "The limits apply to every later pop"),
+        (status = 400, body = ErrorResponse, description = "A field is unknown or invalid, or not every node is upgraded. Nothing was changed"),
+    ),
+)]
+async fn put<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
+    let (scope, limits) = (scope(call, queue)?, document::read(body)?);
+    let (api, shown) = (call.api()?, LimitsDocument::of(&limits));
+    let is_keyless = limits.separator.is_none() && limits.per_key.max_in_flight.is_some();
+    let LimitsChanged { is_queue_unknown, is_group_unknown, .. } =
+        api.set_limits(scope.clone(), Some(limits), call.deadline()).await?;
+    if is_queue_unknown {
+        warn(format!("the queue {} did not exist, and was created", quoted(&scope.queue)));
+    } else if let Some(group) = scope.group.as_deref().filter(|_| is_group_unknown) {
+        warn(format!(
+            "the queue has no consumer group {}: the limits apply once it has",
+            quoted(group)
+        ));
+    }
+    if is_keyless {
+        warn(
+            "perKey.maxInFlight has no effect without perKey.separator, because each key is one partition",
+        );
+    }
+    if scope.group.as_deref().is_some_and(|group| api.kafka_group(call.tenant, group).is_some()) {
+        warn("the group's Kafka consumers are not limited, because they take no leases");
+    }
+    wire::ok(&shown)
+}
+
+/// Get delivery limits.
+///
+/// Returns the limits of the queue. With `consumerGroup`, returns those that apply to the group: its own, or else the queue's.
+#[utoipa::path(
+    get, path = "/api/v1/limits/{queue}", tag = "consumer groups", operation_id = "GetLimits",
+    params(ScopeParameters),
+    responses(
+        (status = 200, body = LimitsDocument, description = "The limits; `{}` if there are none"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
+    ),
+)]
+fn get<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+    wire::ok(&LimitsDocument::of(&call.api()?.limits(&scope(call, queue)?)?.ok_or_else(no_queue)?))
+}
+
+/// Remove delivery limits.
+///
+/// Removes the limits with exactly this scope. A group then has the queue's limits again.
+#[utoipa::path(
+    delete, path = "/api/v1/limits/{queue}", tag = "consumer groups", operation_id = "DeleteLimits",
+    params(ScopeParameters),
+    responses(
+        (status = 200, body = LimitsDeleted, description = "The scope has no limits of its own"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
+    ),
+)]
+async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+    let found = call.api()?.set_limits(scope(call, queue)?, None, call.deadline()).await?;
+    if found.is_queue_unknown {
+        return Err(no_queue());
+    }
+    wire::ok(&LimitsDeleted { success: true, deleted: found.had_limits })
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LimitsDeleted {
+    success: bool,
+    /// False if the scope had no limits of its own.
+    deleted: bool,
+}
+
+/// List delivery limits.
+#[utoipa::path(
+    get, path = "/api/v1/limits", tag = "consumer groups", operation_id = "ListLimits",
+    params(("queue" = Option<String>, Query, description = "Filter by queue")),
+    responses((status = 200, body = LimitsResponse, description = "The list ends after 20,000 scopes and named keys")),
+)]
+async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
+    let mut found = call.api()?.stored_limits(call.tenant, call.query.filled("queue")?.as_deref());
+    found
+        .value
+        .sort_by(|a, b| (&a.scope.queue, &a.scope.group).cmp(&(&b.scope.queue, &b.scope.group)));
+    let rows = found.value.into_iter().map(|row| LimitsRow {
+        limits: LimitsDocument::of(&row.limits),
+        queue: row.scope.queue,
+        consumer_group: row.scope.group,
+    });
+    call.respond(&LimitsResponse { limits: rows.collect(), truncated: found.truncated }).await
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LimitsResponse {
+    limits: Vec<LimitsRow>,
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LimitsRow {
+    queue: String,
+    /// Null for each group that has no limits of its own.
+    #[schema(required)]
+    consumer_group: Option<String>,
+    limits: LimitsDocument,
+}
+
+/// Count the workers that a group can use.
+///
+/// A partition is leased to one worker at a time, so more than `deliverablePartitions` workers would be idle. Partitions that
+/// are paused, held, delayed or waiting for a retry do not count. See [Autoscaling](autoscaling.md).
+#[utoipa::path(
+    get, path = "/api/v1/resources/queues/{queue}/demand", tag = "consumer groups", operation_id = "Demand",
+    params(("consumerGroup" = Option<String>, Query, description = "Default: queue mode")),
+    responses(
+        (status = 200, body = DemandResponse<'static>, description = "The counts, from all partitions"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
+    ),
+)]
+async fn demand<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+    let LimitScope { queue, group, .. } = scope(call, queue)?;
+    let group = shared::group(group.as_deref());
+    let demand = call
+        .api()?
+        .demand(call.tenant, queue.clone(), group.clone())
+        .await?
+        .ok_or_else(no_queue)?;
+    wire::ok(&DemandResponse {
+        queue: &queue,
+        consumer_group: &group,
+        deliverable_partitions: demand.deliverable(),
+        leased_partitions: demand.leased,
+        limited_partitions: demand.limited,
+    })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DemandResponse<'a> {
+    queue: &'a str,
+    consumer_group: &'a str,
+    /// The leased partitions, and the others that the limits would allow now. A rate counts with its burst.
+    deliverable_partitions: u64,
+    leased_partitions: u64,
+    /// Partitions with a deliverable message that limits keep back.
+    limited_partitions: u64,
+}

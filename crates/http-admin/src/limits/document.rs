@@ -1,0 +1,189 @@
+//! Delivery limits as JSON. An unknown or repeated field is an error, because ignoring it would leave something unlimited.
+
+use std::collections::BTreeMap;
+
+use queen_http_core::error::ApiError;
+use queen_http_core::read;
+use queen_http_core::warning::{quoted, with_suggestion};
+use queen_model::{DeliveryLimits, KeyLimits, Limit};
+use serde::de::{Deserializer, Error, MapAccess, Visitor};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+/// Far more than the largest limits that can be stored need.
+const BODY_BYTES_MAX: usize = 4 << 20;
+const LIMIT_FIELDS: [&str; 3] = ["ratePerSecond", "burst", "maxInFlight"];
+
+/// A rate and a concurrency. What is absent is not limited.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RateAndConcurrency {
+    /// Delivered messages per second. It may be a fraction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<f64>)]
+    rate_per_second: Option<serde_json::Number>,
+    /// Messages that may be delivered at once after an idle period. Default: one second's worth, and at least 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    burst: Option<u32>,
+    /// Leased partitions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_in_flight: Option<u32>,
+}
+
+impl RateAndConcurrency {
+    fn of(limit: &Limit) -> Self {
+        // Rust writes a whole number without a fraction, as users do.
+        let rate_per_second = limit.rate_per_second.and_then(|rate| rate.to_string().parse().ok());
+        Self { rate_per_second, burst: limit.burst, max_in_flight: limit.max_in_flight }
+    }
+}
+
+/// The limits of each key.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct PerKeyLimits {
+    /// A partition's key is its name up to the first separator. Default: the whole name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    separator: Option<String>,
+    #[serde(flatten)]
+    limit: RateAndConcurrency,
+}
+
+/// The limits of one key. They replace those of `perKey`, field by field.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct NamedKeyLimits {
+    /// Its share of the messages among keys of the same priority, 1 to 10,000. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    weight: Option<u32>,
+    /// A higher one goes first. Default: 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    priority: Option<i32>,
+    #[serde(flatten)]
+    limit: RateAndConcurrency,
+}
+
+/// The limits of a consumer group. Those at the top are for all keys together.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LimitsDocument {
+    #[serde(flatten)]
+    limit: RateAndConcurrency,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    per_key: Option<PerKeyLimits>,
+    /// Up to 10,000 keys with settings of their own.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    keys: BTreeMap<String, NamedKeyLimits>,
+}
+
+impl LimitsDocument {
+    pub(super) fn of(limits: &DeliveryLimits) -> Self {
+        let named = |key: &KeyLimits| NamedKeyLimits {
+            weight: key.weight,
+            priority: key.priority,
+            limit: RateAndConcurrency::of(&key.limit),
+        };
+        let has_per_key = limits.separator.is_some() || limits.per_key != Limit::default();
+        Self {
+            limit: RateAndConcurrency::of(&limits.total),
+            per_key: has_per_key.then(|| PerKeyLimits {
+                separator: limits.separator.clone(),
+                limit: RateAndConcurrency::of(&limits.per_key),
+            }),
+            keys: limits.keys.iter().map(|(name, key)| (name.clone(), named(key))).collect(),
+        }
+    }
+}
+
+/// The members of an object, whose values are not parsed yet.
+struct Members<'a>(BTreeMap<String, &'a RawValue>);
+
+impl<'de> Deserialize<'de> for Members<'de> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(Self(BTreeMap::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Members<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'de>>(mut self, mut map: M) -> Result<Self, M::Error> {
+        while let Some((name, value)) = map.next_entry::<String, _>()? {
+            if self.0.contains_key(&name) {
+                return Err(Error::custom(format_args!("{} appears twice", quoted(&name))));
+            }
+            self.0.insert(name, value);
+        }
+        Ok(self)
+    }
+}
+
+/// An object of the document. `path` is what its fields' names start with.
+struct Section<'a> {
+    path: String,
+    members: BTreeMap<String, &'a RawValue>,
+}
+
+impl<'a> Section<'a> {
+    fn new(name: &str, raw: &'a RawValue) -> Result<Self, String> {
+        let Members(members) =
+            serde_json::from_str(raw.get()).map_err(|error| format!("{name}: {error}"))?;
+        Ok(Self { path: format!("{name}."), members })
+    }
+
+    /// Refuses any field besides these and those of a limit.
+    fn with_only(self, own: &[&str]) -> Result<Self, String> {
+        let known = || own.iter().copied().chain(LIMIT_FIELDS);
+        match self.members.keys().find(|name| known().all(|known| known != *name)) {
+            Some(name) => {
+                Err(format!("unknown field {}{}", self.path, with_suggestion(name, known())))
+            }
+            None => Ok(self),
+        }
+    }
+
+    /// Null is the same as absent.
+    fn field<T: Deserialize<'a>>(&self, name: &str, expected: &str) -> Result<Option<T>, String> {
+        let value = self.members.get(name).map_or(Ok(None), |raw| serde_json::from_str(raw.get()));
+        value.map_err(|_| format!("{}{name} must be {expected}", self.path))
+    }
+
+    fn limit(&self) -> Result<Limit, String> {
+        const COUNT: &str = "an integer from 1 to 4294967295";
+        let rate = self.field("ratePerSecond", "a number")?;
+        Ok(Limit::new(rate, self.field("burst", COUNT)?, self.field("maxInFlight", COUNT)?))
+    }
+}
+
+pub(super) fn read(body: &[u8]) -> Result<DeliveryLimits, ApiError> {
+    if body.len() > BODY_BYTES_MAX {
+        return Err(ApiError::body_too_large(BODY_BYTES_MAX));
+    }
+    let Members(members) = read::body(body)?;
+    limits_of(Section { path: String::new(), members })
+        .map_err(|problem| ApiError::bad_request(format!("{problem}. Nothing was changed")))
+}
+
+fn limits_of(top: Section<'_>) -> Result<DeliveryLimits, String> {
+    let (top, mut limits) = (top.with_only(&["perKey", "keys"])?, DeliveryLimits::default());
+    limits.total = top.limit()?;
+    if let Some(raw) = top.field("perKey", "an object")? {
+        let per_key = Section::new("perKey", raw)?.with_only(&["separator"])?;
+        (limits.separator, limits.per_key) =
+            (per_key.field("separator", "a string")?, per_key.limit()?);
+    }
+    if let Some(raw) = top.field("keys", "an object")? {
+        for (name, raw) in Section::new("keys", raw)?.members {
+            let key = Section::new(&format!("keys[{}]", quoted(&name)), raw)?
+                .with_only(&["weight", "priority"])?;
+            let weight = key.field("weight", "an integer from 1 to 10000")?;
+            let priority = key.field("priority", "a 32-bit integer")?;
+            limits.keys.insert(name, KeyLimits::new(key.limit()?, weight, priority));
+        }
+    }
+    limits.check()?;
+    Ok(limits)
+}

@@ -1,0 +1,241 @@
+//! Limits on the deliveries to a consumer group, and their encoding.
+//!
+//! ```text
+//! version u8 | limit | opt separator | limit | keys: name, limit, opt u32 weight, opt i32 priority
+//! limit: opt f64 rate, opt u32 burst, opt u32 maxInFlight
+//! ```
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use crate::codec::{DecodeError, Put, Take, length};
+
+const VERSION: u8 = 1;
+const RATES: RangeInclusive<f64> = 1e-6..=1e9;
+const WEIGHTS: RangeInclusive<u32> = 1..=10_000;
+const SEPARATOR_BYTES_MAX: usize = 16;
+const KEYS_MAX: usize = 10_000;
+/// The encoded size of a key without a name or any limit.
+const KEY_LEN_MIN: usize = 9;
+
+/// A rate and a concurrency. What is `None` is not limited.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Limit {
+    /// Delivered messages per second.
+    pub rate_per_second: Option<f64>,
+    /// Messages that may be delivered at once after an idle period. The default is one second's worth.
+    pub burst: Option<u32>,
+    /// Leased partitions.
+    pub max_in_flight: Option<u32>,
+}
+
+impl Limit {
+    /// The arguments are the fields of the same names.
+    pub fn new(
+        rate_per_second: Option<f64>,
+        burst: Option<u32>,
+        max_in_flight: Option<u32>,
+    ) -> Self {
+        Self { rate_per_second, burst, max_in_flight }
+    }
+
+    /// The capacity of the token bucket, if there is a rate. It holds at least one message.
+    pub fn capacity(&self) -> Option<f64> {
+        self.rate_per_second.map(|rate| self.burst.map_or(rate.max(1.0), f64::from))
+    }
+
+    /// Takes what is not set from `other`. A burst belongs to its rate, so it is not inherited by another rate.
+    fn or(self, other: Self) -> Self {
+        Self {
+            rate_per_second: self.rate_per_second.or(other.rate_per_second),
+            burst: self.burst.or(other.burst.filter(|_| self.rate_per_second.is_none())),
+            max_in_flight: self.max_in_flight.or(other.max_in_flight),
+        }
+    }
+
+    fn check(&self, path: &str) -> Result<(), String> {
+        let problem = match *self {
+            Self { rate_per_second: Some(rate), .. } if !RATES.contains(&rate) => {
+                "ratePerSecond must be from 0.000001 to 1000000000; to stop deliveries, pause them"
+            }
+            Self { burst: Some(0), .. } => "burst must be at least 1",
+            Self { burst: Some(_), rate_per_second: None, .. } => "burst needs a ratePerSecond",
+            Self { max_in_flight: Some(0), .. } => {
+                "maxInFlight must be at least 1; to stop deliveries, pause them"
+            }
+            _ => return Ok(()),
+        };
+        Err(format!("{path}{problem}"))
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_opt_u64(self.rate_per_second.map(f64::to_bits));
+        put_opt_u32(out, self.burst);
+        put_opt_u32(out, self.max_in_flight);
+    }
+
+    fn take(body: &mut Take<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            rate_per_second: body.option("rate", |body| body.u64("rate"))?.map(f64::from_bits),
+            burst: body.option("burst", |body| body.u32("burst"))?,
+            max_in_flight: body.option("maxInFlight", |body| body.u32("maxInFlight"))?,
+        })
+    }
+}
+
+/// What applies to one key.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct KeyLimits {
+    /// Replaces the fields of [`DeliveryLimits::per_key`] that it sets.
+    pub limit: Limit,
+    /// Its share of the messages among keys of its priority. The default is 1.
+    pub weight: Option<u32>,
+    /// A higher one goes first. The default is 0.
+    pub priority: Option<i32>,
+}
+
+impl KeyLimits {
+    /// The arguments are the fields of the same names.
+    pub fn new(limit: Limit, weight: Option<u32>, priority: Option<i32>) -> Self {
+        Self { limit, weight, priority }
+    }
+}
+
+/// The limits of one consumer group on one queue.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct DeliveryLimits {
+    /// For all keys together.
+    pub total: Limit,
+    /// A partition's key is its name up to the first occurrence of this, or else the whole name.
+    pub separator: Option<String>,
+    /// For each key.
+    pub per_key: Limit,
+    /// Keys with settings of their own.
+    pub keys: BTreeMap<String, KeyLimits>,
+}
+
+impl DeliveryLimits {
+    /// The key of a partition.
+    pub fn key_of<'a>(&self, partition: &'a str) -> &'a str {
+        let split = self.separator.as_deref().and_then(|separator| partition.split_once(separator));
+        split.map_or(partition, |(key, _)| key)
+    }
+
+    /// What applies to a key, including what it inherits.
+    pub fn of_key(&self, key: &str) -> KeyLimits {
+        let own = self.keys.get(key).copied().unwrap_or_default();
+        KeyLimits { limit: own.limit.or(self.per_key), ..own }
+    }
+
+    /// Checks the ranges.
+    ///
+    /// # Errors
+    /// A text that starts with the field's name in the HTTP API.
+    pub fn check(&self) -> Result<(), String> {
+        self.total.check("")?;
+        self.per_key.check("perKey.")?;
+        if self.separator.as_ref().is_some_and(|it| !(1..=SEPARATOR_BYTES_MAX).contains(&it.len()))
+        {
+            return Err(format!("perKey.separator must have 1 to {SEPARATOR_BYTES_MAX} bytes"));
+        }
+        if self.keys.len() > KEYS_MAX {
+            return Err(format!("keys can have at most {KEYS_MAX} entries"));
+        }
+        for name in self.keys.keys() {
+            let shown = name.get(..name.floor_char_boundary(64)).unwrap_or_default();
+            let (key, path) = (self.of_key(name), format!("keys[{shown:?}]"));
+            if self.key_of(name) != name {
+                return Err(format!("{path} contains the separator, so no partition has this key"));
+            }
+            if key.weight.is_some_and(|weight| !WEIGHTS.contains(&weight)) {
+                return Err(format!("{path}.weight must be from 1 to {}", WEIGHTS.end()));
+            }
+            key.limit.check(&format!("{path}."))?;
+        }
+        Ok(())
+    }
+
+    /// The stored form, which also names the group. An empty name stands for every group.
+    pub fn to_bytes(&self, group: &str) -> Vec<u8> {
+        let mut out = vec![VERSION];
+        out.put_text(group);
+        self.total.put(&mut out);
+        out.put_opt_text(self.separator.as_deref());
+        self.per_key.put(&mut out);
+        out.put_u32(length(self.keys.len()));
+        for (name, key) in &self.keys {
+            out.put_text(name);
+            key.limit.put(&mut out);
+            put_opt_u32(&mut out, key.weight);
+            put_opt_u32(&mut out, key.priority.map(i32::cast_unsigned));
+        }
+        out
+    }
+
+    /// Reads what [`DeliveryLimits::to_bytes`] wrote.
+    ///
+    /// # Errors
+    /// The bytes are short or invalid.
+    pub fn from_bytes(bytes: &[u8]) -> Result<(&str, Self), DecodeError> {
+        let mut body = Take::new(bytes);
+        let version = body.u8("version")?;
+        if version != VERSION {
+            return Err(DecodeError::Unknown { what: "version of limits", found: version.into() });
+        }
+        let (group, total) = (body.text("group")?, Limit::take(&mut body)?);
+        let separator =
+            body.option("separator", |body| body.text("separator").map(str::to_owned))?;
+        let per_key = Limit::take(&mut body)?;
+        let keys = body.list("keys", KEY_LEN_MIN, |body| {
+            let (name, limit) = (body.text("key")?.to_owned(), Limit::take(body)?);
+            let weight = body.option("weight", |body| body.u32("weight"))?;
+            let priority = body.option("priority", |body| body.i32("priority"))?;
+            Ok((name, KeyLimits { limit, weight, priority }))
+        })?;
+        body.end("limits")?;
+        Ok((group, Self { total, separator, per_key, keys: keys.into_iter().collect() }))
+    }
+}
+
+fn put_opt_u32(out: &mut Vec<u8>, value: Option<u32>) {
+    out.put_bool(value.is_some());
+    if let Some(value) = value {
+        out.put_u32(value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample() -> DeliveryLimits {
+        let own_rate = KeyLimits::new(Limit::new(Some(50.0), None, None), Some(3), Some(-1));
+        let own_burst = KeyLimits::new(Limit::new(None, Some(1), None), None, None);
+        DeliveryLimits {
+            total: Limit::new(Some(0.5), None, Some(50)),
+            separator: Some("::".to_owned()),
+            per_key: Limit::new(Some(5.0), Some(9), Some(2)),
+            keys: [("a".to_owned(), own_rate), ("b".to_owned(), own_burst)].into(),
+        }
+    }
+
+    #[test]
+    fn limits_survive_their_encoding_and_a_prefix_is_refused() {
+        let bytes = sample().to_bytes("g");
+        assert_eq!(DeliveryLimits::from_bytes(&bytes), Ok(("g", sample())));
+        assert!((0..bytes.len()).all(|end| DeliveryLimits::from_bytes(&bytes[..end]).is_err()));
+    }
+
+    #[test]
+    fn a_key_inherits_each_field_but_not_the_burst_of_another_rate() {
+        let limits = sample();
+        assert_eq!(["a::1::2", "a:1", "::1"].map(|it| limits.key_of(it)), ["a", "a:1", ""]);
+        assert_eq!(limits.of_key("a").limit, Limit::new(Some(50.0), None, Some(2)));
+        assert_eq!(limits.of_key("b").limit, Limit::new(Some(5.0), Some(1), Some(2)));
+        assert_eq!(limits.of_key("c").limit, limits.per_key);
+        assert_eq!((limits.total.capacity(), limits.check()), (Some(1.0), Ok(())));
+    }
+}

@@ -1,0 +1,499 @@
+//! Decides which key of a limited group is served next, and how many messages it may get.
+//!
+//! Keys are ordered by priority, and then by self-clocked fair queueing (Golestani, 1994). A delivery of n messages advances its
+//! key's tag by n / weight, and the lowest tag goes first. The clock is the tag that was served last. A key that has waited for
+//! a limit or for messages continues at the clock, so it saves up no credit.
+//!
+//! - S1: a key is in `turns` only while its own limits allow a delivery. Other keys therefore never wait for it.
+//! - S2: a key is forgotten once it has no partitions, no leases, no delay and a full bucket.
+//! - S3: each call takes logarithmic time, or handles a bounded number of keys. Only a change of the separator visits them all.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use queen_model::{DeliveryLimits, KeyLimits};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, PartitionId, TxHash};
+
+use super::gate::Gate;
+use super::lines::{Line, Lines};
+use super::{Throttle, shrink};
+use crate::consume::Table;
+
+/// The hash of a key's name.
+pub(super) type KeyId = TxHash;
+
+/// What one message adds to the tag of a key with weight 1.
+const STRIDE: u64 = 1 << 20;
+/// Keys of each kind that one call of [`Scheduler::fire`] handles.
+const FIRED_MAX: usize = 4096;
+const SECOND_US: i64 = 1_000_000;
+
+/// Which pops a partition is queued for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::consume) enum Lane {
+    /// Those that take any partition.
+    Any,
+    /// Those that name it, and that a limit has refused.
+    Named,
+}
+
+const LANES: [Lane; 2] = [Lane::Any, Lane::Named];
+
+/// One value for each lane.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ByLane<T> {
+    any: T,
+    named: T,
+}
+
+impl<T> std::ops::Index<Lane> for ByLane<T> {
+    type Output = T;
+
+    fn index(&self, lane: Lane) -> &T {
+        if lane == Lane::Any { &self.any } else { &self.named }
+    }
+}
+
+impl<T> std::ops::IndexMut<Lane> for ByLane<T> {
+    fn index_mut(&mut self, lane: Lane) -> &mut T {
+        if lane == Lane::Any { &mut self.any } else { &mut self.named }
+    }
+}
+
+/// The order of service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    priority: Reverse<i32>,
+    tag: u64,
+    arrival: u64,
+}
+
+/// In which index a key is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    /// It has no partitions, or waits for a lease to end.
+    Nowhere,
+    /// It may be served in these lanes.
+    Turn(Turn, ByLane<bool>),
+    /// It waits for tokens or for the end of its delay.
+    Wake(Micros),
+}
+
+struct Key {
+    lines: ByLane<Line>,
+    gate: Gate,
+    not_before: Micros,
+    tag: u64,
+    place: Place,
+    /// Whether it is in `expiring`.
+    is_expiring: bool,
+}
+
+impl Key {
+    fn waiting(&self) -> ByLane<bool> {
+        ByLane { any: !self.lines.any.is_empty(), named: !self.lines.named.is_empty() }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.waiting() == ByLane::default() && self.gate.in_flight == 0
+    }
+}
+
+/// A partition that is leased or reserved.
+struct Taken {
+    key: KeyId,
+    /// Tokens that were taken for messages that have not been granted yet.
+    advance: u32,
+}
+
+#[derive(Default)]
+pub(in crate::consume) struct Scheduler {
+    limits: DeliveryLimits,
+    /// What applies to the keys of `limits`, and to all others.
+    named: Table<KeyId, KeyLimits>,
+    unnamed: KeyLimits,
+    has_priorities: bool,
+    total: Gate,
+    keys: Table<KeyId, Key>,
+    lines: ByLane<Lines>,
+    taken: Table<PartitionId, Taken>,
+    turns: ByLane<BTreeSet<(Turn, KeyId)>>,
+    /// By priority.
+    clocks: Table<i32, u64>,
+    arrivals: u64,
+    wakes: BTreeSet<(Micros, KeyId)>,
+    /// Wakes that were computed from earlier limits. No set is empty.
+    stale: Vec<BTreeSet<(Micros, KeyId)>>,
+    expiring: BTreeSet<(Micros, KeyId)>,
+    /// Until then, some bucket is not full or some key is delayed.
+    remembers_until: Micros,
+    /// The lanes for which [`Scheduler::has_opened`] has told that they can be served.
+    announced: ByLane<bool>,
+}
+
+impl Scheduler {
+    pub(super) fn key_of(&self, partition: &str) -> KeyId {
+        tx_hash(self.limits.key_of(partition))
+    }
+
+    fn terms(&self, id: KeyId) -> KeyLimits {
+        self.named.get(&id).copied().unwrap_or(self.unnamed)
+    }
+
+    /// Replaces the limits. Buckets keep their contents, so that a change grants no extra burst.
+    ///
+    /// With another separator, returns the queued partitions. The caller must queue them again, and count the leases again.
+    pub(super) fn set_limits(
+        &mut self,
+        limits: DeliveryLimits,
+        now: Micros,
+    ) -> Option<Vec<PartitionId>> {
+        if limits == self.limits {
+            return None;
+        }
+        let regroups = limits.separator != self.limits.separator;
+        let named = limits.keys.keys().map(|name| (tx_hash(name), limits.of_key(name))).collect();
+        let before = std::mem::replace(&mut self.named, named);
+        self.unnamed = KeyLimits::new(limits.per_key, None, None);
+        self.has_priorities = limits.keys.values().any(|key| key.priority.is_some());
+        self.limits = limits;
+        let mut changed: Vec<KeyId> = before.keys().chain(self.named.keys()).copied().collect();
+        for id in &changed {
+            let is_moved = before.get(id).and_then(|it| it.priority) != self.terms(*id).priority;
+            if let Some(key) = self.keys.get_mut(id).filter(|_| is_moved) {
+                // Each priority has its own clock.
+                key.tag = 0;
+            }
+        }
+        changed.extend(self.taken.values().map(|taken| taken.key));
+        let unsorted = regroups.then(|| self.take_partitions());
+        if regroups {
+            (self.taken, self.total.in_flight) = (Table::default(), 0);
+            for (id, key) in &mut self.keys {
+                key.lines = ByLane { any: Line::EMPTY, named: Line::EMPTY };
+                key.gate.in_flight = 0;
+                changed.push(*id);
+            }
+        }
+        changed.sort_unstable();
+        for id in changed {
+            self.place(id, now);
+        }
+        self.stale.extend(Some(std::mem::take(&mut self.wakes)).filter(|it| !it.is_empty()));
+        unsorted
+    }
+
+    /// Removes the queued partitions, oldest first. The lines of the keys are invalid afterwards.
+    pub(super) fn take_partitions(&mut self) -> Vec<PartitionId> {
+        let ByLane { any, named } = std::mem::take(&mut self.lines);
+        let mut partitions: Vec<_> = any.into_partitions().chain(named.into_partitions()).collect();
+        partitions.sort_unstable();
+        partitions
+    }
+
+    /// Changes a key, which is created if necessary, and moves it to where it now belongs.
+    fn change(
+        &mut self,
+        id: KeyId,
+        now: Micros,
+        change: impl FnOnce(&mut Key, &mut ByLane<Lines>),
+    ) {
+        let terms = self.terms(id);
+        let key = self.keys.entry(id).or_insert_with(|| Key {
+            lines: ByLane { any: Line::EMPTY, named: Line::EMPTY },
+            gate: Gate::default(),
+            not_before: Micros(0),
+            // After the clock, or an endless supply of new keys would stop it.
+            tag: self
+                .clocks
+                .get(&priority(&terms))
+                .map_or(0, |it| *it)
+                .saturating_add(stride(&terms)),
+            place: Place::Nowhere,
+            is_expiring: false,
+        });
+        change(key, &mut self.lines);
+        self.place(id, now);
+    }
+
+    fn place(&mut self, id: KeyId, now: Micros) {
+        let terms = self.terms(id);
+        let Some(key) = self.keys.get_mut(&id) else { return };
+        let (waiting, priority) = (key.waiting(), Reverse(priority(&terms)));
+        let place = if waiting == ByLane::default() || key.gate.is_full(&terms.limit) {
+            Place::Nowhere
+        } else if key.not_before > now {
+            Place::Wake(key.not_before)
+        } else if key.gate.tokens(&terms.limit, now) == 0 {
+            Place::Wake(key.gate.wake_time(&terms.limit).max(Micros(now.0 + 1)))
+        } else if let Place::Turn(turn, _) = key.place
+            && (turn.priority, turn.tag) == (priority, key.tag)
+        {
+            Place::Turn(turn, waiting)
+        } else {
+            key.tag = key.tag.max(self.clocks.get(&priority.0).map_or(0, |clock| *clock));
+            self.arrivals += 1;
+            Place::Turn(Turn { priority, tag: key.tag, arrival: self.arrivals }, waiting)
+        };
+        if key.is_idle() && !std::mem::replace(&mut key.is_expiring, true) {
+            // At the next full second, so that busy keys stay and expiries share a wake-up.
+            let at = key.gate.refill_time(&terms.limit).max(key.not_before).max(now).0;
+            self.expiring.insert((Micros((at / SECOND_US + 1).saturating_mul(SECOND_US)), id));
+        }
+        self.move_to(id, place);
+    }
+
+    fn move_to(&mut self, id: KeyId, place: Place) {
+        let Some(key) = self.keys.get_mut(&id).filter(|key| key.place != place) else { return };
+        match std::mem::replace(&mut key.place, place) {
+            Place::Nowhere => {}
+            Place::Turn(turn, lanes) => {
+                for lane in LANES.into_iter().filter(|lane| lanes[*lane]) {
+                    self.turns[lane].remove(&(turn, id));
+                }
+            }
+            Place::Wake(at) => drop(self.wakes.remove(&(at, id))),
+        }
+        match place {
+            Place::Nowhere => {}
+            Place::Turn(turn, lanes) => {
+                for lane in LANES.into_iter().filter(|lane| lanes[*lane]) {
+                    self.turns[lane].insert((turn, id));
+                }
+            }
+            Place::Wake(at) => drop(self.wakes.insert((at, id))),
+        }
+    }
+
+    /// Queues a partition behind the others of its key, unless it is in that lane.
+    pub(super) fn offer(&mut self, lane: Lane, (id, partition): (KeyId, PartitionId), now: Micros) {
+        if lane == Lane::Named {
+            self.announced.named = false;
+        }
+        self.change(id, now, |key, lines| lines[lane].push_back(&mut key.lines[lane], partition));
+    }
+
+    /// Returns the partition that was taken last, so that it is also taken next.
+    pub(super) fn put_back(&mut self, (id, partition): (KeyId, PartitionId), now: Micros) {
+        let tag = self.clocks.get(&priority(&self.terms(id))).map_or(0, |clock| *clock);
+        self.change(id, now, |key, lines| {
+            lines.any.push_front(&mut key.lines.any, partition);
+            key.tag = tag;
+        });
+        if let Some(Place::Turn(turn, lanes)) = self.keys.get(&id).map(|key| key.place) {
+            self.move_to(id, Place::Turn(Turn { arrival: 0, ..turn }, lanes));
+        }
+    }
+
+    fn is_open(&self, now: Micros) -> bool {
+        !self.total.is_full(&self.limits.total) && self.total.tokens(&self.limits.total, now) > 0
+    }
+
+    /// The lane whose turn it is. Without `has_any_waiter`, only [`Lane::Named`] is considered.
+    pub(super) fn next_lane(&self, has_any_waiter: bool, now: Micros) -> Option<Lane> {
+        let any = self.turns.any.first().filter(|_| has_any_waiter);
+        match (any, self.turns.named.first()) {
+            (None, None) => None,
+            _ if !self.is_open(now) => None,
+            (Some(any), Some(named)) if any < named => Some(Lane::Any),
+            (Some(_), None) => Some(Lane::Any),
+            (_, Some(_)) => Some(Lane::Named),
+        }
+    }
+
+    /// Removes the next partition of a lane that the limits allow. It need not have a deliverable message.
+    pub(super) fn take(&mut self, lane: Lane, now: Micros) -> Option<PartitionId> {
+        while self.is_open(now)
+            && let Some(&(_, id)) = self.turns[lane].first()
+        {
+            // Its limits may have been lowered since it was placed.
+            let (is_allowed, mut taken) = (self.allowance(id, now) > 0, None);
+            self.change(id, now, |key, lines| {
+                taken = is_allowed.then(|| lines[lane].pop_front(&mut key.lines[lane])).flatten();
+            });
+            if taken.is_some() {
+                return taken;
+            }
+        }
+        self.announced[lane] = false;
+        None
+    }
+
+    /// The messages that one more partition of a key may deliver now.
+    pub(super) fn allowance(&self, id: KeyId, now: Micros) -> u32 {
+        let (limit, key) = (self.terms(id).limit, self.keys.get(&id));
+        let gate = key.map(|key| key.gate).unwrap_or_default();
+        if self.total.is_full(&self.limits.total)
+            || gate.is_full(&limit)
+            || key.is_some_and(|key| key.not_before > now)
+        {
+            return 0;
+        }
+        gate.tokens(&limit, now).min(self.total.tokens(&self.limits.total, now))
+    }
+
+    /// Counts a partition as in flight, and takes the tokens for the messages that it may deliver.
+    pub(super) fn charge(
+        &mut self,
+        (id, partition): (KeyId, PartitionId),
+        messages: u32,
+        now: Micros,
+    ) {
+        self.release(partition, now);
+        self.taken.insert(partition, Taken { key: id, advance: messages });
+        let (terms, mut served, mut refilled) = (self.terms(id), 0, Micros(0));
+        self.total.in_flight += 1;
+        self.total.spend(&self.limits.total, now, messages.into());
+        self.change(id, now, |key, _| {
+            key.gate.in_flight += 1;
+            key.gate.spend(&terms.limit, now, messages.into());
+            (served, refilled) = (key.tag, key.gate.refill_time(&terms.limit));
+            key.tag = served.saturating_add(stride(&terms) * u64::from(messages));
+        });
+        if messages > 0 {
+            let clock = self.clocks.entry(priority(&terms)).or_default();
+            *clock = served.max(*clock);
+        }
+        let total = self.total.refill_time(&self.limits.total);
+        self.remembers_until = self.remembers_until.max(refilled).max(total);
+    }
+
+    /// A reserved partition has delivered so many messages. The other tokens are returned.
+    pub(super) fn delivered(&mut self, partition: PartitionId, messages: u32, now: Micros) {
+        let Some(taken) = self.taken.get_mut(&partition) else { return };
+        let (id, unused) = (taken.key, std::mem::take(&mut taken.advance).saturating_sub(messages));
+        if unused > 0 {
+            let (terms, tokens) = (self.terms(id), -f64::from(unused));
+            self.total.spend(&self.limits.total, now, tokens);
+            self.change(id, now, |key, _| {
+                key.gate.spend(&terms.limit, now, tokens);
+                key.tag = key.tag.saturating_sub(stride(&terms) * u64::from(unused));
+            });
+        }
+    }
+
+    /// A partition is no longer in flight. Returns whether it was.
+    pub(super) fn release(&mut self, partition: PartitionId, now: Micros) -> bool {
+        self.delivered(partition, 0, now);
+        let Some(taken) = self.taken.remove(&partition) else { return false };
+        shrink(&mut self.taken);
+        self.total.in_flight -= 1;
+        self.change(taken.key, now, |key, _| key.gate.in_flight -= 1);
+        true
+    }
+
+    /// Sets the end of a key's delay.
+    pub(super) fn delay(&mut self, id: KeyId, until: Micros, now: Micros) {
+        self.remembers_until = self.remembers_until.max(until);
+        self.change(id, now, |key, _| key.not_before = until);
+    }
+
+    /// The end of a key's delay, if it has one.
+    pub(super) fn delay_of(&self, id: KeyId, now: Micros) -> Option<Micros> {
+        self.keys.get(&id).map(|key| key.not_before).filter(|until| *until > now)
+    }
+
+    /// Handles the keys whose time has come.
+    pub(super) fn fire(&mut self, now: Micros) {
+        let next = |set: &mut BTreeSet<(Micros, KeyId)>, until| {
+            set.first().filter(|(at, _)| *at <= until)?;
+            set.pop_first()
+        };
+        for _ in 0..FIRED_MAX {
+            let stale = self.stale.last_mut().and_then(BTreeSet::pop_first);
+            self.stale.pop_if(|set| set.is_empty());
+            let woken = [next(&mut self.wakes, now), stale];
+            let expired = next(&mut self.expiring, now);
+            if woken == [None; 2] && expired.is_none() {
+                break;
+            }
+            for (at, id) in woken.into_iter().flatten() {
+                if self.keys.get(&id).is_some_and(|key| key.place == Place::Wake(at)) {
+                    self.move_to(id, Place::Nowhere);
+                    self.place(id, now);
+                }
+            }
+            if let Some((_, id)) = expired {
+                self.expire(id, now);
+            }
+        }
+        shrink(&mut self.keys);
+    }
+
+    fn expire(&mut self, id: KeyId, now: Micros) {
+        let limit = self.terms(id).limit;
+        let Some(key) = self.keys.get_mut(&id) else { return };
+        key.is_expiring = false;
+        if key.is_idle() && key.gate.refill_time(&limit).max(key.not_before) <= now {
+            self.keys.remove(&id);
+        } else {
+            self.place(id, now);
+        }
+    }
+
+    /// When [`Scheduler::fire`] or [`Scheduler::has_opened`] has something to do.
+    pub(super) fn next_due(&self, now: Micros) -> Option<Micros> {
+        let limit = &self.limits.total;
+        let has_turns = LANES.iter().any(|lane| !self.turns[*lane].is_empty());
+        let refill = (has_turns && self.total.tokens(limit, now) == 0)
+            .then(|| self.total.wake_time(limit).max(Micros(now.0 + 1)));
+        let keys = [self.wakes.first(), self.expiring.first()].map(|it| it.map(|(at, _)| *at));
+        keys.into_iter().chain([refill, (!self.stale.is_empty()).then_some(now)]).flatten().min()
+    }
+
+    /// Whether a lane can be served that could not at the last call, or that has refused a pop since.
+    pub(super) fn has_opened(&mut self, now: Micros) -> bool {
+        let (is_open, mut has_opened) = (self.is_open(now), false);
+        for lane in LANES {
+            let is_served = is_open && !self.turns[lane].is_empty();
+            has_opened |= is_served && !self.announced[lane];
+            self.announced[lane] = is_served;
+        }
+        has_opened
+    }
+
+    /// Whether a new message may go to a waiting pop without passing a key that should be served first.
+    pub(super) fn allows_overtaking(&self) -> bool {
+        !self.has_priorities && LANES.iter().all(|lane| self.turns[*lane].is_empty())
+    }
+
+    /// The limit that keeps a key waiting.
+    pub(super) fn throttle_of(&self, id: KeyId, now: Micros) -> Option<Throttle> {
+        let key = self.keys.get(&id).map(|key| (key.gate, self.terms(id).limit));
+        let gates = || key.into_iter().chain([(self.total, self.limits.total)]);
+        let wake = gates().map(|(gate, limit)| gate.wake_time(&limit)).max();
+        let is_full = gates().any(|(gate, limit)| gate.is_full(&limit));
+        (self.delay_of(id, now).map(Throttle::KeyDelay))
+            .or(is_full.then_some(Throttle::MaxInFlight))
+            .or(wake.filter(|at| *at > now).map(Throttle::Rate))
+    }
+
+    /// Whether forgetting this scheduler would lift a limit.
+    pub(in crate::consume) fn remembers(&self, now: Micros) -> bool {
+        self.remembers_until > now
+    }
+
+    /// The partitions that are queued for any pop.
+    pub(in crate::consume) fn ready_count(&self) -> usize {
+        self.lines.any.len()
+    }
+
+    /// The most partitions that can be leased at once.
+    pub(in crate::consume) fn width(&self) -> usize {
+        self.limits.total.max_in_flight.map_or(usize::MAX, |max| max as usize)
+    }
+
+    /// The keys in memory.
+    pub(in crate::consume) fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+}
+
+fn priority(terms: &KeyLimits) -> i32 {
+    terms.priority.unwrap_or(0)
+}
+
+fn stride(terms: &KeyLimits) -> u64 {
+    STRIDE / u64::from(terms.weight.unwrap_or(1).max(1))
+}

@@ -1,0 +1,85 @@
+//! Where delivery limits and the delays of keys are stored: in KV rows of the internal tenant.
+//!
+//! | namespace | key | value |
+//! | --- | --- | --- |
+//! | `limits` | queue id, hash of the group's name | see [`DeliveryLimits::to_bytes`] |
+//! | `key-delays` | queue id, hash of the group's name, hash of the key | the end of the delay, i64; the row expires after it |
+//!
+//! Each part of a key is written like a UUID. A queue that is created again has another id, so it inherits nothing.
+
+use std::ops::Bound;
+
+use queen_model::{DeliveryLimits, INTERNAL_TENANT};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, TxHash, Uuid};
+
+use crate::kv::KvView;
+use crate::queue::Queue;
+use crate::tables::State;
+
+/// The namespace of limits.
+pub const LIMITS_NAMESPACE: &str = "limits";
+/// The namespace of the delays of keys.
+pub const KEY_DELAYS_NAMESPACE: &str = "key-delays";
+
+/// The row of a group's limits. An empty name stands for every group.
+pub fn limits_row(queue: Uuid, group: &str) -> String {
+    format!("{queue}{}", Uuid(tx_hash(group).0))
+}
+
+/// The row of a key's delay. `key` is the [`tx_hash`] of its name.
+pub fn key_delay_row(queue: Uuid, group: &str, key: TxHash) -> String {
+    format!("{}{}", limits_row(queue, group), Uuid(key.0))
+}
+
+/// # Panics
+/// The row does not decode. Its checksum was verified, so that is a bug, and ignoring it would lift the limits.
+fn limits_in(row: KvView<'_>) -> (&str, DeliveryLimits) {
+    DeliveryLimits::from_bytes(row.value())
+        .unwrap_or_else(|error| panic!("the limits in row {} are invalid: {error}", row.key()))
+}
+
+fn delay_in(row: KvView<'_>) -> Option<Micros> {
+    Some(Micros(i64::from_le_bytes(row.value().try_into().ok()?)))
+}
+
+impl State {
+    fn internal_rows(&self, namespace: &str, prefix: String) -> impl Iterator<Item = KvView<'_>> {
+        let rows = self.kv_from(INTERNAL_TENANT, namespace, Bound::Included(&prefix));
+        rows.take_while(move |row| row.key().starts_with(&prefix))
+    }
+
+    /// The limits that apply to a group: its own, or else the queue's.
+    pub fn limits(&self, queue: &Queue, group: &str) -> Option<DeliveryLimits> {
+        self.own_limits(queue, group).or_else(|| self.own_limits(queue, ""))
+    }
+
+    /// The limits that were set for exactly this group, or for every group if the name is empty.
+    pub fn own_limits(&self, queue: &Queue, group: &str) -> Option<DeliveryLimits> {
+        let row = self.kv(INTERNAL_TENANT, LIMITS_NAMESPACE, &limits_row(queue.id, group))?;
+        Some(limits_in(row).1)
+    }
+
+    /// All limits of a queue, each with its group. An empty name stands for every group.
+    pub fn all_limits(&self, queue: &Queue) -> impl Iterator<Item = (&str, DeliveryLimits)> {
+        self.internal_rows(LIMITS_NAMESPACE, queue.id.to_string()).map(limits_in)
+    }
+
+    /// The delayed keys of a group, each with the end of its delay, which may have passed.
+    pub fn key_delays(&self, queue: &Queue, group: &str) -> impl Iterator<Item = (TxHash, Micros)> {
+        let prefix = limits_row(queue.id, group);
+        let start = prefix.len();
+        self.internal_rows(KEY_DELAYS_NAMESPACE, prefix).filter_map(move |row| {
+            Some((TxHash(Uuid::parse(row.key().get(start..)?)?.0), delay_in(row)?))
+        })
+    }
+
+    /// The end of the delay of one key, which may have passed.
+    pub fn key_delay(&self, queue: &Queue, group: &str, key: TxHash) -> Option<Micros> {
+        delay_in(self.kv(
+            INTERNAL_TENANT,
+            KEY_DELAYS_NAMESPACE,
+            &key_delay_row(queue.id, group, key),
+        )?)
+    }
+}

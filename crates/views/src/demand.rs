@@ -1,0 +1,206 @@
+//! Delivery limits as they are stored, and the number of partitions that a group's workers could hold at once.
+//!
+//! The count uses only replicated state. A rate counts with its burst, not with the tokens that are left, so the count does not
+//! drop to zero between two tokens.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use queen_api::{CallError, Demand, GroupDemand, LimitScope, Limited, StoredLimits};
+use queen_model::{DeliveryLimits, Limit};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, Tenant};
+use queen_state::{Cursor, Group, GroupBacklog, Queue, State};
+
+use super::focus::Focus;
+use super::oldest::known_time;
+use super::partition_lag::deliverable_at;
+use super::walk::{At, Target};
+use super::{backlog, sampled};
+use crate::Views;
+
+/// Scopes and named keys after which a listing ends.
+const LISTED_MAX: usize = 20_000;
+
+/// The limits that apply to a group, or the queue's own; `None` if the queue does not exist.
+pub fn limits(state: &State, scope: &LimitScope) -> Option<DeliveryLimits> {
+    let queue = state.queue(scope.tenant, &scope.queue)?;
+    Some(state.limits(queue, scope.group.as_deref().unwrap_or_default()).unwrap_or_default())
+}
+
+/// The limits that have been set for a tenant or for one queue.
+pub fn stored_limits(
+    state: &State,
+    tenant: Tenant,
+    queue: Option<&str>,
+) -> Limited<Vec<StoredLimits>> {
+    let (mut rows, mut left) = (Vec::new(), LISTED_MAX);
+    for row in state.queues(tenant).filter(|row| queue.is_none_or(|name| *name == *row.name)) {
+        for (group, limits) in state.all_limits(row) {
+            if left == 0 {
+                return Limited { value: rows, truncated: true };
+            }
+            left = left.saturating_sub(limits.keys.len() + 1);
+            let group = (!group.is_empty()).then(|| group.to_owned());
+            rows.push(StoredLimits::new(
+                LimitScope::new(tenant, row.name.to_string(), group),
+                limits,
+            ));
+        }
+    }
+    Limited::whole(rows)
+}
+
+/// Leased partitions, and others with a deliverable message.
+#[derive(Clone, Copy, Default)]
+struct Count {
+    leased: u64,
+    waiting: u64,
+}
+
+impl Count {
+    /// How many of the waiting partitions a limit allows beside the leased ones.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "at least 1")]
+    fn allowed(self, limit: &Limit) -> u64 {
+        let free = limit.max_in_flight.map(|max| u64::from(max).saturating_sub(self.leased));
+        let burst = limit.capacity().map(|capacity| capacity as u64);
+        [free, burst].into_iter().flatten().fold(self.waiting, u64::min)
+    }
+}
+
+/// Sums the demand of one group over the partitions of a queue.
+#[derive(Default)]
+pub(super) struct DemandSum {
+    limits: DeliveryLimits,
+    has_delays: bool,
+    all: Count,
+    /// Waiting partitions of delayed keys.
+    delayed: u64,
+    /// Keys that can have several partitions and have a limit.
+    keys: BTreeMap<String, Count>,
+}
+
+impl DemandSum {
+    pub(super) fn new(state: &State, queue: &Queue, group: &str) -> Self {
+        let has_delays = state.key_delays(queue, group).next().is_some();
+        Self {
+            limits: state.limits(queue, group).unwrap_or_default(),
+            has_delays,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a partition in which the group has the backlog `left`.
+    pub(super) fn visit(
+        &mut self,
+        at: At<'_>,
+        (group, cursor): (&str, Option<&Cursor>),
+        left: GroupBacklog,
+        now: Micros,
+    ) {
+        let is_leased = cursor.is_some_and(|cursor| cursor.live_lease(now).is_some());
+        if !is_leased && !is_deliverable(at, (group, cursor), left, now) {
+            return;
+        }
+        let key = self.limits.key_of(at.name());
+        if !is_leased
+            && self.has_delays
+            && at.state.key_delay(at.queue, group, tx_hash(key)) > Some(now)
+        {
+            self.delayed += 1;
+            return;
+        }
+        let add = |count: &mut Count| {
+            *(if is_leased { &mut count.leased } else { &mut count.waiting }) += 1;
+        };
+        add(&mut self.all);
+        if self.limits.separator.is_some() && self.limits.of_key(key).limit != Limit::default() {
+            match self.keys.get_mut(key) {
+                Some(count) => add(count),
+                None => add(self.keys.entry(key.into()).or_default()),
+            }
+        }
+    }
+
+    /// Scales the counts of a sample up.
+    pub(super) fn scale(&mut self, scaled: impl Fn(&mut u64)) {
+        scaled(&mut self.delayed);
+        for count in self.keys.values_mut().chain([&mut self.all]) {
+            scaled(&mut count.leased);
+            scaled(&mut count.waiting);
+        }
+    }
+
+    pub(super) fn finish(&self) -> Demand {
+        let kept_back = |(key, count): (&String, &Count)| {
+            count.waiting - count.allowed(&self.limits.of_key(key).limit)
+        };
+        let waiting = self.all.waiting.saturating_sub(self.keys.iter().map(kept_back).sum());
+        let mut demand = Demand::default();
+        demand.leased = self.all.leased;
+        demand.ready = Count { waiting, ..self.all }.allowed(&self.limits.total);
+        demand.limited = self.all.waiting - demand.ready + self.delayed;
+        demand
+    }
+}
+
+/// Whether a pop could lease the partition now, limits aside. A message whose time only the log knows counts as old enough.
+fn is_deliverable(
+    at: At<'_>,
+    (group, cursor): (&str, Option<&Cursor>),
+    left: GroupBacklog,
+    now: Micros,
+) -> bool {
+    let At { state, queue, id, row } = at;
+    let waits = |cursor: &Cursor| {
+        cursor.last_failure(row.log_start()).is_some_and(|last| last.is_held)
+            || cursor.wanted() >= row.log_start() && cursor.retry_state().not_before > Some(now)
+    };
+    left.pending > 0
+        && left.first < state.stable_end(id, row)
+        && !cursor.is_some_and(waits)
+        && !queue.pauses.covers(group, Some(at.name()))
+        && deliverable_at(queue, known_time(row, left.first).unwrap_or(row.created)) <= now
+}
+
+/// The demand of one group, from all partitions; `None` if the queue does not exist. A group that has not popped yet has every
+/// message before it, so that its workers can be scaled up from zero.
+pub fn demand(
+    views: &Views,
+    tenant: Tenant,
+    queue: &str,
+    name: &str,
+) -> Result<Option<Demand>, CallError> {
+    let Some(target) = Target::find(views, tenant, queue) else { return Ok(None) };
+    let (now, mut sum) = (views.clock.now(), None);
+    backlog::all(views, &target.focused(Focus::One(name.into())), |backlogs| {
+        let at @ At { state, queue, id, row } = backlogs.at;
+        let group = queue.group(name).filter(|group| Group::is_consumer(group));
+        let Some(done) = group.map_or(Some(-1), |group| backlogs.done(group)) else { return };
+        let cursor = group.and_then(|group| state.cursor(id, group.number));
+        let left = state.group_backlog(name, (id, row), done, None);
+        sum.get_or_insert_with(|| DemandSum::new(state, queue, name)).visit(
+            at,
+            (name, cursor),
+            left,
+            now,
+        );
+    })?;
+    Ok(Some(sum.unwrap_or_default().finish()))
+}
+
+/// The demand of every group of all tenants, for the metrics. That of a very large queue is from its last background scan.
+pub fn demands(views: &Arc<Views>) -> Result<Vec<GroupDemand>, CallError> {
+    let mut rows = Vec::new();
+    for queue in sampled::of_queues(views, super::lag_report::reported_queues)? {
+        let state = views.state.read();
+        let Some(row) = queue.target.queue(&state) else { continue };
+        for group in row.groups().filter(|group| group.is_consumer()) {
+            let figures = &queue.figures.groups;
+            let at = figures.binary_search_by_key(&group.number, |figures| figures.number).ok();
+            let demand = at.and_then(|at| figures.get(at)).map(|it| it.demand).unwrap_or_default();
+            rows.push(GroupDemand::new(row.tenant, row.name.clone(), group.name.clone(), demand));
+        }
+    }
+    Ok(rows)
+}

@@ -1,0 +1,33 @@
+# Scales the Deployment `caller` to the number of partitions that its group can work on. See docs/autoscaling.md.
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: caller
+spec:
+  scaleTargetRef:
+    name: caller
+  minReplicaCount: 0
+  maxReplicaCount: 50
+  pollingInterval: 10
+  triggers:
+    - type: metrics-api
+      metadata:
+        url: "http://queen.default.svc:6632/api/v1/resources/queues/calls/demand?consumerGroup=callers"
+        valueLocation: deliverablePartitions
+        # The jobs that one pod runs at once.
+        targetValue: "4"
+        # Remove this and authenticationRef if the broker requires no token.
+        authMode: bearer
+      authenticationRef:
+        name: queen-reader
+---
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: queen-reader
+spec:
+  secretTargetRef:
+    # A token with the grant `read queue=calls`.
+    - parameter: token
+      name: queen-reader
+      key: token
