@@ -148,6 +148,8 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "compactions",
         "compacted logs read",
         "pops during a pause",
+        "maxInFlight reached",
+        "key delays",
         "guarded writes refused",
         "planned on entries in flight",
         "window abandoned",
@@ -266,6 +268,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
     clients.push(tokio::spawn(next(rng).resend()));
     clients.push(tokio::spawn(next(rng).keep_transactions_open()));
     clients.push(tokio::spawn(next(rng).compact()));
+    clients.push(tokio::spawn(next(rng).obey_limits()));
     for exhausted in [OnRetriesExhausted::DeadLetter, OnRetriesExhausted::Hold] {
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }

@@ -4,6 +4,7 @@ mod batches;
 mod compaction;
 mod control;
 mod idempotency;
+mod limits;
 mod locks;
 mod open_transactions;
 mod retries;

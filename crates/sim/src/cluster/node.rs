@@ -127,7 +127,7 @@ pub(crate) struct LiveNode {
     /// Why it stopped, once it has.
     pub stopped: Arc<Stopped>,
     inbox: Arc<Inbox>,
-    leads: Arc<AtomicBool>,
+    leads: Arc<AtomicU64>,
 }
 
 /// Why a node stopped by itself.
@@ -190,6 +190,11 @@ impl LiveNode {
 
     /// Whether it leads.
     pub(crate) fn leads(&self) -> bool {
+        self.leads_since() > 0
+    }
+
+    /// The first index that it could plan since it last began to lead, also again in the same term; 0 if it does not lead.
+    pub(crate) fn leads_since(&self) -> u64 {
         self.leads.load(Ordering::SeqCst)
     }
 
@@ -343,7 +348,7 @@ pub(crate) async fn start(
         .await
         .map_err(|error| told(&error))?;
     cluster.set_log_retention(log_retention(&birth));
-    let leads = Arc::new(AtomicBool::new(false));
+    let leads = Arc::new(AtomicU64::new(0));
     let reader = Reader::new(opened.qlog.clone(), Arc::new(Vault::without_key()));
     standby.start(&cluster);
     let machine = Machine::new(state.clone(), reader, cycle, Box::new(replicator));
@@ -485,7 +490,7 @@ struct Core {
     clock: Arc<LeaderClock>,
     system_clock: Arc<NodeClock>,
     rng: Rng,
-    leads: Arc<AtomicBool>,
+    leads: Arc<AtomicU64>,
     watchers: Watchers,
     applied: EntryIndex,
     in_flight: usize,
@@ -559,7 +564,7 @@ impl Core {
         self.check_window(&round);
         if round.role_changed {
             let leads = self.machine.is_leading();
-            self.leads.store(leads, Ordering::SeqCst);
+            self.leads.store(if leads { self.applied.next().0 } else { 0 }, Ordering::SeqCst);
             let word = if leads { "leads" } else { "follows" };
             self.watchers.trace.note(format_args!("node {} {word} at {}", self.node, self.applied));
             if leads {

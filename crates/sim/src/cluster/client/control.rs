@@ -26,7 +26,7 @@ const RETRY_LIMIT: u32 = 2;
 const MESSAGES: u64 = 18;
 const LANES: u64 = 3;
 /// How long the queue has to drain after the faults end.
-const DRAIN_WITHIN: Duration = Duration::from_mins(5);
+pub(super) const DRAIN_WITHIN: Duration = Duration::from_mins(5);
 
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Message {
@@ -74,7 +74,7 @@ impl Client {
         loop {
             if self.world.is_over() {
                 if ledger.pause.is_none()
-                    && self.on_leader(|state| is_drained(state, queue)) == Some(true)
+                    && self.on_leader(|state| is_drained(state, queue, GROUP)) == Some(true)
                 {
                     break;
                 }
@@ -260,10 +260,10 @@ fn dead_letters(state: &State, queue: &str) -> Vec<String> {
     rows.map(|row| row.letter.transaction_id.clone()).collect()
 }
 
-fn is_drained(state: &State, queue: &str) -> bool {
+pub(super) fn is_drained(state: &State, queue: &str, group: &str) -> bool {
     let Some(queue) = state.queue(TENANT, queue) else { return false };
     queue.partitions().all(|id| {
-        let cursor = queue.group(GROUP).and_then(|group| state.cursor(id, group.number));
+        let cursor = queue.group(group).and_then(|group| state.cursor(id, group.number));
         cursor.map(|cursor| cursor.committed) == state.partition(id).map(|row| row.last_offset)
     })
 }

@@ -251,6 +251,10 @@ impl Client {
             // Without a leader nothing was sent.
             return state.is_none().then(Default::default);
         };
+        Some((self.held_of(&granted), state?.read().last_now()))
+    }
+
+    pub(super) fn held_of(&self, granted: &queen_broker::cycle::PopGranted) -> Vec<Held> {
         let claims = granted.claims.iter().map(|claim| {
             let found = messages_of(&claim.records)
                 .inspect_err(|error| self.require(false, "R2 unreadable records", error));
@@ -263,7 +267,7 @@ impl Client {
                 found.map(|(offset, message)| (offset, message.transaction_id)).collect();
             Held { partition: claim.partition, lease: granted.lease, messages }
         });
-        Some((claims.collect(), state?.read().last_now()))
+        claims.collect()
     }
 
     /// Whether the ack is confirmed and dead-lettered nothing.
