@@ -150,12 +150,26 @@ impl Client {
         path: &str,
         body: &[u8],
     ) -> anyhow::Result<Answer<'_>> {
+        self.with_body(("POST", path), content_type, body).await
+    }
+
+    /// `PUT path` with a JSON body.
+    pub(crate) async fn put(&mut self, path: &str, body: &[u8]) -> anyhow::Result<Answer<'_>> {
+        self.with_body(("PUT", path), JSON, body).await
+    }
+
+    async fn with_body(
+        &mut self,
+        (method, path): (&str, &str),
+        content_type: &str,
+        body: &[u8],
+    ) -> anyhow::Result<Answer<'_>> {
         self.out.clear();
         let (length, tenant) = (body.len(), &self.tenant);
         let token = self.credentials.as_ref().map_or("", |credentials| &credentials.header);
         write!(
             self.out,
-            "POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{token}{tenant}content-type: {content_type}\r\n\
+            "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{token}{tenant}content-type: {content_type}\r\n\
              content-length: {length}\r\n\r\n"
         )?;
         self.out.extend_from_slice(body);

@@ -47,6 +47,8 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "timers-1m",
     "ephemeral",
     "backoff-100k",
+    "limits",
+    "limits-1m",
     "groups-idle",
     "groups-neighbor",
     "push-p99",

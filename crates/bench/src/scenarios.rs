@@ -14,6 +14,7 @@ mod fanout;
 mod groups;
 mod kafka;
 mod lanes;
+mod limits;
 pub(crate) mod network;
 mod overload;
 mod parked;
@@ -94,6 +95,8 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> Result<Vec<Line>> {
             return Ok(vec![by_1, by_100]);
         }
         "backoff-100k" => backoff::backoff(bed, bed.partitions(100_000)).await?,
+        "limits" => return limits::limits(bed).await,
+        "limits-1m" => limits::many_keys(bed, bed.partitions(1_000_000)).await?,
         "push-p99" => tail::p99(bed).await?,
         "paced" => consume::paced(bed).await?,
         "groups-idle" => return groups::idle(bed).await,

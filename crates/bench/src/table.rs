@@ -114,6 +114,8 @@ const SHOWN: &[Shown] = &[
     shown("timers-1m", &["set_s", "all_pushed_after_s", "spread_late_max_s"], &[]),
     shown("ephemeral", &["msg_s", "push_p50_ms", "pop_p50_ms"], &[]),
     shown("backoff-100k", &["over_without"], &[]),
+    shown("limits", &["over_without"], &[]),
+    shown("limits-1m", &["many_pop_p50_ms", "many_change_p50_ms"], &[]),
     shown("groups-idle", &["idle_group_rss_mib"], &[]),
     shown(
         "groups-neighbor",

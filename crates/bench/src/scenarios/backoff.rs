@@ -11,19 +11,30 @@ use crate::node::Node;
 use crate::scenarios::{Bed, compare, drain_limit, warm_up};
 use crate::table::{median, sorted};
 
-const QUEUE: &str = "backoff";
+pub(super) const QUEUE: &str = "backoff";
 const CONNECTIONS: u32 = 32;
 const RATIO_MIN: f64 = 0.9;
 
-/// Push, pop and ack of single messages, alternately with `waiting` partitions in backoff and without those partitions.
+pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line> {
+    let set_up = async |node: &Node, is_changed| {
+        fail_partitions(node, if is_changed { waiting } else { 0 }).await
+    };
+    against_plain(bed, (&format!("{waiting} partitions in backoff"), RATIO_MIN), set_up).await
+}
+
+/// Push, pop and ack of single messages, alternately on a node that `set_up` has changed and on one that it has not.
 ///
 /// Both nodes stay up for all runs. On fresh nodes, only the one that the set-up has filled would seal a file while it is measured.
-pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line> {
+pub(super) async fn against_plain(
+    bed: &Bed<'_>,
+    (case, ratio_min): (&str, f64),
+    set_up: impl AsyncFn(&Node, bool) -> anyhow::Result<()>,
+) -> anyhow::Result<Line> {
     let dirs = [bed.scratch()?, bed.scratch()?];
     let mut nodes = Vec::new();
-    for (dir, waiting) in dirs.iter().zip([0, waiting]) {
+    for (dir, is_changed) in dirs.iter().zip([false, true]) {
         let node = Node::start(&bed.broker(), dir.path()).await?;
-        fail_partitions(&node, waiting).await?;
+        set_up(&node, is_changed).await?;
         warm_up(&bed.load(QUEUE, CONNECTIONS, Shape::OneLane(1)), &node).await?;
         nodes.push(node);
     }
@@ -39,8 +50,8 @@ pub(super) async fn backoff(bed: &Bed<'_>, waiting: u32) -> anyhow::Result<Line>
     let mut line = Line::default();
     let measured =
         format!("{:.0} against {:.0} per second, {ratio:.2} x", median(&with), median(&without));
-    line.case(&format!("{waiting} partitions in backoff"), &measured);
-    line.require(&format!("at least {RATIO_MIN} x"), ratio >= RATIO_MIN);
+    line.case(case, &measured);
+    line.require(&format!("at least {ratio_min} x"), ratio >= ratio_min);
     line.number("over_without", ratio);
     line.add("rates_without", without);
     line.add("rates", with);
@@ -87,7 +98,7 @@ async fn fail_partitions(node: &Node, count: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn post(client: &mut Client, route: &str, body: Value) -> anyhow::Result<Value> {
+pub(super) async fn post(client: &mut Client, route: &str, body: Value) -> anyhow::Result<Value> {
     let response = client.post(&format!("/api/v1/{route}"), body.to_string().as_bytes()).await?;
     ensure!(response.status < 300, "{route}: {} {}", response.status, response.excerpt());
     Ok(serde_json::from_slice(response.body)?)
