@@ -1,8 +1,10 @@
 //! Compaction and size-based retention over HTTP.
 
 use std::path::Path;
+use std::time::Duration;
 
 use queen_testkit::scratch::Scratch;
+use queen_testkit::wait::{LIMIT, poll};
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed};
@@ -237,15 +239,10 @@ fn overwrite(keys: u64, times: u64, is_random: bool) {
     }
     let mut expected: Vec<u64> = newest.into_values().collect();
     expected.sort_unstable();
-    // A long run takes longer than one wait may, so each waits only for progress.
-    let mut left = u64::MAX;
-    while left != expected.len() as u64 {
-        let before = left;
-        wait_or("it is not compacted", || {
-            left = queue(&mut rig, "q")["totals"]["total"].as_u64().unwrap();
-            left < before
-        });
-    }
+    // The compactor can be far behind, and before its last pass it rests a millisecond for each key.
+    let limit = LIMIT + Duration::from_millis(5 * keys);
+    poll(limit, || (queue(&mut rig, "q")["totals"]["total"] == expected.len()).then_some(()))
+        .expect("it is not compacted");
     let live = retained_bytes(&mut rig, "q");
     wait_or("the space is not freed", || log_bytes(&dir.join("qlog")) <= 2 * live);
     println!("{live} live bytes, {} on disk", log_bytes(&dir.join("qlog")));
