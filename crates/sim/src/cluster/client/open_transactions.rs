@@ -231,8 +231,12 @@ impl Client {
             for (_, message) in &held.messages {
                 let owner =
                     ledger.messages.get(message).map(|(id, _)| name(*id)).unwrap_or_default();
-                let is_committed = self.on_leader(|state| has_committed(state, &owner));
-                self.require(is_committed != Some(false), "T1 delivered without a commit", message);
+                let has_it = |state: &State| has_committed(state, &owner);
+                let mut nodes = self.world.nodes().into_iter().filter_map(|it| self.world.node(it));
+                // A deposed leader may not know yet that it is one, or that its successor has committed.
+                let is_committed = self.on_leader(has_it) != Some(false)
+                    || nodes.any(|node| has_it(&node.state.read()));
+                self.require(is_committed, "T1 delivered without a commit", message);
                 ledger.delivered.insert(message.clone());
             }
             let acks = Acks::new(Tenant::DEFAULT, GROUP.to_owned(), ack_items(held, usize::MAX));
