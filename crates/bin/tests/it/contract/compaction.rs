@@ -241,8 +241,8 @@ fn overwrite(keys: u64, times: u64, is_random: bool) {
     expected.sort_unstable();
     // The compactor can be far behind, and before its last pass it rests a millisecond for each key.
     let limit = LIMIT + Duration::from_millis(5 * keys);
-    poll(limit, || (queue(&mut rig, "q")["totals"]["total"] == expected.len()).then_some(()))
-        .expect("it is not compacted");
+    let is_done = || (queue(&mut rig, "q")["totals"]["total"] == expected.len()).then_some(());
+    assert!(poll(limit, is_done).is_some(), "it is not compacted");
     let live = retained_bytes(&mut rig, "q");
     wait_or("the space is not freed", || log_bytes(&dir.join("qlog")) <= 2 * live);
     println!("{live} live bytes, {} on disk", log_bytes(&dir.join("qlog")));
