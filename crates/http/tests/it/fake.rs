@@ -474,6 +474,7 @@ impl Api for Fake {
         [async] demands() -> Called<Vec<queen_api::GroupDemand>> = Ok(Vec::new());
         [async] unblock(queen_api::Unblock, Duration) -> Called<queen_api::Unblocked> = Ok(Err(queen_api::NotUnblocked::Missing));
         [async] delete_records(Tenant, String, Vec<(String, Option<u64>)>, Duration) -> Called<Vec<Option<u64>>> = Ok(Vec::new());
+        [] consumed_end(Tenant, &str, &str) -> u64 = 0;
         [async] release_lease(queen_api::LeaseRelease, Duration) -> Called<u32> = Ok(0);
         [] stuck_partitions(Option<Tenant>, usize) -> StuckPartitions = StuckPartitions::default();
         [async] replay_matching(BulkReplay, Duration) -> Called<BulkReplayed> =
