@@ -11,10 +11,13 @@ use super::queues::{One, SERIES_MAX, Series};
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) async fn add(series: &mut Series, api: &impl Api) {
-    let reports = async { (api.lag_report().await, api.demands().await) };
+    let report = tokio::time::timeout(REPORT_TIMEOUT, api.lag_report()).await;
     let mut is_complete = false;
-    if let Ok((Ok(report), Ok(demands))) = tokio::time::timeout(REPORT_TIMEOUT, reports).await {
-        demand(series, &demands);
+    if let Ok(Ok(report)) = report {
+        // It has its own timeout, so that a slow count does not cost the scrape its lag series.
+        if let Ok(Ok(demands)) = tokio::time::timeout(REPORT_TIMEOUT, api.demands()).await {
+            demand(series, &demands);
+        }
         queues(series, &report);
         groups(series, &report);
         series.single(
