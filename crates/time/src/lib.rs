@@ -2,15 +2,18 @@
 //!
 //! Read: see [`parse()`].
 //! Written: `YYYY-MM-DDTHH:MM:SSZ` (iso0), `….mmmZ` (iso3) and `….uuuuuuZ` (iso6).
+//! Cron expressions and time zones: see [`Schedule`].
 #![forbid(unsafe_code)]
 
 mod parse;
+mod schedule;
 
 use jiff::SignedDuration;
 use jiff::civil::date;
 use queen_record::ids::Micros;
 
 pub use parse::parse;
+pub use schedule::{Schedule, ScheduleError};
 
 const SECOND_US: i64 = 1_000_000;
 /// 0000-01-01T00:00:00Z; an earlier time has no four-digit year and is shown as this one.

@@ -35,7 +35,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("raft", &["archive", "qlog", "raft-net"]),
     ("standby", &["raft", "state"]),
     ("lookup", &["api", "cipher", "qlog"]),
-    ("cycle", &["lookup"]),
+    ("cycle", &["lookup", "time"]),
     ("views", &["clock", "lookup"]),
     ("kafka-wire", &[]),
     ("broker", &["cycle", "kafka-wire", "raft", "reclaim", "standby", "store", "views"]),

@@ -1,0 +1,344 @@
+//! Cron schedules in a time zone, evaluated by croner with the time zone database that is built into the program.
+//!
+//! Left alone, croner searches until the year 5000, and second by second through a daylight-saving gap. A search here runs on the
+//! core thread, so [`Schedule::new`] refuses dates that do not exist, and [`Candidate`] ends a search early.
+
+use std::cmp::Ordering;
+use std::fmt;
+
+use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+use croner::time::days_in_month;
+use croner::{CivilDateTime, Cron, CronDateTime, CronError, JobType, Resolution, Weekday};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{Timestamp, ZonedDateTime};
+use queen_record::ids::Micros;
+
+use super::SECOND_US;
+
+const CRON_BYTES_MAX: usize = 256;
+const ZONE_BYTES_MAX: usize = 64;
+/// The longest wait for a date that exists: 29 February on a given weekday, across a century.
+const SEARCH_YEARS: i32 = 40;
+/// The fields from last to first, and the number of values of each.
+const FIELDS: [(&str, u32); 6] = [
+    ("day of week", 7),
+    ("month", 12),
+    ("day of month", 31),
+    ("hour", 24),
+    ("minute", 60),
+    ("second", 60),
+];
+
+/// A cron expression in a time zone.
+///
+/// ```
+/// use queen_time::{Schedule, parse};
+///
+/// let schedule = Schedule::new("0 9 * * MON", "Europe/Rome").unwrap();
+/// let friday = parse("2027-01-01T00:00:00Z").unwrap();
+/// assert_eq!(schedule.next_after(friday).ok(), parse("2027-01-04T08:00:00Z"));
+/// ```
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    cron: Cron,
+    text: String,
+    zone: TimeZone,
+}
+
+/// Why a schedule is invalid. The message names the field, `cron` or `timezone`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ScheduleError {
+    /// The expression is invalid or has no occurrence.
+    Cron(String),
+    /// The time zone is unknown.
+    Timezone(String),
+}
+
+impl fmt::Display for ScheduleError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Cron(text) | Self::Timezone(text)) = self;
+        out.write_str(text)
+    }
+}
+
+impl std::error::Error for ScheduleError {}
+
+impl Schedule {
+    /// Parses five fields, six with seconds first, or a name such as `@daily`, and an IANA time zone name.
+    ///
+    /// # Errors
+    /// Either is invalid, or no date matches the expression.
+    pub fn new(cron: &str, timezone: &str) -> Result<Self, ScheduleError> {
+        if cron.len() > CRON_BYTES_MAX {
+            let text = format!("cron is {} bytes long: the limit is {CRON_BYTES_MAX}", cron.len());
+            return Err(ScheduleError::Cron(text));
+        }
+        let text = cron.split_whitespace().collect::<Vec<_>>().join(" ");
+        let parsed = parse(&text)
+            .map_err(|reason| ScheduleError::Cron(format!("invalid cron {cron:?}: {reason}")))?;
+        let schedule = Self { cron: parsed, text, zone: zone(timezone)? };
+        if schedule.has_date() { Ok(schedule) } else { Err(schedule.never()) }
+    }
+
+    /// The expression, with single spaces between its fields.
+    pub fn cron(&self) -> &str {
+        &self.text
+    }
+
+    /// The name of the time zone, as the database spells it.
+    pub fn timezone(&self) -> &str {
+        self.zone.iana_name().unwrap_or("UTC")
+    }
+
+    /// Whether both have the same fields and time zone, however they are written.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.cron == other.cron && self.timezone() == other.timezone()
+    }
+
+    /// The first occurrence later than `time`. It is a whole second.
+    ///
+    /// # Errors
+    /// There is none in the next 40 years.
+    pub fn next_after(&self, time: Micros) -> Result<Micros, ScheduleError> {
+        self.search(time).ok_or_else(|| self.never())
+    }
+
+    fn search(&self, time: Micros) -> Option<Micros> {
+        let start = Timestamp::from_second(time.0.div_euclid(SECOND_US) + 1).ok()?;
+        let time = start.to_zoned_datetime(self.zone.clone());
+        let mut from = Candidate {
+            last_year: i32::from(time.year()) + SEARCH_YEARS,
+            skips_gaps: self.cron.determine_job_type() == JobType::IntervalWildcard,
+            in_gap: None,
+            time,
+        };
+        loop {
+            from = self.cron.find_next_occurrence(&from, true).ok()?;
+            if from.in_gap.take().is_none() {
+                return Some(Micros(from.time.timestamp().as_microsecond()));
+            }
+        }
+    }
+
+    /// Whether the day, month and weekday fields agree on any date, in a leap year or another.
+    fn has_date(&self) -> bool {
+        let pattern = &self.cron.pattern;
+        let months = (1..=12).map(|month| (2001, month)).chain([(2000, 2)]);
+        months.filter(|(_, month)| pattern.month_match(*month) == Ok(true)).any(|(year, month)| {
+            (1..=days_in_month(year, month)).any(|day| {
+                let mut weekdays = (0..7).map(Weekday::from_days_from_sunday);
+                weekdays.any(|weekday| pattern.day_match(year, month, day, weekday) == Ok(true))
+            })
+        })
+    }
+
+    fn never(&self) -> ScheduleError {
+        ScheduleError::Cron(format!(
+            "cron {:?} never fires in {}: use a date and time that exist",
+            self.text,
+            self.timezone()
+        ))
+    }
+}
+
+fn parse(text: &str) -> Result<Cron, String> {
+    let fields = || text.rsplit(' ');
+    if !text.starts_with('@') && !(5..=6).contains(&fields().count()) {
+        let advice = "use 5 fields (minute, hour, day of month, month, day of week), or 6 with seconds first";
+        return Err(advice.to_owned());
+    }
+    // croner reads `*/90` as `0`, which would fire every 60 minutes.
+    for (field, (name, values)) in fields().zip(FIELDS) {
+        let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
+        if let Some(step) = steps.find(|step: &u32| *step > values) {
+            return Err(format!("the step {step} is too large: the {name} has {values} values"));
+        }
+    }
+    let parser = CronParser::builder()
+        .seconds(Seconds::Optional)
+        .year(Year::Disallowed)
+        .fixed_time_rule(FixedTimeRule::NoWildcard);
+    parser.build().parse(text).map_err(|error| match error {
+        _ if text.starts_with('@') => {
+            "use @hourly, @daily, @weekly, @monthly or @yearly".to_owned()
+        }
+        CronError::InvalidPattern(reason)
+        | CronError::IllegalCharacters(reason)
+        | CronError::ComponentError(reason) => reason,
+        other => other.to_string(),
+    })
+}
+
+fn zone(name: &str) -> Result<TimeZone, ScheduleError> {
+    let found = TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown());
+    found.ok_or_else(|| {
+        let name = name.get(..name.floor_char_boundary(ZONE_BYTES_MAX)).unwrap_or_default();
+        ScheduleError::Timezone(format!(
+            "unknown timezone {name:?}: use an IANA name such as Europe/Rome or UTC"
+        ))
+    })
+}
+
+/// A time that croner considers.
+#[derive(Clone)]
+struct Candidate {
+    time: ZonedDateTime,
+    /// A local time that does not exist. `time` is then the end of its gap, where the search must start again.
+    in_gap: Option<CivilDateTime>,
+    /// Whether occurrences in a gap are dropped. Otherwise croner moves them to its end.
+    skips_gaps: bool,
+    /// The search fails after this year.
+    last_year: i32,
+}
+
+impl Candidate {
+    fn at(&self, time: ZonedDateTime) -> Self {
+        Self { time, in_gap: None, skips_gaps: self.skips_gaps, last_year: self.last_year }
+    }
+
+    fn end_of_gap(&self, local: CivilDateTime) -> Option<ZonedDateTime> {
+        let Ok(Resolution::Single(local)) = self.time.datetime().resolve_civil(local) else {
+            return None;
+        };
+        let zone = self.time.time_zone();
+        let before = zone.to_ambiguous_zoned_datetime(local).earlier().ok()?;
+        let end = zone.following(before.timestamp()).next()?.timestamp();
+        (end > self.time.timestamp()).then(|| end.to_zoned_datetime(zone.clone()))
+    }
+}
+
+impl CronDateTime for Candidate {
+    fn to_civil(&self) -> CivilDateTime {
+        self.in_gap.unwrap_or_else(|| self.time.to_civil())
+    }
+
+    fn civil_weekday(&self) -> Weekday {
+        self.time.civil_weekday()
+    }
+
+    fn resolve_civil(&self, local: CivilDateTime) -> Result<Resolution<Self>, CronError> {
+        if local.year() > self.last_year {
+            return Err(CronError::TimeSearchLimitExceeded);
+        }
+        Ok(match self.time.resolve_civil(local)? {
+            Resolution::Single(time) => Resolution::Single(self.at(time)),
+            Resolution::Ambiguous(first, second) => {
+                Resolution::Ambiguous(self.at(first), self.at(second))
+            }
+            Resolution::Gap if self.skips_gaps => {
+                let end = self.end_of_gap(local).ok_or(CronError::InvalidTime)?;
+                Resolution::Single(Self { in_gap: Some(local), ..self.at(end) })
+            }
+            Resolution::Gap => Resolution::Gap,
+        })
+    }
+
+    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
+        self.time.checked_add_seconds(seconds).map(|time| self.at(time))
+    }
+
+    fn cmp_instant(&self, other: &Self) -> Ordering {
+        self.time.cmp_instant(&other.time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEW_YORK: &str = "America/New_York";
+
+    /// Asserts that each time is the first occurrence after the one before it.
+    #[track_caller]
+    fn assert_sequence(cron: &str, timezone: &str, times: &[&str]) {
+        let schedule = Schedule::new(cron, timezone).unwrap();
+        for pair in times.windows(2) {
+            let next = schedule.next_after(crate::parse(pair[0]).unwrap());
+            assert_eq!(next, Ok(crate::parse(pair[1]).unwrap()), "{cron} after {}", pair[0]);
+        }
+    }
+
+    #[test]
+    fn a_fixed_time_fires_once_on_the_days_when_clocks_change() {
+        let spring = ["2027-03-13T02:30-05", "2027-03-14T03:00-04", "2027-03-15T02:30-04"];
+        assert_sequence("30 2 * * *", NEW_YORK, &spring);
+        let autumn = ["2027-11-06T01:30-04", "2027-11-07T01:30-04", "2027-11-08T01:30-05"];
+        assert_sequence("30 1 * * *", NEW_YORK, &autumn);
+        assert_sequence("30 1,13 * * *", NEW_YORK, &["2027-11-07T01:30-04", "2027-11-07T13:30-05"]);
+        assert_sequence("30 1 * * *", NEW_YORK, &["2027-11-07T01:10-05", "2027-11-08T01:30-05"]);
+    }
+
+    #[test]
+    fn an_interval_follows_the_local_clock() {
+        let spring = ["2027-03-14T01:30-05", "2027-03-14T03:00-04", "2027-03-14T03:30-04"];
+        assert_sequence("*/30 * * * *", NEW_YORK, &spring);
+        assert_sequence("* * 2 * * *", NEW_YORK, &["2027-03-13T03:00-05", "2027-03-15T02:00-04"]);
+        let autumn = ["2027-11-07T01:30-04", "2027-11-07T01:00-05", "2027-11-07T01:30-05"];
+        assert_sequence("*/30 * * * *", NEW_YORK, &autumn);
+    }
+
+    #[test]
+    fn rare_dates_are_found() {
+        assert_sequence("0 0 29 2 +MON", "UTC", &["2072-02-29", "2112-02-29"]);
+        assert_sequence("0 0 L * *", "UTC", &["2028-02-01", "2028-02-29", "2028-03-31"]);
+        assert_sequence("0 0 * * 5#L", "UTC", &["2027-01-01", "2027-01-29"]);
+        assert_sequence("0 0 * * MON#2", "UTC", &["2027-01-01", "2027-01-11"]);
+        assert_sequence("0 0 13 * FRI", "UTC", &["2027-01-08", "2027-01-13", "2027-01-15"]);
+        assert_sequence("@yearly", "utc", &["2027-01-01T00:00:00.5", "2028-01-01"]);
+        // In the other years, the whole hour is in the gap.
+        let times = ["2024-03-25", "2030-03-24T02:00+01"];
+        assert_sequence("* * 2 24-30 3 +SUN", "Europe/Berlin", &times);
+    }
+
+    #[test]
+    fn an_error_names_the_field() {
+        let now = crate::parse("2027-01-01").unwrap();
+        let error = |cron: &str, zone: &str| {
+            Schedule::new(cron, zone).and_then(|it| it.next_after(now)).unwrap_err().to_string()
+        };
+        for cron in ["0 0 30 2 *", "0 0 31 * +5#1", "* * 2 8-14 3 +SUN"] {
+            assert!(error(cron, NEW_YORK).contains("never fires"), "{cron}");
+        }
+        for cron in ["", "* * * *", "0 0 0 1 1 * 2030", "60 * * * *", "*/90 * * * *", "@reboot"] {
+            assert!(error(cron, "UTC").starts_with("invalid cron"), "{cron}");
+        }
+        for zone in ["", "Mars/Base", "+02:00", "Etc/Unknown", "../UTC"] {
+            assert!(error("@daily", zone).starts_with("unknown timezone"), "{zone}");
+        }
+    }
+
+    #[test]
+    fn spelling_does_not_change_a_schedule() {
+        let of = |cron, zone| Schedule::new(cron, zone).unwrap();
+        let monday = of("0 9 * * MON", "Europe/Rome");
+        assert!(monday.is_same(&of(" 0  0 9 * * 1", "europe/rome")));
+        assert!(!monday.is_same(&of("0 9 * * TUE", "Europe/Rome")));
+        assert!(!monday.is_same(&of("0 9 * * MON", "UTC")));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_expression_is_refused_or_moves_forward(
+            cron in "((\\*|[0-9]{1,2}|[-0-9*/,#LW+?é]{1,5}) ){5,6}",
+            micros in 0..4_000_000_000_000_000_i64,
+        ) {
+            let next = Schedule::new(&cron, NEW_YORK).and_then(|it| it.next_after(Micros(micros)));
+            proptest::prop_assert!(next.ok().is_none_or(|next| next.0 > micros));
+        }
+
+        #[test]
+        fn skipping_a_gap_gives_the_result_of_the_library(
+            cron in "(0|\\*/20) (0|30|\\*/7|\\*) (1|2|3|1-3|\\*|\\*/2) \\* \\* \\*",
+            change in proptest::sample::select(vec![1_805_007_600_i64, 1_825_567_200]),
+            seconds in -9000..9000_i64,
+        ) {
+            let schedule = Schedule::new(&cron, NEW_YORK).unwrap();
+            let from = Timestamp::from_second(change + seconds).unwrap();
+            let zoned = from.to_zoned_datetime(schedule.zone.clone());
+            let expected = schedule.cron.find_next_occurrence(&zoned, false).unwrap().timestamp();
+            let found = schedule.next_after(Micros(from.as_microsecond()));
+            proptest::prop_assert_eq!(found, Ok(Micros(expected.as_microsecond())));
+        }
+    }
+}
