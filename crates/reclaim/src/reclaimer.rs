@@ -78,6 +78,8 @@ pub struct Pass {
 struct Look {
     at: Micros,
     dying: usize,
+    /// For a small file, the sum of the `released` marks of the sampled partitions.
+    released: u64,
     /// How long that stands.
     stands_us: i64,
 }
@@ -256,8 +258,12 @@ impl Reclaimer {
         let gaps = sample.iter().filter(starts_in_gap).count();
         let dying =
             (dying(&sample, log, |partition| self.fate(partition)) + gaps).min(sample.len());
+        // The sample of a small file may be a single message, which does not show new gaps beside it.
+        let marks = sample.iter().filter(|_| is_small).filter_map(|(id, _)| self.released.get(id));
+        let released = marks.fold(0, |sum: u64, mark| sum.wrapping_add(mark.0));
         let stands = self.looks.get(&name).is_some_and(|look| {
-            look.dying == dying && now.0.saturating_sub(look.at.0) < look.stands_us
+            (look.dying, look.released) == (dying, released)
+                && now.0.saturating_sub(look.at.0) < look.stands_us
         });
         // The sample of a small file says little: it may be all dead by now, and looking costs little too.
         let is_free = is_small && dying == sample.len();
@@ -333,7 +339,7 @@ impl Reclaimer {
             }
             Verdict::Keep => {}
         }
-        self.looks.insert(name, Look { at: now, dying, stands_us });
+        self.looks.insert(name, Look { at: now, dying, released, stands_us });
         Ok(())
     }
 

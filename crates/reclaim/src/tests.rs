@@ -1,6 +1,7 @@
 //! Passes over real logs on a simulated disk, with partitions whose marks a test sets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ struct Known {
     marks: BTreeMap<PartitionId, (LogId, u64)>,
     queues: BTreeSet<LogId>,
     asked: usize,
+    /// The released gaps of partition 1.
+    gaps: Vec<Range<Offset>>,
 }
 
 #[derive(Clone, Default)]
@@ -39,6 +42,15 @@ impl Partitions for Fake {
 
     fn in_use(&self, logs: &BTreeSet<LogId>) -> BTreeSet<LogId> {
         logs.intersection(&self.0.lock().queues).copied().collect()
+    }
+
+    fn released(&self, _ids: &[PartitionId]) -> Vec<(PartitionId, Offset)> {
+        self.0.lock().gaps.last().map(|gap| (PartitionId(1), gap.end)).into_iter().collect()
+    }
+
+    fn gaps(&self, _id: PartitionId, offsets: Range<Offset>, max: usize) -> Vec<Range<Offset>> {
+        let cut = |gap: &Range<Offset>| gap.start.max(offsets.start)..gap.end.min(offsets.end);
+        self.0.lock().gaps.iter().map(cut).filter(|gap| !gap.is_empty()).take(max).collect()
     }
 }
 
@@ -157,6 +169,18 @@ fn messages_below_a_mark_leave_an_own_log() {
     assert!(files >= 2, "{files}");
     let left = rig.offsets(10_000, 1);
     assert!(left[0] > 4 && left[0] <= 10 && *left.last().unwrap() == 19, "{left:?}");
+}
+
+#[test]
+fn new_gaps_are_reclaimed_at_once_although_the_sample_shows_none_of_them() {
+    let mut rig = Rig::new(Shards::None, 4000);
+    for _ in 0..15 {
+        rig.push(10_000, 1, 200);
+    }
+    rig.fake.0.lock().gaps.push(Offset(0)..Offset(1));
+    assert_eq!(rig.settle(), (0, 0, 0), "too little to free");
+    rig.fake.0.lock().gaps.push(Offset(2)..Offset(9));
+    assert_eq!(rig.settle(), (0, 1, 0));
 }
 
 #[test]

@@ -244,7 +244,8 @@ fn overwrite(keys: u64, times: u64, is_random: bool) {
     let is_done = || (queue(&mut rig, "q")["totals"]["total"] == expected.len()).then_some(());
     assert!(poll(limit, is_done).is_some(), "it is not compacted");
     let live = retained_bytes(&mut rig, "q");
-    wait_or("the space is not freed", || log_bytes(&dir.join("qlog")) <= 2 * live);
+    let is_freed = || (log_bytes(&dir.join("qlog")) <= 2 * live).then_some(());
+    assert!(poll(limit, is_freed).is_some(), "the space is not freed");
     println!("{live} live bytes, {} on disk", log_bytes(&dir.join("qlog")));
     assert_eq!(offsets(&mut rig, "q"), expected);
     stop(rig);
