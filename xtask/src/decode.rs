@@ -33,6 +33,8 @@ fn run(binary: &Path, python: &Python, setting: &str, value: &str) -> anyhow::Re
     // The smallest files, so that some are sealed.
     let options = NodeOptions::below(scratch.path(), binary)?
         .set("QUEEN_RAFT_SEGMENT_BYTES", "65536")
+        // The decoder needs every entry record, and reclaim removes those that a checkpoint covers.
+        .set("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000")
         .set(setting, value);
     let node = Node::start(&options)?;
     let expected = scratch.path().join("expected.json");

@@ -87,6 +87,9 @@ pub(crate) fn test(args: Args) -> anyhow::Result<()> {
     }
     let Tally { passed, failed } = schedule.sum();
     ensure!(passed + failed > 0, "no part has such a name");
+    for failure in schedule.failures() {
+        println!("{failure}");
+    }
     println!("finished in {}\n{passed} passed, {failed} failed", shell::seconds(started));
     ensure!(failed == 0, "the tests failed");
     Ok(())

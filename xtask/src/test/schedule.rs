@@ -8,6 +8,9 @@ use std::time::Instant;
 use super::Tally;
 use crate::shell;
 
+/// Lines of an error that the list of failures repeats.
+const ERROR_LINES: usize = 15;
+
 /// How a part uses the machine. Each lane runs its parts in the order in which they were added.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Lane {
@@ -27,6 +30,8 @@ pub(crate) struct Schedule {
     only: Option<String>,
     lanes: [Queue; 4],
     sum: Mutex<Tally>,
+    /// The names of the parts that failed, each with its error if it had one.
+    failures: Mutex<Vec<String>>,
 }
 
 /// A first-come, first-served semaphore.
@@ -57,7 +62,8 @@ impl Schedule {
     pub(crate) fn new(only: Option<String>) -> Self {
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
         let queue = |width| Queue { width, counts: Mutex::default(), finished: Condvar::new() };
-        Self { only, lanes: [2 * cpus, cpus, 1, 1].map(queue), sum: Mutex::default() }
+        let (sum, failures) = Default::default();
+        Self { only, lanes: [2 * cpus, cpus, 1, 1].map(queue), sum, failures }
     }
 
     /// Whether a part of this name runs.
@@ -85,6 +91,15 @@ impl Schedule {
         let (Tally { passed, failed }, took) = (tally, shell::seconds(started));
         println!("{reason}{name:<44} {passed:>5} ok {failed:>3} not ok {took:>9}");
         lock(&self.sum).add(tally);
+        if failed > 0 {
+            let error = shell::tail(&reason, ERROR_LINES);
+            lock(&self.failures).push(format!("failed: {name}\n{error}").trim_end().to_owned());
+        }
+    }
+
+    /// What failed, to be repeated at the end of a long output.
+    pub(crate) fn failures(&self) -> Vec<String> {
+        lock(&self.failures).clone()
     }
 
     pub(crate) fn sum(&self) -> Tally {
@@ -180,5 +195,8 @@ mod tests {
             parts.add(Lane::Busy, "other", || Ok(Tally::one(true)));
         });
         assert_eq!(schedule.sum(), Tally { passed: 0, failed: 2 });
+        assert!(
+            schedule.failures().contains(&"failed: wanted, error\nwanted, error: broken".into())
+        );
     }
 }
