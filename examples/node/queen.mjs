@@ -12,6 +12,7 @@ const token = process.env.QUEEN_TOKEN;
  * @property {string} consumerGroup
  * @property {number} deliveryAttempt
  * @property {any} data
+ * @property {Record<string, string>} [headers]
  */
 
 /**
@@ -33,7 +34,7 @@ export async function request(method, path, body) {
 
 /**
  * Pushes messages. Each item succeeds or fails on its own.
- * @param {{queue: string, partition?: string, transactionId: string, payload: unknown}[]} items
+ * @param {{queue: string, partition?: string, transactionId: string, payload: unknown, headers?: Record<string, string | undefined>}[]} items
  */
 export async function push(items) {
   for (const result of await request("POST", "push", { items })) {

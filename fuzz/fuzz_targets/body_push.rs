@@ -1,6 +1,8 @@
 //! Bytes as the JSON body of a push: what is accepted is what another reader finds, and reads the same again.
 #![no_main]
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use queen_fuzz::{Fields, Message, PER_BYTE, UNPACKED_MAX, accepted, bounded, text, with_payloads};
@@ -24,6 +26,11 @@ fuzz_target!(|bytes: &[u8]| {
         assert_eq!(filled("transactionId"), message.transaction_id);
         assert_eq!(item["payload"].get().as_bytes(), message.payload);
         assert_eq!(message.trace_id, None);
+        let headers = item
+            .get("headers")
+            .map(|raw| serde_json::from_str::<Option<BTreeMap<String, String>>>(raw.get()));
+        let headers = headers.and_then(|read| read.expect("accepted"));
+        assert_eq!(message.headers, headers.unwrap_or_default());
     }
     let items: Vec<_> = messages.iter().map(Message::json).collect();
     let again = with_payloads(&json!({ "items": items }));

@@ -3,10 +3,10 @@
 
 use libfuzzer_sys::fuzz_target;
 use queen_record::compress::decompress;
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 
 fuzz_target!(|bytes: &[u8]| {
-    let mut frames = Frames::new(bytes);
+    let mut frames = FrameReader::new(bytes);
     let mut again = Vec::new();
     while let Some(Ok(frame)) = frames.next() {
         frame.encode(&mut again).expect("it was read from as many bytes");

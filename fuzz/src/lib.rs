@@ -7,9 +7,9 @@ use std::alloc::System;
 use std::collections::BTreeMap;
 
 use cap::Cap;
-use queen_broker::api::{Ack, AckStatus, FramedGroup, PushItem};
+use queen_broker::api::{Ack, AckStatus, FramedGroup, NewMessage};
 use queen_http::fuzzing::Refused;
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::ids::Uuid;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -52,12 +52,13 @@ pub struct Message {
     pub transaction_id: Option<String>,
     pub payload: Vec<u8>,
     pub trace_id: Option<Uuid>,
+    pub headers: std::collections::BTreeMap<String, String>,
 }
 
 impl Message {
     /// Keeps messages that a reader lends, each with a payload that is JSON.
-    pub fn all(items: &[PushItem<'_>]) -> Vec<Self> {
-        let message = |item: &PushItem<'_>| {
+    pub fn all(items: &[NewMessage<'_>]) -> Vec<Self> {
+        let message = |item: &NewMessage<'_>| {
             assert!(is_json(item.payload), "a payload that is no JSON");
             assert!(item.producer_sub.is_none(), "a subject that the body chose");
             Self {
@@ -66,6 +67,11 @@ impl Message {
                 transaction_id: item.transaction_id.map(str::to_owned),
                 payload: item.payload.to_owned(),
                 trace_id: item.trace_id,
+                headers: item
+                    .headers
+                    .iter()
+                    .map(|(name, value)| (name.into(), value.into()))
+                    .collect(),
             }
         };
         items.iter().map(message).collect()
@@ -86,6 +92,7 @@ impl Message {
         json!({
             "type": "push", "queue": self.queue, "partition": self.partition,
             "transactionId": self.transaction_id, "traceId": trace, "payload": payload.get(),
+            "headers": self.headers,
         })
     }
 }
@@ -95,6 +102,7 @@ pub fn with_payloads(value: &Value) -> String {
     match value {
         Value::Object(fields) => {
             let field = |(name, value): (&String, &Value)| match (name.as_str(), value) {
+                ("headers", _) => format!("{}:{value}", json!(name)),
                 ("payload", Value::String(raw)) => format!("{}:{raw}", json!(name)),
                 _ => format!("{}:{}", json!(name), with_payloads(value)),
             };
@@ -162,7 +170,7 @@ pub fn put_groups(groups: &[FramedGroup], out: &mut Vec<u8>) {
     for group in groups {
         put_text(&group.queue, out);
         put_text(&group.partition, out);
-        put_u32(Frames::new(&group.frames).count(), out);
+        put_u32(FrameReader::new(&group.frames).count(), out);
         put_u32(group.packed.len(), out);
         out.extend_from_slice(&group.packed);
     }
@@ -172,9 +180,9 @@ pub fn put_groups(groups: &[FramedGroup], out: &mut Vec<u8>) {
 pub fn check_group(group: &FramedGroup) {
     let unpacked = zstd::bulk::decompress(&group.packed, UNPACKED_MAX).expect("it was unpacked");
     assert_eq!(unpacked, group.frames);
-    for frame in Frames::new(&group.frames) {
+    for frame in FrameReader::new(&group.frames) {
         let frame = frame.expect("it was read");
-        assert_eq!(frame.flags, 0);
+        assert_eq!(frame.flags() & !queen_record::frame::FLAG_HEADERS, 0);
         assert!(!frame.transaction_id.is_empty());
         assert!(is_json(frame.data));
     }

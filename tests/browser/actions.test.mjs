@@ -180,6 +180,18 @@ test("a timer is taken back", async () => {
   assert.equal((await api("GET", "api/v1/timers/late/soon")).found, false);
 });
 
+test("a recurring timer shows its schedule", async () => {
+  const schedule = { cron: "0 9 1 1 *", timezone: "Europe/Rome" };
+  await api("POST", "api/v1/timers", [{ op: "schedule", queue: "yearly", timerKey: "yearly", payload: {}, ...schedule }]);
+  await dash.go("timers", "yearly");
+  const timers = page.getByRole("table", { name: "Timers" });
+  await timers.getByText("0 9 1 1 * (Europe/Rome)").waitFor();
+  await timers.getByRole("button", { name: "Delete" }).click();
+  await dialog().getByText("It will push no more messages to yearly.").waitFor();
+  await dialog().getByRole("button", { name: "Delete timer" }).click();
+  await page.getByText("Deleted timer yearly.").waitFor();
+});
+
 test("a queue is deleted only under its name", async () => {
   await dash.go("queues", "second");
   await page.locator(".head").getByRole("button", { name: "Delete" }).click();

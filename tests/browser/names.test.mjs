@@ -99,4 +99,21 @@ for (const name of NAMES) {
   });
 }
 
+test("headers are shown as text, and a copy of the message keeps them", async () => {
+  const headers = { markup: NAMES[0], script: NAMES[1] };
+  await push([{ queue: "with-headers", payload: 1, headers }]);
+  const { messages } = await pop("with-headers", "g");
+  await ack("g", messages[0], "dlq", "failed");
+  for (const place of [["dead-letters", "with-headers"], ["messages", "with-headers", "Default"]]) {
+    await page.keyboard.press("Escape");
+    await dash.go(...place);
+    await page.getByRole("table").last().locator("button.link").first().click();
+    await shows(`Headers markup ${NAMES[0]} script ${NAMES[1]}`);
+  }
+  await page.getByRole("button", { name: "Push a copy" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Push", exact: true }).click();
+  await shows("Stored in Default at offset 1");
+  assert.deepEqual((await pop("with-headers", "g")).messages[0].headers, headers);
+});
+
 test("no script ran and nothing left the node", () => assert.deepEqual(dash.trouble, []));

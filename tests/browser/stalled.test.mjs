@@ -102,3 +102,14 @@ test("limits are set, explained and removed on the page of their queue", async (
   await page.getByText("<i>b: weight 3").waitFor({ state: "detached" });
   assert.deepEqual(await api("GET", "api/v1/limits/calls"), {});
 });
+
+test("a group's filter is shown as text and can be changed", async () => {
+  await push([{ queue: "events", partition: "p", payload: 1 }]);
+  await api("POST", "api/v1/consumer-groups/picky/subscription", { queue: "events", where: "data.kind = '<i>a'" });
+  await dash.go("queues", "events");
+  await page.getByText("where data.kind = '<i>a'").waitFor();
+  await press("Edit filter");
+  await dialog().getByLabel("Conditions").fill("data>1");
+  await press("Save", dialog());
+  await page.getByText("where data > 1").waitFor();
+});

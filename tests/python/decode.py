@@ -119,18 +119,28 @@ class Record:
         for number in range(self.count):
             frame = Reader(reader.take(reader.u32()))
             flags = frame.u8()
-            need(flags & ~7 == 0, f"frame flags {flags} at {self.at}")
+            need(flags & ~15 == 0, f"frame flags {flags} at {self.at}")
             message_id = frame.take(16)
             need(message_id[6] >> 4 == 7, f"message id of no version 7 at {self.at}")
             trace = frame.take(16) if flags & 1 else None
             transaction = frame.take(frame.u16())
             subject = frame.take(frame.u16()) if flags & 2 else None
+            if flags & 8:
+                check_headers(Reader(frame.take(frame.u16())))
             data = frame.take(len(frame.data) - frame.at)
             digest = self.hashes[16 * number : 16 * number + 16]
             need(xxhash.xxh3_128_digest(transaction) == digest, f"hash {number} at {self.at}")
             messages.append((transaction.decode("utf-8"), data, message_id, trace, subject))
         reader.end(f"frames at {self.at}")
         return messages, len(raw)
+
+
+def check_headers(block):
+    """A header block has at least one header, with ascending names and UTF-8 values."""
+    headers = [(block.take(block.u8()), block.take(block.u16()).decode("utf-8")) for _ in range(block.u16())]
+    names = [name for name, _ in headers]
+    need(names and names == sorted(set(names)), f"header names {names}")
+    block.end("a header block")
 
 
 def read_file(path):

@@ -15,8 +15,17 @@ use crate::test::Tally;
 const LIMIT: Duration = Duration::from_mins(1);
 /// The module that the Node.js programs import.
 const LIBRARY: &str = "queen.mjs";
-const GUIDES: &[&str] =
-    &["workers", "retries", "transactions", "kv-locks-timers", "limits", "autoscaling"];
+const GUIDES: &[&str] = &[
+    "workers",
+    "retries",
+    "transactions",
+    "kv-locks-timers",
+    "limits",
+    "autoscaling",
+    "filters",
+    "headers",
+    "recurring-timers",
+];
 
 const RETRIES: &str = "payment-1: attempt 1\npayment-1: attempt 2\npayment-1: attempt 3\npayment-2: attempt 1\n\
                        dead letter payment-1: card declined\n";
@@ -27,7 +36,14 @@ fn expected(file: &str) -> Option<String> {
         ("worker", _) => "customer-42: order 1\ncustomer-42: order 2\ncustomer-42: order 3\n",
         ("retries", "py") => RETRIES,
         ("retries", _) => return Some(format!("{RETRIES}replayed: expired card\n")),
+        ("filters", _) => "pending: 2\npayment-1: 120\npayment-3: 300\n",
         ("limits", _) => "acme: 429\nglobex: 200\nacme: 200\nacme: 200\nworkers needed: 0\n",
+        ("schedule", _) => {
+            "start 1: scheduled\nstart 2: rescheduled\nsales report 1\nsales report 2\nsales report 3\ncancelled\n"
+        }
+        ("headers", _) => {
+            "event-1: payment\nevent-2: refund\nrefund of order 2, trace 0af7651916cd43dd8448eb211c80319c\n"
+        }
         ("pipeline", _) => {
             "repeated transaction: rolled back\ninvoice-order-1: 10\ninvoice-order-2: 20\ninvoice-order-3: 30\nrevenue: 60\n"
         }

@@ -5,16 +5,93 @@
 use std::time::Duration;
 
 use queen_api::{
-    AckAnswer, AckItem, Acks, Api, Configured, Extended, LeaseExtension, LetterRef, Limited,
-    MessageDetail, MessagePage, MessageQuery, PartitionRef, PopAnswer, PopRequest, QueueChange,
-    QueueDetail, Replay, ReplayRequest, ReplayTo, Transaction, TransactionAnswer, compat,
+    AckAnswer, AckItem, Acks, Api, Configured, CycleAnswer, DeadLetterPage, DeadLetterQuery,
+    Extended, FetchRequest, Fetched, LeaseExtension, LetterRef, Limited, MessageDetail,
+    MessagePage, MessageQuery, PartitionRef, PopAnswer, PopRequest, PushAnswer, PushBatch,
+    QueryCycle, QueueChange, QueueDetail, Replay, ReplayRequest, ReplayTo, RequestId, SearchPage,
+    SearchQuery, Transaction, TransactionAnswer, compat,
 };
+use queen_api::{TimerOp, TimerPage, TimerQuery, TimerResult, TimerRow};
 use queen_model::{OptionsPatch, RetryPatch};
 use queen_record::ids::Tenant;
 
 use crate::{Error, Scoped};
 
 impl<A: Api> Scoped<'_, A> {
+    /// The earlier form of [`Scoped::produce`].
+    #[deprecated(note = "use `produce`")]
+    pub async fn push(
+        self,
+        tenant: Tenant,
+        batch: PushBatch<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Vec<PushAnswer>, Error> {
+        self.produce(tenant, compat::pushes(batch, &mut Vec::new()), request, deadline).await
+    }
+
+    /// The earlier form of [`Scoped::commit_cycle`].
+    #[deprecated(note = "use `commit_cycle`")]
+    pub async fn cycle(
+        self,
+        tenant: Tenant,
+        cycle: QueryCycle,
+        pushes: PushBatch<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<CycleAnswer, Error> {
+        self.commit_cycle(tenant, cycle, compat::pushes(pushes, &mut Vec::new()), request, deadline)
+            .await
+    }
+
+    /// The earlier form of [`Scoped::fetch_messages`].
+    #[deprecated(note = "use `fetch_messages`")]
+    pub async fn fetch(self, request: FetchRequest) -> Result<Vec<Fetched>, Error> {
+        self.fetch_messages(request).await.map(compat::each)
+    }
+
+    /// The earlier form of [`Scoped::search_messages`].
+    #[deprecated(note = "use `search_messages`")]
+    pub async fn search(self, query: SearchQuery) -> Result<Option<SearchPage>, Error> {
+        Ok(self.search_messages(query).await?.map(Into::into))
+    }
+
+    /// The earlier form of [`Scoped::list_dead_letters`].
+    #[deprecated(note = "use `list_dead_letters`")]
+    pub async fn dead_letters(self, query: DeadLetterQuery) -> Result<DeadLetterPage, Error> {
+        self.list_dead_letters(query).await.map(Into::into)
+    }
+
+    /// The earlier form of [`Scoped::change_timers`].
+    #[deprecated(note = "use `change_timers`")]
+    pub async fn timers(
+        self,
+        tenant: Tenant,
+        ops: Vec<TimerOp>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Vec<TimerResult>, Error> {
+        self.change_timers(tenant, ops.into_iter().map(Into::into).collect(), request, deadline)
+            .await
+    }
+
+    /// The earlier form of [`Scoped::describe_timer`].
+    #[deprecated(note = "use `describe_timer`")]
+    pub async fn timer(
+        self,
+        tenant: Tenant,
+        queue: String,
+        key: String,
+    ) -> Result<Option<TimerRow>, Error> {
+        Ok(self.describe_timer(tenant, queue, key).await?.map(|timer| timer.row))
+    }
+
+    /// The earlier form of [`Scoped::list_timers`].
+    #[deprecated(note = "use `list_timers`")]
+    pub async fn timer_page(self, query: TimerQuery) -> Result<TimerPage, Error> {
+        Ok(self.list_timers(query).await?.into())
+    }
+
     /// The earlier form of [`Scoped::list_messages`].
     #[deprecated(note = "use `list_messages`")]
     pub async fn messages_limited(
@@ -23,7 +100,7 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<Limited<MessagePage>, Error> {
         let status = query.status.map(Into::into);
         let Limited { value, truncated } = self.list_messages(query, status).await?;
-        Ok(Limited { value: value.page, truncated })
+        Ok(Limited { value: value.page.into(), truncated })
     }
 
     /// The earlier form of [`Scoped::message_report`].
@@ -34,13 +111,13 @@ impl<A: Api> Scoped<'_, A> {
         partition: PartitionRef,
         transaction_id: String,
     ) -> Result<Option<MessageDetail>, Error> {
-        Ok(self.message_report(tenant, partition, transaction_id).await?.map(|it| it.detail))
+        Ok(self.message_report(tenant, partition, transaction_id).await?.map(|it| it.detail.into()))
     }
 
     /// The earlier form of [`Scoped::consume`].
     #[deprecated(note = "use `consume`")]
     pub async fn pop(self, request: PopRequest) -> Result<PopAnswer, Error> {
-        self.consume(request.into()).await
+        self.consume(request.into()).await.map(Into::into)
     }
 
     /// The earlier form of [`Scoped::acknowledge`].
@@ -63,7 +140,8 @@ impl<A: Api> Scoped<'_, A> {
         delays: Vec<Option<u32>>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, Error> {
-        self.commit(compat::transaction(transaction, delays), deadline).await
+        let mut items = Vec::new();
+        self.commit(compat::transaction(transaction, delays, &mut items), deadline).await
     }
 
     /// The earlier form of [`Scoped::extend_lease`].

@@ -6,6 +6,7 @@
 
 mod control;
 mod ephemeral;
+mod filters;
 pub(crate) mod kafka;
 mod limits;
 mod listings;

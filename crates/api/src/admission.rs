@@ -1,9 +1,11 @@
 //! Room for writes: bytes that are admitted and not answered, taken before a body is read.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use metrics::{Counter, Gauge};
+use queen_record::ids::Tenant;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::CallError;
@@ -11,12 +13,17 @@ use crate::CallError;
 /// The count goes in units, so that a semaphore can hold any setting.
 const UNIT_BYTES: usize = 64;
 
+/// Writes that wait in the order of their arrival. Only the first one waits for room.
+type Line = tokio::sync::Mutex<()>;
+
 /// The room that a node has for writes.
 pub struct Admissions {
     room: Option<Arc<Semaphore>>,
     units_max: usize,
     hold: Duration,
     series: AdmissionSeries,
+    /// By tenant and order of magnitude. A write's queue is unknown until its body is read.
+    lines: Mutex<BTreeMap<(Tenant, u32), Weak<Line>>>,
 }
 
 /// What is told of it.
@@ -78,14 +85,15 @@ impl Admissions {
     pub fn new(bytes_max: usize, hold: Duration, series: AdmissionSeries) -> Self {
         let units_max = (bytes_max / UNIT_BYTES).min(Semaphore::MAX_PERMITS);
         let room = (units_max > 0).then(|| Arc::new(Semaphore::new(units_max)));
-        Self { room, units_max, hold, series }
+        Self { room, units_max, hold, series, lines: Mutex::default() }
     }
 
-    /// Takes room, first come, first served. A write larger than all of it takes all: it is admitted alone.
+    /// Takes room. Waiting tenants take turns, and so do a tenant's small and large writes. A write larger than all of the room is
+    /// admitted alone.
     ///
     /// # Errors
     /// [`CallError::Overloaded`] if no room became free in time.
-    pub async fn take(&self, bytes: usize) -> Result<Admission, CallError> {
+    pub async fn take_for(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
         let Some(room) = &self.room else { return Ok(Admission::unlimited()) };
         let units = bytes.div_ceil(UNIT_BYTES).clamp(1, self.units_max);
         let units = u32::try_from(units).unwrap_or(u32::MAX);
@@ -93,7 +101,12 @@ impl Admissions {
             permit
         } else {
             let _waits = Waiting::new(&self.series.waiting);
-            let waiting = tokio::time::timeout(self.hold, room.clone().acquire_many_owned(units));
+            let line = self.line(tenant, units);
+            let turn = Box::pin(async {
+                let _first = line.lock().await;
+                room.clone().acquire_many_owned(units).await
+            });
+            let waiting = tokio::time::timeout(self.hold, turn);
             let Ok(Ok(permit)) = waiting.await else {
                 self.series.refused.increment(1);
                 return Err(CallError::Overloaded { retry_after_s: 1 });
@@ -103,6 +116,17 @@ impl Admissions {
         let admitted = self.series.admitted.clone();
         admitted.increment(bytes_of(&permit));
         Ok(Admission(Some(Taken { permit, admitted })))
+    }
+
+    fn line(&self, tenant: Tenant, units: u32) -> Arc<Line> {
+        let key = (tenant, units.ilog(16));
+        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        lines.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            lines.retain(|_, line| line.strong_count() > 0);
+            let line = Arc::default();
+            lines.insert(key, Arc::downgrade(&line));
+            line
+        })
     }
 }
 
@@ -130,27 +154,56 @@ mod tests {
     #[tokio::test]
     async fn what_does_not_fit_is_refused_and_what_is_given_back_fits_again() {
         let room = room(1000);
-        let first = room.take(600).await.unwrap();
-        assert_eq!(room.take(600).await.unwrap_err(), CallError::Overloaded { retry_after_s: 1 });
-        let small = room.take(100).await.unwrap();
+        let first = room.take_for(Tenant::DEFAULT, 600).await.unwrap();
+        assert_eq!(
+            room.take_for(Tenant::DEFAULT, 600).await.unwrap_err(),
+            CallError::Overloaded { retry_after_s: 1 }
+        );
+        let small = room.take_for(Tenant::DEFAULT, 100).await.unwrap();
         drop((first, small));
-        room.take(600).await.unwrap();
+        room.take_for(Tenant::DEFAULT, 600).await.unwrap();
     }
 
     #[tokio::test]
     async fn a_write_larger_than_all_is_admitted_alone() {
         let room = room(1000);
-        let large = room.take(1 << 30).await.unwrap();
-        assert!(room.take(1).await.is_err());
+        let large = room.take_for(Tenant::DEFAULT, 1 << 30).await.unwrap();
+        assert!(room.take_for(Tenant::DEFAULT, 1).await.is_err());
         drop(large);
-        let small = room.take(1).await.unwrap();
-        assert!(room.take(1 << 30).await.is_err());
+        let small = room.take_for(Tenant::DEFAULT, 1).await.unwrap();
+        assert!(room.take_for(Tenant::DEFAULT, 1 << 30).await.is_err());
         drop(small);
+    }
+
+    #[tokio::test]
+    async fn another_tenant_or_a_small_write_waits_for_one_write_of_a_long_line() {
+        let other = Tenant(queen_record::ids::Uuid([7; 16]));
+        for quiet in [(other, 6400), (Tenant::DEFAULT, 64)] {
+            let room = Arc::new(Admissions { hold: Duration::from_mins(10), ..room(6400) });
+            let all = room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+            let (order, mut writes) = (Arc::new(Mutex::new(Vec::new())), Vec::new());
+            for write in [(Tenant::DEFAULT, 6400); 9].into_iter().chain([quiet]) {
+                let (room, order) = (room.clone(), order.clone());
+                writes.push(tokio::spawn(async move {
+                    let _admitted = room.take_for(write.0, write.1).await.unwrap();
+                    order.lock().unwrap().push(write);
+                }));
+                tokio::task::yield_now().await;
+            }
+            drop(all);
+            for write in writes {
+                write.await.unwrap();
+            }
+            assert_eq!(order.lock().unwrap()[1], quiet);
+        }
     }
 
     #[tokio::test]
     async fn without_a_limit_everything_is_admitted() {
         let room = room(0);
-        let _all = (room.take(usize::MAX).await.unwrap(), room.take(usize::MAX).await.unwrap());
+        let _all = (
+            room.take_for(Tenant::DEFAULT, usize::MAX).await.unwrap(),
+            room.take_for(Tenant::DEFAULT, usize::MAX).await.unwrap(),
+        );
     }
 }

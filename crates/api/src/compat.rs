@@ -2,12 +2,17 @@
 #![expect(deprecated, reason = "this module implements the deprecated items")]
 
 pub(crate) mod fallback;
+mod messages;
 mod methods;
 
 use queen_record::ids::{PartitionId, Tenant};
 
 use crate::{
-    Ack, AckStatus, CommitRequest, GroupAck, KvOp, PositionSet, PushBatch, RequestId, TimerOp,
+    Ack, AckStatus, CommitRequest, GroupAck, KvOp, NewMessage, PositionSet, RequestId, TimerOp,
+};
+pub use messages::{
+    Claim, DeadLetter, DeadLetterPage, Fetched, Message, MessageDetail, MessagePage, MessageRow,
+    PopAnswer, PushBatch, PushItem, SearchMatch, SearchPage, each, pushes,
 };
 pub(crate) use methods::{superseded_reads, superseded_writes};
 
@@ -87,14 +92,19 @@ pub fn group_acks(items: Vec<TransactionAck>, delays: Vec<Option<u32>>) -> Vec<G
         .collect()
 }
 
-/// Joins a transaction with the delays of its acknowledgments.
-pub fn transaction(transaction: Transaction<'_>, delays: Vec<Option<u32>>) -> CommitRequest<'_> {
+/// Joins a transaction with the delays of its acknowledgments. Its messages are kept in `items`.
+pub fn transaction<'a, 'b>(
+    transaction: Transaction<'a>,
+    delays: Vec<Option<u32>>,
+    items: &'b mut Vec<NewMessage<'a>>,
+) -> CommitRequest<'b> {
     let Transaction { tenant, acks, pushes, positions, kv, timers, request } = transaction;
     let acks = group_acks(acks, delays);
+    let timers = timers.into_iter().map(Into::into).collect();
     CommitRequest {
         tenant,
         acks,
-        pushes,
+        pushes: messages::pushes(pushes, items),
         positions,
         kv,
         timers,
@@ -102,5 +112,16 @@ pub fn transaction(transaction: Transaction<'_>, delays: Vec<Option<u32>>) -> Co
         idempotency_key: None,
         step: None,
         positions_may_pass_end: false,
+    }
+}
+
+impl crate::admission::Admissions {
+    /// Takes room for the default tenant.
+    ///
+    /// # Errors
+    /// [`crate::CallError::Overloaded`] if no room became free in time.
+    #[deprecated(note = "use `take_for`")]
+    pub async fn take(&self, bytes: usize) -> Result<crate::Admission, crate::CallError> {
+        self.take_for(Tenant::DEFAULT, bytes).await
     }
 }

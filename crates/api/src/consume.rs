@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use queen_record::headers::Headers;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
 use crate::{PartitionFilter, RequestId};
@@ -86,11 +87,13 @@ pub struct ConsumeRequest {
     pub is_default_start: bool,
     /// Describes the consumer to operators while it holds the lease.
     pub holder: Option<Arc<str>>,
+    /// `where`: the filter that the group must have. It is stored if the group is new.
+    pub group_filter: Option<crate::WantedFilter>,
 }
 
 impl From<PopRequest> for ConsumeRequest {
     fn from(pop: PopRequest) -> Self {
-        Self { pop, filter: None, is_default_start: false, holder: None }
+        Self { pop, filter: None, is_default_start: false, holder: None, group_filter: None }
     }
 }
 
@@ -101,9 +104,10 @@ pub const BATCH_DEFAULT: u32 = 200;
 /// Partitions of a pop that names no number.
 pub const PARTITIONS_DEFAULT: u32 = 1;
 
-/// One delivered message; every field is a slice of one buffer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
+/// One delivered message; its texts and its payload are slices of one buffer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredMessage {
     /// Place in the partition.
     pub offset: Offset,
     /// Message id.
@@ -114,6 +118,8 @@ pub struct Message {
     pub trace_id: Option<Uuid>,
     /// UTF-8; the subject of the producer's token.
     pub producer_sub: Option<Bytes>,
+    /// The headers.
+    pub headers: Headers,
     /// The JSON value's bytes as they were pushed.
     pub data: Bytes,
     /// When it was appended.
@@ -121,8 +127,9 @@ pub struct Message {
 }
 
 /// The messages that one pop took from one partition, contiguous and in offset order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClaimedMessages {
     /// The partition's number.
     pub partition_id: PartitionId,
     /// The partition's name.
@@ -130,7 +137,7 @@ pub struct Claim {
     /// The delivery attempt of the first message, from 1.
     pub attempt: u32,
     /// At least one.
-    pub messages: Vec<Message>,
+    pub messages: Vec<StoredMessage>,
 }
 
 /// The stored records that hold what one pop took from one partition.
@@ -140,7 +147,7 @@ pub struct FramedClaim {
     pub partition_id: PartitionId,
     /// The partition's name.
     pub partition: Arc<str>,
-    /// As in [`Claim`].
+    /// As in [`ClaimedMessages`].
     pub attempt: u32,
     /// Offset of the first message taken.
     pub first: Offset,
@@ -167,17 +174,22 @@ pub struct FramedRecord {
 
 /// What a pop took; no claim means nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PopAnswer {
+#[non_exhaustive]
+pub struct Consumed {
     /// `None` with commit at delivery, or when nothing was taken.
     pub lease: Option<Uuid>,
     /// One per partition.
-    pub claims: Vec<Claim>,
+    pub claims: Vec<ClaimedMessages>,
     /// The same as stored records, instead of `claims`, when the request takes them.
     pub records: Vec<FramedClaim>,
     /// Whether the group's policy is to deliver only the newest message.
     pub conflates: bool,
     /// What the autopilot chose, when it was asked to.
     pub chosen: Option<Chosen>,
+    /// Whether the pop names a queue on which its group has a filter.
+    pub is_filtered: bool,
+    /// Whether it took nothing while messages awaited evaluation for that filter.
+    pub is_scanning: bool,
 }
 
 /// The sizes of a pop as the broker chose them.

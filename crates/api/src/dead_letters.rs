@@ -1,6 +1,7 @@
 //! Dead letters as they are listed.
 
 use bytes::Bytes;
+use queen_record::headers::Headers;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
 /// Which dead letters to list.
@@ -25,8 +26,9 @@ pub struct DeadLetterQuery {
 }
 
 /// One dead letter.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeadLetter {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListedLetter {
     /// Its own id.
     pub id: Uuid,
     /// Queue name.
@@ -43,6 +45,8 @@ pub struct DeadLetter {
     pub message_id: Option<Uuid>,
     /// The message's transactionId.
     pub transaction_id: String,
+    /// The message's headers.
+    pub headers: Headers,
     /// Snapshot of the payload.
     pub payload: Bytes,
     /// Reason.
@@ -57,9 +61,10 @@ pub struct DeadLetter {
 
 /// A page of dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DeadLetterPage {
+#[non_exhaustive]
+pub struct ListedLetters {
     /// Newest failure first.
-    pub rows: Vec<DeadLetter>,
+    pub rows: Vec<ListedLetter>,
     /// Matching rows in all.
     pub total: usize,
 }

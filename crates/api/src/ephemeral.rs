@@ -1,10 +1,12 @@
 //! Queues whose messages are in memory only, on the node that leads: what a stop, a crash or another leader makes of them is
 //! always the same, empty queues.
 
+use std::borrow::Cow;
 use std::future::Future;
 use std::time::Duration;
 
 use queen_model::EphemeralOptions;
+use queen_record::headers::HeaderBlock;
 use queen_record::ids::Tenant;
 
 use super::CallError;
@@ -33,8 +35,30 @@ pub struct EphemeralPush<'a> {
     pub queue: &'a str,
     /// Partition name.
     pub partition: &'a str,
-    /// JSON values, kept as they are.
+    /// JSON values or results of [`join_headers`], kept as they are.
     pub payloads: &'a [&'a [u8]],
+}
+
+/// Encloses the JSON value of a payload that has headers. Valid JSON never contains this byte.
+const HEADERS_MARK: u8 = 0;
+
+/// The payload of a message with headers: the mark, the JSON value, the mark again, and the header block. The engine does not read
+/// payloads, so headers count against its limits like any other bytes.
+pub fn join_headers<'a>(json: &'a [u8], headers: HeaderBlock<'_>) -> Cow<'a, [u8]> {
+    if headers.is_empty() {
+        return json.into();
+    }
+    [&[HEADERS_MARK], json, &[HEADERS_MARK], headers.as_bytes()].concat().into()
+}
+
+/// The JSON value and the headers in a delivered payload.
+pub fn split_headers(payload: &[u8]) -> (&[u8], HeaderBlock<'_>) {
+    let split = || {
+        let mut parts =
+            payload.strip_prefix(&[HEADERS_MARK])?.splitn(2, |byte| *byte == HEADERS_MARK);
+        Some((parts.next()?, HeaderBlock::parse(parts.next()?).ok()?))
+    };
+    split().unwrap_or((payload, HeaderBlock::default()))
 }
 
 /// What a consumer says about messages that it popped.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use queen_record::ids::{Micros, Tenant, Uuid};
 
-use super::Message;
+use super::StoredMessage;
 
 /// Entries of one call at most.
 pub const FETCH_ENTRIES_MAX: usize = 1024;
@@ -65,9 +65,10 @@ pub struct Bounds {
 
 /// What was read of one entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fetched {
+#[non_exhaustive]
+pub struct FetchedMessages {
     /// Consecutive, from the asked offset on.
-    pub messages: Vec<Message>,
+    pub messages: Vec<StoredMessage>,
     /// Bounds.
     pub bounds: Bounds,
     /// Why there are none.

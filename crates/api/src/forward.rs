@@ -9,6 +9,48 @@
 macro_rules! forward_superseded {
     (Api) => {
         #[allow(deprecated, reason = "a superseded method")]
+        async fn push(
+            &self,
+            tenant: Tenant,
+            batch: $crate::PushBatch<'_>,
+            request: $crate::RequestId,
+            deadline: Duration,
+        ) -> Result<Vec<$crate::PushAnswer>, CallError> {
+            let mut items = Vec::new();
+            self.produce(tenant, $crate::compat::pushes(batch, &mut items), request, deadline).await
+        }
+
+        #[allow(deprecated, reason = "a superseded method")]
+        async fn cycle(
+            &self,
+            tenant: Tenant,
+            cycle: $crate::QueryCycle,
+            pushes: $crate::PushBatch<'_>,
+            request: $crate::RequestId,
+            deadline: Duration,
+        ) -> Result<$crate::CycleAnswer, CallError> {
+            let mut items = Vec::new();
+            let pushes = $crate::compat::pushes(pushes, &mut items);
+            self.commit_cycle(tenant, cycle, pushes, request, deadline).await
+        }
+
+        async fn timers(
+            &self,
+            tenant: Tenant,
+            ops: Vec<$crate::TimerOp>,
+            request: $crate::RequestId,
+            deadline: Duration,
+        ) -> Result<Vec<$crate::TimerResult>, CallError> {
+            let changes = ops.into_iter().map(Into::into).collect();
+            self.change_timers(tenant, changes, request, deadline).await
+        }
+
+        #[allow(deprecated, reason = "a superseded method")]
+        async fn admit(&self, bytes: usize) -> Result<$crate::Admission, CallError> {
+            self.admit_for(Tenant::DEFAULT, bytes).await
+        }
+
+        #[allow(deprecated, reason = "a superseded method")]
         async fn transaction(
             &self,
             transaction: $crate::Transaction<'_>,
@@ -24,12 +66,14 @@ macro_rules! forward_superseded {
             delays: Vec<Option<u32>>,
             deadline: Duration,
         ) -> Result<$crate::TransactionAnswer, CallError> {
-            self.commit($crate::compat::transaction(transaction, delays), deadline).await
+            let mut items = Vec::new();
+            self.commit($crate::compat::transaction(transaction, delays, &mut items), deadline)
+                .await
         }
 
         #[allow(deprecated, reason = "a superseded method")]
         async fn pop(&self, request: $crate::PopRequest) -> Result<$crate::PopAnswer, CallError> {
-            self.consume(request.into()).await
+            self.consume(request.into()).await.map(Into::into)
         }
 
         #[allow(deprecated, reason = "a superseded method")]
@@ -40,7 +84,7 @@ macro_rules! forward_superseded {
         ) -> Result<$crate::PopAnswer, CallError> {
             let mut request = $crate::ConsumeRequest::from(request);
             request.filter = Some(filter);
-            self.consume(request).await
+            self.consume(request).await.map(Into::into)
         }
 
         #[allow(deprecated, reason = "a superseded method")]
@@ -144,6 +188,46 @@ macro_rules! forward_superseded {
     };
     (Reads) => {
         #[allow(deprecated, reason = "a superseded method")]
+        async fn fetch(
+            &self,
+            request: $crate::FetchRequest,
+        ) -> Result<Vec<$crate::Fetched>, CallError> {
+            self.fetch_messages(request).await.map($crate::compat::each)
+        }
+
+        #[allow(deprecated, reason = "a superseded method")]
+        async fn search(
+            &self,
+            query: $crate::SearchQuery,
+        ) -> Result<Option<$crate::SearchPage>, CallError> {
+            Ok(self.search_messages(query).await?.map(Into::into))
+        }
+
+        #[allow(deprecated, reason = "a superseded method")]
+        async fn dead_letters(
+            &self,
+            query: $crate::DeadLetterQuery,
+        ) -> Result<$crate::DeadLetterPage, CallError> {
+            self.list_dead_letters(query).await.map(Into::into)
+        }
+
+        async fn timer(
+            &self,
+            tenant: Tenant,
+            queue: String,
+            key: String,
+        ) -> Result<Option<$crate::TimerRow>, CallError> {
+            Ok(self.describe_timer(tenant, queue, key).await?.map(|timer| timer.row))
+        }
+
+        async fn timer_page(
+            &self,
+            query: $crate::TimerQuery,
+        ) -> Result<$crate::TimerPage, CallError> {
+            Ok(self.list_timers(query).await?.into())
+        }
+
+        #[allow(deprecated, reason = "a superseded method")]
         async fn queue(
             &self,
             tenant: Tenant,
@@ -168,7 +252,7 @@ macro_rules! forward_superseded {
         ) -> Result<$crate::Limited<$crate::MessagePage>, CallError> {
             let status = query.status.map(Into::into);
             let $crate::Limited { value, truncated } = self.list_messages(query, status).await?;
-            Ok($crate::Limited { value: value.page, truncated })
+            Ok($crate::Limited { value: value.page.into(), truncated })
         }
 
         #[allow(deprecated, reason = "a superseded method")]
@@ -178,7 +262,10 @@ macro_rules! forward_superseded {
             partition: $crate::PartitionRef,
             transaction_id: String,
         ) -> Result<Option<$crate::MessageDetail>, CallError> {
-            Ok(self.message_report(tenant, partition, transaction_id).await?.map(|it| it.detail))
+            Ok(self
+                .message_report(tenant, partition, transaction_id)
+                .await?
+                .map(|it| it.detail.into()))
         }
 
         #[allow(deprecated, reason = "a superseded method")]

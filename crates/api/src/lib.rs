@@ -7,6 +7,7 @@
 mod activity;
 pub mod admission;
 mod backup;
+mod build;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
 mod consume;
@@ -21,6 +22,7 @@ mod fetch;
 mod filter;
 mod flags;
 mod forward;
+mod group_filters;
 mod groups;
 mod health;
 mod kv;
@@ -53,27 +55,32 @@ pub use activity::{
 pub use admission::Admission;
 pub use backup::Backup;
 #[expect(deprecated, reason = "released paths")]
-pub use compat::{AckItem, Transaction, TransactionAck};
+pub use compat::{
+    AckItem, Claim, DeadLetter, DeadLetterPage, Fetched, Message, MessageDetail, MessagePage,
+    MessageRow, PopAnswer, PushBatch, PushItem, SearchMatch, SearchPage, Transaction,
+    TransactionAck,
+};
 pub use consume::{
-    Ack, AckAnswer, AckDone, AckStatus, Acks, BATCH_DEFAULT, BATCH_MAX, Chosen, Claim,
-    ConsumeRequest, Extended, FramedClaim, FramedRecord, LeaseExtension, Message,
-    PARTITIONS_DEFAULT, PopAnswer, PopRequest, PopTarget, Subscribe,
+    Ack, AckAnswer, AckDone, AckStatus, Acks, BATCH_DEFAULT, BATCH_MAX, Chosen, ClaimedMessages,
+    ConsumeRequest, Consumed, Extended, FramedClaim, FramedRecord, LeaseExtension,
+    PARTITIONS_DEFAULT, PopRequest, PopTarget, StoredMessage, Subscribe,
 };
 pub use control::{
     CursorName, CursorStatus, HeldGroup, LeaseRelease, Pause, PauseChange, PauseChanged, StopQuery,
     Unblock, Unblocked,
 };
-pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetter, DeadLetterPage, DeadLetterQuery};
+pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetterQuery, ListedLetter, ListedLetters};
 pub use delivery_limits::{Demand, GroupDemand, LimitScope, LimitsChanged, StoredLimits};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
 pub use error::CallError;
 pub use fetch::{
     Bounds, CHANGED_LIMIT_MAX, Changed, ChangedError, ChangedPage, ChangedPartition, ChangedQuery,
     FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
-    Fetched, OffsetFound, OffsetQuery,
+    FetchedMessages, OffsetFound, OffsetQuery,
 };
 pub use filter::{LetterOrigin, PartitionFilter};
 pub use flags::Switches;
+pub use group_filters::{FilterChange, FilterConflict, WantedFilter};
 pub use groups::{
     GroupDeleted, GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor, Position,
     SubscriptionView,
@@ -87,18 +94,19 @@ pub use letters::{
 pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
 pub use message_status::{DeliveryStatus, GroupReport, MessageList, MessageReport, SkipReason};
 pub use messages::{
-    ConsumeMode, DamagedMessages, MESSAGES_DEPTH_MAX, MessageDetail, MessageGroup, MessagePage,
-    MessageQuery, MessageRow, MessageStatus, PartitionRef,
+    ConsumeMode, DamagedMessages, DescribedMessage, MESSAGES_DEPTH_MAX, MessageEntries,
+    MessageEntry, MessageGroup, MessageQuery, MessageStatus, PartitionRef,
 };
 pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals};
 pub use open_transactions::{OpenTransactionQuery, OpenTransactionView, Readable, TransactionStep};
 pub use overview::{Label, LabelSummary, Overview, Spread};
-pub use push::{FramedGroup, PushAnswer, PushBatch, PushItem, PushStatus};
+pub use push::{FramedGroup, NewMessage, PushAnswer, PushStatus, Pushes};
 pub use queen_cluster_types::{
     ClusterRole, Compared, DemotionToken, Digested, FenceStatus, FollowerState, FollowerStatus,
     LinkChange, LinkDetail, LinkError, LinkStatus, OtherCluster, PeerStats, ReaderStatus, Refused,
     Skipped, Traffic, WriteHold,
 };
+pub use queen_filter::{Filter, InvalidFilter, Limits as FilterLimits};
 pub use queen_model::INTERNAL_TENANT;
 pub use queen_planner::consume::Throttle;
 pub use queen_planner::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
@@ -108,17 +116,17 @@ pub use queen_planner::kv::{
     READ_BYTES_MAX as KV_READ_BYTES_MAX,
 };
 pub use queen_planner::stream::{Registered, Registration, StateOp};
-pub use queen_planner::timer::{TimerAction, TimerOp, TimerResult};
+pub use queen_planner::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 pub use queen_state::QUEUE_MODE;
 pub use queues::{
     Configured, Counts, PartitionSummary, QueueChange, QueueDefinition, QueueDetail, QueueLiveness,
     QueueSummary, QueueTally, Stored,
 };
 pub use reads::Reads;
-pub use rendered::{MESSAGE_JSON_MAX, escaped_len};
+pub use rendered::{MESSAGE_JSON_MAX, escaped_len, headers_json_len};
 pub use request_id::RequestId;
 pub use retries::{StuckPartition, StuckPartitions};
-pub use search::{SearchCursor, SearchMatch, SearchPage, SearchQuery};
+pub use search::{SearchCursor, SearchHit, SearchHits, SearchQuery};
 pub use stream_state::{
     OVERDUE_AFTER_MS, QuerySummary, QuietClaim, QuietClaimed, QuietStatus, StatePartition,
     StatePartitions, StatePartitionsQuery, WindowEnd,
@@ -126,7 +134,7 @@ pub use stream_state::{
 pub use streams::{
     BatchSettle, CycleAnswer, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
 };
-pub use timers::{TimerPage, TimerQuery, TimerRow};
+pub use timers::{TimerDetail, TimerListing, TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
 pub use transaction::{
     CommitRequest, GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason,

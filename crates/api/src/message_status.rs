@@ -1,16 +1,16 @@
-//! Messages with their status for each group. These types extend [`MessageDetail`] and [`MessagePage`], which cannot grow.
+//! Messages with their status for each group.
 
 use queen_record::ids::Offset;
 pub use queen_state::{DeliveryStatus, SkipReason};
 
-use crate::{MessageDetail, MessageGroup, MessagePage, MessageStatus};
+use crate::{DescribedMessage, MessageEntries, MessageGroup, MessageStatus};
 
 /// One message with its status for each group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MessageReport {
     /// The newest message with the requested transactionId.
-    pub detail: MessageDetail,
+    pub detail: DescribedMessage,
     /// The status over all groups.
     pub status: DeliveryStatus,
     /// One for each of `detail.groups`.
@@ -19,7 +19,7 @@ pub struct MessageReport {
 
 impl MessageReport {
     /// The arguments are the fields of the same names.
-    pub fn new(detail: MessageDetail, status: DeliveryStatus, groups: Vec<GroupReport>) -> Self {
+    pub fn new(detail: DescribedMessage, status: DeliveryStatus, groups: Vec<GroupReport>) -> Self {
         Self { detail, status, groups }
     }
 }
@@ -50,7 +50,7 @@ impl GroupReport {
 #[non_exhaustive]
 pub struct MessageList {
     /// The messages.
-    pub page: MessagePage,
+    pub page: MessageEntries,
     /// For each row, the status over all groups, and the status for queue mode if that reads the partition.
     pub statuses: Vec<(DeliveryStatus, Option<DeliveryStatus>)>,
 }
@@ -78,8 +78,8 @@ impl From<DeliveryStatus> for MessageStatus {
     }
 }
 
-impl From<MessageDetail> for MessageReport {
-    fn from(detail: MessageDetail) -> Self {
+impl From<DescribedMessage> for MessageReport {
+    fn from(detail: DescribedMessage) -> Self {
         let report = |group: &MessageGroup| {
             let status = match group.lease_expires {
                 _ if group.consumed => DeliveryStatus::Completed,
@@ -93,8 +93,8 @@ impl From<MessageDetail> for MessageReport {
     }
 }
 
-impl From<MessagePage> for MessageList {
-    fn from(page: MessagePage) -> Self {
+impl From<MessageEntries> for MessageList {
+    fn from(page: MessageEntries) -> Self {
         let rows = page.rows.iter();
         let statuses =
             rows.map(|row| (row.status.into(), row.queue_status.map(Into::into))).collect();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use queen_model::QueueOptions;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, Tenant, TxHash, Uuid};
 
-use super::Message;
+use super::StoredMessage;
 
 /// How a partition is named in a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,9 +18,10 @@ pub enum PartitionRef {
 }
 
 /// What a message is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MessageStatus {
     /// Waiting.
+    #[default]
     Pending,
     /// Under a live lease.
     Processing,
@@ -45,9 +46,10 @@ pub struct MessageGroup {
 
 /// One message with everything around it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MessageDetail {
+#[non_exhaustive]
+pub struct DescribedMessage {
     /// The message.
-    pub message: Message,
+    pub message: StoredMessage,
     /// Whether its payload is stored encrypted.
     pub encrypted: bool,
     /// Partition UUID.
@@ -66,6 +68,26 @@ pub struct MessageDetail {
     pub retries: u32,
     /// One per cursor row of the partition.
     pub groups: Vec<MessageGroup>,
+}
+
+impl Default for DescribedMessage {
+    fn default() -> Self {
+        let (message, encrypted, partition_uuid, partition, queue) = Default::default();
+        let (status, error, retries, groups) = Default::default();
+        let options = QueueOptions::configured();
+        Self {
+            message,
+            encrypted,
+            partition_uuid,
+            partition,
+            queue,
+            options,
+            status,
+            error,
+            retries,
+            groups,
+        }
+    }
 }
 
 /// `offset + limit` of a page of messages at most: deeper pages would have to order everything before them.
@@ -97,10 +119,11 @@ pub struct MessageQuery {
 }
 
 /// One listed message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MessageRow {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MessageEntry {
     /// The message.
-    pub message: Message,
+    pub message: StoredMessage,
     /// Whether its payload is stored encrypted.
     pub encrypted: bool,
     /// Hash of its transactionId.
@@ -159,9 +182,10 @@ pub struct DamagedMessages {
 
 /// A page of messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MessagePage {
+#[non_exhaustive]
+pub struct MessageEntries {
     /// Newest first; fewer than asked for when their payloads are large.
-    pub rows: Vec<MessageRow>,
+    pub rows: Vec<MessageEntry>,
     /// What would stand among them and cannot be read.
     pub damaged: Vec<DamagedMessages>,
     /// How their queues are consumed.

@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 use queen_model::Refusal;
+use queen_record::frame::any_has_headers;
+use queen_record::headers::HeaderBlock;
 use queen_record::ids::{Offset, Uuid};
 
 /// One message of a push, borrowed from the request.
-#[derive(Clone, Copy, Debug)]
-pub struct PushItem<'a> {
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct NewMessage<'a> {
     /// Queue name, not empty.
     pub queue: &'a str,
     /// Partition name, already defaulted to `Default`.
@@ -19,6 +22,16 @@ pub struct PushItem<'a> {
     pub producer_sub: Option<&'a str>,
     /// Stored with the message; only transactions carry one.
     pub trace_id: Option<Uuid>,
+    /// The front end has checked them against its limits. They need cluster version 8.
+    pub headers: HeaderBlock<'a>,
+}
+
+impl NewMessage<'_> {
+    /// The bytes of its payload and its headers.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.payload.len() + self.headers.as_bytes().len()
+    }
 }
 
 /// Messages that the caller framed, for one partition.
@@ -28,7 +41,7 @@ pub struct FramedGroup {
     pub queue: String,
     /// Partition name.
     pub partition: String,
-    /// Frames without flags, one after the other, each checked: ids, texts, payloads that are JSON.
+    /// Frames with no flag but that of headers, one after the other, each checked: ids, texts, payloads that are JSON.
     pub frames: Bytes,
     /// The same as the caller compressed it: one zstd frame with its content size.
     pub packed: Bytes,
@@ -36,20 +49,29 @@ pub struct FramedGroup {
 
 /// What a push brings.
 #[derive(Clone, Copy, Debug)]
-pub enum PushBatch<'a> {
+pub enum Pushes<'a> {
     /// Messages that the broker frames.
-    Items(&'a [PushItem<'a>]),
+    Items(&'a [NewMessage<'a>]),
     /// Messages that the caller framed; the subject is stamped on each.
     Framed(&'a [FramedGroup], Option<&'a str>),
 }
 
-impl PushBatch<'_> {
+impl Pushes<'_> {
     /// Bytes of its messages, with something for each.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Items(items) => items.iter().map(|item| item.payload.len() + 128).sum(),
+            Self::Items(items) => items.iter().map(|item| item.bytes() + 128).sum(),
             Self::Framed(groups, _) => groups.iter().map(|group| group.frames.len()).sum(),
+        }
+    }
+
+    /// Whether a message has headers.
+    #[must_use]
+    pub fn has_headers(&self) -> bool {
+        match self {
+            Self::Items(items) => items.iter().any(|item| !item.headers.is_empty()),
+            Self::Framed(groups, _) => groups.iter().any(|group| any_has_headers(&group.frames)),
         }
     }
 

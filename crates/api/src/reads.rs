@@ -7,11 +7,11 @@ use queen_record::ids::{PartitionId, Tenant, Uuid};
 
 use super::monitoring::{LagReport, Limited, QueueTotals};
 use super::{
-    BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery,
-    FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label,
-    LabelSummary, LaggingCursor, MessageQuery, OffsetFound, OffsetQuery, Overview, PartitionRef,
+    BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterQuery, FetchRequest,
+    FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label, LabelSummary,
+    LaggingCursor, ListedLetters, MessageQuery, OffsetFound, OffsetQuery, Overview, PartitionRef,
     Position, QueryStateQuery, QueryStateRow, QueueDepth, QueueDetail, QueueLiveness, QueueSummary,
-    QueueTally, Stored, TimerPage, TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
+    QueueTally, Stored, TimerDetail, TimerListing, TimerQuery, TraceNames, TracePage, TraceQuery,
 };
 #[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 use crate::compat::fallback;
@@ -62,11 +62,11 @@ pub trait Reads: Send + Sync + 'static {
     }
 
     /// One step of a message search; `None` if the query names a queue that does not exist.
-    fn search(
+    fn search_messages(
         &self,
-        _query: super::SearchQuery,
-    ) -> impl Future<Output = Result<Option<super::SearchPage>, CallError>> + Send {
-        async { Err(fallback::unsupported("searching messages")) }
+        query: super::SearchQuery,
+    ) -> impl Future<Output = Result<Option<super::SearchHits>, CallError>> + Send {
+        async move { Ok(self.search(query).await?.map(Into::into)) }
     }
 
     /// The queue and name of a partition of this tenant, from memory only.
@@ -206,10 +206,12 @@ pub trait Reads: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<QueueLiveness>, CallError>> + Send;
 
     /// A page of dead letters.
-    fn dead_letters(
+    fn list_dead_letters(
         &self,
         query: DeadLetterQuery,
-    ) -> impl Future<Output = Result<DeadLetterPage, CallError>> + Send;
+    ) -> impl Future<Output = Result<ListedLetters, CallError>> + Send {
+        async move { self.dead_letters(query).await.map(Into::into) }
+    }
 
     /// One message by its partition and transactionId, with its status for each group.
     fn message_report(
@@ -218,7 +220,10 @@ pub trait Reads: Send + Sync + 'static {
         partition: PartitionRef,
         transaction_id: String,
     ) -> impl Future<Output = Result<Option<super::MessageReport>, CallError>> + Send {
-        async move { Ok(self.message(tenant, partition, transaction_id).await?.map(Into::into)) }
+        async move {
+            let detail = self.message(tenant, partition, transaction_id).await?;
+            Ok(detail.map(|detail| super::DescribedMessage::from(detail).into()))
+        }
     }
 
     /// A page of messages, newest first. `status` replaces the query's own.
@@ -249,18 +254,22 @@ pub trait Reads: Send + Sync + 'static {
     fn kv_page(&self, query: KvQuery) -> impl Future<Output = Result<KvPage, CallError>> + Send;
 
     /// A timer with its payload.
-    fn timer(
+    fn describe_timer(
         &self,
         tenant: Tenant,
         queue: String,
         key: String,
-    ) -> impl Future<Output = Result<Option<TimerRow>, CallError>> + Send;
+    ) -> impl Future<Output = Result<Option<TimerDetail>, CallError>> + Send {
+        async move { Ok(self.timer(tenant, queue, key).await?.map(Into::into)) }
+    }
 
     /// A page of a queue's timers.
-    fn timer_page(
+    fn list_timers(
         &self,
         query: TimerQuery,
-    ) -> impl Future<Output = Result<TimerPage, CallError>> + Send;
+    ) -> impl Future<Output = Result<TimerListing, CallError>> + Send {
+        async move { Ok(self.timer_page(query).await?.into()) }
+    }
 
     /// How many timers of a queue have keys that begin with `prefix`.
     fn timer_count(
@@ -375,10 +384,12 @@ pub trait Reads: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<Position>, CallError>> + Send;
 
     /// Messages by offset; may be dropped while it waits.
-    fn fetch(
+    fn fetch_messages(
         &self,
         request: FetchRequest,
-    ) -> impl Future<Output = Result<Vec<Fetched>, CallError>> + Send;
+    ) -> impl Future<Output = Result<Vec<FetchedMessages>, CallError>> + Send {
+        async move { self.fetch(request).await.map(crate::compat::each) }
+    }
 
     /// The first offset at or after a time, one answer per question.
     fn offsets(

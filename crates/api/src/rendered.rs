@@ -1,5 +1,7 @@
 //! What a JSON answer takes up: counted where it is decided what the answer holds, and reserved before it is rendered.
 
+use queen_record::headers::HeaderBlock;
+
 /// Bytes of a delivered message in a JSON answer at most, its payload, its texts and the names around it aside.
 pub const MESSAGE_JSON_MAX: u64 = 384;
 
@@ -16,6 +18,16 @@ pub fn escaped_len(text: impl AsRef<[u8]>) -> u64 {
         |chunk: &[u8]| chunk.iter().fold(0_u8, |sum, byte| sum.wrapping_add(more(*byte)));
     let text = text.as_ref();
     text.len() as u64 + text.chunks(32).map(|chunk| u64::from(of_chunk(chunk))).sum::<u64>()
+}
+
+/// Bytes of a message's `headers` field at most.
+#[must_use]
+#[inline]
+pub fn headers_json_len(headers: HeaderBlock<'_>) -> u64 {
+    if headers.is_empty() {
+        return 0;
+    }
+    16 + headers.iter().map(|(name, value)| 6 + name.len() as u64 + escaped_len(value)).sum::<u64>()
 }
 
 #[cfg(test)]

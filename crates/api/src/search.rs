@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
-use super::Message;
+use super::StoredMessage;
 
 /// One step of a search. A message must match all conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,8 +41,9 @@ pub struct SearchCursor {
 }
 
 /// A message that matches.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SearchMatch {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SearchHit {
     /// Queue name.
     pub queue: Arc<str>,
     /// Partition name.
@@ -50,14 +51,15 @@ pub struct SearchMatch {
     /// Partition UUID.
     pub partition_uuid: Uuid,
     /// The message.
-    pub message: Message,
+    pub message: StoredMessage,
 }
 
 /// The result of one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SearchPage {
+#[non_exhaustive]
+pub struct SearchHits {
     /// The matches.
-    pub matches: Vec<SearchMatch>,
+    pub matches: Vec<SearchHit>,
     /// Messages that this step examined or excluded by time.
     pub scanned: u64,
     /// Retained messages in the selected partitions. Only the first step counts them.

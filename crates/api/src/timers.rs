@@ -1,6 +1,7 @@
 //! Timers as they are shown.
 
 use bytes::Bytes;
+use queen_model::TimerOptions;
 use queen_record::ids::{Micros, Tenant, Uuid};
 
 /// A message that will be pushed.
@@ -50,4 +51,56 @@ pub struct TimerPage {
     pub rows: Vec<TimerRow>,
     /// Whether there are more behind them.
     pub is_cut: bool,
+}
+
+/// A timer with its options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TimerDetail {
+    /// The parts that every timer has. For a recurring timer, they describe the next occurrence.
+    pub row: TimerRow,
+    /// The optional parts.
+    pub options: TimerOptions,
+}
+
+impl TimerDetail {
+    /// The arguments are the fields of the same names.
+    pub fn new(row: TimerRow, options: TimerOptions) -> Self {
+        Self { row, options }
+    }
+}
+
+impl From<TimerRow> for TimerDetail {
+    fn from(row: TimerRow) -> Self {
+        Self::new(row, TimerOptions::default())
+    }
+}
+
+/// A page of timers with their options, in the order of their keys' bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TimerListing {
+    /// The timers.
+    pub timers: Vec<TimerDetail>,
+    /// Whether more follow.
+    pub is_cut: bool,
+}
+
+impl TimerListing {
+    /// The arguments are the fields of the same names.
+    pub fn new(timers: Vec<TimerDetail>, is_cut: bool) -> Self {
+        Self { timers, is_cut }
+    }
+}
+
+impl From<TimerPage> for TimerListing {
+    fn from(page: TimerPage) -> Self {
+        Self::new(page.rows.into_iter().map(Into::into).collect(), page.is_cut)
+    }
+}
+
+impl From<TimerListing> for TimerPage {
+    fn from(page: TimerListing) -> Self {
+        Self { rows: page.timers.into_iter().map(|timer| timer.row).collect(), is_cut: page.is_cut }
+    }
 }

@@ -4,8 +4,8 @@ use queen_model::Refusal;
 use queen_record::ids::{Offset, Tenant};
 
 use super::{
-    Ack, AckDone, CallError, KvOp, KvRefused, KvResult, PushAnswer, PushBatch, RequestId,
-    Subscribe, TimerOp, TimerResult,
+    Ack, AckDone, CallError, KvOp, KvRefused, KvResult, PushAnswer, Pushes, RequestId, Subscribe,
+    TimerChange, TimerResult,
 };
 
 /// One transaction. A new part needs a rule in `queen_access::Scoped::commit`.
@@ -17,13 +17,13 @@ pub struct CommitRequest<'a> {
     /// Decided first, in order.
     pub acks: Vec<GroupAck>,
     /// Decided next.
-    pub pushes: PushBatch<'a>,
+    pub pushes: Pushes<'a>,
     /// Decided next.
     pub positions: Vec<PositionSet>,
     /// Decided last; checked, without pages.
     pub kv: Vec<KvOp>,
     /// Carried out with the rest.
-    pub timers: Vec<TimerOp>,
+    pub timers: Vec<TimerChange>,
     /// The request's identity.
     pub request: RequestId,
     /// Makes a repetition return the first outcome. `queen_access::Scoped::commit` trusts its owner.
@@ -75,7 +75,7 @@ impl IdempotencyKey {
 
 impl<'a> CommitRequest<'a> {
     /// A transaction that only pushes.
-    pub fn new(tenant: Tenant, pushes: PushBatch<'a>, request: RequestId) -> Self {
+    pub fn new(tenant: Tenant, pushes: Pushes<'a>, request: RequestId) -> Self {
         let (acks, positions, kv, timers) = Default::default();
         Self {
             tenant,

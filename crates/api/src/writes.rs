@@ -10,14 +10,13 @@ use queen_record::ids::{Micros, Tenant, Uuid};
 use crate::compat::fallback;
 use crate::{
     AckAnswer, Acks, Admission, Backup, BulkReplay, BulkReplayed, CallError, ClusterStats,
-    CommitRequest, Compared, Configured, ConsumeRequest, CursorName, CursorStatus, CycleAnswer,
-    DeadLetterQuery, DemotionToken, Extended, GroupDeleted, Health, HeldGroup, KvOp, KvOutcome,
-    LeaseExtension, LeaseRelease, LetterSelect, LinkChange, LinkError, LinkStatus, Members,
-    MembersChange, MembersError, MemoryPressure, Pause, PauseChange, PauseChanged, Place,
-    PopAnswer, PushAnswer, PushBatch, QueryCycle, QueueChange, QuietClaim, QuietClaimed, Reads,
-    Registered, Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery, StuckPartitions,
-    Switches, TimerOp, TimerResult, Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
-    ephemeral,
+    CommitRequest, Compared, Configured, ConsumeRequest, Consumed, CursorName, CursorStatus,
+    CycleAnswer, DeadLetterQuery, DemotionToken, Extended, GroupDeleted, Health, HeldGroup, KvOp,
+    KvOutcome, LeaseExtension, LeaseRelease, LetterSelect, LinkChange, LinkError, LinkStatus,
+    Members, MembersChange, MembersError, MemoryPressure, Pause, PauseChange, PauseChanged, Place,
+    PushAnswer, Pushes, QueryCycle, QueueChange, QuietClaim, QuietClaimed, Reads, Registered,
+    Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery, StuckPartitions, Switches,
+    TimerChange, TimerResult, Trace, TransactionAnswer, Unblock, Unblocked, WriteHold, ephemeral,
 };
 
 /// The broker, as a front end sees it: what changes something, beside the reads.
@@ -52,7 +51,13 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     ///
     /// # Errors
     /// [`CallError::Overloaded`] when there was none for the whole hold.
-    fn admit(&self, bytes: usize) -> impl Future<Output = Result<Admission, CallError>> + Send;
+    fn admit_for(
+        &self,
+        _tenant: Tenant,
+        bytes: usize,
+    ) -> impl Future<Output = Result<Admission, CallError>> + Send {
+        self.admit(bytes)
+    }
 
     /// A backup of everything that was answered before; dropped, its pieces end it. One at a time.
     ///
@@ -61,13 +66,15 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     fn backup(&self) -> impl Future<Output = Result<Backup, CallError>> + Send;
 
     /// Stores messages; one answer per item in input order.
-    fn push(
+    fn produce(
         &self,
         tenant: Tenant,
-        batch: PushBatch<'_>,
+        batch: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
-    ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send;
+    ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send {
+        fallback::produce(self, tenant, batch, request, deadline)
+    }
 
     /// Does all of a transaction or nothing.
     fn commit(
@@ -82,7 +89,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     fn consume(
         &self,
         request: ConsumeRequest,
-    ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
+    ) -> impl Future<Output = Result<Consumed, CallError>> + Send {
         fallback::consume(self, request)
     }
 
@@ -156,6 +163,34 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _queue: Option<&str>,
     ) -> crate::Limited<Vec<crate::StoredLimits>> {
         crate::Limited::whole(Vec::new())
+    }
+
+    /// Changes the filter of a group; returns whether that created the group.
+    fn set_filter(
+        &self,
+        _change: crate::FilterChange,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<bool, CallError>> + Send {
+        async { Err(fallback::unsupported("filtered groups")) }
+    }
+
+    /// The filter of a group, from memory only.
+    fn group_filter(
+        &self,
+        _tenant: Tenant,
+        _queue: &str,
+        _group: &str,
+    ) -> Option<std::sync::Arc<crate::Filter>> {
+        None
+    }
+
+    /// The messages in the partitions that the filters of all groups exclude by name; `None` if no group has a filter.
+    fn unread(
+        &self,
+        _tenant: Tenant,
+        _queue: String,
+    ) -> impl Future<Output = Result<Option<u64>, CallError>> + Send {
+        async { Ok(None) }
     }
 
     /// The demand of one group; `None` if the queue does not exist.
@@ -281,7 +316,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("bulk replay")) }
     }
 
-    /// Deletes the dead letters that [`Reads::dead_letters`] lists for one queue; those of all pages if the limit is `usize::MAX`.
+    /// Deletes the dead letters that [`Reads::list_dead_letters`] lists for one queue; those of all pages if the limit is `usize::MAX`.
     fn delete_listed_letters(
         &self,
         _filter: DeadLetterQuery,
@@ -323,14 +358,16 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         deadline: Duration,
     ) -> impl Future<Output = Result<Option<u64>, CallError>> + Send;
 
-    /// Sets timers and takes them back; one result per operation, in order.
-    fn timers(
+    /// Sets and cancels timers; one result per operation, in order.
+    fn change_timers(
         &self,
         tenant: Tenant,
-        ops: Vec<TimerOp>,
+        changes: Vec<TimerChange>,
         request: RequestId,
         deadline: Duration,
-    ) -> impl Future<Output = Result<Vec<TimerResult>, CallError>> + Send;
+    ) -> impl Future<Output = Result<Vec<TimerResult>, CallError>> + Send {
+        async move { self.timers(tenant, fallback::timer_ops(changes)?, request, deadline).await }
+    }
 
     /// Registers a query of a stream processor.
     fn register(
@@ -341,14 +378,16 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     ) -> impl Future<Output = Result<Registered, CallError>> + Send;
 
     /// Does all of a query's cycle or nothing.
-    fn cycle(
+    fn commit_cycle(
         &self,
         tenant: Tenant,
         cycle: QueryCycle,
-        pushes: PushBatch<'_>,
+        pushes: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
-    ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send;
+    ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
+        fallback::commit_cycle(self, (tenant, cycle), pushes, request, deadline)
+    }
 
     /// Stores a trace.
     fn trace(

@@ -49,6 +49,7 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "backoff-100k",
     "limits",
     "limits-1m",
+    "filters",
     "groups-idle",
     "groups-neighbor",
     "push-p99",

@@ -11,6 +11,7 @@ mod curves;
 mod ephemeral;
 mod failover;
 mod fanout;
+mod filters;
 mod groups;
 mod kafka;
 mod lanes;
@@ -95,6 +96,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> Result<Vec<Line>> {
             return Ok(vec![by_1, by_100]);
         }
         "backoff-100k" => backoff::backoff(bed, bed.partitions(100_000)).await?,
+        "filters" => filters::filters(bed, bed.partitions(1_000_000)).await?,
         "limits" => return limits::limits(bed).await,
         "limits-1m" => limits::many_keys(bed, bed.partitions(1_000_000)).await?,
         "push-p99" => tail::p99(bed).await?,

@@ -116,6 +116,7 @@ const SHOWN: &[Shown] = &[
     shown("backoff-100k", &["over_without"], &[]),
     shown("limits", &["over_without"], &[]),
     shown("limits-1m", &["many_pop_p50_ms", "many_change_p50_ms"], &[]),
+    shown("filters", &["over_client", "new_group_over_client"], &[]),
     shown("groups-idle", &["idle_group_rss_mib"], &[]),
     shown(
         "groups-neighbor",

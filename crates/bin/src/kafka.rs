@@ -128,6 +128,7 @@ fn options(settings: &NodeSettings, environment: &Environment) -> anyhow::Result
     options.metadata_partitions_max = size(settings.kafka_metadata_partitions_max);
     options.frame_timeout = Duration::from_millis(settings.kafka_frame_timeout_ms);
     options.idle_timeout = Duration::from_millis(settings.kafka_idle_timeout_ms);
+    options.header_limits = crate::start::header_limits(settings);
     options.write_timeout = Duration::from_millis(settings.statement_timeout_ms);
     Ok(options)
 }

@@ -29,6 +29,7 @@ use queen_http::{
     App, AppOptions, Gate, HttpMetrics, HttpStats, KvLimits, KvRates, LoadLimits, NodeHistory,
     Rate, ServeOptions, SubscribeDefault, TimerLimits,
 };
+use queen_record::headers::HeaderLimits;
 use queen_telemetry::metrics::NodeMetrics;
 use queen_telemetry::sampler::Sampler;
 use queen_telemetry::sampler::queues::QueueSampler;
@@ -186,6 +187,8 @@ impl Node<'_> {
             .with_access(access)
             .managed_by(&self.settings.managed_by)
             .with_kafka(self.settings.kafka_embedded)
+            .with_header_limits(header_limits(self.settings))
+            .with_filters(filter_options(self.settings))
             .with_limits(load_limits(self.settings), &*metrics.recorder());
         let app = Arc::new(app);
         let (stop, mut stopping) = watch::channel(false);
@@ -358,6 +361,20 @@ fn serve_options(settings: &NodeSettings) -> (ServeOptions, u32) {
 
 fn drain(settings: &NodeSettings) -> Duration {
     if settings.replicator == Replicator::Local { SINGLE_DRAIN } else { MEMBER_DRAIN }
+}
+
+pub(crate) fn header_limits(settings: &NodeSettings) -> HeaderLimits {
+    let size = |value| usize::try_from(value).unwrap_or(usize::MAX);
+    HeaderLimits::new(size(settings.headers_max), size(settings.header_bytes_max))
+}
+
+fn filter_options(settings: &NodeSettings) -> queen_http::FilterOptions {
+    let size = |value| usize::try_from(value).unwrap_or(usize::MAX);
+    let mut options = queen_http::FilterOptions::default();
+    options.limits.conditions = size(settings.where_conditions_max);
+    options.limits.values = size(settings.where_values_max);
+    options.groups_max = size(settings.filtered_groups_max);
+    options
 }
 
 fn load_limits(settings: &NodeSettings) -> LoadLimits {

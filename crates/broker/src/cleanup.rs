@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use queen_cipher::Vault;
 use queen_cycle::{Command, Reply};
 use queen_kafka_wire::envelope::Record;
-use queen_record::frame::FrameRef;
+use queen_record::frame::Frame;
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 
@@ -17,7 +17,7 @@ pub use queen_reclaim::cleanup::{Cleaner, CleanupError, Key, Source, Task};
 ///
 /// # Errors
 /// The message cannot be decrypted.
-pub fn key_of(vault: &Vault, frame: &FrameRef<'_>) -> Result<Option<Key>, String> {
+pub fn key_of(vault: &Vault, frame: &Frame<'_>) -> Result<Option<Key>, String> {
     let payload = vault.opened(frame.data, frame.encrypted).map_err(|error| error.to_string())?;
     let record = Record::from_message(&payload, frame.transaction_id.as_bytes());
     let digest = record.key.as_deref().and_then(|key| Sha256::digest(key).first_chunk().copied());
@@ -27,7 +27,7 @@ pub fn key_of(vault: &Vault, frame: &FrameRef<'_>) -> Result<Option<Key>, String
 /// Runs one step, and waits until its proposal is applied. Returns how long it read.
 pub(crate) fn run_step(handles: &Handles, cleaner: &mut Cleaner) -> Duration {
     let (started, source) = (Instant::now(), Source::new(&handles.state, handles.reader.qlog()));
-    let keys = |frame: &FrameRef<'_>| key_of(handles.reader.vault(), frame);
+    let keys = |frame: &Frame<'_>| key_of(handles.reader.vault(), frame);
     let task = cleaner.step(source, &keys, handles.clock.own());
     let worked = started.elapsed();
     match task {

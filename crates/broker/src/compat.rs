@@ -67,3 +67,20 @@ impl Node {
         Self::start(options, &extended, parts, recorder)
     }
 }
+
+/// The earlier form of [`crate::prepare::prepare_pushes`].
+///
+/// # Errors
+/// As its replacement.
+#[deprecated(note = "use `prepare_pushes`")]
+pub fn prepare(
+    tenant: queen_record::ids::Tenant,
+    batch: queen_api::PushBatch<'_>,
+    ids: &dyn crate::prepare::MintIds,
+    zstd_level: i32,
+    sealing: queen_cipher::Sealing<'_>,
+) -> Result<crate::prepare::Prepared, queen_api::CallError> {
+    let mut items = Vec::new();
+    let pushes = queen_api::compat::pushes(batch, &mut items);
+    crate::prepare::prepare_pushes(tenant, pushes, ids, zstd_level, sealing)
+}

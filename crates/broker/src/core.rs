@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Sender;
 use queen_clock::ClockMonitor;
 use queen_cycle::Command;
-use queen_lookup::Lookup;
+use queen_lookup::{FilterRead, Lookup};
 use queen_record::ids::Micros;
 
 use crate::machine::{Machine, MachineError};
@@ -38,6 +38,7 @@ pub(crate) struct Core {
     pub(crate) shared: Arc<Shared>,
     pub(crate) machine: Machine,
     pub(crate) lookups: Sender<Lookup>,
+    pub(crate) filter_reads: Sender<FilterRead>,
     pub(crate) entropy: Box<dyn FnMut() -> u64 + Send>,
     pub(crate) checkpoint_due: Sender<()>,
     pub(crate) checkpoint_bytes: u64,
@@ -62,11 +63,12 @@ impl Core {
     /// Runs until the node stops or fails.
     pub(crate) fn run(mut self) {
         self.shared.inbox.receive_here();
-        let mut inputs = Vec::new();
+        let (mut inputs, mut is_limited) = (Vec::new(), false);
         loop {
             // While planning is held up, requests stay in the inbox, which has a limit.
             if inputs.is_empty() || self.machine.plan_delay().is_zero() {
-                self.shared.inbox.take(&mut inputs);
+                is_limited = self.shared.inbox.take(&mut inputs, self.machine.cycle().is_behind());
+                self.shared.metrics.limited_rounds.increment(is_limited.into());
             }
             let due = self.machine.next_due();
             let now = self.read_clock();
@@ -90,7 +92,7 @@ impl Core {
             let started = Instant::now();
             match self.turn(&mut inputs) {
                 Ok(answered) => {
-                    if answered > 1 {
+                    if answered > 1 && !is_limited {
                         self.shared.inbox.gather(started.elapsed());
                     }
                 }
@@ -113,8 +115,12 @@ impl Core {
     fn finish(&mut self, inputs: &mut Vec<Command>) {
         inputs.push(Command::Stop);
         let until = Instant::now() + FINISH_MAX;
-        while Instant::now() < until && (!inputs.is_empty() || self.machine.cycle().is_busy()) {
-            self.shared.inbox.take(inputs);
+        while Instant::now() < until
+            && (!inputs.is_empty()
+                || self.shared.inbox.depth() > 0
+                || self.machine.cycle().is_busy())
+        {
+            self.shared.inbox.take(inputs, false);
             let is_waiting = self.machine.in_flight() > 0 || !self.machine.cycle().has_answers();
             if inputs.is_empty() && is_waiting {
                 self.shared.inbox.sleep(Some(Duration::from_millis(10)));
@@ -146,6 +152,7 @@ impl Core {
             metrics.write_seconds.record(round.took.write.as_secs_f64());
         }
         if round.applied > 0 {
+            self.shared.inbox.committed(round.took.sync);
             metrics.fsync_seconds.record(round.took.sync.as_secs_f64());
             metrics.apply_seconds.record(round.took.apply.as_secs_f64());
             let apply_us = u64::try_from(round.took.apply.as_micros()).unwrap_or(u64::MAX);
@@ -165,6 +172,9 @@ impl Core {
         for lookup in round.lookups {
             // The workers live as long as this thread: they end when it drops the sender.
             self.lookups.send(lookup).map_err(|_| RoundError::LookupsGone)?;
+        }
+        for read in self.machine.take_filter_reads() {
+            self.filter_reads.send(read).map_err(|_| RoundError::LookupsGone)?;
         }
         if round.retention.judged > 0 {
             let waiting = &self.shared.proposals_waiting;
@@ -241,6 +251,14 @@ impl Core {
         groups.set(engine.groups as f64);
         parts.set(engine.parts as f64);
         metrics.limit_keys.set(self.machine.cycle().limit_keys() as f64);
+        let ([once, recurring], fired) = (&metrics.timers_fired, self.shared.tallies.timers());
+        once.absolute(fired.once);
+        recurring.absolute(fired.recurring);
+        metrics.timers_coalesced.absolute(fired.coalesced);
+        let filters = self.machine.cycle().filter_stats();
+        metrics.filter_evaluated.absolute(filters.evaluated);
+        metrics.filter_matched.absolute(filters.matched);
+        metrics.filter_scans.set(filters.scanning as f64);
         metrics.filter_bytes.set(self.machine.cycle().filter_bytes() as f64);
         let parked = self.machine.cycle().parked() + self.shared.arrivals.waiting();
         metrics.parked.set(parked as f64);

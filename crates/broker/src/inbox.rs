@@ -5,6 +5,10 @@
 //! gives the threads that were just woken the time to hand in what their clients send next, but no longer than its last
 //! round took: one larger group costs one sync, two smaller ones cost two.
 
+mod fair;
+mod load;
+mod shares;
+
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::Thread;
@@ -13,6 +17,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use queen_api::offload;
 use queen_cycle::Command;
+
+use fair::FairQueue;
+pub(crate) use fair::RoundSize;
+use load::Load;
 
 /// Requests that are handed over although the sender's thread is still busy.
 const GATHER_COUNT: usize = 512;
@@ -23,7 +31,6 @@ const GATHER_MAX: Duration = Duration::from_micros(300);
 pub(crate) struct Inbox {
     queue: Mutex<Queue>,
     len: AtomicUsize,
-    max: usize,
     core: OnceLock<Thread>,
     sleeping: AtomicBool,
     /// How often a serving thread ran out of ready work; 0 for ever when none reports it.
@@ -31,11 +38,19 @@ pub(crate) struct Inbox {
 }
 
 struct Queue {
-    inputs: Vec<Command>,
+    requests: FairQueue<Command>,
+    /// Results of lookups and the node's own commands. Every round takes all of them.
+    events: Vec<Command>,
     oldest: Option<Instant>,
     /// Requests are refused: why. Answers from the logs still come in.
     refusing: Option<String>,
     closed: bool,
+}
+
+impl Queue {
+    fn len(&self) -> usize {
+        self.requests.len() + self.events.len()
+    }
 }
 
 /// Why a request is not taken.
@@ -43,21 +58,21 @@ struct Queue {
 pub(crate) enum NotTaken {
     /// The node takes nothing more.
     Closed(String),
-    /// As many wait as may.
+    /// Too many requests wait, and its tenant or queue has its share of them.
     Full,
 }
 
 impl Inbox {
-    pub(crate) fn new(max: usize) -> Self {
+    pub(crate) fn new(max: usize, size: RoundSize) -> Self {
         Self {
             queue: Mutex::new(Queue {
-                inputs: Vec::new(),
+                requests: FairQueue::new(max, size),
+                events: Vec::new(),
                 oldest: None,
                 refusing: None,
                 closed: false,
             }),
             len: AtomicUsize::new(0),
-            max,
             core: OnceLock::new(),
             sleeping: AtomicBool::new(false),
             idles: AtomicU64::new(0),
@@ -87,21 +102,23 @@ impl Inbox {
 
     fn put(&self, input: Command, request: bool) -> Result<(usize, Duration), NotTaken> {
         let _fatal = queen_api::panic::fatal();
+        // Pops that are given up must still be told: they only make room.
+        let frees = matches!(input, Command::Abandon(_) | Command::GiveBack(_));
+        let load = (request && !frees).then(|| Load::of(&input));
         let mut queue = self.queue.lock();
         if let Some(reason) = &queue.refusing
             && (request || queue.closed)
         {
             return Err(NotTaken::Closed(reason.clone()));
         }
-        // Pops that are given up must still be told: they only make room.
-        let frees = matches!(input, Command::Abandon(_) | Command::GiveBack(_));
-        if request && !frees && queue.inputs.len() >= self.max {
-            return Err(NotTaken::Full);
-        }
-        queue.inputs.push(input);
         let now = Instant::now();
+        match load {
+            Some(load) if !queue.requests.has_room(&load) => return Err(NotTaken::Full),
+            Some(load) => queue.requests.push(input, load, now),
+            None => queue.events.push(input),
+        }
         let oldest = *queue.oldest.get_or_insert(now);
-        let len = queue.inputs.len();
+        let len = queue.len();
         self.len.store(len, Ordering::SeqCst);
         Ok((len, now.duration_since(oldest)))
     }
@@ -123,15 +140,24 @@ impl Inbox {
         }
     }
 
-    /// Takes everything that arrived.
-    pub(crate) fn take(&self, into: &mut Vec<Command>) {
+    /// Takes the requests of one round, and all events. The rest is as in [`FairQueue::take`].
+    pub(crate) fn take(&self, into: &mut Vec<Command>, is_behind: bool) -> bool {
         if self.len.load(Ordering::Acquire) == 0 {
-            return;
+            return false;
         }
         let mut queue = self.queue.lock();
-        into.append(&mut queue.inputs);
-        queue.oldest = None;
-        self.len.store(0, Ordering::Release);
+        let is_limited = queue.requests.take(into, Instant::now(), is_behind);
+        // Last, so that a pop is not abandoned before it is planned.
+        into.append(&mut queue.events);
+        let len = queue.len();
+        queue.oldest = queue.oldest.filter(|_| len > 0);
+        self.len.store(len, Ordering::Release);
+        is_limited
+    }
+
+    /// Reports the time from an entry's proposal to its commit.
+    pub(crate) fn committed(&self, took: Duration) {
+        self.queue.lock().requests.committed(took);
     }
 
     /// Sleeps until something arrives or `limit` is over.
@@ -189,7 +215,8 @@ impl Inbox {
         let mut queue = self.queue.lock();
         queue.refusing.get_or_insert_with(|| reason.to_owned());
         queue.closed = true;
-        queue.inputs.clear();
+        queue.requests.clear();
+        queue.events.clear();
         self.len.store(0, Ordering::Release);
         drop(queue);
         self.rouse();
@@ -206,8 +233,10 @@ mod tests {
 
     use super::*;
 
+    const SIZE: RoundSize = RoundSize { requests: 10, bytes: 1000 };
+
     fn wakes(inbox: &Inbox) -> bool {
-        inbox.take(&mut Vec::new());
+        inbox.take(&mut Vec::new(), false);
         inbox.sleeping.store(true, Ordering::SeqCst);
         inbox.send(Command::Abandon(1)).unwrap();
         !inbox.sleeping.load(Ordering::SeqCst)
@@ -218,7 +247,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_thread_that_does_not_serve_wakes_the_core_itself() {
         tokio::spawn(async {
-            let inbox = Arc::new(Inbox::new(10));
+            let inbox = Arc::new(Inbox::new(10, SIZE));
             inbox.idle();
             assert!(!wakes(&inbox));
             let other = inbox.clone();
@@ -236,7 +265,7 @@ mod tests {
     #[test]
     fn a_refusal_between_a_look_and_a_sleep_is_not_slept_through() {
         for ends in [Inbox::refuse as fn(&Inbox, &str), Inbox::close] {
-            let inbox = Inbox::new(1);
+            let inbox = Inbox::new(1, SIZE);
             inbox.receive_here();
             assert!(!inbox.is_refusing());
             ends(&inbox, "it stops");

@@ -10,7 +10,7 @@ use metrics::Recorder;
 use parking_lot::Mutex;
 use queen_cycle::Command;
 use queen_io::{Clock, Disk};
-use queen_lookup::{Lookup, Reader};
+use queen_lookup::{FilterRead, Lookup, Reader};
 use queen_qlog::Qlog;
 use queen_qlog::SealedLogFile;
 use queen_reclaim::{Reclaimer, StateView};
@@ -19,7 +19,6 @@ use queen_store::Checkpoint;
 use crate::backup::Stager;
 use crate::cleanup::Cleaner;
 use crate::damage::DamageReporter;
-use crate::inbox::Inbox;
 use crate::letter_limits::{self, LetterLimits};
 use crate::lifecycle::Lifecycle;
 use crate::metrics::CompactionMetrics;
@@ -68,11 +67,31 @@ impl Jobs<'_> {
     }
 
     /// These end when the core drops the sender.
-    pub(crate) fn start_lookups(&mut self, lookups: &Receiver<Lookup>) -> io::Result<()> {
+    pub(crate) fn start_lookups(
+        &mut self,
+        lookups: &Receiver<Lookup>,
+        filter_reads: &Receiver<FilterRead>,
+    ) -> io::Result<()> {
+        self.start_readers("lookup", lookups, |reader, it| Command::Answer(reader.look_up(it)))?;
+        self.start_readers("filter", filter_reads, |reader, it| {
+            Command::FilterAnswer(reader.read_filtered(it))
+        })
+    }
+
+    fn start_readers<Q: Send + 'static>(
+        &mut self,
+        name: &str,
+        questions: &Receiver<Q>,
+        answer: fn(&Reader, Q) -> Command,
+    ) -> io::Result<()> {
         (0..self.options.lookup_threads.max(1)).try_for_each(|_| {
             let (reader, inbox) = (self.shared.reader.clone(), self.shared.inbox.clone());
-            let lookups = lookups.clone();
-            self.start("lookup", move |_| answer_lookups(&reader, &inbox, &lookups))
+            let questions = questions.clone();
+            self.start(name, move |_| {
+                while let Ok(question) = questions.recv()
+                    && inbox.send_now(answer(&reader, question)).is_ok()
+                {}
+            })
         })
     }
 
@@ -182,14 +201,6 @@ pub(crate) fn checkpoint_handles(shared: &Shared) -> checkpoint::Handles {
 
 pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     std::thread::Builder::new().name(format!("queen-{name}")).spawn(run)
-}
-
-fn answer_lookups(reader: &Reader, inbox: &Inbox, questions: &Receiver<Lookup>) {
-    while let Ok(question) = questions.recv() {
-        if inbox.send_now(Command::Answer(reader.look_up(question))).is_err() {
-            return;
-        }
-    }
 }
 
 /// Makes next files ahead and writes side files; a node that appends nothing makes nothing.

@@ -171,6 +171,11 @@ impl Machine {
         &self.cycle
     }
 
+    /// The reads that filtered groups need. Call after each round, and send each result as [`Command::FilterAnswer`].
+    pub fn take_filter_reads(&mut self) -> Vec<queen_lookup::FilterRead> {
+        self.cycle.take_filter_reads()
+    }
+
     pub(crate) fn set_queue_defaults(
         &mut self,
         (retry_delay_ms, preset): (u32, queen_model::Preset),

@@ -75,10 +75,23 @@ series! {
         pub in_flight: Gauge = gauge("queen_raft_inflight"), "entries proposed and not applied";
         pub queue_depth: Gauge = gauge("queen_raft_command_queue_depth"),
             "commands waiting for the next cycle";
+        pub limited_rounds: Counter = counter("queen_raft_limited_rounds_total"),
+            "rounds that left requests waiting so that a quiet tenant or queue is served sooner";
         pub parked: Gauge = gauge("queen_parked_long_polls"), "long polls currently waiting";
         pub engine: [Gauge; 2] = gauge("queen_consume_engine", kind: ["groups", "parts"]),
             "consumer state in memory by kind: groups, parts";
         pub limit_keys: Gauge = gauge("queen_limit_keys"), "keys of delivery limits in memory";
+        pub timers_fired: [Counter; 2] =
+            counter("queen_timers_fired_total", kind: ["once", "recurring"]),
+            "timers fired by kind: once, recurring";
+        pub timers_coalesced: Counter = counter("queen_timers_coalesced_total"),
+            "occurrences of recurring timers that fired so late that later ones were skipped";
+        pub filter_evaluated: Counter = counter("queen_filter_evaluated_messages_total"),
+            "messages that the leader has evaluated, counted once for each filtered group";
+        pub filter_matched: Counter = counter("queen_filter_matched_messages_total"),
+            "evaluated messages that matched";
+        pub filter_scans: Gauge = gauge("queen_filter_scanning_groups"),
+            "filtered groups with messages that await evaluation, which their lag omits";
         pub filter_bytes: Gauge = gauge("queen_raft_dedup_filter_bytes"),
             "bytes of the duplicate filter";
         pub log_storage: [Gauge; 2] = gauge("queen_raft_log_storage", kind: ["files", "bytes"]),

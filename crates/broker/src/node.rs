@@ -28,7 +28,7 @@ use crate::cluster::StateOwners;
 use crate::core::{Core, Seen};
 use crate::damage::{DamageMet, DamageReporter};
 use crate::ephemeral::Ephemeral;
-use crate::inbox::Inbox;
+use crate::inbox::{Inbox, RoundSize};
 use crate::jobs::{Jobs, checkpoint_handles, spawn};
 use crate::lifecycle::{End, Lifecycle};
 use crate::machine::Machine;
@@ -119,7 +119,10 @@ impl Node {
         let state = Arc::new(RwLock::new(opened.state));
         let reader = Reader::new(opened.qlog.clone(), vault);
         let entry_clock = Arc::new(LeaderClock::new(clock.clone()));
-        let (inbox, arrivals) = (Arc::new(Inbox::new(options.commands_max)), Arc::default());
+        let queen_cycle::CycleLimits { plan_commands_max: requests, plan_bytes_max: bytes, .. } =
+            options.cycle;
+        let inbox = Arc::new(Inbox::new(options.commands_max, RoundSize { requests, bytes }));
+        let arrivals = Arc::default();
         let lifecycle = Arc::new(Lifecycle::new(
             options.cluster.is_none(),
             inbox.clone(),
@@ -196,6 +199,7 @@ impl Node {
             cycle.skip_key_versions();
         }
         let (lookups, questions) = unbounded();
+        let (filter_reads, filter_questions) = unbounded();
         let (checkpoint_due, due) = bounded(1);
         let (stop_background, background_stopped) = bounded::<()>(0);
         let replicator: Box<dyn Replicator> = match &options.cluster {
@@ -226,6 +230,7 @@ impl Node {
             shared: shared.clone(),
             machine,
             lookups,
+            filter_reads,
             entropy: Box::new(|| rand::rng().next_u64()),
             checkpoint_due,
             checkpoint_bytes: options.durable_every_bytes,
@@ -244,7 +249,7 @@ impl Node {
         jobs.start_disk_upkeep(disk, clock)?;
         jobs.start_verification(unverified)?;
         jobs.start_expiry(recorder)?;
-        jobs.start_lookups(&questions)?;
+        jobs.start_lookups(&questions, &filter_questions)?;
         let others = jobs.threads;
         let core = Some(spawn("core", move || core.run())?);
         let api = Arc::new(Broker::new(shared.clone(), ids, options.broker));

@@ -1,25 +1,25 @@
 //! What a pop is answered with: the messages of its claims, or their records as they are stored.
 
-use queen_api::{CallError, Claim, FramedClaim, FramedRecord, PopAnswer};
+use queen_api::{CallError, ClaimedMessages, Consumed, FramedClaim, FramedRecord};
 use queen_cycle::{ClaimData, PopGranted};
-use queen_lookup::message_of;
+use queen_lookup::stored_message;
 use queen_qlog::StoredRecord;
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::ids::Offset;
 
 use crate::shared::Shared;
 
-pub(crate) fn answer_of(shared: &Shared, granted: PopGranted) -> Result<PopAnswer, CallError> {
+pub(crate) fn answer_of(shared: &Shared, granted: PopGranted) -> Result<Consumed, CallError> {
     let _fatal = queen_api::panic::fatal();
     let PopGranted { lease, claims, conflates, chosen, .. } = granted;
-    let claims: Vec<Claim> =
+    let claims: Vec<ClaimedMessages> =
         claims.into_iter().map(|claim| claim_of(shared, claim)).collect::<Result<_, _>>()?;
     let lease = lease.filter(|_| !claims.is_empty());
-    Ok(PopAnswer { lease, claims, records: Vec::new(), conflates, chosen })
+    Ok(queen_api::build!(Consumed { lease, claims, records: Vec::new(), conflates, chosen }))
 }
 
 /// Hands stored records on as they are: their checksums were verified when they were read.
-pub(crate) fn framed_answer_of(granted: PopGranted) -> PopAnswer {
+pub(crate) fn framed_answer_of(granted: PopGranted) -> Consumed {
     let PopGranted { lease, claims, conflates, chosen, .. } = granted;
     let lease = lease.filter(|_| !claims.is_empty());
     let records = claims.into_iter().map(|claim| FramedClaim {
@@ -30,7 +30,13 @@ pub(crate) fn framed_answer_of(granted: PopGranted) -> PopAnswer {
         last: Offset((claim.first.0 + claim.count as u64).saturating_sub(1)),
         records: claim.records.into_iter().map(framed_record).collect(),
     });
-    PopAnswer { lease, claims: Vec::new(), records: records.collect(), conflates, chosen }
+    queen_api::build!(Consumed {
+        lease,
+        claims: Vec::new(),
+        records: records.collect(),
+        conflates,
+        chosen
+    })
 }
 
 fn framed_record(record: StoredRecord) -> FramedRecord {
@@ -39,7 +45,7 @@ fn framed_record(record: StoredRecord) -> FramedRecord {
 }
 
 /// Decodes the granted messages of a claim from their records.
-fn claim_of(shared: &Shared, data: ClaimData) -> Result<Claim, CallError> {
+fn claim_of(shared: &Shared, data: ClaimData) -> Result<ClaimedMessages, CallError> {
     let mut messages = Vec::with_capacity(data.count);
     let (vault, end) = (shared.reader.vault(), data.first.0 + data.count as u64);
     for record in &data.records {
@@ -51,15 +57,15 @@ fn claim_of(shared: &Shared, data: ClaimData) -> Result<Claim, CallError> {
         };
         let frames = shared.reader.unpacked().up_to(data.partition, record, Offset(end));
         let frames = frames.ok_or_else(undecodable)?;
-        for (offset, frame) in (record.base.0..).zip(Frames::new(&frames)) {
-            if offset >= end {
+        for (offset, frame) in (record.base.0..).zip(FrameReader::new(&frames)) {
+            if messages.len() == data.count {
                 break;
             }
             let frame = frame.map_err(|_| undecodable())?;
             if offset < data.first.0 {
                 continue;
             }
-            let mut message = message_of(Offset(offset), &frames, &frame, record.created);
+            let mut message = stored_message(Offset(offset), &frames, &frame, record.created);
             if frame.encrypted {
                 // Opened before it was granted wherever queue or node said that it may be sealed: no other has it.
                 let opened = vault.opened(frame.data, true).map_err(|error| {
@@ -81,10 +87,10 @@ fn claim_of(shared: &Shared, data: ClaimData) -> Result<Claim, CallError> {
             data.count
         )));
     }
-    Ok(Claim {
+    Ok(queen_api::build!(ClaimedMessages {
         partition_id: data.partition,
         partition: data.name,
         attempt: data.attempt,
         messages,
-    })
+    }))
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_api::{CallError, PushBatch, PushItem};
+use queen_api::{CallError, NewMessage, Pushes};
 use queen_cipher::{QueueSealing, Sealing};
 use queen_clock::LeaderClock;
 use queen_cycle::note_leaders;
@@ -19,10 +19,13 @@ use queen_model::Refusal;
 use queen_planner::limits::{check_names, check_transaction_id};
 use queen_planner::push::{IdsOf, PushPart, PushPartItem, tick_max};
 use queen_record::compress::PayloadCompressor;
-use queen_record::frame::FrameRef;
+use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, UUID_TEXT_LEN, Uuid};
 use rand::Rng;
+
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::prepare;
 
 /// Source of message ids.
 pub trait MintIds: Send + Sync + 'static {
@@ -97,29 +100,29 @@ struct Building<'a> {
 /// # Errors
 /// Of the whole push: a refusal, for names or a transactionId over their limits; a fault, when a payload that must be
 /// sealed cannot be.
-pub fn prepare(
+pub fn prepare_pushes(
     tenant: Tenant,
-    batch: PushBatch<'_>,
+    batch: Pushes<'_>,
     ids: &dyn MintIds,
     zstd_level: i32,
     sealing: Sealing<'_>,
 ) -> Result<Prepared, CallError> {
     let split = Split::new(tenant, sealing);
     match batch {
-        PushBatch::Items(items) => prepare_items(split, items, ids, zstd_level),
-        PushBatch::Framed(groups, sub) => framed::prepare(split, groups, sub, zstd_level),
+        Pushes::Items(items) => prepare_items(split, items, ids, zstd_level),
+        Pushes::Framed(groups, sub) => framed::prepare(split, groups, sub, zstd_level),
     }
 }
 
 fn prepare_items<'a>(
     mut split: Split<'a>,
-    items: &[PushItem<'a>],
+    items: &[NewMessage<'a>],
     ids: &dyn MintIds,
     zstd_level: i32,
 ) -> Result<Prepared, CallError> {
     let minted = ids.mint(items.len());
     let mut places = Vec::with_capacity(items.len());
-    let bytes_of = |item: &PushItem<'_>| item.payload.len() + FRAME_HEAD;
+    let bytes_of = |item: &NewMessage<'_>| item.bytes() + FRAME_HEAD;
     // Most pushes are of one partition.
     let (count, bytes) = match items {
         [first, .., last] if (first.queue, first.partition) == (last.queue, last.partition) => {
@@ -201,7 +204,7 @@ impl<'a> Split<'a> {
     }
 }
 
-fn add(building: &mut Building<'_>, item: &PushItem<'_>, id: Uuid) -> Result<(), CallError> {
+fn add(building: &mut Building<'_>, item: &NewMessage<'_>, id: Uuid) -> Result<(), CallError> {
     let own: [u8; UUID_TEXT_LEN];
     let transaction_id = if let Some(text) = item.transaction_id {
         text
@@ -214,15 +217,9 @@ fn add(building: &mut Building<'_>, item: &PushItem<'_>, id: Uuid) -> Result<(),
         tracing::error!(queue = building.queue, "cannot store a payload: {error}");
         CallError::Internal(format!("nothing was stored: {error}"))
     })?;
-    let frame = FrameRef {
-        flags: 0,
-        id,
-        trace: item.trace_id,
-        transaction_id,
-        producer_sub: item.producer_sub,
-        data: &stored.data,
-        encrypted: stored.encrypted,
-    };
+    let mut frame = Frame::new(id, transaction_id, &stored.data);
+    (frame.trace, frame.producer_sub) = (item.trace_id, item.producer_sub);
+    (frame.headers, frame.encrypted) = (item.headers, stored.encrypted);
     frame
         .encode(&mut building.frames)
         .map_err(|_| Refusal::BadRequest("a message is too large for a frame".to_owned()))?;
@@ -260,7 +257,9 @@ fn compress(frames: &[u8], level: i32) -> Option<Bytes> {
         if held.as_ref().is_none_or(|(made_for, _)| *made_for != level) {
             *held = PayloadCompressor::new(level).ok().map(|made| (level, made));
         }
-        held.as_mut().and_then(|(_, compressor)| compressor.compress(frames)).map(Bytes::from)
+        held.as_mut()
+            .and_then(|(_, compressor)| compressor.compress_frames(frames))
+            .map(Bytes::from)
     })
 }
 
@@ -275,15 +274,15 @@ mod tests {
 
     use super::*;
 
-    fn item<'a>(queue: &'a str, partition: &'a str, id: Option<&'a str>) -> PushItem<'a> {
-        PushItem {
+    fn item<'a>(queue: &'a str, partition: &'a str, id: Option<&'a str>) -> NewMessage<'a> {
+        queen_api::build!(NewMessage {
             queue,
             partition,
             transaction_id: id,
             payload: b"{}",
             producer_sub: None,
             trace_id: None,
-        }
+        })
     }
 
     fn ids_at(now_us: i64) -> ClockIds {

@@ -29,7 +29,7 @@ use queen_planner::limits::check_names;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
 use queen_raft::{Errands, NotRun};
 use queen_record::compress::{CONTENT_MAX, content_size, decompress};
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::ids::{Tenant, TxHash};
 
 use crate::cluster::place;
@@ -116,7 +116,7 @@ async fn plan(shared: &Arc<Shared>, errand: Bytes) -> Relayed {
     };
     let sealing = shared.reader.vault().sealing(&shared.state);
     let is_sealed = |part: &PushPart| {
-        let first = Frames::new(&part.frames).next();
+        let first = FrameReader::new(&part.frames).next();
         let encrypted = first.is_some_and(|frame| frame.is_ok_and(|frame| frame.encrypted));
         encrypted || !sealing.of(part.tenant, &part.queue).is_due()
     };
@@ -185,7 +185,7 @@ fn part(from: &mut Bytes, left: &mut u64) -> Read<PushPart> {
 
 /// Whether the items of a part are its frames, one after the other, and point back only.
 fn is_prepared(part: &PushPart) -> bool {
-    let mut frames = Frames::new(&part.frames);
+    let mut frames = FrameReader::new(&part.frames);
     let fits = (0..).zip(&part.items).all(|(at, item)| {
         let frame = frames.next().and_then(Result::ok);
         frame.is_some_and(|frame| frame.id == item.id)
@@ -310,8 +310,8 @@ mod tests {
     use queen_record::ids::{Micros, Offset, Uuid};
 
     use super::*;
-    use crate::prepare::{ClockIds, prepare};
-    use queen_api::{PushBatch, PushItem};
+    use crate::prepare::{ClockIds, prepare_pushes};
+    use queen_api::{NewMessage, Pushes};
     use queen_cipher::Sealing;
     use queen_clock::LeaderClock;
 
@@ -322,17 +322,19 @@ mod tests {
     fn prepared_of(payload: &str) -> Vec<PushPart> {
         let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5_000_000))));
         let ids = ClockIds::new(clock, Micros(0));
-        let item = |partition, transaction_id| PushItem {
-            queue: "q",
-            partition,
-            transaction_id,
-            payload: payload.as_bytes(),
-            producer_sub: None,
-            trace_id: None,
+        let item = |partition, transaction_id| {
+            queen_api::build!(NewMessage {
+                queue: "q",
+                partition,
+                transaction_id,
+                payload: payload.as_bytes(),
+                producer_sub: None,
+                trace_id: None,
+            })
         };
         let items = [item("a", Some("1")), item("a", None), item("b", None), item("a", Some("1"))];
-        let batch = PushBatch::Items(&items);
-        prepare(Tenant::DEFAULT, batch, &ids, 1, Sealing::PLAIN).unwrap().parts
+        let batch = Pushes::Items(&items);
+        prepare_pushes(Tenant::DEFAULT, batch, &ids, 1, Sealing::PLAIN).unwrap().parts
     }
 
     fn bytes_of(parts: &[PushPart]) -> Bytes {

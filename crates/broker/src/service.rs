@@ -15,6 +15,7 @@ mod retries;
 mod storage_failure;
 mod streams;
 mod tenants;
+mod timers;
 mod traces;
 
 use std::pin::pin;
@@ -27,25 +28,24 @@ use queen_api::offload::offload;
 use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
-    Configured, ConsumeRequest, CursorName, CursorStatus, CycleAnswer, DemotionToken, Extended,
-    GroupDeleted, Health, HeldGroup, KvAction, KvOp, KvOutcome, LeaseExtension, LeaseRelease,
-    LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, Pause,
-    PauseChange, PauseChanged, Place, PopAnswer, PushAnswer, PushBatch, QueryCycle, QueueChange,
-    Registered, Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery, TimerAction,
-    TimerOp, TimerResult, Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
+    Configured, ConsumeRequest, Consumed, CursorName, CursorStatus, CycleAnswer, DemotionToken,
+    Extended, GroupDeleted, Health, HeldGroup, KvAction, KvOp, KvOutcome, LeaseExtension,
+    LeaseRelease, LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange,
+    MembersError, Pause, PauseChange, PauseChanged, Place, PushAnswer, Pushes, QueryCycle,
+    QueueChange, Registered, Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery,
+    TimerChange, TimerResult, Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
 };
 use queen_cycle::{
     Command, DeleteGroupCommand, DeleteQueueCommand, KvCommand, PartAnswer, PreparedTransaction,
-    ResubscribeCommand, TimersCommand, TransactionOutcome,
+    ResubscribeCommand, TimerChanges, TransactionOutcome,
 };
 use queen_model::{Refusal, RetryPolicy};
-use queen_planner::limits::check_names;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::sync::Semaphore;
 
 use crate::backup;
 use crate::cluster;
-use crate::prepare::{MintIds, Prepared, prepare};
+use crate::prepare::{MintIds, Prepared, prepare_pushes};
 use crate::shared::Shared;
 use handed::{Handed, hand_over, push_answer};
 
@@ -80,9 +80,6 @@ const READS_MAX: usize = 8;
 /// One caller's idempotency keys may take the memory limit divided by this.
 const KEYS_SHARE: usize = 8;
 
-/// Bytes that a timer's queue and key may have together: a store key of 511 less tenant and length.
-const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
-
 impl Broker {
     /// Passes the requests of [`Api::forward_kafka`] to this node's listener. Only the first call counts.
     pub fn set_kafka_listener(&self, listener: crate::kafka_relay::Listener) {
@@ -103,44 +100,36 @@ impl Broker {
     }
 
     /// Makes frames of everything that is to be stored, as the queues' options say.
-    fn prepare(&self, tenant: Tenant, batch: PushBatch<'_>) -> Result<Prepared, CallError> {
+    fn prepare(&self, tenant: Tenant, batch: Pushes<'_>) -> Result<Prepared, CallError> {
         self.prepare_with(tenant, batch, &*self.ids)
     }
 
     fn prepare_with(
         &self,
         tenant: Tenant,
-        batch: PushBatch<'_>,
+        batch: Pushes<'_>,
         ids: &dyn MintIds,
     ) -> Result<Prepared, CallError> {
         self.check_growth((!batch.is_empty()).then(|| batch.bytes()))?;
         let sealing = self.shared.reader.vault().sealing(&self.shared.state);
-        offload(batch.bytes(), || prepare(tenant, batch, ids, self.options.zstd_level, sealing))
+        offload(batch.bytes(), || {
+            prepare_pushes(tenant, batch, ids, self.options.zstd_level, sealing)
+        })
     }
 
-    /// Checks what timers need to become messages, and seals their payloads as their queues' options say.
-    fn prepare_timers(&self, tenant: Tenant, ops: &mut [TimerOp]) -> Result<(), CallError> {
-        self.check_growth(sum_of(ops.iter().map(|op| match &op.action {
-            TimerAction::Set { payload, .. } => Some(ROW_COPIES * payload.len()),
-            TimerAction::Cancel => None,
-        })))?;
-        let sealing = self.shared.reader.vault().sealing(&self.shared.state);
-        for TimerOp { queue, key, action } in ops {
-            let TimerAction::Set { partition, payload, encrypted, .. } = action else { continue };
-            check_names(queue, partition)?;
-            let (bytes, max) = (queue.len() + key.len(), TIMER_NAMES_BYTES_MAX);
-            if bytes > max {
-                return Err(Refusal::NameTooLong { bytes, max }.into());
-            }
-            let stored = sealing.of(tenant, queue).stored(payload).map_err(|error| {
-                tracing::error!(%queue, "cannot set a timer: {error}");
-                CallError::Internal(format!("nothing was stored: {error}"))
-            })?;
-            if stored.encrypted {
-                (*payload, *encrypted) = (stored.data.into_owned().into(), true);
-            }
+    /// Refuses headers below cluster version 8. A follower first catches up, because its version may be behind.
+    async fn require_headers(&self, deadline: Duration) -> Result<(), CallError> {
+        let is_upgraded = || {
+            let state = self.shared.state.read();
+            // A single node raises its version with its next entry.
+            let is_alone = self.shared.lifecycle.cluster.get().is_none();
+            (if is_alone { state.reads() } else { state.catalogue() })
+                >= queen_model::EXTENSION_VERSION
+        };
+        if !is_upgraded() {
+            fatal_future(pin!(cluster::ready_to_read(&self.shared, deadline))).await?;
         }
-        Ok(())
+        if is_upgraded() { Ok(()) } else { Err(Refusal::cluster_version("headers").into()) }
     }
 
     /// Refuses what makes storage grow while the disk has no room for it.
@@ -196,18 +185,18 @@ impl Api for Broker {
         }
     }
 
-    async fn admit(&self, bytes: usize) -> Result<Admission, CallError> {
-        fatal_future(pin!(self.admissions.take(bytes))).await
+    async fn admit_for(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
+        fatal_future(pin!(self.admissions.take_for(tenant, bytes))).await
     }
 
     async fn backup(&self) -> Result<Backup, CallError> {
         fatal_future(pin!(backup::take(&self.shared.backups))).await
     }
 
-    fn push(
+    fn produce(
         &self,
         tenant: Tenant,
-        batch: PushBatch<'_>,
+        batch: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send {
@@ -225,6 +214,9 @@ impl Api for Broker {
         let CommitRequest {
             tenant, acks, pushes, positions, kv, mut timers, request, step, ..
         } = request;
+        if pushes.has_headers() {
+            Box::pin(self.require_headers(deadline)).await?;
+        }
         self.throttle_failures(&acks, |ack| ack.item.status).await;
         let request = self.shared_request(request);
         self.check_growth(sum_of(kv.iter().map(growth)))?;
@@ -262,7 +254,7 @@ impl Api for Broker {
     fn consume(
         &self,
         request: ConsumeRequest,
-    ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
+    ) -> impl Future<Output = Result<Consumed, CallError>> + Send {
         self.pop_guarded(request)
     }
 
@@ -307,16 +299,16 @@ impl Api for Broker {
             .await
     }
 
-    async fn timers(
+    async fn change_timers(
         &self,
         tenant: Tenant,
-        mut ops: Vec<TimerOp>,
+        mut ops: Vec<TimerChange>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<Vec<TimerResult>, CallError> {
         let request = self.shared_request(request);
         self.prepare_timers(tenant, &mut ops)?;
-        let command = |reply| Command::Timers(TimersCommand { tenant, ops, request, reply });
+        let command = |reply| Command::Timers(TimerChanges::new(tenant, ops, request), reply);
         self.shared.call(deadline, command).await
     }
 
@@ -329,14 +321,17 @@ impl Api for Broker {
         self.register_query(tenant, registration, deadline).await
     }
 
-    async fn cycle(
+    async fn commit_cycle(
         &self,
         tenant: Tenant,
         cycle: QueryCycle,
-        pushes: PushBatch<'_>,
+        pushes: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
+        if pushes.has_headers() {
+            Box::pin(self.require_headers(deadline)).await?;
+        }
         self.carry_out(tenant, cycle, pushes, request, deadline).await
     }
 
@@ -382,6 +377,27 @@ impl Api for Broker {
         self.shared
             .call(deadline, |reply| Command::SetLimits(scope, limits.map(Box::new), reply))
             .await
+    }
+
+    async fn set_filter(
+        &self,
+        change: queen_api::FilterChange,
+        deadline: Duration,
+    ) -> Result<bool, CallError> {
+        self.shared.call(deadline, |reply| Command::SetFilter(change.into(), reply)).await
+    }
+
+    fn group_filter(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        group: &str,
+    ) -> Option<Arc<queen_api::Filter>> {
+        queen_views::group_filter(&self.shared.state.read(), tenant, queue, group)
+    }
+
+    async fn unread(&self, tenant: Tenant, queue: String) -> Result<Option<u64>, CallError> {
+        self.read(move |shared| Ok(queen_views::unread(&shared.views, tenant, &queue))).await
     }
 
     fn limits(&self, scope: &queen_api::LimitScope) -> Option<queen_model::DeliveryLimits> {

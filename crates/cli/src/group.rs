@@ -1,4 +1,4 @@
-//! `queen group`: inspects, moves and deletes a consumer group.
+//! `queen group`: inspects, filters, moves and deletes a consumer group.
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
@@ -9,10 +9,10 @@ use crate::activity::Activity;
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::names::{self, Subscription};
-use crate::node::{Call, Connection, Node};
+use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
 use crate::table::Column::{Number, Text};
-use crate::table::Table;
+use crate::table::{Table, or_dash};
 use crate::time::{Position, span};
 use crate::{counted, lag, note};
 
@@ -23,6 +23,7 @@ const LAGGING_SHOWN: u32 = 10;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen group info billing
+  queen group filter audit orders --where \"data.amount > 100\"
   queen group seek billing orders --to 2h
   queen group seek billing orders --partition customer-42 --to end
   queen group delete billing --queue orders
@@ -39,6 +40,8 @@ pub struct Args {
 enum Action {
     /// Show a group's lag, its last poll and its most delayed partitions.
     Info(Info),
+    /// Change a group's filter for later messages, or create a group with a filter.
+    Filter(Filter),
     /// Move a group to the start, to the end or to a time.
     Seek(Seek),
     /// Delete a group's subscription and cursors. Messages and dead letters are kept.
@@ -62,6 +65,19 @@ struct Info {
     /// Print the result as a JSON object.
     #[arg(long)]
     json: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct Filter {
+    /// Consumer group name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    group: String,
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// The conditions that a message must meet, joined by `and`.
+    #[arg(long = "where", value_name = "FILTER")]
+    conditions: String,
 }
 
 #[derive(Debug, clap::Args)]
@@ -94,6 +110,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
     match &args.action {
         Action::Info(args) => info(args, &node),
+        Action::Filter(args) => filter(args, &node),
         Action::Seek(args) => seek(args, &node),
         Action::Delete(args) => delete(args, &node),
     }
@@ -101,7 +118,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 
 /// One row for each group and queue.
 pub(crate) fn table(rows: &[Subscription], activity: &Activity) -> Table {
-    Table::of(rows, |row| {
+    let mut table = Table::of(rows, |row| {
         [
             Text("GROUP").with(&row.name),
             Text("QUEUE").with(&row.queue_name),
@@ -111,7 +128,18 @@ pub(crate) fn table(rows: &[Subscription], activity: &Activity) -> Table {
             Number("LAGGING").with(row.partitions_with_lag),
             Text("LAST POLL").with(activity.describe(&row.name, &row.queue_name)),
         ]
-    })
+    });
+    if rows.iter().any(|row| row.filter.is_some()) {
+        table.add_column(Text("WHERE"), rows.iter().map(|row| or_dash(row.filter.as_ref())));
+    }
+    table
+}
+
+fn filter(Filter { group, queue, conditions }: &Filter, node: &Node) -> Result<(), Failure> {
+    let body = json!({"queue": queue, "where": conditions});
+    let call = Call::post(&["api", "v1", "consumer-groups", group, "subscription"], &body)?;
+    node.call(&call).map_err(CallError::into_write_failure)?;
+    print_line(&format!("set the filter of group {group} on queue {queue}"))
 }
 
 fn info(args: &Info, node: &Node) -> Result<(), Failure> {
@@ -145,11 +173,18 @@ fn backlog(node: &Node, group: &str, queue: &str) -> Result<String, Failure> {
     #[derive(Deserialize)]
     struct Depth {
         pending: u64,
+        #[serde(default)]
+        filtered: bool,
     }
     let call = Call::get(&["api", "v1", "resources", "queues", queue, "depth"]);
     let reply = node.call(&call.query("group", group).query("limit", 1));
     match names::if_served(names::if_permitted(reply))? {
-        Some(Some(reply)) => Ok(counted(reply.read::<Depth>()?.pending, "message")),
+        Some(Some(reply)) => {
+            let Depth { pending, filtered } = reply.read()?;
+            // The filter may not have seen every message yet.
+            let bound = if filtered { "at least " } else { "" };
+            Ok(format!("{bound}{}", counted(pending, "message")))
+        }
         Some(None) => Ok("not visible to this token".to_owned()),
         None => Ok("unknown while the node is busy".to_owned()),
     }

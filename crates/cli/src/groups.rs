@@ -59,6 +59,7 @@ struct Group {
     subscription_mode: Option<String>,
     /// Only a Kafka group has it.
     live_members: Option<u64>,
+    where_text: Option<String>,
 }
 
 /// A group's place in one partition.
@@ -142,6 +143,10 @@ fn groups(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
         );
         if rows.iter().any(|row| row.live_members.is_some()) {
             table.add_column(KAFKA_MEMBERS, rows.iter().map(|row| or_dash(row.live_members)));
+        }
+        if rows.iter().any(|row| row.where_text.is_some()) {
+            table
+                .add_column(Text("WHERE"), rows.iter().map(|row| or_dash(row.where_text.as_ref())));
         }
     }
     output.table(&table, "no groups")

@@ -24,6 +24,7 @@ pub mod failure;
 pub mod fatal;
 mod group;
 mod groups;
+mod headers;
 mod input;
 mod kv;
 mod lag;

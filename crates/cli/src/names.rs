@@ -36,6 +36,8 @@ pub(crate) struct Subscription {
     pub(crate) mode: Option<String>,
     #[serde(rename = "subscriptionTimestamp")]
     start_time: Option<String>,
+    #[serde(rename = "whereText", skip_serializing_if = "Option::is_none")]
+    pub(crate) filter: Option<String>,
 }
 
 pub(crate) fn queues(node: &Node) -> Result<Vec<QueueSummary>, Failure> {

@@ -61,7 +61,9 @@ impl Output {
     ) -> Result<(), Failure> {
         let Message { partition, offset, transaction_id, .. } = message;
         let (partition, id) = (escape::text(partition), escape::text(transaction_id));
-        self.line(&format!("{partition}\t{offset}\t{id}\t{payload}"))
+        let headers =
+            message.headers.map(|json| format!("{}\t", escape::json(json))).unwrap_or_default();
+        self.line(&format!("{partition}\t{offset}\t{id}\t{headers}{payload}"))
     }
 
     /// A table, or the sentence that stands for an empty one.
@@ -112,5 +114,7 @@ pub(crate) struct Message<'a> {
     pub(crate) partition: &'a str,
     pub(crate) offset: u64,
     pub(crate) transaction_id: &'a str,
+    /// A JSON object, if the headers are to be shown.
+    pub(crate) headers: Option<&'a str>,
     pub(crate) payload: &'a RawValue,
 }

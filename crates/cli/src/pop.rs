@@ -55,6 +55,12 @@ pub struct Args {
     /// Start position for a new consumer group: start, end, a time, or an age such as 10m.
     #[arg(long, value_name = "start|end|TIME", requires = "group")]
     from: Option<Position>,
+    /// Receive only matching messages, for example "data.amount > 100". A new group keeps this filter.
+    #[arg(long = "where", value_name = "FILTER", requires = "group")]
+    filter: Option<String>,
+    /// Print the headers as a JSON object before the payload; --json always includes them.
+    #[arg(long)]
+    headers: bool,
     /// Print one JSON object per message.
     #[arg(long)]
     json: bool,
@@ -69,6 +75,7 @@ impl Args {
             partition: self.partition.as_deref(),
             group: self.group.as_deref(),
             from: self.from.as_ref(),
+            filter: self.filter.as_deref(),
         }
     }
 }
@@ -81,13 +88,24 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
         let wait = until.saturating_duration_since(Instant::now()).min(POLL_MAX);
         let call = call(args, wait);
         let reply = retry::patiently_until(until, || node.call(&call))?;
-        let messages = messages(&reply)?;
+        let Answer { messages: rows, filtered, scanning } = answer(&reply)?;
+        let read = |row| Ok(Popped { row, fields: reply.part(row)? });
+        let messages = rows.into_iter().map(read).collect::<Result<Vec<_>, Failure>>()?;
         if !messages.is_empty() {
+            if args.filter.is_some() && !filtered {
+                return Err(Failure::said(
+                    "the broker ignored --where, and created or used the group without a filter: upgrade it, and delete the group",
+                ));
+            }
             print(args, &messages)?;
             return if args.keep { Ok(()) } else { settle(args, &node, &messages) };
         }
         if Instant::now() >= until {
             note(match args {
+                _ if scanning => {
+                    "no messages yet: the broker is still evaluating the group's filter; use --wait"
+                }
+                _ if filtered => "no messages that match the group's filter",
                 Args { group: Some(_), from: None, .. } => {
                     "no messages: the queue is empty, other consumers in the group have leased them, or the group \
                      is new and receives only new messages; to read older messages, use a new group with --from \
@@ -103,10 +121,10 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
 fn call(args: &Args, wait: Duration) -> Call {
     let partitions = args.partition.is_none().then_some(args.batch.min(PARTITIONS_MAX));
     let call = args.source().pop().query_some("partitions", partitions);
-    call.query("batch", args.batch)
-        .query("wait", !wait.is_zero())
-        .query("timeout", wait.as_millis().max(1))
-        .waiting(wait)
+    // A pop that does not wait keeps the default timeout, within which a new filter can scan old messages.
+    let timeout = (!wait.is_zero()).then(|| wait.as_millis().max(1));
+    let call = call.query("batch", args.batch).query("wait", !wait.is_zero());
+    call.query_some("timeout", timeout).waiting(wait)
 }
 
 /// A popped message and the row it came as.
@@ -130,21 +148,23 @@ struct Fields<'a> {
     offset: u64,
     #[serde(borrow)]
     data: &'a RawValue,
+    #[serde(borrow)]
+    headers: Option<&'a RawValue>,
 }
 
-fn messages<'a>(reply: &'a Reply) -> Result<Vec<Popped<'a>>, Failure> {
-    #[derive(Deserialize)]
-    struct Answer<'a> {
-        #[serde(borrow)]
-        messages: Vec<&'a RawValue>,
-    }
-    // 204: nothing.
-    if reply.is_empty() {
-        return Ok(Vec::new());
-    }
-    let answer: Answer<'_> = reply.read()?;
-    let fields = |row: &'a RawValue| Ok(Popped { row, fields: reply.part(row)? });
-    answer.messages.into_iter().map(fields).collect()
+#[derive(Default, Deserialize)]
+struct Answer<'a> {
+    #[serde(borrow)]
+    messages: Vec<&'a RawValue>,
+    #[serde(default)]
+    filtered: bool,
+    #[serde(default)]
+    scanning: bool,
+}
+
+fn answer(reply: &Reply) -> Result<Answer<'_>, Failure> {
+    // A 204 has no body.
+    if reply.is_empty() { Ok(Answer::default()) } else { reply.read() }
 }
 
 fn print(args: &Args, messages: &[Popped<'_>]) -> Result<(), Failure> {
@@ -157,6 +177,7 @@ fn print(args: &Args, messages: &[Popped<'_>]) -> Result<(), Failure> {
                 partition: &fields.partition,
                 offset: fields.offset,
                 transaction_id: &fields.transaction_id,
+                headers: args.headers.then(|| fields.headers.map_or("{}", RawValue::get)),
                 payload: fields.data,
             })?;
         }

@@ -7,6 +7,7 @@ mod interrupt;
 mod spellings;
 mod tally;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
@@ -18,6 +19,7 @@ use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use crate::failure::Failure;
+use crate::headers::HeaderArgs;
 use crate::input::{Batches, CsvArgs, Format, InputError, Row};
 use crate::node::{Call, Connection, Node};
 use crate::output::print_line;
@@ -34,6 +36,7 @@ const BATCH: usize = 100;
 #[command(after_help = r#"Examples:
   queen push orders '{"orderId":1}'
   queen push orders '{"orderId":1}' --partition customer-42 --id order-1-paid
+  queen push orders '{"orderId":1}' --header type=refund --header region=eu
   queen push orders --partition-field customer --id-field orderId < orders.jsonl
   queen push orders --format csv --number-columns total --file orders.csv
   tail -F app.log | queen push logs --text
@@ -75,6 +78,8 @@ pub struct Args {
     #[arg(long, value_enum, conflicts_with_all = ["payload", "text"])]
     format: Option<InputFormat>,
     #[command(flatten)]
+    headers: HeaderArgs,
+    #[command(flatten)]
     connection: Connection,
     #[command(flatten)]
     csv: CsvArgs,
@@ -96,9 +101,11 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     if args.csv != CsvArgs::default() && args.format != Some(InputFormat::Csv) {
         return Err(Failure::said("the CSV options have no effect without --format csv: add it"));
     }
+    let headers = &args.headers.by_name()?;
     let node = Node::new(&args.connection)?;
     let ledger = Ledger::start()?;
-    let mut push = Push { node: &node, args, ledger: &ledger, spellings: Spellings::default() };
+    let mut push =
+        Push { node: &node, args, headers, ledger: &ledger, spellings: Spellings::default() };
     let pushed = match &args.payload {
         Some(payload) => push.one(payload),
         None => push.all(open(args)?),
@@ -141,6 +148,8 @@ struct Item<'a> {
     partition: Option<String>,
     transaction_id: String,
     payload: Box<RawValue>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    headers: &'a BTreeMap<&'a str, &'a str>,
     /// Its line in the input.
     #[serde(skip)]
     line: Option<u64>,
@@ -155,6 +164,7 @@ struct Body<'a> {
 struct Push<'a> {
     node: &'a Node,
     args: &'a Args,
+    headers: &'a BTreeMap<&'a str, &'a str>,
     ledger: &'a Ledger,
     spellings: Spellings,
 }
@@ -218,7 +228,7 @@ impl<'a> Push<'a> {
         {
             note(&warning);
         }
-        Ok(Item { queue, partition, transaction_id, payload, line })
+        Ok(Item { queue, partition, transaction_id, payload, headers: self.headers, line })
     }
 
     fn send(&self, items: &[Item<'_>]) -> Result<(), Failure> {

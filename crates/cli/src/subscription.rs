@@ -22,6 +22,7 @@ pub(crate) struct Source<'a> {
     pub(crate) partition: Option<&'a str>,
     pub(crate) group: Option<&'a str>,
     pub(crate) from: Option<&'a Position>,
+    pub(crate) filter: Option<&'a str>,
 }
 
 impl Source<'_> {
@@ -34,6 +35,7 @@ impl Source<'_> {
         };
         let call =
             call.query_some("consumerGroup", self.group).header(CONSUMER_HEADER, consumer_name());
+        let call = call.query_some("where", self.filter);
         match self.from {
             None => call,
             Some(Position::Start) => call.query("subscriptionMode", "all"),
@@ -54,7 +56,7 @@ impl Source<'_> {
     pub(crate) fn warn(&self, node: &Node, probe: Option<&Reply>) -> Result<bool, Failure> {
         let queue = self.queue;
         if probe.map(names::is_found).transpose()? == Some(false) {
-            let state = match self.partition {
+            let state = match self.partition.or(self.filter) {
                 Some(_) => "does not exist",
                 None => "did not exist and is now created empty",
             };

@@ -44,6 +44,9 @@ pub struct Args {
     /// Exit after this many messages.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
+    /// Print the headers as a JSON object before the payload; --json always includes them.
+    #[arg(long)]
+    headers: bool,
     /// Print one JSON object per message.
     #[arg(long)]
     json: bool,

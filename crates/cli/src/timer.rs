@@ -1,12 +1,14 @@
 //! `queen timer`: schedules, shows and cancels messages that the broker pushes later.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::confirm::Confirmation;
@@ -27,6 +29,7 @@ const PROPERTIES: &[Column] = &[Text("PROPERTY"), Text("VALUE")];
 #[command(after_help = r#"Examples:
   queen timer set reminders order-17 '{"order":17}' --in 30m
   queen timer set reminders order-18 '{"order":18}' --at 2030-01-31T09:00:00+01:00
+  queen timer set reports weekly '{"kind":"sales"}' --cron '0 9 * * MON' --timezone Europe/Rome
   queen timer list reminders
   queen timer cancel reminders order-17"#)]
 pub struct Args {
@@ -38,7 +41,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Schedule a message. This replaces a pending timer with the same key.
+    /// Schedule a message, once or repeatedly. This replaces a pending timer with the same key.
     Set(Set),
     /// Show a pending timer with its payload.
     Get {
@@ -70,6 +73,7 @@ struct Name {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("when").required(true))]
 struct Set {
     #[command(flatten)]
     timer: Name,
@@ -78,17 +82,37 @@ struct Set {
     payload: String,
     /// When to push the message: a delay such as 30m, or a time (UTC unless it has an offset).
     #[arg(long = "in", visible_alias = "at", value_name = "DURATION|TIME",
-        value_parser = time::millis_until)]
-    delay_ms: u64,
+        value_parser = due, group = "when", conflicts_with = "timezone")]
+    due: Option<Due>,
+    /// Push the message on this schedule: five cron fields, six with seconds first, or a name such as @daily.
+    #[arg(long, value_name = "EXPRESSION", group = "when")]
+    cron: Option<String>,
+    /// The IANA time zone of --cron, such as Europe/Rome; defaults to UTC.
+    #[arg(long, value_name = "ZONE", requires = "cron")]
+    timezone: Option<String>,
     /// Partition name; defaults to `Default`.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// The message's transactionId; defaults to a new UUID.
+    /// The message's transactionId; defaults to a new UUID. With --cron it is a prefix, and defaults to the key.
     #[arg(long, value_name = "TRANSACTION_ID", value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// Send the payload as a JSON string.
     #[arg(long)]
     text: bool,
+    #[command(flatten)]
+    headers: crate::headers::HeaderArgs,
+}
+
+#[derive(Clone, Debug)]
+struct Due {
+    delay_ms: u64,
+    /// The time, if one was given in place of a delay.
+    at: Option<String>,
+}
+
+fn due(text: &str) -> Result<Due, String> {
+    let at = queen_time::parse(text).map(|_| text.to_owned());
+    Ok(Due { delay_ms: time::millis_until(text)?, at })
 }
 
 #[derive(Debug, clap::Args)]
@@ -116,8 +140,14 @@ struct Timer {
     key: String,
     partition: String,
     deliver_at: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cron: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timezone: Option<String>,
     txn: String,
     created_at: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<Box<RawValue>>,
     payload_zstd: bool,
     encrypted: bool,
     /// Base64. Lists omit it.
@@ -126,6 +156,15 @@ struct Timer {
     /// The decoded payload, if it is plain JSON.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     data: Option<Box<RawValue>>,
+}
+
+impl Timer {
+    fn schedule(&self) -> String {
+        match self.cron.as_ref().zip(self.timezone.as_ref()) {
+            Some((cron, timezone)) => format!("{cron} ({timezone})"),
+            None => "once".to_owned(),
+        }
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -152,22 +191,47 @@ fn set(node: &Node, args: &Set) -> Result<(), Failure> {
     }
     let Name { queue, key } = &args.timer;
     let payload = payload::argument("payload", &args.payload, args.text)?;
-    let operation = json!([{
-        "op": "schedule",
-        "queue": queue,
-        "timerKey": key,
-        "partition": args.partition.as_deref().unwrap_or("Default"),
-        "delayMs": args.delay_ms,
-        "txn": args.id.clone().unwrap_or_else(|| Uuid::now_v7().to_string()),
-        "payload": STANDARD.encode(payload.get()),
-    }]);
+    let headers = args.headers.by_name()?;
+    let default_id = || if args.cron.is_some() { key.clone() } else { Uuid::now_v7().to_string() };
+    let txn = args.id.clone().unwrap_or_else(default_id);
+    let request = |when: &[(&'static str, Value)]| {
+        let mut operation = BTreeMap::from([
+            ("op", json!("schedule")),
+            ("queue", json!(queue)),
+            ("timerKey", json!(key)),
+            ("partition", json!(args.partition.as_deref().unwrap_or("Default"))),
+            ("txn", json!(txn)),
+            ("payload", json!(STANDARD.encode(payload.get()))),
+        ]);
+        operation.extend((!headers.is_empty()).then(|| ("headers", json!(headers))));
+        operation.extend(when.iter().cloned());
+        Call::post(&["api", "v1", "timers"], &[operation])
+    };
     // A write-only token may set timers but cannot check the name.
     if matches!(names::queue_exists(node, queue), Ok(false))
         && let Some(advice) = names::suggest_queue(node, queue)
     {
         note(&format!("warning: queue {queue} does not exist yet: {advice}"));
     }
-    let reply = node.call(&Call::post(&["api", "v1", "timers"], &operation)?);
+    let reply = match &args.due {
+        None => {
+            node.call(&request(&[("cron", json!(args.cron)), ("timezone", json!(args.timezone))])?)
+        }
+        Some(Due { delay_ms, at }) => {
+            let exact = at.as_ref().map(|at| request(&[("deliverAt", json!(at))])).transpose()?;
+            match exact.map(|call| node.call(&call)) {
+                // Earlier releases take only a delay.
+                Some(reply)
+                    if !reply.as_ref().is_err_and(|error| {
+                        error.reason.contains("deliverAt is not supported")
+                    }) =>
+                {
+                    reply
+                }
+                _ => node.call(&request(&[("delayMs", json!(delay_ms))])?),
+            }
+        }
+    };
     let Response { results: [outcome] } = reply.map_err(CallError::into_write_failure)?.read()?;
     let due = outcome.deliver_at.map(|time| format!(" for {time}")).unwrap_or_default();
     print_line(&format!("{} timer {key}{due}", outcome.status))
@@ -205,9 +269,15 @@ fn show(timer: &Timer, json: bool) -> Result<(), Failure> {
     let mut table = Table::new(PROPERTIES);
     table.row(&[&"key", &timer.key]);
     table.row(&[&"due", &timer.deliver_at]);
+    if timer.cron.is_some() {
+        table.row(&[&"schedule", &timer.schedule()]);
+    }
     table.row(&[&"queue", &timer.queue]);
     table.row(&[&"partition", &timer.partition]);
     table.row(&[&"transactionId", &timer.txn]);
+    if let Some(headers) = &timer.headers {
+        table.row(&[&"headers", &escape::json(headers.get())]);
+    }
     match (&timer.data, &timer.payload) {
         (Some(data), _) => table.row(&[&"payload", &escape::json(data.get())]),
         (None, Some(encoded)) => table.row(&[&"payload (base64)", encoded]),
@@ -252,6 +322,7 @@ fn list(node: &Node, args: &List) -> Result<(), Failure> {
                 Text("DUE").with(&row.deliver_at),
                 Text("PARTITION").with(&row.partition),
                 Text("TRANSACTION").with(&row.txn),
+                Text("SCHEDULE").with(row.schedule()),
             ]
         });
         output.table(&table, "no timers")?;

@@ -39,7 +39,7 @@ const LEASE_SECONDS_MAX: u32 = i32::MAX.cast_unsigned();
   queen work orders --group mail --concurrency 8 -- sh -c 'jq -r .email | ./send-receipt'
 
 The command gets the payload as JSON on standard input, and these variables: QUEEN_MESSAGE_QUEUE, _GROUP, _PARTITION,
-_OFFSET, _TRANSACTION_ID, _ATTEMPT and _CREATED_AT.
+_OFFSET, _TRANSACTION_ID, _ATTEMPT, _CREATED_AT and _HEADERS (a JSON object).
 
 Exit code 0 completes the message. Other codes fail it, and the queue's retry policy applies. If the command cannot be
 started or exits with 126 or 127, or if the reader of standard output or error has gone, the message is released without counting
@@ -62,6 +62,9 @@ pub struct Args {
     /// Start position for a new consumer group: start, end, a time, or an age such as 10m.
     #[arg(long, value_name = "start|end|TIME")]
     from: Option<Position>,
+    /// Receive only matching messages, for example "data.amount > 100". A new group keeps this filter.
+    #[arg(long = "where", value_name = "FILTER")]
+    filter: Option<String>,
     /// Maximum number of commands at a time, each for a different partition.
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -92,12 +95,14 @@ impl Args {
             partition: self.partition.as_deref(),
             group: Some(&self.group),
             from: self.from.as_ref(),
+            filter: self.filter.as_deref(),
         }
     }
 
     fn options(&self) -> WorkerOptions {
         let mut options = WorkerOptions::new(&self.queue, &self.group);
         options.partition.clone_from(&self.partition);
+        options.filter.clone_from(&self.filter);
         options.start = self.from.as_ref().map(|from| match from {
             Position::Start => Start::Oldest,
             Position::End => Start::End,

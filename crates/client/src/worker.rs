@@ -57,6 +57,8 @@ pub struct WorkerOptions {
     pub partition: Option<String>,
     /// Where the group starts if it is new. By default the broker decides.
     pub start: Option<Start>,
+    /// The filter that the group must have, as text or as a JSON list. It is stored if the group is new.
+    pub filter: Option<String>,
     /// The maximum number of jobs at a time, each for a different partition. The default is 1.
     pub concurrency: NonZeroU16,
     /// The length of a lease, which is renewed while its job runs. The default is 30.
@@ -76,6 +78,7 @@ impl WorkerOptions {
             group: group.into(),
             partition: None,
             start: None,
+            filter: None,
             concurrency: NonZeroU16::MIN,
             lease_seconds: LEASE_SECONDS_DEFAULT,
             drain: false,
@@ -91,7 +94,10 @@ impl WorkerOptions {
     fn popping(&self, mut request: Request) -> Request {
         request.headers.push((CONSUMER_HEADER, self.consumer_name.clone()));
         let request = request.with("consumerGroup", &self.group).with("batch", 1);
-        let request = request.with("leaseSeconds", self.lease_seconds);
+        let mut request = request.with("leaseSeconds", self.lease_seconds);
+        if let Some(filter) = &self.filter {
+            request = request.with("where", filter);
+        }
         match &self.start {
             None => request,
             Some(Start::Oldest) => request.with("subscriptionMode", "all"),
@@ -135,6 +141,8 @@ pub struct Worker<'a> {
     /// The broker lacks the route that acknowledges and pops in one request.
     is_ack_separate: AtomicBool,
     has_reported_backlog: AtomicBool,
+    /// The options have a filter, or the broker has said that the group has one.
+    expects_filter: AtomicBool,
     /// Until then, a lease may belong to a response that never arrived.
     lost_lease_until: Mutex<Moment>,
 }
@@ -143,6 +151,7 @@ impl<'a> Worker<'a> {
     /// A worker that has sent no request yet.
     pub fn new(transport: &'a dyn Transport, options: WorkerOptions) -> Self {
         Self {
+            expects_filter: AtomicBool::new(options.filter.is_some()),
             options,
             transport,
             control: Control::default(),

@@ -103,6 +103,16 @@ settings! {
             "Host or address to listen on, without a port; an IPv6 address in brackets. On a member whose own HTTP address is IPv6, the default is `[::]`";
         Basic max_body_bytes: u64 = ["QUEEN_MAX_BODY_BYTES"], "67108864", (1024, 1 << 40), "bytes",
             "Maximum request body size; larger requests get 413";
+        Advanced headers_max: u64 = ["QUEEN_MAX_HEADERS"], "64", (1, 16_383), "headers",
+            "Maximum number of [headers](headers.md) of one message; more get 400";
+        Advanced header_bytes_max: u64 = ["QUEEN_MAX_HEADER_BYTES"], "8192", (1, 65_535), "bytes",
+            "Maximum encoded size of the headers of one message; larger ones get 400";
+        Advanced where_conditions_max: u64 = ["QUEEN_WHERE_MAX_CONDITIONS"], "16", (1, 256), "conditions",
+            "Maximum number of conditions of a [filter](filters.md); more get 400";
+        Advanced where_values_max: u64 = ["QUEEN_WHERE_MAX_IN"], "64", (1, 1024), "values",
+            "Maximum number of values of one `in` of a filter; more get 400";
+        Advanced filtered_groups_max: u64 = ["QUEEN_MAX_READERS_PER_QUEUE"], "64", (1, 4096), "groups",
+            "Maximum number of filtered groups of one queue; a further one gets 400";
         Advanced server_id: ServerId = ["QUEEN_SERVER_ID", "HOSTNAME"], "random", ANY, "",
             "Node name in logs and in the dashboard";
         Advanced statement_timeout_ms: u64 = ["QUEEN_STMT_TIMEOUT_MS"], "30000", (1, 60_000), "ms",
@@ -355,7 +365,7 @@ settings! {
         Advanced entry_max_bytes: u64 = ["QUEEN_RAFT_ENTRY_MAX_BYTES"], "100663296", (65_536, 1 << 30),
             "bytes", "Maximum size of one command; larger commands are rejected";
         Advanced command_queue_depth: u64 = ["QUEEN_RAFT_COMMAND_QUEUE_DEPTH"], "16384", (1, 1 << 24),
-            "commands", "Maximum commands waiting to be planned";
+            "commands", "Commands waiting to be planned, from which those of the busiest tenants and queues get 429";
         Advanced admit_max_mb: u64 = ["QUEEN_RAFT_ADMIT_MAX_MB"], "128", (0, 1 << 20), "MiB",
             "Maximum total size of waiting writes; 0 is unlimited";
         Advanced admit_hold_ms: u64 = ["QUEEN_RAFT_ADMIT_HOLD_MS"], "15000", (0, 60_000), "ms",

@@ -108,6 +108,9 @@ impl Cycle {
             let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
             if catalog.resubscribe(draft, (tenant, &queue), &group, time) {
                 self.engine.start_changed(tenant, &queue, &group);
+                if self.overlay.filter(state, (tenant, &queue), &group).is_some() {
+                    self.scans.restart((tenant, &queue), &group, plan);
+                }
                 changed += 1;
             }
         }
@@ -216,6 +219,9 @@ impl Cycle {
             let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
             let found = catalog.delete_group(draft, (tenant, &queue), &group, metadata);
             let Some((cursors, subscription)) = found else { continue };
+            if self.overlay.is_filter_changing((tenant, &queue), &group) {
+                self.scans.restart((tenant, &queue), &group, plan);
+            }
             deleted.partitions += cursors;
             deleted.metadata |= subscription;
             deleted.queues.push(queue);

@@ -1,5 +1,7 @@
 //! Everything that the cycle accepts.
 
+use std::sync::Arc;
+
 use queen_api::{
     Acks, Configured, ConsumeRequest, CursorName, Extended, LeaseExtension, LeaseRelease,
     LimitScope, LimitsChanged, PauseChange, PauseChanged, QueueChange, QuietClaim, QuietClaimed,
@@ -8,12 +10,12 @@ use queen_api::{
 use queen_lookup::{Answer, Found};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
 use queen_planner::retention::Proposal;
-use queen_record::ids::Uuid;
+use queen_record::ids::{Tenant, Uuid};
 
 use super::{
     AckDoneItem, DeclareCommand, DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand,
     FlagsCommand, KvCommand, PopGranted, PreparedTransaction, PushCommand, RegisterCommand, Reply,
-    ResubscribeCommand, SeekCommand, TimersCommand, TransactionOutcome,
+    ResubscribeCommand, SeekCommand, TimerChanges, TransactionOutcome,
 };
 
 /// A request or event for the cycle. A new request is a variant with a type that can grow, and its reply.
@@ -41,6 +43,12 @@ pub enum Command {
     SetLimits(LimitScope, Option<Box<queen_model::DeliveryLimits>>, Reply<LimitsChanged>),
     /// Asks which limit keeps each of these partitions waiting.
     ExplainLimits(Vec<CursorName>, Reply<Vec<Option<Throttle>>>),
+    /// Changes the filter of a group. The reply says whether that created the group.
+    SetFilter(Box<queen_api::FilterChange>, Reply<bool>),
+    /// Asks whether messages await evaluation for a filtered group: tenant, queue and group.
+    IsScanning((Tenant, Arc<str>, Arc<str>), Reply<bool>),
+    /// The result of a read from [`super::Cycle::take_filter_reads`].
+    FilterAnswer(queen_lookup::FilterAnswer),
     /// Retries or dead-letters the message that blocks a partition.
     Unblock(Unblock, Reply<Unblocked>),
     /// A transaction.
@@ -50,7 +58,7 @@ pub enum Command {
     /// Operations on keys.
     Kv(KvCommand),
     /// Operations on timers.
-    Timers(TimersCommand),
+    Timers(TimerChanges, Reply<Vec<queen_api::TimerResult>>),
     /// Registers a stream query.
     Register(RegisterCommand),
     /// Declares an ephemeral queue, or removes its declaration.
@@ -91,13 +99,13 @@ pub enum Command {
     Input(super::Input),
     /// A pop with a filter.
     #[deprecated(note = "use `Consume`")]
-    Pop(Box<super::PopCommand>, std::sync::Arc<dyn queen_api::PartitionFilter>),
+    Pop(Box<super::PopCommand>, Arc<dyn queen_api::PartitionFilter>),
     /// Acknowledgments with their delays.
     #[deprecated(note = "use `Acknowledge`")]
     Ack(super::AckCommand, Vec<Option<u32>>),
     /// A lease extension with a filter.
     #[deprecated(note = "use `ExtendLease`")]
-    Extend(super::ExtendCommand, std::sync::Arc<dyn queen_api::PartitionFilter>),
+    Extend(super::ExtendCommand, Arc<dyn queen_api::PartitionFilter>),
     /// A transaction with the delays of its acknowledgments.
     #[deprecated(note = "use `Commit`")]
     Transaction(Box<super::TransactionCommand>, Vec<Option<u32>>),
@@ -134,11 +142,12 @@ impl Command {
             Self::Commit(..) => "transaction",
             Self::Claim(..) => "claim",
             Self::Kv(_) => "kv",
-            Self::Timers(_) => "timers",
+            Self::Timers(..) => "timers",
             Self::Register(_)
             | Self::Declare(_)
             | Self::ConfigureQueue(..)
             | Self::Pause(..)
+            | Self::SetFilter(..)
             | Self::SetLimits(..) => "configure",
             Self::Flags(_) => "flags",
             Self::DeleteQueue(_)
@@ -149,9 +158,11 @@ impl Command {
             Self::Abandon(_)
             | Self::GiveBack(_)
             | Self::ExplainLimits(..)
+            | Self::IsScanning(..)
             | Self::Retention(_)
             | Self::Compact(..)
             | Self::Answer(_)
+            | Self::FilterAnswer(_)
             | Self::Found(_)
             | Self::Digest
             | Self::Stop

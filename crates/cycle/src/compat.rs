@@ -20,10 +20,24 @@ use super::{
     AckDoneItem, Command, Cycle, DeclareCommand, DeleteGroupCommand, DeleteLettersCommand,
     DeleteQueueCommand, FlagsCommand, KvCommand, Planned, PopGranted, PreparedTransaction,
     PushCommand, RegisterCommand, ReplayedLetter, Reply, RequestId, ResubscribeCommand,
-    SeekCommand, TimersCommand, TransactionOutcome,
+    SeekCommand, TimerChanges, TransactionOutcome,
 };
 
 type Filter = Option<Arc<dyn PartitionFilter>>;
+
+/// A call about timers.
+#[deprecated(note = "use `Command::Timers`")]
+#[derive(Debug)]
+pub struct TimersCommand {
+    /// Whose.
+    pub tenant: Tenant,
+    /// In order; no two name the same timer.
+    pub ops: Vec<TimerOp>,
+    /// The call, where it may arrive twice.
+    pub request: Option<RequestId>,
+    /// Where one result per operation goes.
+    pub reply: Reply<Vec<queen_api::TimerResult>>,
+}
 
 /// What arrives at the cycle.
 #[deprecated(note = "use `Command`")]
@@ -215,7 +229,10 @@ pub(super) fn upgrade(command: Command) -> Command {
             Input::Push(it) => Command::Push(it),
             Input::Abandon(it) => Command::Abandon(it),
             Input::Kv(it) => Command::Kv(it),
-            Input::Timers(it) => Command::Timers(it),
+            Input::Timers(TimersCommand { tenant, ops, request, reply }) => {
+                let changes = ops.into_iter().map(Into::into).collect();
+                Command::Timers(TimerChanges::new(tenant, changes, request), reply)
+            }
             Input::Register(it) => Command::Register(it),
             Input::Declare(it) => Command::Declare(it),
             Input::Flags(it) => Command::Flags(it),
@@ -274,7 +291,7 @@ fn commit(
         parts,
         positions,
         kv,
-        timers,
+        timers: timers.into_iter().map(Into::into).collect(),
         cycle,
         letters,
         request,

@@ -1,6 +1,6 @@
 //! Hands each command, and each result of a lookup, to the part of the cycle that plans it.
 
-use queen_lookup::{Found, Reader};
+use queen_lookup::{FilterAnswer, Found, Reader};
 use queen_planner::draft::Draft;
 use queen_state::State;
 
@@ -29,12 +29,17 @@ impl Cycle {
             Command::SetLimits(scope, limits, reply) => {
                 self.set_limits(state, draft, (scope, limits), reply);
             }
+            Command::SetFilter(change, reply) => self.set_filter(state, draft, &change, reply),
+            Command::IsScanning(names, reply) => {
+                drop(reply.send(Ok(self.scans.passes_ahead(&names) > 0)));
+            }
+            Command::FilterAnswer(FilterAnswer::Scanned(scan)) => self.scanned(state, draft, scan),
             Command::ExplainLimits(names, reply) => self.explain_limits(state, &names, reply),
             Command::Unblock(request, reply) => self.unblock(state, draft, (request, reply), None),
             Command::Commit(request, reply) => self.transaction(state, draft, *request, reply),
             Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
             Command::Kv(command) => self.kv(state, draft, command),
-            Command::Timers(command) => self.set_timers(state, draft, command),
+            Command::Timers(request, reply) => self.set_timers(state, draft, request, reply),
             Command::Register(command) => self.register_query(state, draft, command),
             Command::Declare(command) => self.declare(state, draft, command),
             Command::Flags(command) => self.set_flags(draft, command),
@@ -47,7 +52,9 @@ impl Cycle {
             Command::Retention(proposals) => self.propose_retention(proposals),
             Command::Compact(step, reply) => self.cleanups.push(Cleanup::Compact(step, reply)),
             Command::Trim(trims, reply) => self.cleanups.push(Cleanup::Trim(trims, reply)),
-            Command::Found(found) => self.found(state, reader, draft, found),
+            Command::Found(found) | Command::FilterAnswer(FilterAnswer::Found(found)) => {
+                self.found(state, reader, draft, found);
+            }
             Command::Answer(answer) => self.looked_up(state, reader, draft, answer),
             Command::Digest => {
                 let id = draft.mint();

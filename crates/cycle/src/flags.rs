@@ -7,7 +7,7 @@ use queen_api::{CallError, INTERNAL_TENANT};
 use queen_model::{Effect, Flag, Flags};
 use queen_planner::draft::{Draft, Route};
 use queen_planner::kv::{KvAction, KvOp};
-use queen_planner::timer::{TimerAction, TimerOp};
+use queen_planner::timer::{TimerAction, TimerChange};
 use queen_record::ids::Tenant;
 
 use super::{Cycle, Ready, Reply};
@@ -47,8 +47,8 @@ impl Cycle {
     }
 
     /// Refuses timers that are switched off.
-    pub(super) fn check_timers(&self, ops: &[TimerOp]) -> Result<(), CallError> {
-        let cancels = |op: &TimerOp| op.action == TimerAction::Cancel;
+    pub(super) fn check_timers(&self, ops: &[TimerChange]) -> Result<(), CallError> {
+        let cancels = |change: &TimerChange| change.op.action == TimerAction::Cancel;
         self.check_flag(Flag::TimersSchedule, ops.iter().all(cancels))
     }
 

@@ -24,6 +24,7 @@ mod dispatch;
 mod duplicates;
 mod encryption;
 mod ephemeral;
+mod filters;
 mod flags;
 mod idempotency;
 mod key_versions;
@@ -34,6 +35,7 @@ mod outcome;
 mod pipeline;
 mod pops;
 mod pushes;
+mod recurring;
 mod replay;
 mod requests;
 mod retention;
@@ -80,10 +82,12 @@ use cleanup::Cleanup;
 pub use command::Command;
 #[expect(deprecated, reason = "released paths")]
 pub use compat::{
-    AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, TransactionCommand,
+    AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, TimersCommand,
+    TransactionCommand,
 };
 pub use duplicates::note_leaders;
 pub use ephemeral::DeclareCommand;
+pub use filters::FilterStats;
 pub use flags::FlagsCommand;
 pub use idempotency::IDEMPOTENCY_NAMESPACE;
 pub use kv::KvCommand;
@@ -100,8 +104,8 @@ pub use requests::RequestId;
 use requests::Requests;
 pub use retention::RetentionDone;
 pub use streams::RegisterCommand;
-pub use tallies::Tallies;
-pub use timers::TimersCommand;
+pub use tallies::{Tallies, TimersFired};
+pub use timers::TimerChanges;
 pub use transaction_outcome::{Missing, TransactionOutcome};
 use transactions::PendingTransaction;
 pub use transactions::PreparedTransaction;
@@ -182,6 +186,9 @@ pub struct Cycle {
     handed_out: VecDeque<(u64, Uuid)>,
     lookups: Vec<Lookup>,
     stopping: bool,
+    scans: filters::Scans,
+    filter_reads: Vec<queen_lookup::FilterRead>,
+    filter_stats: FilterStats,
     filter_expires: Micros,
     /// When the first applied key expires.
     first_expiry: Option<Micros>,
@@ -247,6 +254,9 @@ impl Cycle {
             handed_out: VecDeque::new(),
             lookups: Vec::new(),
             stopping: false,
+            scans: filters::Scans::new(state),
+            filter_reads: Vec::new(),
+            filter_stats: FilterStats::default(),
             filter_expires: Micros(0),
             first_expiry: state.kv_first_expiry(),
             requests: Requests::default(),
@@ -324,12 +334,14 @@ impl Cycle {
                 break;
             }
         }
+        self.advance_scans(state, reader, &mut draft);
         self.serve_woken(state, reader, &mut draft);
         self.time_out_pops(state, now);
         self.hand_over_appended(state, reader.vault(), &mut draft);
         self.read_exhausted(state);
         self.log_held(state, now);
         self.store_key_delays(state, &mut draft);
+        self.evaluate_appended(state, reader, &mut draft);
         self.engine.flush(self.proposed + 1, &mut draft);
         let retention = self.judge_retention(state, &mut draft);
         self.judge_cleanups(state, &mut draft);
@@ -376,6 +388,7 @@ impl Cycle {
         self.open_transactions.applied(state, index.0);
         self.requests.applied(entry);
         self.retire_hashes();
+        self.scans.applied(state, entry);
         for effect in &entry.effects {
             match effect {
                 Effect::Append(append) => self.engine.appended(state, append.id),
@@ -385,6 +398,7 @@ impl Cycle {
                         self.engine.resumed(*tenant, queue);
                     }
                     ExtensionEffect::Compaction(step) => self.engine.appended(state, step.id),
+                    ExtensionEffect::Evaluated(result) => self.engine.appended(state, result.id),
                     ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
                         for id in partitions {
                             self.engine.appended(state, *id);
@@ -432,7 +446,13 @@ impl Cycle {
         let (timeline, budgets) = (std::mem::take(&mut self.timeline), self.budgets);
         let (defaults, skip) = (self.retries.defaults, self.skip_after_begin());
         let (tallies, confirms_leadership) = (self.tallies.clone(), self.confirms_leadership);
-        *self = Self { confirms_leadership, tallies, ..Self::new(state, filter, self.limits) };
+        let filter_stats = self.filter_stats;
+        *self = Self {
+            confirms_leadership,
+            filter_stats,
+            tallies,
+            ..Self::new(state, filter, self.limits)
+        };
         (self.stopping, self.tickets, self.requests) = (is_stopping, tickets, requests);
         (self.timeline, self.budgets) = (timeline.after_role_change(), budgets);
         (self.skip, self.retries.defaults) = (skip, defaults);
@@ -510,6 +530,7 @@ impl Cycle {
         !self.left_over.is_empty()
             || !self.proposed_retention.is_empty()
             || !self.cleanups.is_empty()
+            || self.scans.next_group(self.applied).is_some()
             || !self.revoke.is_empty()
             || self.timeline.is_due()
             || self.waiters.any_woken(&self.engine)
@@ -520,7 +541,7 @@ impl Cycle {
     pub fn next_due(&self) -> Option<Micros> {
         let pop = self.deadlines.first().map(|(at, _)| *at);
         let own = [self.engine.next_due(), pop, self.sweep_due(), self.timers_due()];
-        own.into_iter().flatten().chain(self.open_transactions.due).min()
+        own.into_iter().flatten().chain(self.open_transactions.due).chain(self.scans.retry_at).min()
     }
 
     /// Damage met since the last call.
@@ -604,6 +625,11 @@ impl Cycle {
             || !self.pops.is_empty()
             || !self.unblocks.is_empty()
             || self.has_answers()
+    }
+
+    /// Whether commands did not fit the last plan.
+    pub fn is_behind(&self) -> bool {
+        !self.left_over.is_empty()
     }
 
     /// Whether answers or inputs wait for the next call.

@@ -2,13 +2,14 @@
 
 mod appended;
 mod claims;
+mod filtered;
 mod rotation;
 
 use std::sync::Arc;
 
 use queen_api::{
     CallError, Chosen, ConsumeRequest, PartitionFilter, PopRequest, PopTarget, QUEUE_MODE,
-    Subscribe,
+    Subscribe, WantedFilter,
 };
 use queen_lookup::Reader;
 use queen_model::{Preset, Refusal};
@@ -23,6 +24,7 @@ use smallvec::SmallVec;
 
 use super::waiters::Place;
 use super::{Cycle, Ready, Reply};
+pub(super) use appended::record_of;
 use claims::{Attempt, PendingClaim};
 pub(super) use rotation::Rotation;
 
@@ -42,9 +44,12 @@ pub struct PopGranted {
 }
 
 impl PopGranted {
-    /// Whether the records can be handed on whole: they may hold more than was granted, and it must be plain.
+    /// Whether the records can be handed on whole: they may hold more than was granted, and it must be plain and without headers.
     pub fn can_be_framed(&self) -> bool {
-        !self.conflates && !self.sealed
+        let mut records = self.claims.iter().flat_map(|claim| &claim.records);
+        !self.conflates
+            && !self.sealed
+            && !records.any(|it| queen_record::compress::has_headers(&it.payload, it.compressed))
     }
 
     /// Bytes of its records.
@@ -88,6 +93,12 @@ pub(super) struct PendingPop {
     parked: bool,
     claims: Vec<PendingClaim>,
     chosen: Option<Chosen>,
+    /// When its group got its first filter. If that changes, the group has been deleted.
+    filtered_since: Option<Micros>,
+    /// The `where` that it was sent with.
+    wanted: Option<WantedFilter>,
+    /// The passes of its group's scan for which it still waits; `None` until it finds nothing.
+    passes_left: Option<u8>,
 }
 
 impl PendingPop {
@@ -123,7 +134,9 @@ impl Cycle {
         (token, request): (u64, ConsumeRequest),
         reply: Reply<PopGranted>,
     ) {
-        let ConsumeRequest { pop: mut request, filter, is_default_start, holder, .. } = request;
+        let ConsumeRequest {
+            pop: mut request, filter, is_default_start, holder, group_filter, ..
+        } = request;
         if reply.is_closed() {
             return;
         }
@@ -135,8 +148,13 @@ impl Cycle {
         }
         let before = draft.is_empty();
         let since = draft.now();
-        let groups = match self.enter(state, draft, (&request, is_default_start), filter.as_deref())
-        {
+        let grants = filter.as_deref();
+        let checked = group_filter
+            .as_ref()
+            .map_or(Ok(()), |wanted| self.enter_filtered(state, draft, (&request, wanted), grants));
+        let entered =
+            checked.and_then(|()| self.enter(state, draft, (&request, is_default_start), grants));
+        let groups = match entered {
             Ok(groups) => groups,
             Err(refusal) => {
                 return self.after_planned(draft, Ready::Done(refuse(reply, refusal.into())));
@@ -152,6 +170,9 @@ impl Cycle {
             *self.popping.entry(*group).or_default() += 1;
         }
         let pop = PendingPop {
+            filtered_since: self.filtered_since(state, &request),
+            wanted: group_filter,
+            passes_left: None,
             request,
             holder,
             reply,
@@ -250,8 +271,13 @@ impl Cycle {
     /// Parks a pop that found nothing, or answers it empty.
     fn park_or_answer(&mut self, state: &State, now: Micros, token: u64) {
         let stopping = self.stopping;
+        let is_behind = !self.scans.is_idle();
+        if is_behind && self.fail_if_stalled(state, token) {
+            return;
+        }
+        let awaits_scan = is_behind && self.awaits_scan(token);
         let Some(pop) = self.pops.get_mut(&token) else { return };
-        if pop.request.wait
+        if (pop.request.wait || awaits_scan)
             && pop.deadline > now
             && !stopping
             && let Some(place) = pop.place()

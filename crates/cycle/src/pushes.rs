@@ -104,7 +104,7 @@ impl Cycle {
         let part = &held.wanted;
         let answer = match context.plan(draft, part, &held.facts) {
             PushPlan::Done(verdicts) => {
-                self.timers_fired(draft, &held.wanted, &held.timers);
+                self.timers_fired(state, draft, &held.wanted, &held.timers);
                 Ok(verdicts)
             }
             PushPlan::Refused(refusal) => {

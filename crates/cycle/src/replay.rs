@@ -4,18 +4,19 @@
 //! - R2: the dead letters of several groups for one message share a copy that went to all groups. A group that will not get that
 //!   copy any more gets one of its own.
 //! - R3: a compacted queue takes no copy for all groups, because it would supersede the values written since its original.
+//! - R4: the group that failed a message gets its copy, even if the group's filter no longer matches it.
 
 use queen_api::{Rollback, RollbackReason};
 use queen_lookup::{Answer, Found, Reader};
 use queen_model::{
-    DELIVERY_VERSION, EXTENSION_VERSION, Effect, ExtensionEffect, PassReason, PassedRange,
-    SharedCopy,
+    DELIVERY_VERSION, EXTENSION_VERSION, Effect, Evaluated, ExtensionEffect, PassReason,
+    PassedRange, SharedCopy,
 };
 use queen_planner::consume::add_passed;
 use queen_planner::draft::{Draft, Route};
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushFacts, PushPart, PushVerdict};
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, Uuid};
 use queen_state::{DeliveryStatus, LetterEntry, Queue, State};
 
 use super::{Cycle, Table, TransactionOutcome};
@@ -41,6 +42,8 @@ pub(super) struct CopyPlan {
     stored: Table<u32, Vec<Option<Original>>>,
     /// The new copies for all groups, each with its original.
     shared: Vec<((PartitionId, Offset), Place)>,
+    /// The copies that a filtered group must get, each with the group's number (R4).
+    matches: Vec<(u32, Place)>,
 }
 
 impl CopyPlan {
@@ -149,6 +152,10 @@ impl Cycle {
             let Some(item) = part.items.get_mut(item_at as usize) else { continue };
             // An equal transactionId does not make it a duplicate.
             item.leader = None;
+            let group = queue.group(entry.group()).filter(|group| group.filter().is_some());
+            if let Some(group) = group.filter(|_| part.queue == letter.queue) {
+                plan.matches.push((group.number.0.get(), place));
+            }
             let is_same_partition = part.queue == letter.queue
                 && state.partition_named(queue, &part.partition) == Some(id);
             let original = u64::try_from(entry.header().offset).ok().filter(|_| is_same_partition);
@@ -183,7 +190,10 @@ impl Cycle {
     ) -> Earlier {
         use DeliveryStatus::{Completed, DeadLetter, Pending, Processing, Replayed};
         if let Some(copy) = self.overlay.shared_copy((id, original)) {
-            return Earlier::Suffices(copy);
+            // A filter that has changed can skip it before this plan is applied.
+            let filter = queue.group(group).and_then(|group| group.filter());
+            let may_skip = filter.is_some_and(|filter| filter.has_changed());
+            return if may_skip { Earlier::Missed } else { Earlier::Suffices(copy) };
         }
         let Some((copy, row)) = state.shared_copy(id, original).zip(state.partition(id)) else {
             return Earlier::None;
@@ -239,23 +249,41 @@ impl Cycle {
                 draft.add(effect.into(), Route::Partition(queue.route, id), 56);
             }
         }
+        for (group, (part, item)) in plan.matches {
+            let verdict = verdicts.get(part as usize).and_then(|part| part.get(item as usize));
+            if let Some(
+                PushVerdict::Queued { offset, .. }
+                | PushVerdict::Duplicate(Original { offset, .. }),
+            ) = verdict
+                && let Some((part, _)) = parts.get(part as usize)
+                && let Some((route, partition)) = self.place_of(state, tenant, part)
+            {
+                let copy = *offset..Offset(offset.0 + 1);
+                let result = Evaluated::new(partition, group, copy.clone(), vec![copy]);
+                self.add_evaluated(draft, route, result);
+            }
+        }
         for ReplayedLetter { queue, id, only_for } in letters {
             if let Some((group, place)) = only_for
                 && let Some((part, offset, _)) = appended(place)
-                && let Some(view) = self.overlay.queue(state, tenant, &part.queue)
-                && let Some(partition) =
-                    self.overlay.partition(state, tenant, &part.queue, &view, &part.partition)
+                && let Some((route, partition)) = self.place_of(state, tenant, part)
             {
-                self.engine.address(
-                    draft,
-                    self.proposed + 1,
-                    view.route,
-                    (partition, offset),
-                    &group,
-                );
+                self.engine.address(draft, self.proposed + 1, route, (partition, offset), &group);
             }
             self.remove_letter(state, draft, (tenant, &queue), id, PassReason::Replayed);
         }
+    }
+
+    /// The route of a part's queue, and its partition.
+    fn place_of(
+        &self,
+        state: &State,
+        tenant: Tenant,
+        part: &PushPart,
+    ) -> Option<(QueueId, PartitionId)> {
+        let view = self.overlay.queue(state, tenant, &part.queue)?;
+        let partition = self.overlay.partition(state, tenant, &part.queue, &view, &part.partition);
+        Some((view.route, partition?))
     }
 
     /// Removes a dead letter, and records the reason with its group's cursor. Returns whether it existed.

@@ -21,9 +21,36 @@ struct Done {
 
 /// Counts by queue.
 #[derive(Debug, Default)]
-pub struct Tallies(Mutex<BTreeMap<QueueNumber, Done>>);
+pub struct Tallies(Mutex<BTreeMap<QueueNumber, Done>>, Mutex<TimersFired>);
+
+/// The timers that this node has fired as the leader.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct TimersFired {
+    /// Timers without a schedule.
+    pub once: u64,
+    /// Occurrences of recurring timers.
+    pub recurring: u64,
+    /// Occurrences that were so late that later ones were skipped.
+    pub coalesced: u64,
+}
 
 impl Tallies {
+    pub(crate) fn timer_fired(&self) {
+        self.1.lock().once += 1;
+    }
+
+    pub(crate) fn occurrence_fired(&self, has_missed: bool) {
+        let mut fired = self.1.lock();
+        fired.recurring += 1;
+        fired.coalesced += u64::from(has_missed);
+    }
+
+    /// The counts of timers, for all queues together.
+    pub fn timers(&self) -> TimersFired {
+        *self.1.lock()
+    }
+
     /// Acknowledgments of one partition were decided.
     pub(crate) fn acknowledged(&self, queue: QueueNumber, failed: usize) {
         let mut all = self.0.lock();

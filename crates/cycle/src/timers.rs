@@ -1,6 +1,6 @@
 //! Timers in the cycle: setting them, taking them back, and pushing what is due.
 //!
-//! - F1: a message is pushed by the entry that removes its timer. So it is pushed once, whatever happens.
+//! - F1: a message is pushed by the entry that removes its timer, or advances it (`recurring.rs`). So it is pushed once, whatever happens.
 //! - F2: a message whose transactionId is stored already within its queue's window is not pushed again; its timer goes.
 //! - F3: what was taken back, set anew or switched off while the log was asked about it is not pushed.
 //! - F4: their ids are older than those of other messages, so they wait for a millisecond in which their partition has none. They
@@ -11,16 +11,17 @@ use queen_cipher::{QueueSealing, Vault, sealed_len_max};
 use queen_model::{Flag, Refusal};
 use queen_planner::draft::Draft;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
-use queen_planner::timer::{self, TimerAction, TimerOp, TimerResult};
-use queen_record::frame::FrameRef;
+use queen_planner::timer::{self, TimerAction, TimerChange, TimerResult};
+use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
-use queen_state::{State, TimerView};
+use queen_state::{State, StoredTimer};
+use queen_time::Schedule;
 use tokio::sync::oneshot;
 
 use super::pushes::Part;
 use super::requests::Arrival;
-use super::{Cycle, Ready, Reply, Table, outcome};
+use super::{Cycle, Ready, Reply, Table, outcome, recurring};
 use crate::duplicates::note_leaders;
 
 /// Messages that one plan pushes at most, and their bytes: what is left comes with the next.
@@ -41,24 +42,31 @@ const MILLI_US: i64 = 1000;
 /// The same after the log could not be read.
 const FAILED_PAUSE_US: i64 = 1_000_000;
 
-/// A call about timers.
+/// A request that sets and cancels timers.
 #[derive(Debug)]
-pub struct TimersCommand {
-    /// Whose.
+#[non_exhaustive]
+pub struct TimerChanges {
+    /// The caller's tenant.
     pub tenant: Tenant,
     /// In order; no two name the same timer.
-    pub ops: Vec<TimerOp>,
-    /// The call, where it may arrive twice.
+    pub changes: Vec<TimerChange>,
+    /// The request's identity, if it may arrive twice.
     pub request: Option<RequestId>,
-    /// Where one result per operation goes.
-    pub reply: Reply<Vec<TimerResult>>,
+}
+
+impl TimerChanges {
+    /// The arguments are the fields of the same names.
+    pub fn new(tenant: Tenant, changes: Vec<TimerChange>, request: Option<RequestId>) -> Self {
+        Self { tenant, changes, request }
+    }
 }
 
 /// A timer whose message is being pushed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) struct Fired {
     key: String,
     id: Uuid,
+    schedule: Option<Box<Schedule>>,
 }
 
 impl Cycle {
@@ -66,12 +74,16 @@ impl Cycle {
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
-        command: TimersCommand,
+        command: TimerChanges,
+        reply: Reply<Vec<TimerResult>>,
     ) {
-        let TimersCommand { tenant, ops, request, reply } = command;
+        let TimerChanges { tenant, changes: mut ops, request } = command;
         let (bytes, max) = (bytes_of(&ops), self.limits.planning.command_bytes_max);
         let fits = if bytes > max { Err(Refusal::TooLarge { bytes, max }.into()) } else { Ok(()) };
-        let allowed = self.check_timers(&ops).and(fits);
+        let allowed = self
+            .check_timers(&ops)
+            .and(fits)
+            .and_then(|()| self.resolve_timers(state, draft.now(), tenant, &mut ops));
         let results = match (self.requests.arrives(request), allowed) {
             (Arrival::New, Err(refused)) => {
                 self.requests.ended(request);
@@ -100,9 +112,10 @@ impl Cycle {
         state: &State,
         draft: &mut Draft<'_>,
         tenant: Tenant,
-        ops: Vec<TimerOp>,
+        mut ops: Vec<TimerChange>,
     ) -> Vec<TimerResult> {
-        timer::carry_out(state, &mut self.timers, draft, (self.proposed + 1, tenant), ops)
+        recurring::name_occurrences(&mut ops);
+        timer::apply(state, &mut self.timers, draft, (self.proposed + 1, tenant), ops)
     }
 
     /// When timers are to be looked at next; never while they are switched off.
@@ -129,9 +142,10 @@ impl Cycle {
         // Each of them fits alone, or it had not been set.
         let bytes_max = FIRED_BYTES_MAX.min(self.limits.planning.command_bytes_max);
         let mut places: Vec<(Tenant, &str, &str)> = Vec::new();
-        let mut due: Table<(Tenant, &str, &str), Vec<TimerView<'_>>> = Table::default();
+        let mut due: Table<(Tenant, &str, &str), Vec<StoredTimer<'_>>> = Table::default();
         let (mut count, mut bytes, mut held, mut runs_max) = (0, 0, 0, RUNS_MAX);
-        for (tenant, queue, timer) in state.timers_due(now) {
+        for (tenant, queue, stored) in state.stored_timers_due(now) {
+            let timer = stored.view;
             let is_pending = self.timers.is_pending(state, (tenant, queue, timer.key), timer.id);
             if !is_pending || self.firing.contains_key(&timer.id) {
                 continue;
@@ -147,7 +161,8 @@ impl Cycle {
                 !timer.encrypted && vault.sealing_of(state.queue(tenant, queue)).is_due();
             let payload = timer.payload.len();
             let payload = if is_sealed_now { sealed_len_max(payload) } else { payload };
-            let own_bytes = payload + timer.transaction_id.len() + OVERHEAD_BYTES;
+            let own_bytes =
+                payload + timer.transaction_id.len() + stored.options.bytes() + OVERHEAD_BYTES;
             if count == FIRED_MAX || (count > 0 && bytes + own_bytes > bytes_max) {
                 runs_max = RUNS_MAX_BEHIND;
                 break;
@@ -157,7 +172,7 @@ impl Cycle {
                 places.push(place);
                 Vec::new()
             });
-            of_place.push(timer);
+            of_place.push(stored);
             count += 1;
             bytes += own_bytes;
         }
@@ -173,9 +188,19 @@ impl Cycle {
             let (mut part, mut fired) = (empty_part(tenant, queue, partition), Vec::new());
             for timer in first_run(timers, runs_max) {
                 // What cannot be added waits until the next start or leader: it would fail again each time.
-                self.firing.insert(timer.id, ());
-                if add(&mut part, &timer, sealing) {
-                    fired.push(Fired { key: timer.key.to_owned(), id: timer.id });
+                let (key, id) = (timer.view.key, timer.view.id);
+                self.firing.insert(id, ());
+                match timer.options.schedule.as_ref().map(recurring::parse).transpose() {
+                    Ok(schedule) if add(&mut part, &timer, sealing) => {
+                        fired.push(Fired {
+                            key: key.to_owned(),
+                            id,
+                            schedule: schedule.map(Box::new),
+                        });
+                    }
+                    Ok(_) => {}
+                    // A later release may know time zones that this one does not.
+                    Err(error) => tracing::error!(queue, key, "cannot push a due timer: {error}"),
                 }
             }
             if !fired.is_empty() {
@@ -245,11 +270,22 @@ impl Cycle {
         !fired.is_empty()
     }
 
-    /// The messages of a part are stored by this plan, or were before: their timers go with it.
-    pub(super) fn timers_fired(&mut self, draft: &mut Draft<'_>, part: &PushPart, fired: &[Fired]) {
+    /// The messages of a part are stored by this plan, or were before: their timers are removed or advanced with it.
+    pub(super) fn timers_fired(
+        &mut self,
+        state: &State,
+        draft: &mut Draft<'_>,
+        part: &PushPart,
+        fired: &[Fired],
+    ) {
         for timer in fired {
             let place = (part.tenant, &*part.queue, &*timer.key);
-            timer::remove(&mut self.timers, draft, self.proposed + 1, place);
+            if let Some(schedule) = &timer.schedule {
+                self.advance_timer(state, draft, place, schedule);
+            } else {
+                timer::remove(&mut self.timers, draft, self.proposed + 1, place);
+                self.tallies.timer_fired();
+            }
             self.firing.remove(&timer.id);
         }
     }
@@ -283,24 +319,26 @@ fn empty_part(tenant: Tenant, queue: &str, partition: &str) -> PushPart {
 ///
 /// Shape: in the order in which they are due, as far as their ids ascend; when that would take more than `runs_max` appends, all
 /// of them, by id.
-fn first_run(mut timers: Vec<TimerView<'_>>, runs_max: usize) -> Vec<TimerView<'_>> {
-    timers.sort_by_key(|timer| (timer.due, timer.id.0));
-    let falls = |pair: &&[TimerView<'_>]| matches!(pair, [one, next] if one.id.0 >= next.id.0);
+fn first_run(mut timers: Vec<StoredTimer<'_>>, runs_max: usize) -> Vec<StoredTimer<'_>> {
+    timers.sort_by_key(|timer| (timer.view.due, timer.view.id.0));
+    let falls =
+        |pair: &&[StoredTimer<'_>]| matches!(pair, [one, next] if one.view.id.0 >= next.view.id.0);
     let mut ends = (1..).zip(timers.windows(2)).filter(|(_, pair)| falls(pair));
     let Some((first, _)) = ends.next() else { return timers };
     if 2 + ends.count() <= runs_max {
         timers.truncate(first);
     } else {
-        timers.sort_by_key(|timer| timer.id.0);
+        timers.sort_by_key(|timer| timer.view.id.0);
     }
     timers
 }
 
 /// Bytes that operations add to an entry, by the same count as what is pushed when they are due.
-pub(super) fn bytes_of(ops: &[TimerOp]) -> usize {
-    let bytes = |op: &TimerOp| match &op.action {
+pub(super) fn bytes_of(ops: &[TimerChange]) -> usize {
+    let bytes = |TimerChange { op, options, .. }: &TimerChange| match &op.action {
         TimerAction::Set { payload, transaction_id, .. } => {
-            payload.len() + transaction_id.len() + op.queue.len() + op.key.len() + OVERHEAD_BYTES
+            let message = payload.len() + transaction_id.len() + options.bytes();
+            message + op.queue.len() + op.key.len() + OVERHEAD_BYTES
         }
         TimerAction::Cancel => op.queue.len() + op.key.len() + OVERHEAD_BYTES,
     };
@@ -308,7 +346,8 @@ pub(super) fn bytes_of(ops: &[TimerOp]) -> usize {
 }
 
 /// Adds a timer's message to a part, sealed if its queue wants that by now.
-fn add(part: &mut PushPart, timer: &TimerView<'_>, sealing: QueueSealing<'_>) -> bool {
+fn add(part: &mut PushPart, stored: &StoredTimer<'_>, sealing: QueueSealing<'_>) -> bool {
+    let timer = &stored.view;
     let mut sealed = None;
     if !timer.encrypted && sealing.is_due() {
         match sealing.stored(timer.payload) {
@@ -320,15 +359,11 @@ fn add(part: &mut PushPart, timer: &TimerView<'_>, sealing: QueueSealing<'_>) ->
         }
     }
     let mut frames = Vec::from(std::mem::take(&mut part.frames));
-    let frame = FrameRef {
-        flags: 0,
-        id: timer.id,
-        trace: None,
-        transaction_id: timer.transaction_id,
-        producer_sub: timer.producer_sub,
-        data: sealed.as_deref().unwrap_or(timer.payload),
-        encrypted: timer.encrypted || sealed.is_some(),
-    };
+    let data = sealed.as_deref().unwrap_or(timer.payload);
+    let mut frame = Frame::new(timer.id, timer.transaction_id, data);
+    (frame.producer_sub, frame.encrypted) =
+        (timer.producer_sub, timer.encrypted || sealed.is_some());
+    frame.headers = stored.options.headers.block();
     let is_added = frame.encode(&mut frames).is_ok();
     if is_added {
         part.items.push(PushPartItem {

@@ -18,7 +18,7 @@ use queen_planner::kv::{self, KvOp};
 use queen_planner::limits::{check_names, check_note};
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushFacts, PushJudged, PushPart};
-use queen_planner::timer::TimerOp;
+use queen_planner::timer::TimerChange;
 use queen_record::hash::queue_id;
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
@@ -49,7 +49,7 @@ pub struct PreparedTransaction {
     /// In order; checked.
     pub kv: Vec<KvOp>,
     /// Carried out last.
-    pub timers: Vec<TimerOp>,
+    pub timers: Vec<TimerChange>,
     /// What it does for a query of a stream processor.
     pub cycle: Option<QueryCycle>,
     /// The dead letters whose copies it pushes.
@@ -99,7 +99,7 @@ pub(super) struct PendingTransaction {
     parts: Vec<(PushPart, PushFacts)>,
     positions: Vec<PositionSet>,
     kv: Vec<KvOp>,
-    timers: Vec<TimerOp>,
+    timers: Vec<TimerChange>,
     cycle: Option<QueryCycle>,
     letters: Vec<ReplayedLetter>,
     copies: Vec<(u32, u32)>,
@@ -218,8 +218,12 @@ impl Cycle {
             return self.answer_transaction(draft, pending.reply, answer);
         }
         // Here, as something may be switched off while the log is asked.
-        let allowed =
-            self.check_keys(pending.tenant, &pending.kv).and(self.check_timers(&pending.timers));
+        let allowed = self
+            .check_keys(pending.tenant, &pending.kv)
+            .and(self.check_timers(&pending.timers))
+            .and_then(|()| {
+                self.resolve_timers(state, draft.now(), pending.tenant, &mut pending.timers)
+            });
         if let Err(disabled) = allowed
             && !pending.is_own
         {

@@ -4,6 +4,7 @@ import { groupState, lastPoll } from "./activity.js";
 import { call, segment } from "./api.js";
 import { pause } from "./control.js";
 import { h } from "./dom.js";
+import { editFilter } from "./filter.js";
 import { about, count, group as named, of } from "./format.js";
 import { choice, confirm, field, form, open, text } from "./forms.js";
 import { bar, button, link, say, table } from "./parts.js";
@@ -22,6 +23,7 @@ export function groups(rows, { empty, changed, activity, withQueue = true }) {
         cell: (row) => [
           link(named(row.name), "consumers", row.name),
           row.kind === "kafka" && h("small", null, `Kafka group, ${of(row.liveMembers, "live member")}`),
+          row.filtered && h("small", null, `where ${row.whereText}`),
           withQueue && h("small", { class: "less" }, row.queueName),
           h("small", { class: "less" }, groupState(row, activity)),
           activity && h("small", { class: "less" }, "Last poll: ", lastPoll(row, activity)),
@@ -45,6 +47,7 @@ export function groups(rows, { empty, changed, activity, withQueue = true }) {
             "div",
             { class: "row-actions" },
             button("Pause", () => pause({ queue: row.queueName, consumerGroup: row.name }, changed), "quiet"),
+            row.filtered && button("Edit filter", () => editFilter(row, changed), "quiet"),
             button("Seek", () => seek(row, changed), "quiet"),
             button("Delete", () => remove(row, changed), "quiet"),
           ),

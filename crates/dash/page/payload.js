@@ -1,4 +1,4 @@
-// Shows a message's payload. A Kafka record is decoded, and its stored envelope is one click away.
+// Shows a message's payload and headers. A Kafka record is decoded, and its stored envelope is one click away.
 
 import { read } from "./api.js";
 import { h } from "./dom.js";
@@ -48,6 +48,19 @@ export function payloadSection(payload) {
       h("details", null, h("summary", null, "Stored envelope"), stored),
     ),
   ];
+}
+
+/**
+ * The headers of a message under a heading, or nothing if it has none.
+ * @param {Record<string, string> | undefined} headers
+ */
+export function headersSection(headers) {
+  if (!headers) return [];
+  const rows = Object.entries(headers).map(([name, value]) => [
+    h("code", null, name),
+    value ? visible(value) : h("em", null, "empty"),
+  ]);
+  return [h("h3", null, "Headers"), h("div", { class: "record" }, facts(rows))];
 }
 
 /** @param {Field} field */

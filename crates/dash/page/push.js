@@ -7,7 +7,7 @@ import { area, field, form, open, text } from "./forms.js";
 
 /** Opens the form; `given` fills it, `pushed()` is called after each message that was stored. */
 export function push(given = {}, pushed = () => {}) {
-  const { queue = "", partition = "", payload = "{\n  \n}" } = given;
+  const { queue = "", partition = "", payload = "{\n  \n}", headers = "" } = given;
   open(given.payload === undefined ? "Push message" : "Push a copy", (close) =>
     form({
       fields: [
@@ -27,12 +27,21 @@ export function push(given = {}, pushed = () => {}) {
           area("payload", payload, { required: true }),
           "Any JSON value. It is stored exactly as entered.",
         ),
+        field(
+          "Headers",
+          area("headers", headers, { rows: "2" }),
+          'Optional. A JSON object with string values, such as {"type": "refund"}.',
+        ),
       ],
       action: "Push",
       cancel: close,
       send: async (values) => {
         if (read(values.payload) === undefined) return h("p", { class: "missing" }, "The payload is not valid JSON.");
         const item = { queue: values.queue };
+        if (values.headers.trim()) {
+          item.headers = read(values.headers);
+          if (item.headers === undefined) return h("p", { class: "missing" }, "The headers are not valid JSON.");
+        }
         if (values.partition) item.partition = values.partition;
         if (values.transactionId) item.transactionId = values.transactionId;
         // The payload goes as text: a number of many digits would lose some on the way through a value.

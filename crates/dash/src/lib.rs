@@ -76,6 +76,7 @@ static EMBEDDED: &[(&str, &[u8])] = embedded! {
     "control.js"
     "dom.js"
     "envelope.js"
+    "filter.js"
     "format.js"
     "forms.js"
     "groups.js"

@@ -15,3 +15,10 @@ use crate::{Progress, RecoveryOptions, Report, Target, examine_with};
 pub fn examine(disk: &Arc<dyn Disk>, target: &Target, progress: &Progress) -> io::Result<Report> {
     examine_with(disk, target, RecoveryOptions::default(), progress)
 }
+
+/// One message, without its headers.
+#[deprecated(note = "use `describe_message`")]
+#[expect(deprecated, reason = "the released signature")]
+pub fn describe_frame(offset: u64, frame: &queen_record::frame::FrameRef<'_>) -> crate::Described {
+    crate::describe_message(offset, &(*frame).into())
+}

@@ -2,7 +2,7 @@
 
 use queen_model::Effect;
 use queen_qlog::DurablePoint;
-use queen_record::frame::FrameRef;
+use queen_record::frame::Frame;
 use queen_record::record::{EntryBody, Kind, Record};
 use queen_state::{Field, FieldValue, Keyspace, RowError};
 
@@ -69,7 +69,7 @@ pub fn describe_record(at: u64, record: &Record<'_>) -> Described {
 }
 
 /// One message. An encrypted payload is not shown; another one up to a limit.
-pub fn describe_frame(offset: u64, frame: &FrameRef<'_>) -> Described {
+pub fn describe_message(offset: u64, frame: &Frame<'_>) -> Described {
     let mut fields = vec![
         ("offset", number(offset)),
         ("id", text(frame.id)),
@@ -80,6 +80,10 @@ pub fn describe_frame(offset: u64, frame: &FrameRef<'_>) -> Described {
     }
     if let Some(subject) = frame.producer_sub {
         fields.push(("producerSub", text(subject)));
+    }
+    if !frame.headers.is_empty() {
+        let headers = frame.headers.iter().map(|(name, value)| format!("{name}={value:?}"));
+        fields.push(("headers", text(headers.collect::<Vec<_>>().join(" "))));
     }
     fields.push(("bytes", number(frame.data.len() as u64)));
     fields.push(("encrypted", FieldValue::Flag(frame.encrypted)));

@@ -24,8 +24,8 @@ mod sealed;
 mod start;
 
 #[expect(deprecated, reason = "released paths")]
-pub use compat::examine;
-pub use describe::{Described, describe_effect, describe_frame, describe_record, describe_row};
+pub use compat::{describe_frame, examine};
+pub use describe::{Described, describe_effect, describe_message, describe_record, describe_row};
 pub use examine::examine_with;
 pub use progress::{Progress, Stage};
 pub use report::{Figures, Finding, Report, Severity, Verdict};

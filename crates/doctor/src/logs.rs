@@ -9,7 +9,7 @@ use queen_qlog::Fault;
 use queen_qlog::walk::{FileWalk, Walked, log_of_name, number_of_name};
 use queen_raft::StoredEntry;
 use queen_record::compress::decompress;
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId};
 use queen_record::record::{EntryBody, Record};
@@ -216,7 +216,7 @@ impl<'a> Reading<'a> {
         };
         let mut hashes = record.tx_hashes();
         let mut count = 0;
-        for frame in Frames::new(payload) {
+        for frame in FrameReader::new(payload) {
             let frame = frame.map_err(|error| format!("entry {seq}: {error}"))?;
             count += 1;
             self.figures.encrypted += u64::from(frame.encrypted);

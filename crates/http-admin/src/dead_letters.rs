@@ -4,11 +4,12 @@ pub(super) mod bulk;
 
 use hyper::StatusCode;
 use queen_api::{
-    Api, DeadLetter, DeadLetterQuery, LetterRef, LetterSelect, PushStatus, Replay, ReplayEnd,
+    Api, DeadLetterQuery, LetterRef, LetterSelect, ListedLetter, PushStatus, Replay, ReplayEnd,
     ReplayTo, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::headers::ShownHeaders;
 use queen_http_core::read::{self, Lenient, Text};
 use queen_http_core::shared::{Pagination, count, partition_ref, wide};
 use queen_http_core::warning::clamp;
@@ -60,7 +61,7 @@ routes! {
 async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let query = page_query(call)?;
     let (limit, offset) = (query.limit, query.offset);
-    let page = call.api()?.dead_letters(query).await?;
+    let page = call.api()?.list_dead_letters(query).await?;
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + 128;
     let room = call.room(bytes).await?;
     let response = DeadLettersResponse {
@@ -102,13 +103,15 @@ fn empty_filter<A>(call: &Call<'_, A>) -> Option<&'static str> {
 }
 
 /// Bytes of a letter in the answer at most.
-fn json_len(letter: &DeadLetter) -> u64 {
-    let DeadLetter { queue, partition, group, transaction_id, error, payload, .. } = letter;
+fn json_len(letter: &ListedLetter) -> u64 {
+    let ListedLetter { queue, partition, group, transaction_id, error, payload, .. } = letter;
     let texts = [queue, partition, group, transaction_id, error].map(escaped_len);
-    600 + texts.iter().sum::<u64>() + 2 * wide(payload.len())
+    600 + texts.iter().sum::<u64>()
+        + 2 * wide(payload.len())
+        + queen_api::headers_json_len(letter.headers.block())
 }
 
-fn row(letter: &DeadLetter) -> DeadLetterRow<'_> {
+fn row(letter: &ListedLetter) -> DeadLetterRow<'_> {
     DeadLetterRow {
         id: Id(letter.id),
         queue: &letter.queue,
@@ -122,6 +125,7 @@ fn row(letter: &DeadLetter) -> DeadLetterRow<'_> {
         transaction_id: &letter.transaction_id,
         data: Payload(&letter.payload),
         payload: Payload(&letter.payload),
+        headers: ShownHeaders::of(&letter.headers),
         error_message: &letter.error,
         retry_count: letter.retries,
     }
@@ -144,6 +148,8 @@ pub(crate) struct DeadLetterRow<'a> {
     transaction_id: &'a str,
     data: Payload<'a>,
     payload: Payload<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<ShownHeaders<'a>>,
     error_message: &'a str,
     retry_count: u32,
 }
@@ -151,7 +157,7 @@ pub(crate) struct DeadLetterRow<'a> {
 /// Replay a dead letter.
 ///
 /// Atomically pushes a copy of the message and deletes the dead letter. The copy is appended to the original partition, or to the queue
-/// and partition in the request body. It has the original's `transactionId`, `traceId` and `producerSub`.
+/// and partition in the request body. It has the original's `transactionId`, `headers`, `traceId` and `producerSub`.
 ///
 /// If the dead letter of another group has already been replayed to all groups, this one is deleted and `replayedAs` is that copy.
 /// `failedGroupOnly` defaults to true in a queue with the `recommended` preset or `compaction`, and otherwise to false. A compacted queue

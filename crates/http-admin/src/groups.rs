@@ -2,14 +2,14 @@
 
 use std::time::UNIX_EPOCH;
 
-use queen_api::{Api, Seek, SeekTo};
+use queen_api::{Api, FilterChange, Seek, SeekTo};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::SubscribeDefault;
 use queen_http_core::query::Query;
 use queen_http_core::read::{self, Fields, Name, Object, Raw, Text};
 use queen_http_core::wire::{self, ErrorResponse};
-use queen_http_core::{routes, time, warning};
+use queen_http_core::{group_filter, routes, time, warning};
 use queen_record::ids::Micros;
 use serde::Serialize;
 use serde::de::MapAccess;
@@ -69,13 +69,19 @@ pub(crate) struct DeleteGroupResponse {
     queues: Vec<String>,
 }
 
-/// Change the start position of a group.
+/// Change the start position or the filter of a group.
 ///
-/// Sets the subscription time of an existing group on every queue.
+/// With `subscriptionTimestamp`, sets the subscription time of an existing group on every queue.
+///
+/// With `queue` and `where`, changes the group's [filter](filters.md) for the messages that are pushed afterwards. A group that does
+/// not exist is created, and starts now.
 #[utoipa::path(
     post, path = "/api/v1/consumer-groups/{group}/subscription", tag = "consumer groups", operation_id = "Resubscribe",
     request_body = PositionRequest<'static>,
-    responses((status = 200, body = SubscriptionResponse, description = "The subscription was changed")),
+    responses(
+        (status = 200, body = SubscriptionResponse, description = "The subscription was changed"),
+        (status = 400, body = ErrorResponse, description = "Invalid field. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
+    ),
 )]
 async fn resubscribe<A: Api>(call: &Call<'_, A>, group: String, body: &[u8]) -> Handled {
     let wanted = read::body::<Object<PositionRequest<'_>>>(body)?.0;
@@ -83,6 +89,20 @@ async fn resubscribe<A: Api>(call: &Call<'_, A>, group: String, body: &[u8]) -> 
         refuse_field(name, field)?;
     }
     refuse_unknown(wanted.unknown)?;
+    if let Some(filter) = wanted.filter {
+        if wanted.subscription.is_some() {
+            return Err(ApiError::bad_request(
+                "where cannot be combined with subscriptionTimestamp",
+            ));
+        }
+        return set_filter(call, group, wanted.queue, filter).await;
+    }
+    if wanted.queue.is_some() && wanted.subscription.is_none() {
+        return Err(group_filter::invalid(
+            "where is missing: to remove a filter, delete the group",
+        ));
+    }
+    refuse_field("queue", wanted.queue)?;
     let text = wanted.subscription.map(text_of).unwrap_or_default();
     let at = match position(&text) {
         Some(SeekTo::Time(at)) => at,
@@ -97,8 +117,38 @@ async fn resubscribe<A: Api>(call: &Call<'_, A>, group: String, body: &[u8]) -> 
     wire::ok(&SubscriptionResponse {
         success: true,
         consumer_group: group,
-        new_timestamp: text,
-        rows_updated: updated,
+        new_timestamp: Some(text),
+        rows_updated: Some(updated),
+        queue_name: None,
+        filter: None,
+    })
+}
+
+async fn set_filter<A: Api>(
+    call: &Call<'_, A>,
+    group: String,
+    queue: Option<Raw<'_>>,
+    filter: Raw<'_>,
+) -> Handled {
+    let queue = queue.and_then(|raw| serde_json::from_str::<String>(raw.0).ok());
+    let queue = queue.ok_or_else(|| ApiError::bad_request("where requires queue, as a string"))?;
+    if !filter.0.starts_with(['"', '[']) {
+        return Err(group_filter::invalid("where must be a string or a list of conditions"));
+    }
+    let wanted = call.filters.parse(&text_of(filter), &group)?;
+    let change = FilterChange::new(call.tenant, queue.clone(), group.clone(), wanted);
+    let changed = call.api()?.set_filter(change, call.deadline()).await;
+    if changed.map_err(|error| group_filter::refused(error, ApiError::from))? {
+        let name = warning::quoted(&group);
+        warning::warn(format!("group {name} was created, and receives matches from now on"));
+    }
+    wire::ok(&SubscriptionResponse {
+        success: true,
+        consumer_group: group,
+        new_timestamp: None,
+        rows_updated: None,
+        queue_name: Some(queue),
+        filter: Some("set"),
     })
 }
 
@@ -107,8 +157,17 @@ async fn resubscribe<A: Api>(call: &Call<'_, A>, group: String, body: &[u8]) -> 
 pub(crate) struct SubscriptionResponse {
     success: bool,
     consumer_group: String,
-    new_timestamp: String,
-    rows_updated: u64,
+    /// Present with `subscriptionTimestamp`, like `rowsUpdated`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    new_timestamp: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rows_updated: Option<u64>,
+    /// Present with `where`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue_name: Option<String>,
+    /// `set`, if the request has `where`.
+    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
+    filter: Option<&'static str>,
 }
 
 /// Seek a group to a time or to the end.
@@ -188,6 +247,8 @@ fn seek_to(query: &Query<'_>, body: &[u8]) -> Result<(SeekTo, Option<String>), A
         to_end = agreed("toEnd", to_end, wanted.to_end.map(|raw| raw.0 == "true"))?.or(Some(false));
         if time.is_some() || to_end == Some(true) {
             refuse_unknown(wanted.unknown)?;
+            refuse_field("queue", wanted.queue)?;
+            refuse_field("where", wanted.filter)?;
         }
     }
     match (time, to_end) {
@@ -246,7 +307,7 @@ fn refuse_unknown(quoted_name: Option<String>) -> Result<(), ApiError> {
 
 #[derive(Debug, Default, ToSchema)]
 pub(crate) struct PositionRequest<'a> {
-    /// Required for a subscription change. Not used by a seek.
+    /// Required for a subscription change without `where`. Not used by a seek.
     #[serde(rename = "subscriptionTimestamp")]
     #[schema(value_type = Option<Name<'static>>)]
     subscription: Option<Raw<'a>>,
@@ -256,6 +317,13 @@ pub(crate) struct PositionRequest<'a> {
     to_end: Option<Raw<'a>>,
     #[schema(value_type = Option<Name<'static>>)]
     timestamp: Option<Raw<'a>>,
+    /// The queue on which `where` applies. Not used by a seek.
+    #[schema(value_type = Option<String>)]
+    queue: Option<Raw<'a>>,
+    /// The new filter, as text or as a list of conditions. Not used by a seek.
+    #[serde(rename = "where")]
+    #[schema(value_type = Option<serde_json::Value>)]
+    filter: Option<Raw<'a>>,
     #[serde(skip)]
     unknown: Option<String>,
 }
@@ -268,6 +336,8 @@ impl<'de> Fields<'de> for PositionRequest<'de> {
             "subscriptionTimestamp" => self.subscription = map.next_value()?,
             "toEnd" => self.to_end = map.next_value()?,
             "timestamp" => self.timestamp = map.next_value()?,
+            "queue" => self.queue = map.next_value()?,
+            "where" => self.filter = map.next_value()?,
             // Refused later, so that a body without a target keeps its own error.
             _ => {
                 if map.next_value::<Option<Raw<'_>>>()?.is_some() {

@@ -160,6 +160,7 @@ async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let Some((detail, _)) = found else { return Err(ApiError::not_found("Queue not found")) };
     let queue = &detail.summary;
     let counts = queue.counts.unwrap_or_default();
+    let unread = call.api()?.unread(call.tenant, queue.name.clone()).await?;
     let bytes = 1024 + detail.partitions.len() * 640;
     let room = call.room(shared::wide(bytes)).await?;
     let policy = call.api()?.retry_policy(call.tenant, &queue.name);
@@ -174,7 +175,7 @@ async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
             .with_warning(queen_http_core::encryption::warning(call, &queue.name)),
         partitions: detail.partitions.iter().map(partition).collect(),
         segments: Segments { segments: queue.log_files, messages: counts.total },
-        totals: counts_gross(&counts),
+        totals: Totals { counts: counts_gross(&counts), unread },
         retained_bytes: queue.retained_bytes,
         partitions_truncated: detail.truncated,
     };
@@ -196,10 +197,19 @@ pub(crate) struct QueueResponse<'a> {
     queue_config: QueueConfig,
     partitions: Vec<PartitionRow<'a>>,
     segments: Segments,
-    totals: PartitionCounts,
+    totals: Totals,
     retained_bytes: i64,
     #[serde(skip_serializing_if = "Not::not")]
     partitions_truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Totals {
+    #[serde(flatten)]
+    counts: PartitionCounts,
+    /// Present if a group has a [filter](filters.md): the messages in the partitions that the filters of all groups exclude by name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unread: Option<u64>,
 }
 
 pub fn partition(row: &PartitionSummary) -> PartitionRow<'_> {

@@ -8,6 +8,7 @@ use hyper::HeaderMap;
 use queen_access::{Grants, Scoped};
 use queen_api::{Api, RequestId};
 use queen_groups::Gate;
+use queen_record::headers::HeaderLimits;
 use queen_record::ids::Tenant;
 use queen_traffic::HttpStats;
 use serde::Serialize;
@@ -31,6 +32,8 @@ pub struct Call<'a, A> {
     pub options: &'a AppOptions,
     pub managed_by: Option<&'a str>,
     pub has_kafka: bool,
+    pub header_limits: HeaderLimits,
+    pub filters: crate::group_filter::FilterOptions,
     pub guard: &'a Guard,
     /// False on a connection beyond the limit.
     pub may_wait: bool,

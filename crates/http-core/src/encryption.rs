@@ -1,7 +1,7 @@
 //! Warns a client whose queue stores plain text although encryption was asked for.
 
 use queen_api::encryption::EncryptionGap;
-use queen_api::{Api, PushBatch, TimerAction, TimerOp};
+use queen_api::{Api, Pushes, TimerAction, TimerChange};
 
 use crate::call::Call;
 use crate::warning::{quoted, warn};
@@ -12,16 +12,16 @@ pub fn warning<A: Api>(call: &Call<'_, A>, queue: &str) -> Option<String> {
 }
 
 /// Warns about the queues that these messages go to.
-pub fn check_pushes<A: Api>(call: &Call<'_, A>, batch: PushBatch<'_>) {
+pub fn check_pushes<A: Api>(call: &Call<'_, A>, batch: Pushes<'_>) {
     match batch {
-        PushBatch::Items(items) => check(call, items.iter().map(|item| item.queue)),
-        PushBatch::Framed(groups, _) => check(call, groups.iter().map(|group| &*group.queue)),
+        Pushes::Items(items) => check(call, items.iter().map(|item| item.queue)),
+        Pushes::Framed(groups, _) => check(call, groups.iter().map(|group| &*group.queue)),
     }
 }
 
 /// Warns about the queues for which these operations set timers.
-pub fn check_timers<A: Api>(call: &Call<'_, A>, ops: &[TimerOp]) {
-    let set = ops.iter().filter(|op| op.action != TimerAction::Cancel);
+pub fn check_timers<A: Api>(call: &Call<'_, A>, ops: &[TimerChange]) {
+    let set = ops.iter().map(|change| &change.op).filter(|op| op.action != TimerAction::Cancel);
     check(call, set.map(|op| &*op.queue));
 }
 

@@ -2,12 +2,13 @@
 
 use std::borrow::Cow;
 
-use queen_api::PushItem;
+use queen_api::NewMessage;
 use queen_model::TRANSACTION_ID_BYTES_MAX;
 use queen_record::ids::Uuid;
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
 
+use crate::headers::RequestHeaders;
 use crate::read::{Fields, Raw, Text, unknown};
 use crate::shared::PARTITION_DEFAULT;
 
@@ -27,6 +28,7 @@ pub struct PushRequestItem<'a> {
     data: Option<Raw<'a>>,
     #[serde(rename = "traceId")]
     trace_id: Option<Raw<'a>>,
+    headers: Option<RequestHeaders>,
 }
 
 impl<'de> Fields<'de> for PushRequestItem<'de> {
@@ -40,6 +42,7 @@ impl<'de> Fields<'de> for PushRequestItem<'de> {
             "payload" => self.payload = Some(map.next_value()?),
             "data" => self.data = Some(map.next_value()?),
             "traceId" => self.trace_id = map.next_value()?,
+            "headers" => self.headers = map.next_value()?,
             _ => unknown(name, map)?,
         }
         Ok(())
@@ -69,15 +72,14 @@ pub fn check_id<E: Error>(id: Option<&Text<'_>>) -> Result<(), E> {
 impl PushRequestItem<'_> {
     /// The message of a push, by nobody: a trace id is taken and dropped.
     #[inline]
-    pub fn of_push(&self) -> PushItem<'_> {
-        PushItem {
+    pub fn of_push(&self) -> NewMessage<'_> {
+        queen_api::build!(NewMessage {
             queue: filled(self.queue.as_ref()).unwrap_or_default(),
             partition: filled(self.partition.as_ref()).unwrap_or(PARTITION_DEFAULT),
             transaction_id: filled(self.transaction_id.as_ref()),
             payload: self.payload.map_or("", |payload| payload.0).as_bytes(),
-            producer_sub: None,
-            trace_id: None,
-        }
+            headers: self.headers.as_ref().map(|headers| headers.0.block()).unwrap_or_default(),
+        })
     }
 
     /// Whether a transaction can store it: it has a queue and a payload.
@@ -86,14 +88,18 @@ impl PushRequestItem<'_> {
     }
 
     /// The message of a transaction: a trace id that is a UUID is stored; `None` without queue or payload.
-    pub fn of_transaction(&self) -> Option<PushItem<'_>> {
+    pub fn of_transaction(&self) -> Option<NewMessage<'_>> {
         if !self.is_whole() {
             return None;
         }
         let payload = self.payload.or(self.data)?;
         let trace = self.trace_id.and_then(|raw| serde_json::from_str::<Text<'_>>(raw.0).ok());
         let trace_id = trace.and_then(|text| Uuid::parse(&text.0));
-        Some(PushItem { payload: payload.0.as_bytes(), trace_id, ..self.of_push() })
+        Some(queen_api::build!(NewMessage {
+            payload: payload.0.as_bytes(),
+            trace_id,
+            ..self.of_push()
+        }))
     }
 }
 

@@ -37,8 +37,10 @@ pub fn body<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, ApiError> {
         };
         ApiError::bad_body(format!("the request body is not valid UTF-8: {error}{hint}"))
     })?;
-    serde_json::from_str(text)
-        .map_err(|error| ApiError::bad_body(format!("invalid request body: {error}")))
+    serde_json::from_str(text).map_err(|error| match error.to_string() {
+        error if error.starts_with(crate::headers::INVALID) => ApiError::bad_request(error),
+        error => ApiError::bad_body(format!("invalid request body: {error}")),
+    })
 }
 
 /// A body without its byte-order mark. UTF-16, which Windows PowerShell writes, is converted to UTF-8.

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 
 use queen_api::{
-    ConsumeMode, Counts, DeliveryStatus, FETCH_ENTRIES_MAX, Message, PartitionRef, QUEUE_MODE,
-    escaped_len,
+    ConsumeMode, Counts, DeliveryStatus, FETCH_ENTRIES_MAX, PartitionRef, QUEUE_MODE,
+    StoredMessage, escaped_len,
 };
 use queen_record::ids::{PartitionId, Uuid};
 use serde::{Deserialize, Serialize};
@@ -181,9 +181,12 @@ pub fn group(name: Option<&str>) -> String {
 }
 
 /// Bytes of a message's payload and texts in a JSON answer at most.
-pub fn message_json_len(message: &Message) -> u64 {
+pub fn message_json_len(message: &StoredMessage) -> u64 {
     let producer = message.producer_sub.as_ref().map_or(0, escaped_len);
-    wide(message.data.len()) + escaped_len(&message.transaction_id) + producer
+    wide(message.data.len())
+        + escaped_len(&message.transaction_id)
+        + producer
+        + queen_api::headers_json_len(message.headers.block())
 }
 
 /// A number of rows or bytes as JSON has it.

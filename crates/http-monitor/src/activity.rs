@@ -124,7 +124,11 @@ async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
             &lag.partition,
             &lag.group,
         ));
-        row(lag, &status.unwrap_or_default(), kafka.as_ref(), is_hidden)
+        let mut row = row(lag, &status.unwrap_or_default(), kafka.as_ref(), is_hidden);
+        if api.group_filter(call.tenant, &lag.queue, &lag.group).is_some() {
+            row.explanation.push_str(" Only messages that match the group's filter are counted.");
+        }
+        row
     });
     call.respond(&PartitionLagResponse { partitions: rows.collect(), truncated }).await
 }

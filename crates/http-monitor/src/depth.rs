@@ -6,6 +6,7 @@ use std::ops::Not;
 use queen_api::{Api, Backlog};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::group_filter::ShownFilter;
 use queen_http_core::shared::{self, count};
 use queen_http_core::wire::{self, ErrorResponse, Id};
 use queen_http_core::{routes, truncation};
@@ -51,6 +52,8 @@ async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     } else {
         (depth.total.pending, depth.total.ready())
     };
+    let api = call.api()?;
+    let filter = group.as_ref().and_then(|group| api.group_filter(call.tenant, &queue, group));
     let response = DepthResponse {
         queue: &queue,
         group: group.as_deref(),
@@ -58,6 +61,7 @@ async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         partitions_pending: depth.partitions_pending,
         partitions_ready: depth.partitions_ready,
         conflation: depth.conflation,
+        filter: ShownFilter::of(filter.as_deref()),
         effective_pending: pending,
         effective_ready: ready,
         partitions: depth
@@ -81,6 +85,8 @@ pub(crate) struct DepthResponse<'a> {
     partitions_pending: u64,
     partitions_ready: u64,
     conflation: bool,
+    #[serde(flatten)]
+    filter: ShownFilter,
     effective_pending: u64,
     effective_ready: u64,
     partitions: Vec<PartitionDepth<'a>>,

@@ -7,6 +7,7 @@ use queen_access::KafkaGroup;
 use queen_api::{Api, GroupSummary, LAGGING_DEFAULT, Limited};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::group_filter::ShownFilter;
 use queen_http_core::wire::{self, Decimal, ErrorResponse, Id, Null, TimeMicros};
 use queen_http_core::{routes, shared, truncation};
 use queen_model::SubscriptionMode;
@@ -41,15 +42,24 @@ routes! {
 )]
 async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let groups = call.api()?.groups(call.tenant).await?;
-    let bytes = 2 + groups.len() * 608;
-    let room = call.room(shared::wide(bytes)).await?;
     let api = call.api()?;
-    let rows =
-        groups.iter().map(|group| row(group, api.kafka_group(call.tenant, &group.group).as_ref()));
+    let filter_of =
+        |group: &GroupSummary| api.group_filter(call.tenant, &group.queue, &group.group);
+    let filters: Vec<_> = groups.iter().map(filter_of).collect();
+    let filter_bytes: usize = filters.iter().flatten().map(|it| 2 * it.to_json().len()).sum();
+    let room = call.room(shared::wide(2 + groups.len() * 608 + filter_bytes)).await?;
+    let rows = groups.iter().zip(&filters).map(|(group, filter)| {
+        let kafka = api.kafka_group(call.tenant, &group.group);
+        row(group, kafka.as_ref(), ShownFilter::of(filter.as_deref()))
+    });
     wire::ok_in(room, &rows.collect::<Vec<_>>())
 }
 
-fn row<'a>(group: &'a GroupSummary, kafka: Option<&KafkaGroup>) -> GroupRow<'a> {
+fn row<'a>(
+    group: &'a GroupSummary,
+    kafka: Option<&KafkaGroup>,
+    filter: ShownFilter,
+) -> GroupRow<'a> {
     let stored = group.subscription.as_ref();
     let starts_all = |mode| mode == SubscriptionMode::All;
     GroupRow {
@@ -82,6 +92,7 @@ fn row<'a>(group: &'a GroupSummary, kafka: Option<&KafkaGroup>) -> GroupRow<'a> 
             .map(TimeMicros),
         subscription_created_at: stored.map(|stored| stored.registered).map(TimeMicros),
         conflation: stored.is_some_and(|stored| stored.conflation),
+        filter,
     }
 }
 
@@ -117,6 +128,8 @@ pub(crate) struct GroupRow<'a> {
     #[schema(required)]
     subscription_created_at: Option<TimeMicros>,
     conflation: bool,
+    #[serde(flatten)]
+    filter: ShownFilter,
 }
 
 #[derive(Clone, Copy, Serialize, ToSchema)]
@@ -136,7 +149,8 @@ pub(crate) enum GroupState {
 )]
 async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Handled {
     let kind = kind(call.api()?.kafka_group(call.tenant, &group).as_ref());
-    let queues = call.api()?.group_limited(call.tenant, group, call.options.partitions_max).await?;
+    let api = call.api()?;
+    let queues = api.group_limited(call.tenant, group.clone(), call.options.partitions_max).await?;
     if queues.is_empty() {
         return Err(ApiError::not_found("Consumer group not found"));
     }
@@ -146,6 +160,7 @@ async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Handled {
     let by_queue = queues.iter().map(|Limited { value: queue, truncated }| {
         let cursors = GroupCursors {
             conflation: queue.conflation,
+            filter: ShownFilter::of(api.group_filter(call.tenant, &queue.queue, &group).as_deref()),
             kind,
             partitions: queue
                 .partitions
@@ -171,6 +186,8 @@ async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Handled {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GroupCursors<'a> {
     conflation: bool,
+    #[serde(flatten)]
+    filter: ShownFilter,
     kind: &'static str,
     partitions: Vec<GroupCursor<'a>>,
     #[serde(skip_serializing_if = "Not::not")]

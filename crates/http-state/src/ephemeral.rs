@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
+use queen_api::ephemeral::split_headers;
 use queen_api::ephemeral::{Delivered, Depth, EphemeralPush, Outcome, Pop, QueueFigures, Settle};
 use queen_api::offload::offload;
 use queen_api::{Api, QUEUE_MODE, escaped_len};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::headers::ShownHeaders;
 use queen_http_core::query::Query;
 use queen_http_core::read::{Object, Text, body as read_body};
 use queen_http_core::routes;
@@ -109,7 +111,14 @@ fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     let queue = queue(read.queue.as_ref())?;
     let partition = read.partition.as_ref().map_or(PARTITION_DEFAULT, |name| &*name.0);
     check_name("partition", partition)?;
-    let payloads = read.payloads();
+    if read.has_headers() {
+        let health = call.gate.group(call.group)?.health();
+        if health.is_clustered && health.catalogue < queen_model::EXTENSION_VERSION {
+            return Err(queen_model::Refusal::cluster_version("headers").into());
+        }
+    }
+    let payloads = read.payloads(call.header_limits)?;
+    let payloads: Vec<&[u8]> = payloads.iter().map(AsRef::as_ref).collect();
     if !payloads.is_empty() {
         let push = EphemeralPush { tenant: call.tenant, queue, partition, payloads: &payloads };
         call.api()?.ephemeral_push(push)?;
@@ -180,7 +189,8 @@ async fn pop<A: Api>(call: &Call<'_, A>) -> Handled {
     let messages = call.api()?.ephemeral_pop(pop.clone(), waits.then_some(wait)).await?;
     let receipt = receipt(call, pop, &messages);
     let message_len = |message: &Delivered| {
-        ROW_JSON_MAX + 2 * escaped_len(&*message.partition) + wide(message.payload.len())
+        let headers = queen_api::headers_json_len(split_headers(&message.payload).1);
+        ROW_JSON_MAX + 2 * escaped_len(&*message.partition) + wide(message.payload.len()) + headers
     };
     let bytes = ROW_JSON_MAX + escaped_len(&queue) + messages.iter().map(message_len).sum::<u64>();
     let room = call.room_for_done(bytes).await;
@@ -213,11 +223,13 @@ fn popped<'a>(queue: &'a str, messages: &'a [Delivered]) -> EphemeralPopped<'a> 
         queue,
         messages: messages
             .iter()
-            .map(|message| EphemeralMessage {
+            .map(|message| (message, split_headers(&message.payload)))
+            .map(|(message, (payload, headers))| EphemeralMessage {
                 id: message.id().to_string(),
                 partition: &message.partition,
                 attempts: message.attempts.into(),
-                payload: Payload(&message.payload),
+                payload: Payload(payload),
+                headers: ShownHeaders::of_block(headers),
             })
             .collect(),
     }
@@ -235,6 +247,8 @@ pub(crate) struct EphemeralMessage<'a> {
     partition: &'a str,
     attempts: u64,
     payload: Payload<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<ShownHeaders<'a>>,
 }
 
 /// Acknowledge ephemeral messages.

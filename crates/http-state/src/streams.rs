@@ -9,7 +9,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckStatus, Api, CycleAnswer, PartitionRef, PushAnswer, PushBatch, PushItem, PushStatus,
+    AckStatus, Api, CycleAnswer, NewMessage, PartitionRef, PushAnswer, PushStatus, Pushes,
     QueryStateQuery, QueryStateRow, Registered, RollbackReason, escaped_len,
 };
 use queen_http_core::call::Call;
@@ -170,6 +170,7 @@ pub(crate) struct StateRow<'a> {
 async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     let given = offload(body.len(), || CycleRequest::read(body))?;
     let mut items = given.outputs()?;
+    queen_http_core::headers::check_items(call.header_limits, &items)?;
     for item in &mut items {
         item.producer_sub = call.sub;
     }
@@ -186,13 +187,14 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
         .unknown_status()
         .map(|word| (word, AckStatus::Failed, PartitionRef::Number(partition)));
     ack_status::check_words(api, call.tenant, unknown.as_slice()).map_err(ApiError::bad_request)?;
-    let output = |item: &PushItem<'_>| {
+    let output = |item: &NewMessage<'_>| {
         ELEMENT_JSON_MAX + escaped_len(item.queue) + item.transaction_id.map_or(0, escaped_len)
     };
     let room = call.mirror_room(items.iter().map(output).sum()).await?;
-    let (pushes, request) = (PushBatch::Items(&items), call.request);
+    let (pushes, request) = (Pushes::Items(&items), call.request);
     encryption::check_pushes(call, pushes);
-    let answer = call.api()?.cycle(call.tenant, cycle, pushes, request, call.deadline()).await?;
+    let answer =
+        call.api()?.commit_cycle(call.tenant, cycle, pushes, request, call.deadline()).await?;
     let response = match answer {
         CycleAnswer::NoQuery => return Err(ApiError::unsuccessful_missing(NO_QUERY)),
         CycleAnswer::NoPartition => return Err(ApiError::unsuccessful_missing(NO_PARTITION)),
@@ -260,7 +262,7 @@ pub(crate) struct CycleAckResult {
 const NO_QUERY: &str = "query not found: register it first";
 const NO_PARTITION: &str = "partition not found";
 
-fn pushed<'a>(item: &PushItem<'a>, push: &PushAnswer) -> CyclePush<'a> {
+fn pushed<'a>(item: &NewMessage<'a>, push: &PushAnswer) -> CyclePush<'a> {
     CyclePush {
         queue_name: item.queue,
         message_id: Id(push.message_id),

@@ -1,5 +1,6 @@
 //! Timers: messages that are pushed later, known by a key in their queue.
 
+mod due;
 pub mod read;
 
 use std::borrow::Cow;
@@ -7,9 +8,13 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use queen_access::Error;
-use queen_api::{Api, CallError, TimerAction, TimerOp, TimerQuery, TimerResult, TimerRow};
+use queen_api::{
+    Api, CallError, TimerAction, TimerChange, TimerDetail, TimerOp, TimerQuery, TimerResult,
+    TimerRow,
+};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::headers::ShownHeaders;
 use queen_http_core::routes;
 use queen_http_core::wire::{self, ErrorResponse, Id, Null, TimeMicros};
 use serde::Serialize;
@@ -40,11 +45,13 @@ routes! {
 
 /// Schedule or cancel timers.
 ///
-/// A timer pushes a message after a delay. The push and the removal of the timer are atomic, so a timer fires exactly once.
+/// A timer pushes a message after a delay, at a given time, or on a [schedule](recurring-timers.md). The push and the change to the timer
+/// are atomic, so each message is pushed exactly once.
 ///
-/// - `payload` is the message's JSON, base64-encoded. Data that is not JSON is delivered as `{"_raw_b64": …}`.
-/// - `delayMs` is measured on the broker's clock. The message cannot be popped earlier.
-/// - `timerKey` identifies a timer within its queue. Scheduling the same key again replaces the timer.
+/// - Give one of `delayMs`, `deliverAt` and `cron`. They refer to the broker's clock. The message cannot be popped earlier, and a time in the past fires at once.
+/// - `payload` is the message's JSON. A string is read as base64, unless `payloadEncoding` is `json`. Decoded data that is not JSON is delivered as `{"_raw_b64": …}`.
+/// - `txn` becomes the message's `transactionId`. With `cron` it defaults to `timerKey`, and `@` and the time of the occurrence are appended.
+/// - `timerKey` identifies a timer within its queue. Scheduling the same key again replaces the timer, but an unchanged schedule keeps its next occurrence.
 /// - The status `absent` means that no such timer is pending. It may have fired already.
 /// - Deleting a queue does not cancel its timers. A timer that fires creates the queue again.
 /// - Timers fire in order of due time. When hundreds are due at once, they fire in the order in which they were scheduled.
@@ -56,7 +63,7 @@ routes! {
     responses(
         (status = 200, body = TimersResponse<'static>, description = "The result of each operation, in request order"),
         (status = 400, body = ErrorResponse, description = "Invalid operation. `reason` identifies the problem"),
-        (status = 403, body = ErrorResponse, description = "The delay exceeds `QUEEN_TIMERS_MAX_HORIZON_S`"),
+        (status = 403, body = ErrorResponse, description = "`delayMs` or `deliverAt` exceeds `QUEEN_TIMERS_MAX_HORIZON_S`"),
         (status = 413, body = ErrorResponse, description = "A payload or name is too long"),
     ),
 )]
@@ -67,16 +74,17 @@ async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let ops =
         ops.map_err(|error| if has_cancels() { error.hinting_at_cancels() } else { error })?;
     let (ops, names) = named(ops, call.sub);
-    if ops.iter().any(|op| op.action != TimerAction::Cancel) {
+    queen_http_core::headers::check_timers(call.header_limits, &ops)?;
+    if ops.iter().any(|change| change.op.action != TimerAction::Cancel) {
         let counted = call.count_keys(true);
         counted.map_err(|error| if has_cancels() { error.hinting_at_cancels() } else { error })?;
     }
     call.some_room().await?;
     let mut results = Vec::new();
     if !ops.is_empty() {
-        let cancels = ops.iter().any(|op| op.action == TimerAction::Cancel);
+        let cancels = ops.iter().any(|change| change.op.action == TimerAction::Cancel);
         queen_http_core::encryption::check_timers(call, &ops);
-        let done = call.api()?.timers(call.tenant, ops, call.request, call.deadline()).await;
+        let done = call.api()?.change_timers(call.tenant, ops, call.request, call.deadline()).await;
         results = done.map_err(|error| refused(error, cancels))?;
     }
     let response = TimersResponse {
@@ -112,9 +120,10 @@ fn refused(error: Error, cancels: bool) -> ApiError {
 )]
 async fn cancel<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handled {
     let sent = call.query.text("txn")?.map(Cow::into_owned);
-    let name = Name { queue: queue.clone(), key: key.clone(), txn: sent };
-    let ops = vec![TimerOp { queue, key, action: TimerAction::Cancel }];
-    let results = call.api()?.timers(call.tenant, ops, call.request, call.deadline()).await?;
+    let name = Name { queue: queue.clone(), key: key.clone(), txn: sent, is_recurring: false };
+    let ops = vec![TimerOp { queue, key, action: TimerAction::Cancel }.into()];
+    let results =
+        call.api()?.change_timers(call.tenant, ops, call.request, call.deadline()).await?;
     let result = results.first().ok_or_else(ApiError::panicked)?;
     wire::ok(&result_fields(&name, result))
 }
@@ -125,14 +134,15 @@ async fn cancel<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handl
     responses((status = 200, body = TimerResponse<'static>, description = "The timer with its `payload` in base64, if it exists")),
 )]
 async fn peek<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handled {
-    let found = call.api()?.timer(call.tenant, queue.clone(), key.clone()).await?;
+    let found = call.api()?.describe_timer(call.tenant, queue.clone(), key.clone()).await?;
     let response = match &found {
         None => TimerResponse::Absent(TimerAbsent { found: false, queue: &queue, timer_key: &key }),
-        Some(row) => {
+        Some(timer) => {
+            let row = &timer.row;
             let payload = row.payload.as_deref().unwrap_or_default();
             TimerResponse::Found(TimerFound {
                 found: true,
-                timer: fields(&queue, row),
+                timer: fields(&queue, timer),
                 payload: raw_of(row, payload)
                     .map_or_else(|| STANDARD.encode(payload), str::to_owned),
             })
@@ -195,11 +205,11 @@ async fn page<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let after = call.query.filled("after")?.map(Cow::into_owned);
     let limit = usize::try_from(limit).unwrap_or(1);
     let query = TimerQuery { tenant: call.tenant, queue: queue.clone(), after, limit };
-    let page = call.api()?.timer_page(query).await?;
+    let page = call.api()?.list_timers(query).await?;
     let response = TimerListResponse::Page(TimerList {
-        rows: page.rows.iter().map(|row| fields(&queue, row)).collect(),
+        rows: page.timers.iter().map(|timer| fields(&queue, timer)).collect(),
         truncated: page.is_cut,
-        next_after: page.rows.last().filter(|_| page.is_cut).map(|row| &*row.key),
+        next_after: page.timers.last().filter(|_| page.is_cut).map(|timer| &*timer.row.key),
     });
     call.respond_done(&response).await
 }
@@ -254,11 +264,12 @@ pub struct Name {
     key: String,
     /// The transactionId that the operation was sent with.
     txn: Option<String>,
+    is_recurring: bool,
 }
 
 /// The operations, stamped with whoever sends them, and how their results are called.
-pub fn named(mut ops: TimerOps, sub: Option<&str>) -> (Vec<TimerOp>, Vec<Name>) {
-    let names = ops.ops.iter_mut().zip(ops.sent).map(|(op, sent)| {
+pub fn named(mut ops: TimerOps, sub: Option<&str>) -> (Vec<TimerChange>, Vec<Name>) {
+    let names = ops.ops.iter_mut().zip(ops.sent).map(|(TimerChange { op, options, .. }, sent)| {
         let txn = match &mut op.action {
             TimerAction::Set { transaction_id, producer_sub, .. } => {
                 *producer_sub = sub.map(str::to_owned);
@@ -266,7 +277,12 @@ pub fn named(mut ops: TimerOps, sub: Option<&str>) -> (Vec<TimerOp>, Vec<Name>) 
             }
             TimerAction::Cancel => sent,
         };
-        Name { queue: op.queue.clone(), key: op.key.clone(), txn }
+        Name {
+            queue: op.queue.clone(),
+            key: op.key.clone(),
+            txn,
+            is_recurring: options.schedule.is_some(),
+        }
     });
     let names = names.collect();
     (ops.ops, names)
@@ -289,8 +305,11 @@ pub fn result_fields<'a>(name: &'a Name, result: &'a TimerResult) -> TimerOperat
         queue: &name.queue,
         timer_key: &name.key,
         txn: match result {
-            TimerResult::Cancelled { transaction_id } => Some(transaction_id),
-            _ => name.txn.as_deref(),
+            TimerResult::Cancelled { transaction_id } => Some(transaction_id.into()),
+            TimerResult::Set { due, .. } if name.is_recurring => {
+                name.txn.as_ref().map(|txn| queen_time::occurrence_id(txn, *due).into())
+            }
+            _ => name.txn.as_deref().map(Cow::Borrowed),
         },
         message_id: id.map(Id),
         deliver_at: due.map(TimeMicros),
@@ -304,8 +323,8 @@ pub struct TimerOperationResult<'a> {
     status: TimerStatus,
     queue: &'a str,
     timer_key: &'a str,
-    #[schema(required)]
-    txn: Option<&'a str>,
+    #[schema(required, value_type = Option<String>)]
+    txn: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     message_id: Option<Id>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -321,15 +340,19 @@ pub(crate) enum TimerStatus {
     Absent,
 }
 
-fn fields<'a>(queue: &'a str, row: &'a TimerRow) -> Timer<'a> {
+fn fields<'a>(queue: &'a str, timer: &'a TimerDetail) -> Timer<'a> {
+    let (row, schedule) = (&timer.row, timer.options.schedule.as_ref());
     // A message is pushed by the entry that removes its timer: nothing is ever tried, or held.
     Timer {
         queue,
         timer_key: &row.key,
         partition: &row.partition,
         deliver_at: TimeMicros(row.due),
+        cron: schedule.map(|it| &*it.cron),
+        timezone: schedule.map(|it| &*it.timezone),
         txn: &row.transaction_id,
         message_id: Id(row.id),
+        headers: ShownHeaders::of(&timer.options.headers),
         payload_zstd: false,
         encrypted: row.encrypted,
         producer_sub: row.producer_sub.as_deref(),
@@ -348,8 +371,15 @@ pub(crate) struct Timer<'a> {
     timer_key: &'a str,
     partition: &'a str,
     deliver_at: TimeMicros,
+    /// The schedule of a recurring timer. `deliverAt`, `txn` and `messageId` then describe its next occurrence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cron: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timezone: Option<&'a str>,
     txn: &'a str,
     message_id: Id,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<ShownHeaders<'a>>,
     payload_zstd: bool,
     encrypted: bool,
     #[schema(required)]

@@ -20,6 +20,7 @@ use queen_http_core::body::{self, BodyBudget, BodyLimit, gzip};
 use queen_http_core::budget::{AnswerBudget, Taker};
 use queen_http_core::call::Call;
 use queen_http_core::error::{Answer, ApiError, Handled};
+use queen_http_core::group_filter::FilterOptions;
 use queen_http_core::guard::{self, Guard, LoadLimits};
 use queen_http_core::options::AppOptions;
 use queen_http_core::peers::Peers;
@@ -27,6 +28,7 @@ use queen_http_core::query::Query;
 use queen_http_core::route::rules::{ErrorFormat, Groups, Load, Locality, Retry};
 use queen_http_core::route::{Matched, Route};
 use queen_http_core::warning;
+use queen_record::headers::HeaderLimits;
 
 use crate::authorize::{self, AccessOptions, Caller};
 use crate::delivery::forwarded::{self, Deliveries};
@@ -79,6 +81,8 @@ pub struct App<A> {
     pub(crate) access: AccessOptions,
     managed_by: Option<String>,
     has_kafka: bool,
+    header_limits: HeaderLimits,
+    filters: FilterOptions,
     pub(crate) options: AppOptions,
     bodies: BodyBudget,
     answers: AnswerBudget,
@@ -122,6 +126,8 @@ impl<A: Api> App<A> {
             access: AccessOptions::default(),
             managed_by: None,
             has_kafka: false,
+            header_limits: HeaderLimits::default(),
+            filters: FilterOptions::default(),
             options,
             bodies,
             answers,
@@ -146,6 +152,18 @@ impl<A: Api> App<A> {
     pub fn with_kafka(mut self, has_kafka: bool) -> Self {
         self.has_kafka = has_kafka;
         self
+    }
+
+    /// Limits the headers of each new message.
+    #[must_use]
+    pub fn with_header_limits(self, header_limits: HeaderLimits) -> Self {
+        Self { header_limits, ..self }
+    }
+
+    /// Limits the filters of consumer groups.
+    #[must_use]
+    pub fn with_filters(self, filters: FilterOptions) -> Self {
+        Self { filters, ..self }
     }
 
     /// Applies load limits, and registers their metrics.
@@ -253,7 +271,8 @@ impl<A: Api> App<A> {
         // Taken before the body is read: what has to wait, or is refused, waits in the socket and costs no memory.
         if is_admitted {
             let bytes = self.expected(&body)?;
-            let room = match self.room(group, bytes.min(HELD_BYTES), stopping.as_mut()).await {
+            let room = self.room((group, caller.tenant), bytes.min(HELD_BYTES), stopping.as_mut());
+            let room = match room.await {
                 Ok(room) => room,
                 Err(refused) => return Err(Box::pin(Self::refuse(refused, body, bytes)).await),
             };
@@ -335,6 +354,10 @@ impl<A: Api> App<A> {
         let mut attempt = Attempt::new(&parts.headers);
         loop {
             if let Some(leader) = leader.take() {
+                if rules.leases && Query::new(parts.uri.query()).pairs().any(|it| it.0 == "where") {
+                    let api = self.gate.group(group)?;
+                    Box::pin(crate::mixed_versions::require(api, "where")).await?;
+                }
                 if crate::mixed_versions::applies_to(route.path) {
                     let api = self.gate.group(group)?;
                     Box::pin(crate::mixed_versions::check(api, route.path, &body)).await?;
@@ -356,7 +379,8 @@ impl<A: Api> App<A> {
                 is_admitted = is_write;
             }
             if is_admitted && admission.is_none() {
-                admission = Some(self.room(group, body.len(), stopping.as_mut()).await?);
+                let room = self.room((group, caller.tenant), body.len(), stopping.as_mut());
+                admission = Some(room.await?);
             }
             let is_heavy = rules.load == Load::HeavyRead;
             let _slot = if is_heavy { Box::pin(self.guard.heavy_read()).await? } else { None };
@@ -367,6 +391,8 @@ impl<A: Api> App<A> {
                 options: &self.options,
                 managed_by: self.managed_by.as_deref(),
                 has_kafka: self.has_kafka,
+                header_limits: self.header_limits,
+                filters: self.filters,
                 query: Query::new(parts.uri.query()),
                 tenant: caller.tenant,
                 group,
@@ -566,14 +592,14 @@ impl<A: Api> App<A> {
     /// Room for a write.
     async fn room(
         &self,
-        group: usize,
+        (group, tenant): (usize, queen_record::ids::Tenant),
         bytes: usize,
         stopping: impl Future<Output = ()>,
     ) -> Result<Admission, ApiError> {
         let api = self.gate.group(group)?;
         tokio::select! {
             biased;
-            admission = api.admit(bytes) => Ok(admission?),
+            admission = api.admit_for(tenant, bytes) => Ok(admission?),
             () = stopping => Err(ApiError::stopping()),
         }
     }

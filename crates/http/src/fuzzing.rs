@@ -3,7 +3,7 @@
 //! Each is what its route calls; nothing is read in another way here.
 
 use bytes::Bytes;
-use queen_api::{Ack, FetchRequest, FramedGroup, GroupAck, PositionSet, PushItem};
+use queen_api::{Ack, FetchRequest, FramedGroup, GroupAck, NewMessage, PositionSet};
 use queen_http_admin::configure;
 use queen_http_core::body::BodyBudget;
 use queen_http_core::error::ApiError;
@@ -28,7 +28,7 @@ impl From<ApiError> for Refused {
 #[derive(Clone, Copy, Debug)]
 pub enum Pushed<'a> {
     /// Messages that the broker frames.
-    Items(&'a [PushItem<'a>]),
+    Items(&'a [NewMessage<'a>]),
     /// Messages that the caller framed.
     Framed(&'a [FramedGroup]),
 }
@@ -86,7 +86,7 @@ pub struct Parts<'a> {
     /// In order.
     pub acks: &'a [GroupAck],
     /// In order; none in a binary one.
-    pub items: &'a [PushItem<'a>],
+    pub items: &'a [NewMessage<'a>],
     /// In order.
     pub positions: &'a [PositionSet],
     /// Of a binary one.

@@ -54,6 +54,7 @@ pub use queen_auth::{
 #[expect(deprecated, reason = "released paths")]
 pub use queen_auth::{Algorithm, Identity};
 pub use queen_groups::Gate;
+pub use queen_http_core::group_filter::FilterOptions;
 pub use queen_http_core::guard::LoadLimits;
 pub use queen_http_core::metrics::HttpMetrics;
 pub use queen_http_core::options::{

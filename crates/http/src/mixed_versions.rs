@@ -1,5 +1,8 @@
 //! Keeps a follower from forwarding what a leader of an earlier release would ignore, or answer with a bare 404.
 
+mod headers;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,11 +13,14 @@ use queen_http_core::read::without_bom;
 use queen_model::{CleanupOptions, EXTENSION_VERSION, Refusal};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 
 use crate::binary::BinaryTransaction;
 
 /// How long a follower may take to learn the cluster version.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+
+const SUBSCRIPTION: &str = "consumer-groups/{group}/subscription";
 
 /// Refuses a request that needs a later cluster version.
 pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<(), ApiError> {
@@ -22,22 +28,31 @@ pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<()
     let Some(feature) = (!is_upgraded()).then(|| new_feature(path, body)).flatten() else {
         return Ok(());
     };
-    if !api.may_read(CATCH_UP_MAX).await {
+    require(api, feature).await
+}
+
+/// Refuses a feature of the current cluster version, unless the cluster has that version.
+pub(crate) async fn require(api: &impl Api, feature: &str) -> Result<(), ApiError> {
+    let is_upgraded = || api.health().catalogue >= EXTENSION_VERSION;
+    if !is_upgraded() && !api.may_read(CATCH_UP_MAX).await {
         return Err(CallError::NoLeader.into());
     }
     if is_upgraded() {
         return Ok(());
     }
-    let text =
-        format!("{feature} needs cluster version {EXTENSION_VERSION}: upgrade every node first");
-    Err(CallError::from(Refusal::BadRequest(text)).into())
+    Err(Refusal::cluster_version(feature).into())
 }
 
 /// Whether [`check`] can refuse a request to this route.
 pub(crate) fn applies_to(path: &str) -> bool {
     let name = path.strip_prefix("/api/v1/").unwrap_or_default();
-    name.starts_with("transaction")
-        || matches!(name, "configure" | "pause" | "resume" | "unblock" | "limits/{queue}")
+    headers::applies_to(path)
+        || name == SUBSCRIPTION
+        || name.starts_with("transaction")
+        || matches!(
+            name,
+            "timers" | "configure" | "pause" | "resume" | "unblock" | "limits/{queue}"
+        )
 }
 
 /// The fields of a body that earlier releases do not know.
@@ -52,6 +67,36 @@ struct Fields {
     tombstone_retention_seconds: Option<u64>,
     retention_bytes: Option<u64>,
     options: Option<Box<Fields>>,
+    #[serde(rename = "where")]
+    filter: Option<IgnoredAny>,
+}
+
+/// The fields of a timer operation that earlier releases ignore. They refuse `deliverAt`, and a payload that is not a string.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TimerFields {
+    cron: Option<IgnoredAny>,
+    timezone: Option<IgnoredAny>,
+    payload_encoding: Option<IgnoredAny>,
+}
+
+/// The first such field in the array `name` of the body, or in a body that is an array.
+fn new_timer_field(body: &Bytes, name: &str) -> Option<&'static str> {
+    let body = without_bom(body.clone()).ok()?;
+    let json = BinaryTransaction::head_of(&body).unwrap_or(&body);
+    offload(json.len(), || {
+        let top = serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).ok();
+        let list =
+            top.as_ref().and_then(|top| top.get(name)).map_or(json, |raw| raw.get().as_bytes());
+        serde_json::from_slice::<Vec<TimerFields>>(list).ok()?.iter().find_map(|op| {
+            let fields = [
+                ("cron", op.cron),
+                ("timezone", op.timezone),
+                ("payloadEncoding", op.payload_encoding),
+            ];
+            fields.iter().find_map(|(name, value)| value.map(|_| *name))
+        })
+    })
 }
 
 impl Fields {
@@ -83,12 +128,19 @@ impl Fields {
 }
 
 fn new_feature<'a>(path: &'a str, body: &Bytes) -> Option<&'a str> {
+    if headers::applies_to(path) && headers::are_in(body) {
+        return Some("headers");
+    }
     match path.strip_prefix("/api/v1/")? {
         "configure" => Fields::of(body)?.new_option(),
         name if name.starts_with("transaction") => {
-            Fields::of(body)?.idempotency_key.map(|_| "idempotencyKey")
+            let key = Fields::of(body).and_then(|fields| fields.idempotency_key);
+            key.map(|_| "idempotencyKey").or_else(|| new_timer_field(body, "timers"))
         }
+        "timers" => new_timer_field(body, "operations"),
+        SUBSCRIPTION => Fields::of(body)?.filter.map(|_| "where"),
         "limits/{queue}" => Some("a limit"),
+        _ if headers::applies_to(path) => None,
         name => Some(name),
     }
 }
@@ -132,7 +184,21 @@ mod tests {
                 r#"{"compaction":false,"tombstoneRetentionSeconds":86400}"#,
                 None,
             ),
+            ("/api/v1/consumer-groups/{group}/subscription", r#"{"where":"a"}"#, Some("where")),
+            (
+                "/api/v1/consumer-groups/{group}/subscription",
+                r#"{"subscriptionTimestamp":0}"#,
+                None,
+            ),
             ("/api/v1/pause", "{}", Some("pause")),
+            ("/api/v1/timers", r#"[{"op":"cancel"},{"cron":"@daily"}]"#, Some("cron")),
+            ("/api/v1/timers", r#"{"operations":[{"timezone":"UTC"}]}"#, Some("timezone")),
+            ("/api/v1/timers", r#"[{"cron":null,"payload":{"cron":1}}]"#, None),
+            (
+                "/api/v1/transaction",
+                r#"{"timers":[{"payloadEncoding":"json"}]}"#,
+                Some("payloadEncoding"),
+            ),
         ] {
             assert!(applies_to(path));
             assert_eq!(new_feature(path, &body.into()), expected, "{body}");

@@ -99,6 +99,15 @@ impl<'a> Record<'a> {
     }
 }
 
+/// The headers of an envelope that this module wrote. Its key and value are not read.
+pub fn headers_of(envelope: &[u8]) -> Vec<Header<'_>> {
+    let Some(list) = envelope.strip_prefix(b"{\"h\":") else { return Vec::new() };
+    let list = Vec::<Object<EnvelopeHeader<'_>>>::deserialize(
+        &mut serde_json::Deserializer::from_slice(list),
+    );
+    list.into_iter().flatten().map(|Object(it)| (it.k, it.v.0)).collect()
+}
+
 /// Whether a transaction ID is `kPRODUCER.EPOCH.SEQUENCE`, which the listener gives to the records of an idempotent producer.
 fn is_producer_id(id: &[u8]) -> bool {
     let Some(numbers) = id.strip_prefix(b"k") else { return false };

@@ -10,7 +10,7 @@ use queen_access::Need;
 use queen_api::offload::offload;
 use queen_api::{
     Api, FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError,
-    FetchRequest, Fetched, Readable, StopQuery,
+    FetchRequest, FetchedMessages, Readable, StopQuery,
 };
 use queen_kafka_wire::batch::{HEADER_BYTES, Writer};
 use queen_kafka_wire::envelope::Record;
@@ -224,7 +224,7 @@ async fn wait<A: Api>(
     let bytes = if share.is_some() { as_payloads(min_bytes) } else { 1 };
     let waits = chunks.map(|chunk| {
         let entries = chunk.iter().map(|part| part.entry()).collect();
-        Box::pin(call.api.fetch(FetchRequest {
+        Box::pin(call.api.fetch_messages(FetchRequest {
             tenant: call.tenant,
             entries,
             bytes_max: bytes,
@@ -266,7 +266,13 @@ async fn read<A: Api>(
     let (tenant, wait) = (call.tenant, Duration::ZERO);
     let results = call
         .api
-        .fetch(FetchRequest { tenant, entries, bytes_max: as_payloads(limit), wait, bytes_min: 0 })
+        .fetch_messages(FetchRequest {
+            tenant,
+            entries,
+            bytes_max: as_payloads(limit),
+            wait,
+            bytes_min: 0,
+        })
         .await;
     let results = match results.map_err(Failure::from) {
         Ok(results) => results,
@@ -308,7 +314,7 @@ async fn read<A: Api>(
 }
 
 /// Returns the number of records. The first one of a response is sent whatever the limits are.
-fn encode(part: &mut Part<'_>, fetched: &Fetched, room: usize, is_first: bool) -> u64 {
+fn encode(part: &mut Part<'_>, fetched: &FetchedMessages, room: usize, is_first: bool) -> u64 {
     // More may have been committed since the partition was located.
     let Readable { bounds, stable_end, .. } = &mut part.readable;
     *stable_end = fetched.bounds.high_watermark.max(*stable_end);
@@ -330,6 +336,7 @@ fn encode(part: &mut Part<'_>, fetched: &Fetched, room: usize, is_first: bool) -
     let (mut batches, mut last_time) = (Vec::new(), None);
     for message in fetched.messages.iter().take_while(|it| it.offset.0 < part.readable.run_end) {
         let mut record = Record::from_message(&message.data, &message.transaction_id);
+        crate::headers::add_to(&mut record, message.headers.block());
         record.timestamp = record.timestamp.or(Some(message.created.0 / 1000));
         // Such a batch has one time for all its records.
         if has_append_time && count > 0 && record.timestamp != last_time {

@@ -31,6 +31,7 @@ mod group_access;
 mod group_admin;
 mod group_start;
 mod group_store;
+mod headers;
 mod lead;
 mod list_offsets;
 mod login;

@@ -10,6 +10,7 @@ pub(crate) struct Metrics {
     pub(crate) rejected: Counter,
     pub(crate) produced: Counter,
     pub(crate) fetched: Counter,
+    pub(crate) skipped_headers: Counter,
     requests: Vec<(i16, Counter)>,
 }
 
@@ -39,6 +40,11 @@ impl Metrics {
             rejected: counter("queen_kafka_connections_rejected_total", help, Vec::new()),
             produced: records("produced"),
             fetched: records("fetched"),
+            skipped_headers: counter(
+                "queen_kafka_headers_skipped_total",
+                "Kafka headers that were not copied to message headers: invalid, repeated or beyond a limit",
+                Vec::new(),
+            ),
             requests: SERVED.iter().map(requests).collect(),
         }
     }

@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
     GroupId, OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse,
 };
 use queen_access::Need;
-use queen_api::{Api, Bounds, CommitRequest, PositionSet, PushBatch, Subscribe, TransactionAnswer};
+use queen_api::{Api, Bounds, CommitRequest, PositionSet, Pushes, Subscribe, TransactionAnswer};
 use queen_kafka_wire::request::{Commit, CommittedOffset, OffsetFetch, Topic};
 use queen_model::EXTENSION_VERSION;
 use queen_record::ids::Offset;
@@ -130,7 +130,7 @@ async fn write<A: Api>(call: &Call<'_, A>, positions: Vec<PositionSet>) -> Resul
     if positions.is_empty() {
         return Ok(());
     }
-    let (tenant, pushes, request) = (call.tenant, PushBatch::Items(&[]), rows::request_id());
+    let (tenant, pushes, request) = (call.tenant, Pushes::Items(&[]), rows::request_id());
     let mut transaction = CommitRequest::new(tenant, pushes, request);
     (transaction.positions, transaction.positions_may_pass_end) = (positions, true);
     match call.api.commit(transaction, call.server.options.write_timeout).await {

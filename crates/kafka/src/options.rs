@@ -60,6 +60,8 @@ pub struct Options {
     pub idle_timeout: Duration,
     /// The timeout of a write.
     pub write_timeout: Duration,
+    /// How many of a record's headers are copied to its message.
+    pub header_limits: queen_record::headers::HeaderLimits,
 }
 
 /// How clients are authenticated and connections encrypted. The default does neither.

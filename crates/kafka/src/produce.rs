@@ -6,7 +6,7 @@ use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use queen_access::Need;
 use queen_api::offload::offload;
-use queen_api::{Api, CallError, PushBatch, PushStatus, TransactionStep};
+use queen_api::{Api, CallError, PushStatus, Pushes, TransactionStep};
 use queen_kafka_coordinator::{Order, Sequences};
 use queen_kafka_wire::batch::{Batch, BatchError, Limits, Sequence};
 use queen_kafka_wire::request::{Header, Produce};
@@ -163,7 +163,8 @@ fn decode<A: Api>(call: &Call<'_, A>, pending: &Pending, bytes: usize) -> Option
             Err(BatchError::TooLarge) if bytes < DECODED_BYTES_MAX => return None,
             Err(error) => Err(failure(error)),
             Ok(envelopes) => {
-                Ok(Records::new((topic, index), batch.count, batch.sequence, envelopes))
+                let headers = crate::headers::copies(call, topic, &envelopes);
+                Ok(Records::new((topic, index), batch.count, batch.sequence, envelopes, headers))
             }
         };
         let stream =
@@ -380,14 +381,14 @@ async fn push<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome>
         items.extend(batch.records.items(subject));
     }
     let pushed = async {
-        let batch = PushBatch::Items(&items);
-        let _admitted = call.api.admit(batch.bytes()).await?;
+        let batch = Pushes::Items(&items);
+        let _admitted = call.api.admit_for(call.tenant, batch.bytes()).await?;
         if let Some(id) = accepted.first().and_then(|batch| batch.transaction) {
             return call.rows().step((id, TransactionStep::Add), batch, Vec::new(), None).await;
         }
         Ok(call
             .api
-            .push(call.tenant, batch, rows::request_id(), call.server.options.write_timeout)
+            .produce(call.tenant, batch, rows::request_id(), call.server.options.write_timeout)
             .await?)
     };
     let (results, mut first) = (pushed.await, 0);

@@ -2,8 +2,9 @@
 
 use std::fmt::Write;
 
-use queen_api::PushItem;
+use queen_api::NewMessage;
 use queen_kafka_wire::batch::{Envelopes, Sequence};
+use queen_record::headers::Headers;
 
 /// What a record takes in memory beside its envelope, until it is stored.
 const OVERHEAD_BYTES: usize = 128;
@@ -15,6 +16,8 @@ pub(crate) struct Records {
     pub(crate) count: u32,
     pub(crate) sequence: Option<Sequence>,
     pub(crate) envelopes: Envelopes,
+    /// The message headers of each record; empty if no record has any.
+    headers: Vec<Headers>,
     partition: String,
     /// The transaction IDs, each followed by a space (K3).
     ids: String,
@@ -26,6 +29,7 @@ impl Records {
         count: u32,
         sequence: Option<Sequence>,
         envelopes: Envelopes,
+        headers: Vec<Headers>,
     ) -> Self {
         let mut ids = String::new();
         if let Some(sequence) = sequence {
@@ -43,27 +47,37 @@ impl Records {
             count,
             sequence,
             envelopes,
+            headers,
             partition: index.to_string(),
             ids,
         }
     }
 
+    /// The bytes of the envelopes and of the message headers.
+    pub(crate) fn size(&self) -> usize {
+        self.envelopes.size()
+            + self.headers.iter().map(|it| it.block().as_bytes().len()).sum::<usize>()
+    }
+
     pub(crate) fn memory(&self) -> usize {
-        self.envelopes.size() + self.topic.len() + (self.count as usize + 2) * OVERHEAD_BYTES
+        self.size() + self.topic.len() + (self.count as usize + 2) * OVERHEAD_BYTES
     }
 
     pub(crate) fn items<'a>(
         &'a self,
         subject: Option<&'a str>,
-    ) -> impl Iterator<Item = PushItem<'a>> {
+    ) -> impl Iterator<Item = NewMessage<'a>> {
         let mut ids = self.ids.split_terminator(' ');
-        self.envelopes.iter().map(move |payload| PushItem {
-            queue: &self.topic,
-            partition: &self.partition,
-            transaction_id: ids.next(),
-            payload,
-            producer_sub: subject,
-            trace_id: None,
+        let mut headers = self.headers.iter().map(Headers::block);
+        self.envelopes.iter().map(move |payload| {
+            queen_api::build!(NewMessage {
+                queue: &self.topic,
+                partition: &self.partition,
+                transaction_id: ids.next(),
+                payload,
+                producer_sub: subject,
+                headers: headers.next().unwrap_or_default(),
+            })
         })
     }
 }

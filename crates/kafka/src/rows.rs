@@ -5,7 +5,7 @@ use std::time::Duration;
 use queen_api::kafka::NAMESPACE;
 use queen_api::{
     Api, CommitRequest, Expiry, KvAction, KvOp, KvOutcome, KvResult, PositionSet, PushAnswer,
-    PushBatch, RequestId, RollbackReason, TransactionAnswer, TransactionStep,
+    Pushes, RequestId, RollbackReason, TransactionAnswer, TransactionStep,
 };
 use queen_model::OpenTransactionId;
 use queen_record::ids::{Tenant, Uuid};
@@ -70,7 +70,7 @@ impl<A: Api> Rows<'_, A> {
     pub(crate) async fn step(
         &self,
         step: (OpenTransactionId, TransactionStep),
-        pushes: PushBatch<'_>,
+        pushes: Pushes<'_>,
         positions: Vec<PositionSet>,
         row: Option<KvOp>,
     ) -> Result<Vec<PushAnswer>, Failure> {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use queen_api::{Api, CommitRequest, PositionSet, PushBatch, TransactionAnswer};
+use queen_api::{Api, CommitRequest, PositionSet, Pushes, TransactionAnswer};
 use queen_kafka_coordinator::Order;
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Member, Producer, Topic};
@@ -154,9 +154,9 @@ pub(crate) fn produce<A: Api>(
             "a transaction holds at most 50,000 records",
         ));
     }
-    stage.shares.push(reserve(call, stage, records.envelopes.size(), records.memory())?);
+    stage.shares.push(reserve(call, stage, records.size(), records.memory())?);
     sequences.accept(&key, sequence, records.count)?;
-    stage.bytes += records.envelopes.size();
+    stage.bytes += records.size();
     stage.records += records.count as usize;
     stage.batches.push(records);
     Ok(())
@@ -231,13 +231,13 @@ async fn store<A: Api>(
         items.extend(batch.items(call.caller.subject.as_deref()));
     }
     let mut transaction =
-        CommitRequest::new(call.tenant, PushBatch::Items(&items), rows::request_id());
+        CommitRequest::new(call.tenant, Pushes::Items(&items), rows::request_id());
     transaction.positions = stage.positions().cloned().collect();
     // The offsets were checked when they were staged.
     transaction.positions_may_pass_end = true;
     transaction.kv =
         vec![Row { state: State::Committed, ..row }.put(&producer.transactional_id, version)?];
-    let _admitted = call.api.admit(transaction.pushes.bytes()).await?;
+    let _admitted = call.api.admit_for(call.tenant, transaction.pushes.bytes()).await?;
     Ok(match call.api.commit(transaction, call.server.options.write_timeout).await? {
         TransactionAnswer::Committed { .. } => {
             call.server.metrics.produced.increment(stage.records as u64);

@@ -177,7 +177,8 @@ impl<A: Api> Lookup<'_, A> {
             wait: Duration::ZERO,
             bytes_min: 0,
         };
-        let fetched = call.api.fetch(request).await.map_err(|error| Failure::from(error).code)?;
+        let fetched =
+            call.api.fetch_messages(request).await.map_err(|error| Failure::from(error).code)?;
         let fetched = fetched.first().ok_or(RETRY)?;
         let next = match (fetched.error, fetched.messages.last()) {
             (Some(FetchError::Damaged), _) => return Err(Code::KafkaStorageError),
@@ -191,7 +192,7 @@ impl<A: Api> Lookup<'_, A> {
         let messages = fetched.messages.iter().take_while(|message| message.offset.0 < end);
         let bytes = messages.clone().map(|message| message.data.len() as u64 + MESSAGE_BYTES).sum();
         let records: Vec<_> = offload(usize::try_from(bytes).unwrap_or(usize::MAX), || {
-            let time = |message: &queen_api::Message| {
+            let time = |message: &queen_api::StoredMessage| {
                 Record::from_payload(&message.data).timestamp.unwrap_or(message.created.0 / 1000)
             };
             messages.map(|message| (message.offset.0, time(message))).collect()

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use queen_api::kafka::transaction_key;
-use queen_api::{Api, Expiry, KvOp, PositionSet, PushBatch, TransactionStep};
+use queen_api::{Api, Expiry, KvOp, PositionSet, Pushes, TransactionStep};
 use queen_kafka_wire::request::Member;
 use queen_model::OpenTransactionId;
 use serde::{Deserialize, Serialize};
@@ -155,7 +155,7 @@ impl Slot {
     ) -> Result<(), Failure> {
         let Some(step) = step else { return self.write(rows, row, version).await.map(drop) };
         let row = row.put(&self.id.1, version)?;
-        rows.step(step, PushBatch::Items(&[]), Vec::new(), Some(row)).await.map(drop)
+        rows.step(step, Pushes::Items(&[]), Vec::new(), Some(row)).await.map(drop)
     }
 
     pub(crate) fn unstable(&self) -> Unstable {

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::kafka::transaction_key;
-use queen_api::{Api, OpenTransactionQuery, PushBatch, TransactionStep};
+use queen_api::{Api, OpenTransactionQuery, Pushes, TransactionStep};
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Commit, InitProducerId, Producer, Topic};
 use queen_model::{EXTENSION_VERSION, OpenTransactionId};
@@ -296,7 +296,7 @@ pub(crate) async fn commit_offsets<A: Api>(
         if !accepted.is_empty() {
             let positions = accepted.into_iter().map(|(_, position)| position).collect();
             call.rows()
-                .step((id, TransactionStep::Add), PushBatch::Items(&[]), positions, None)
+                .step((id, TransactionStep::Add), Pushes::Items(&[]), positions, None)
                 .await?;
             lead.note_commit(call.key(group));
         }

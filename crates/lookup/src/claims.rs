@@ -1,10 +1,10 @@
 //! The messages of claims: as many as are asked for, may be delivered, and have room in one answer.
 
-use queen_api::escaped_len;
+use queen_api::{escaped_len, headers_json_len};
 use queen_planner::consume::{Claim, ClaimFrom, Delivered};
 use queen_qlog::{Damage, ReadError, ReadLimit, StoredRecord};
-use queen_record::compress::content_size;
-use queen_record::frame::Frames;
+use queen_record::compress::{content_size, has_headers};
+use queen_record::frame::FrameReader;
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, TxHash};
 
 use super::{LookupError, Reader, frames_of, missing};
@@ -62,14 +62,14 @@ impl Weight {
         };
         let (mut count, mut bytes) = (0, 0_u64);
         let wanted = usize::try_from(skip).unwrap_or(usize::MAX);
-        for frame in Frames::new(&frames).skip(wanted) {
+        for frame in FrameReader::new(&frames).skip(wanted) {
             if count == most {
                 break;
             }
             let frame = frame.ok()?;
             let texts =
                 escaped_len(frame.transaction_id) + frame.producer_sub.map_or(0, escaped_len);
-            let each = fields + texts + (frame.data.len() as u64);
+            let each = fields + texts + headers_json_len(frame.headers) + (frame.data.len() as u64);
             if bytes.saturating_add(each) > room && !(must && count == 0) {
                 break;
             }
@@ -136,9 +136,15 @@ impl ClaimRoom {
 }
 
 impl ClaimRead {
-    /// Whether the records were withheld from a read with [`Weight::Stored`] because one holds an encrypted message.
+    /// Whether the records were withheld from a read with [`Weight::Stored`] because one holds an encrypted message, or headers.
     pub fn needs_decryption(&self) -> bool {
         self.records.is_empty() && !self.delivered.hashes.is_empty()
+    }
+
+    /// Whether the records were read to be sent as they are, but have headers, which only JSON responses carry.
+    fn needs_json(&self, weight: Weight) -> bool {
+        weight == Weight::Stored
+            && self.records.iter().any(|it| has_headers(&it.payload, it.compressed))
     }
 
     /// A claim whose messages are at hand.
@@ -165,7 +171,12 @@ impl Reader {
     /// Reads and opens one claim of several.
     pub(super) fn claim(&self, asked: &ClaimLookup, room: &mut ClaimRoom) -> ClaimAnswer {
         let claim = &asked.claim;
-        let read = self.read_claim(claim, room.share()?, asked.weight);
+        let mut read = self.read_claim(claim, room.share()?, asked.weight);
+        if let Ok(read) = &mut read
+            && read.needs_json(asked.weight)
+        {
+            read.records.clear();
+        }
         room.take(read.as_ref().map_or(0, |read| read.bytes));
         let open = |read| match asked.weight {
             Weight::Stored => Ok(decrypt::withhold_encrypted(read)),
@@ -282,6 +293,9 @@ impl Reader {
     ) -> Option<ClaimAnswer> {
         let Some(share) = room.share() else { return Some(None) };
         let read = self.try_read_claim(claim, (share, weight)).transpose()?;
+        if read.as_ref().is_ok_and(|read| read.needs_json(weight)) {
+            return None;
+        }
         room.take(read.as_ref().map_or(0, |read| read.bytes));
         Some(Some(read))
     }
@@ -366,7 +380,7 @@ fn select(
 }
 
 /// Bytes of a record's frames once decompressed; what states no size is refused when it is decompressed.
-fn plain_len(record: &StoredRecord) -> u64 {
+pub(crate) fn plain_len(record: &StoredRecord) -> u64 {
     let stored = record.payload.len() as u64;
     if record.compressed { content_size(&record.payload).unwrap_or(stored) } else { stored }
 }

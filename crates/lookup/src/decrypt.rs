@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use queen_cipher::{CipherError, Vault};
-use queen_record::frame::{FrameRef, Frames};
+use queen_record::frame::{Frame, FrameReader};
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::{ClaimRead, LookupError, frames_of};
@@ -13,8 +13,9 @@ use crate::{ClaimRead, LookupError, frames_of};
 /// Removes the records of a claim unless all their messages are plain, including those outside the claim: records are sent whole.
 /// A record that does not decode is reported by [`open`], which follows.
 pub(crate) fn withhold_encrypted(mut read: ClaimRead) -> ClaimRead {
-    let is_plain =
-        |frames: Bytes| Frames::new(&frames).all(|frame| frame.is_ok_and(|frame| !frame.encrypted));
+    let is_plain = |frames: Bytes| {
+        FrameReader::new(&frames).all(|frame| frame.is_ok_and(|frame| !frame.encrypted))
+    };
     if !read.records.iter().all(|record| frames_of(record).is_some_and(is_plain)) {
         read.records.clear();
     }
@@ -64,7 +65,7 @@ fn open_frames(
     base: Offset,
     wanted: &Range<Offset>,
 ) -> Option<(Bytes, Option<(Offset, CipherError)>)> {
-    let mut walk = Frames::new(frames);
+    let mut walk = FrameReader::new(frames);
     // Made at the first envelope: most records of a node with a key hold none.
     let mut opened: Option<Vec<u8>> = None;
     let mut at = 0;
@@ -79,7 +80,8 @@ fn open_frames(
                     return Some((before, Some((offset, error))));
                 }
             };
-            let frame = FrameRef { data: &data, encrypted: false, ..frame };
+            let mut frame: Frame<'_> = frame;
+            (frame.data, frame.encrypted) = (&data, false);
             let opened = opened.get_or_insert_with(|| frames.slice(..at).to_vec());
             frame.encode(opened).ok()?;
         } else if let Some(opened) = &mut opened {

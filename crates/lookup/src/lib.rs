@@ -2,11 +2,19 @@
 #![forbid(unsafe_code)]
 
 mod claims;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
 mod decrypt;
+mod evaluate;
+mod filtered;
 mod message;
 mod record_cache;
 
-pub use message::message_of;
+#[expect(deprecated, reason = "released paths")]
+pub use compat::message_of;
+pub use evaluate::{Scan, ScanRange, Scanned, ScannedRange};
+pub use filtered::{FilterAnswer, FilterRead};
+pub use message::stored_message;
 pub use record_cache::Unpacked;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -22,7 +30,7 @@ use queen_planner::overlay::Original;
 use queen_planner::push::{HashQuestion, PushFacts};
 use queen_qlog::{Damage, Qlog, ReadError, ReadLimit, SeqRange, StoredRecord};
 use queen_record::compress::decompress;
-use queen_record::frame::{FrameRef, Frames};
+use queen_record::frame::{Frame, FrameReader};
 use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId, QueueId, TxHash, Uuid};
 use queen_state::{Partition, State};
 
@@ -284,7 +292,7 @@ impl Reader {
         let hits = self.qlog.find_hashes(log, partition, is_asked, &within, known)?;
         let offsets: BTreeSet<Offset> = hits.iter().map(|hit| hit.offset).collect();
         let mut ids: Table<Offset, Uuid> = Table::default();
-        self.messages(log, partition, &Vec::from_iter(offsets), |offset, frame| {
+        self.read_frames(log, partition, &Vec::from_iter(offsets), |offset, frame| {
             ids.insert(offset, frame.id);
             true
         })?;
@@ -343,8 +351,8 @@ impl Reader {
         metadata: &mut Vec<(Offset, MessageMetadata)>,
     ) -> Result<Vec<(Offset, DeadMessage)>, LookupError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        self.messages(log, partition, offsets, |offset, frame| {
-            bytes += frame.data.len();
+        self.read_frames(log, partition, offsets, |offset, frame| {
+            bytes += frame.data.len() + frame.headers.as_bytes().len();
             let message = DeadMessage {
                 id: frame.id,
                 transaction_id: frame.transaction_id.to_owned(),
@@ -361,13 +369,13 @@ impl Reader {
     /// Many messages, by offsets that ascend, until `take` says that it has enough. Each record is read once.
     ///
     /// # Errors
-    /// As [`Reader::message`].
-    pub fn messages(
+    /// Damage, also when a message is not where the log says it is.
+    pub fn read_frames(
         &self,
         log: LogId,
         partition: PartitionId,
         offsets: &[Offset],
-        mut take: impl FnMut(Offset, &FrameRef<'_>) -> bool,
+        mut take: impl FnMut(Offset, &Frame<'_>) -> bool,
     ) -> Result<(), LookupError> {
         let mut wanted = offsets.iter().copied().peekable();
         while let Some(first) = wanted.peek().copied() {
@@ -377,7 +385,7 @@ impl Reader {
             let (Some(record), Some(frames)) = (record, record.and_then(frames_of)) else {
                 return Err(missing(partition, first));
             };
-            for (at, frame) in (record.base.0..).zip(Frames::new(&frames)) {
+            for (at, frame) in (record.base.0..).zip(FrameReader::new(&frames)) {
                 if let Some(offset) = wanted.next_if_eq(&Offset(at)) {
                     let frame = frame.map_err(|_| missing(partition, offset))?;
                     if !take(offset, &frame) || wanted.peek().is_none() {
@@ -390,25 +398,6 @@ impl Reader {
             }
         }
         Ok(())
-    }
-
-    /// One message, handed to `take`.
-    ///
-    /// # Errors
-    /// Damage, also when the message is not where the log says it is.
-    pub fn message<T>(
-        &self,
-        log: LogId,
-        partition: PartitionId,
-        offset: Offset,
-        take: impl FnOnce(&FrameRef<'_>) -> T,
-    ) -> Result<T, LookupError> {
-        let (mut take, mut taken) = (Some(take), None);
-        self.messages(log, partition, &[offset], |_, frame| {
-            taken = take.take().map(|take| take(frame));
-            false
-        })?;
-        taken.ok_or_else(|| missing(partition, offset))
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Reading borrows from the input and never allocates from a length it has not compared with what is left.
 
+use queen_record::headers::{HeaderBlock, Headers};
 use queen_record::ids::{Tenant, Uuid};
 
 /// Why bytes are not an entry, an effect or an outcome.
@@ -211,6 +212,17 @@ impl<'a> Take<'a> {
             at,
             detail: error.to_string(),
         })
+    }
+
+    /// A header block in a blob, which is empty for none.
+    pub(crate) fn headers(&mut self) -> Result<Headers, DecodeError> {
+        let (what, at) = ("headers", self.at());
+        match self.blob(what)? {
+            [] => Ok(Headers::default()),
+            block => HeaderBlock::parse(block)
+                .map(Into::into)
+                .map_err(|error| DecodeError::Invalid { what, at, detail: error.to_string() }),
+        }
     }
 
     pub(crate) fn tenant(&mut self) -> Result<Tenant, DecodeError> {

@@ -6,10 +6,12 @@
 //! | 0x8101 | partition u64, group, holder |
 //! | 0x8102 | tenant, queue, opt group, opt partition, opt i64 since |
 //! | 0x8110 | partition u64, group, first u64, last u64, reason u8 |
-//! | 0x8111 | partition u64, dead letter id, opt trace id, opt producer subject |
+//! | 0x8111 | partition u64, dead letter id, opt trace id, opt producer subject, header block (a blob, empty for none) |
 //! | 0x8112 | partition u64, original offset u64, copy offset u64, copy's message id |
 //! | 0x8120 to 0x8123 | see `open_transaction.rs` |
 //! | 0x8130 | see `cleanup.rs` |
+//! | 0x8170, 0x8171 | see `filter.rs` |
+//! | 0x8150, 0x8151 | see `timer.rs` |
 
 use std::sync::Arc;
 
@@ -17,7 +19,9 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
 use crate::cleanup::{COMPACTION, Compaction};
 use crate::codec::{DecodeError, Put, Take, length};
+use crate::filter::{EVALUATED, Evaluated, FILTER_SET, FilterSet};
 use crate::open_transaction::{self, OpenTransactionId, TransactionEffect};
+use crate::timer::{self, TimerEffect};
 use crate::{DeliveryEffect, Effect, Failure, Failures};
 use crate::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 
@@ -103,6 +107,21 @@ pub enum ExtensionEffect {
     Transaction(OpenTransactionId, TransactionEffect),
     /// Removes superseded messages and expired tombstones.
     Compaction(Box<Compaction>),
+    /// Sets the filter of a group.
+    FilterSet(Box<FilterSet>),
+    /// Records which messages match the filter of a group.
+    Evaluated(Box<Evaluated>),
+    /// Changes a timer.
+    Timer {
+        /// The tenant.
+        tenant: Tenant,
+        /// Queue name.
+        queue: String,
+        /// The timer's key.
+        key: String,
+        /// The change.
+        effect: Box<TimerEffect>,
+    },
 }
 
 /// The part of a queue that a pause covers. The default is all of it.
@@ -162,6 +181,11 @@ impl From<ExtensionEffect> for Effect {
 }
 
 impl ExtensionEffect {
+    /// Whether the effect is stored in any log that its entry writes to, instead of that of its [`Self::owner`].
+    pub fn is_stored_anywhere(&self) -> bool {
+        matches!(self, Self::Timer { .. })
+    }
+
     /// What the effect belongs to. It must agree with the route that the planner gives the effect.
     pub fn owner(&self) -> EffectOwner<'_> {
         match self {
@@ -174,8 +198,10 @@ impl ExtensionEffect {
                 EffectOwner::of_partition(*id)
             }
             Self::Compaction(step) => EffectOwner::of_partition(step.id),
+            Self::FilterSet(set) => EffectOwner::of_queue(set.tenant, &set.queue),
+            Self::Evaluated(result) => EffectOwner::of_partition(result.id),
             // No partition has this number, so these are stored in the system log.
-            Self::Transaction(..) => EffectOwner::of_partition(PartitionId(0)),
+            Self::Transaction(..) | Self::Timer { .. } => EffectOwner::of_partition(PartitionId(0)),
             Self::Pause { tenant, queue, .. } => EffectOwner::of_queue(*tenant, queue),
         }
     }
@@ -190,6 +216,9 @@ impl ExtensionEffect {
             Self::SharedCopy { .. } => "replayed copy",
             Self::Transaction(_, effect) => effect.name(),
             Self::Compaction(_) => "compaction",
+            Self::FilterSet(_) => "filter",
+            Self::Evaluated(_) => "filter matches",
+            Self::Timer { effect, .. } => effect.name(),
         }
     }
 
@@ -203,6 +232,9 @@ impl ExtensionEffect {
             Self::SharedCopy { .. } => SHARED_COPY,
             Self::Transaction(_, effect) => effect.kind(),
             Self::Compaction(_) => COMPACTION,
+            Self::FilterSet(_) => FILTER_SET,
+            Self::Evaluated(_) => EVALUATED,
+            Self::Timer { effect, .. } => effect.kind(),
         }
     }
 
@@ -237,6 +269,7 @@ impl ExtensionEffect {
                 out.put_uuid(*letter);
                 out.put_opt_uuid(metadata.trace_id);
                 out.put_opt_text(metadata.producer_sub.as_deref());
+                out.put_blob(metadata.headers.block().as_bytes());
             }
             Self::SharedCopy { id, original, copy } => {
                 out.put_u64(id.0);
@@ -245,6 +278,14 @@ impl ExtensionEffect {
                 out.put_uuid(copy.message_id);
             }
             Self::Compaction(step) => step.encode(out),
+            Self::FilterSet(set) => set.encode(out),
+            Self::Evaluated(result) => result.encode(out),
+            Self::Timer { tenant, queue, key, effect } => {
+                out.put_tenant(*tenant);
+                out.put_text(queue);
+                out.put_text(key);
+                effect.encode(out);
+            }
             Self::Transaction(id, effect) => {
                 out.put_u64(id.0);
                 effect.encode(out);
@@ -285,13 +326,22 @@ impl ExtensionEffect {
                 metadata: MessageMetadata::new(
                     body.option("trace id", |body| body.uuid("trace id"))?,
                     body.option("producer", name)?,
-                ),
+                )
+                .with_headers(body.headers()?),
             },
             SHARED_COPY => Self::SharedCopy {
                 id: PartitionId(body.u64("partition id")?),
                 original: Offset(body.u64("original offset")?),
                 copy: SharedCopy::new(Offset(body.u64("copy offset")?), body.uuid("message id")?),
             },
+            timer::OPTIONS | timer::ADVANCE => Self::Timer {
+                tenant: body.tenant()?,
+                queue: name(body)?,
+                key: name(body)?,
+                effect: Box::new(TimerEffect::decode(kind, body)?),
+            },
+            FILTER_SET => Self::FilterSet(Box::new(FilterSet::decode(body)?)),
+            EVALUATED => Self::Evaluated(Box::new(Evaluated::decode(body)?)),
             COMPACTION => Self::Compaction(Box::new(Compaction::decode(body)?)),
             open_transaction::FIRST_KIND..=open_transaction::LAST_KIND => Self::Transaction(
                 OpenTransactionId(body.u64("transaction")?),

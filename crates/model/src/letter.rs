@@ -1,6 +1,7 @@
 //! What cluster version 8 stores about dead letters, their replays, and other messages that a group did not complete.
 
-use queen_record::frame::FrameRef;
+use queen_record::frame::Frame;
+use queen_record::headers::Headers;
 use queen_record::ids::{Offset, Uuid};
 
 /// The optional fields of a message, which [`crate::DlqInsert`] does not have.
@@ -11,17 +12,26 @@ pub struct MessageMetadata {
     pub trace_id: Option<Uuid>,
     /// The subject of the producer's token.
     pub producer_sub: Option<String>,
+    /// The headers.
+    pub headers: Headers,
 }
 
 impl MessageMetadata {
     /// The arguments are the fields of the same names.
     pub fn new(trace_id: Option<Uuid>, producer_sub: Option<String>) -> Self {
-        Self { trace_id, producer_sub }
+        Self { trace_id, producer_sub, headers: Headers::default() }
+    }
+
+    /// Sets [`MessageMetadata::headers`].
+    #[must_use]
+    pub fn with_headers(self, headers: Headers) -> Self {
+        Self { headers, ..self }
     }
 
     /// The metadata of a stored message; `None` if it has none.
-    pub fn of(frame: &FrameRef<'_>) -> Option<Self> {
-        let metadata = Self::new(frame.trace, frame.producer_sub.map(str::to_owned));
+    pub fn of(frame: &Frame<'_>) -> Option<Self> {
+        let metadata = Self::new(frame.trace, frame.producer_sub.map(str::to_owned))
+            .with_headers(frame.headers.into());
         (metadata != Self::default()).then_some(metadata)
     }
 }

@@ -17,6 +17,7 @@ mod entry;
 mod ephemeral;
 mod extension;
 mod failure;
+mod filter;
 mod flag;
 mod letter;
 mod link;
@@ -24,6 +25,7 @@ mod open_transaction;
 mod options;
 mod refusal;
 mod retry;
+mod timer;
 
 pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
@@ -50,6 +52,7 @@ pub use extension::{
     failures_from_bytes, failures_to_bytes,
 };
 pub use failure::{FailedRange, Failure, FailureCounts, Failures};
+pub use filter::{Evaluated, FilterSet};
 pub use flag::{Flag, Flags};
 pub use letter::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 pub use link::{LINK_VERSION, Link, LinkEffect, LinkRole, LogPosition};
@@ -63,6 +66,7 @@ pub use options::{
 };
 pub use refusal::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX};
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};
+pub use timer::{TimerEffect, TimerOptions, TimerSchedule};
 
 /// The key namespace that holds the permits of locks and semaphores.
 pub const LOCK_NAMESPACE: &str = "queen-locks";

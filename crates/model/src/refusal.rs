@@ -24,12 +24,21 @@ pub enum Refusal {
     BadRequest(String),
 }
 
+/// Ends the text of [`Refusal::cluster_version`]. The enum cannot grow, and this text is what travels between members.
+const NEEDS_UPGRADE: &str = "cluster version 8: upgrade every node first";
+
 impl Refusal {
+    /// The refusal of a feature below [`crate::EXTENSION_VERSION`]. Its code is `cluster_version`.
+    pub fn cluster_version(feature: &str) -> Self {
+        Self::BadRequest(format!("{feature} needs {NEEDS_UPGRADE}"))
+    }
+
     /// The stable code string of the error body.
     pub fn code(&self) -> &'static str {
         match self {
             Self::NameTooLong { .. } => "name_too_long",
             Self::TooLarge { .. } => "too_large",
+            Self::BadRequest(text) if text.ends_with(NEEDS_UPGRADE) => "cluster_version",
             Self::BadRequest(_) => "bad_request",
         }
     }

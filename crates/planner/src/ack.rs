@@ -100,7 +100,7 @@ impl AckDecision {
 ///
 /// Shape: `items` are place and verdict in input order. The places were resolved against `cursor.committed`.
 pub fn decide(cursor: &AckCursor, items: &[(Place, Verdict)]) -> AckDecision {
-    decide_counted(cursor, &FailureCounts::default(), items)
+    decide_counted(cursor, &FailureCounts::default(), items, |position| position)
 }
 
 /// The earlier `failed` acks of a message. Without `counts`, which cluster version 7 does not store, only those of the message
@@ -114,11 +114,13 @@ pub(crate) fn earlier_failures(
     if counts.is_empty() && !completes { retries } else { counts.of(offset) }
 }
 
-/// Like [`decide`], with the `failed` acks that each message has had.
+/// Like [`decide`], with the `failed` acks that each message has had. `skip` moves a position over the messages behind it that
+/// the group does not receive.
 pub(crate) fn decide_counted(
     cursor: &AckCursor,
     counts: &FailureCounts,
     items: &[(Place, Verdict)],
+    skip: impl Fn(i64) -> i64,
 ) -> AckDecision {
     let mut by_offset: BTreeMap<i64, (Verdict, usize)> = BTreeMap::new();
     for (at, (place, verdict)) in items.iter().enumerate() {
@@ -133,7 +135,7 @@ pub(crate) fn decide_counted(
     let head = head.map(|(offset, (verdict, item))| (*offset, *verdict, *item));
     let below_head = head.map_or(i64::MAX, |(offset, ..)| offset);
     let done = by_offset.range(..below_head).next_back().map(|(offset, _)| *offset);
-    let new = done.unwrap_or(cursor.committed).max(cursor.committed);
+    let new = done.map_or(cursor.committed, &skip).max(cursor.committed);
     let earlier = |offset| {
         earlier_failures(counts, cursor.retries, new > cursor.committed, offset_of(offset))
     };
@@ -156,10 +158,10 @@ pub(crate) fn decide_counted(
             if verdict == Verdict::Dead || cursor.files_exhausted {
                 decision.dead.push((offset_of(offset), item));
             }
-            decision.committed = offset;
+            decision.committed = skip(offset);
             decision.release = true;
             decision.marker = Some(Marker::Reset);
-            settle_above(cursor, &by_offset, earlier, &mut decision);
+            settle_above(cursor, &by_offset, (earlier, &skip), &mut decision);
         }
     }
     let moves = decision.committed > cursor.committed;
@@ -198,7 +200,7 @@ fn settle_clean(cursor: &AckCursor, any: bool, decision: &mut AckDecision) {
 fn settle_above(
     cursor: &AckCursor,
     by_offset: &BTreeMap<i64, (Verdict, usize)>,
-    earlier: impl Fn(i64) -> u32,
+    (earlier, skip): (impl Fn(i64) -> u32, impl Fn(i64) -> i64),
     decision: &mut AckDecision,
 ) {
     let highest_completed = by_offset
@@ -226,8 +228,8 @@ fn settle_above(
             }
             Some((Verdict::Failed | Verdict::Retry, _)) | None => break,
         }
-        decision.committed = next;
-        next += 1;
+        decision.committed = skip(next);
+        next = decision.committed + 1;
     }
     let end = cursor.batch_end.map(signed);
     decision.settled = end.is_some_and(|end| decision.committed >= end);

@@ -1,12 +1,12 @@
 //! Queues and groups: configure, delete, register.
 
 use queen_model::{
-    DeliveryEffect, Effect, GroupUpsert, OptionChanges, Patch, QueueOptions, Refusal, RetryOptions,
-    StoredOptions, SubscriptionMode,
+    DeliveryEffect, Effect, ExtensionEffect, FilterSet, GroupUpsert, OptionChanges, Patch,
+    QueueOptions, Refusal, RetryOptions, StoredOptions, SubscriptionMode,
 };
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant, Uuid};
-use queen_state::State;
+use queen_state::{GroupFilter, State};
 
 use crate::consume::{QUEUE_MODE, Start};
 use crate::draft::{Draft, Route};
@@ -128,6 +128,14 @@ impl Catalog<'_> {
         if metadata {
             self.overlay.put_registration(self.plan, tenant, queue, group, None);
         }
+        if let Some(filter) = self.overlay.filter(self.state, (tenant, queue), group) {
+            self.overlay.put_filter(
+                self.plan,
+                (tenant, queue),
+                group,
+                (!metadata).then_some(filter),
+            );
+        }
         self.overlay.delete_group(self.plan, tenant, queue, group);
         let effect = Effect::GroupDelete {
             tenant,
@@ -200,6 +208,21 @@ impl Catalog<'_> {
             registered: now,
         });
         draft.add(effect, Route::Queue(view.route), 160 + queue.len() + group.len());
+    }
+
+    /// Sets the filter of a registered group. Needs cluster version 8.
+    pub fn set_filter(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (tenant, queue): (Tenant, &str),
+        group: &str,
+        filter: GroupFilter,
+    ) {
+        let set = FilterSet::new(tenant, queue, group, filter.versions());
+        let texts: usize = set.versions.iter().map(|(_, json)| 12 + json.len()).sum();
+        self.overlay.put_filter(self.plan, (tenant, queue), group, Some(filter.into()));
+        let (route, bytes) = (Route::Queue(queue_id(tenant, queue)), queue.len() + group.len());
+        draft.add(ExtensionEffect::FilterSet(set.into()).into(), route, 80 + bytes + texts);
     }
 
     /// Sets where a registered group starts to a time; whether it is registered on this queue.

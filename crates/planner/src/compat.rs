@@ -14,6 +14,19 @@ use crate::consume::{
 use crate::draft::Draft;
 use crate::limits::check_names;
 use crate::overlay::QueueView;
+use crate::timer::{self, TimerOp, TimerOverlay, TimerResult};
+
+/// Carries out operations on timers.
+#[deprecated(note = "use `timer::apply`")]
+pub fn carry_out(
+    state: &State,
+    overlay: &mut TimerOverlay,
+    draft: &mut Draft<'_>,
+    plan: (u64, Tenant),
+    ops: Vec<TimerOp>,
+) -> Vec<TimerResult> {
+    timer::apply(state, overlay, draft, plan, ops.into_iter().map(Into::into).collect())
+}
 
 /// One acknowledgment of a call for one partition and lease.
 #[deprecated(note = "use `MessageAck`")]

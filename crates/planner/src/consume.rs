@@ -21,6 +21,7 @@ mod clock;
 mod compaction;
 mod control;
 mod failures;
+mod filtered;
 mod group;
 mod leases;
 mod letter;
@@ -344,7 +345,11 @@ impl Engine {
         }
         for group in &known.waiting {
             let key = (partition, *group);
-            if !self.held.contains_key(&key) && !self.parts.get(&key).is_some_and(Part::is_taken) {
+            let name = self.groups.get(group.0 as usize).map_or("", |group| &group.name);
+            if !self.held.contains_key(&key)
+                && !self.parts.get(&key).is_some_and(Part::is_taken)
+                && filtered::may_have_matches(state, (queue, partition), name)
+            {
                 self.woken.push((*group, partition));
             }
         }

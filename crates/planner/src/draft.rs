@@ -67,6 +67,11 @@ impl<'a> Draft<'a> {
         self.bytes += bytes;
     }
 
+    /// The effects so far.
+    pub fn effects(&self) -> &[Effect] {
+        &self.effects
+    }
+
     /// The messages that it appends, in order.
     pub fn appends(&self) -> impl Iterator<Item = &Append> {
         self.effects.iter().filter_map(|effect| match effect {

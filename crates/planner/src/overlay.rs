@@ -10,7 +10,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::{GroupUpsert, Preset, QueueOptions, RetryOptions, SubscriptionMode};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
-use queen_state::State;
+use queen_state::{GroupFilter, State};
 
 /// A map without iteration order.
 type Table<K, V> = HashMap<K, V, FixedState>;
@@ -111,6 +111,8 @@ pub struct Overlay {
     groups: Table<GroupKey, Tagged<Option<Registration>>>,
     /// Groups whose rows are deleted in flight; they may have been registered again since.
     deleted_groups: Table<GroupKey, u64>,
+    /// Filters that are set or removed in flight, and those of groups whose cursors are deleted in flight.
+    filters: Table<GroupKey, Tagged<Option<Arc<GroupFilter>>>>,
     /// Dead letters removed in flight.
     letters_gone: Table<Uuid, u64>,
     /// Copies for all groups that are appended in flight, by their original.
@@ -193,6 +195,7 @@ impl Overlay {
     ) {
         if queue.is_none() {
             self.groups.retain(|(owner, of, _), _| (*owner, &**of) != (tenant, name));
+            self.filters.retain(|(owner, of, _), _| (*owner, &**of) != (tenant, name));
             self.deleted_groups.retain(|(owner, of, _), _| (*owner, &**of) != (tenant, name));
         }
         self.queues.insert((tenant, name.into()), Tagged { plan, value: queue });
@@ -338,6 +341,52 @@ impl Overlay {
         self.groups.insert(key, Tagged { plan, value: registration });
     }
 
+    /// The filter of a group.
+    pub fn filter(
+        &self,
+        state: &State,
+        (tenant, queue): (Tenant, &str),
+        group: &str,
+    ) -> Option<Arc<GroupFilter>> {
+        if !self.filters.is_empty()
+            && let Some(tagged) = self.filters.get(&(tenant, Arc::from(queue), Arc::from(group)))
+        {
+            return tagged.value.clone();
+        }
+        if !state.has_filters() || self.queue(state, tenant, queue)?.in_flight {
+            return None;
+        }
+        state.queue(tenant, queue)?.group(group)?.filter().cloned()
+    }
+
+    /// The number of a queue's groups that have a filter.
+    pub fn filter_count(&self, state: &State, (tenant, queue): (Tenant, &str)) -> usize {
+        let is_applied = self.queue(state, tenant, queue).is_some_and(|view| !view.in_flight);
+        let row = state.queue(tenant, queue).filter(|_| is_applied);
+        let applied = row.into_iter().flat_map(|row| state.filtered_groups(row));
+        let planned = self.filters.iter().filter(|((owner, of, _), tagged)| {
+            (*owner, &**of) == (tenant, queue) && tagged.value.is_some()
+        });
+        applied.filter(|group| !self.is_filter_changing((tenant, queue), &group.name)).count()
+            + planned.count()
+    }
+
+    /// Whether the applied state has an outdated filter or outdated matches for a group. Nothing may be claimed for it meanwhile.
+    pub fn is_filter_changing(&self, (tenant, queue): (Tenant, &str), group: &str) -> bool {
+        !self.filters.is_empty()
+            && self.filters.contains_key(&(tenant, Arc::from(queue), Arc::from(group)))
+    }
+
+    pub(crate) fn put_filter(
+        &mut self,
+        plan: u64,
+        (tenant, queue): (Tenant, &str),
+        group: &str,
+        value: Option<Arc<GroupFilter>>,
+    ) {
+        self.filters.insert((tenant, queue.into(), group.into()), Tagged { plan, value });
+    }
+
     /// Notes that this plan deletes a group's rows.
     pub fn delete_group(&mut self, plan: u64, tenant: Tenant, queue: &str, group: &str) {
         self.deleted_groups.insert((tenant, queue.into(), group.into()), plan);
@@ -396,6 +445,7 @@ impl Overlay {
         self.tips.retain(|_, tagged| tagged.plan > plan);
         self.groups.retain(|_, tagged| tagged.plan > plan);
         self.deleted_groups.retain(|_, deleted| *deleted > plan);
+        self.filters.retain(|_, tagged| tagged.plan > plan);
         self.letters_gone.retain(|_, removed| *removed > plan);
         self.copies.retain(|_, tagged| tagged.plan > plan);
         self.partitions_gone.retain(|_, removed| *removed > plan);

@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use queen_model::{Effect, TimerSet};
+use queen_model::{Effect, ExtensionEffect, TimerEffect, TimerOptions, TimerSchedule, TimerSet};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::State;
 
+#[expect(deprecated, reason = "exported at its old path")]
+pub use crate::compat::carry_out;
 use crate::draft::{Draft, Route};
 
 /// What one operation does.
@@ -45,6 +47,24 @@ pub struct TimerOp {
     pub action: TimerAction,
 }
 
+/// An operation with its optional parts. A cancel has none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TimerChange {
+    /// The operation.
+    pub op: TimerOp,
+    /// When the timer is due, in place of the delay. The cycle sets it for a timer with a schedule.
+    pub at: Option<Micros>,
+    /// What is stored with the timer.
+    pub options: TimerOptions,
+}
+
+impl From<TimerOp> for TimerChange {
+    fn from(op: TimerOp) -> Self {
+        Self { op, at: None, options: TimerOptions::default() }
+    }
+}
+
 /// The result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimerResult {
@@ -68,10 +88,16 @@ pub enum TimerResult {
 
 /// What is known of a timer that is pending.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Pending {
+#[non_exhaustive]
+pub struct Pending {
     id: Uuid,
-    transaction_id: String,
     created: Micros,
+    /// The transactionId of its next message.
+    pub transaction_id: String,
+    /// When that message is due.
+    pub due: Micros,
+    /// Its schedule, if it is recurring.
+    pub schedule: Option<TimerSchedule>,
 }
 
 /// What plans that are not applied leave of the timers that they change.
@@ -81,16 +107,25 @@ pub struct TimerOverlay {
 }
 
 impl TimerOverlay {
-    fn pending(&self, state: &State, tenant: Tenant, queue: &str, key: &str) -> Option<Pending> {
+    /// The timer as the plans so far leave it.
+    pub fn pending(
+        &self,
+        state: &State,
+        tenant: Tenant,
+        queue: &str,
+        key: &str,
+    ) -> Option<Pending> {
         if !self.rows.is_empty()
             && let Some((_, row)) = self.rows.get(&(tenant, queue.to_owned(), key.to_owned()))
         {
             return row.clone();
         }
-        state.timer(tenant, queue, key).map(|timer| Pending {
-            id: timer.id,
-            transaction_id: timer.transaction_id.to_owned(),
-            created: timer.created,
+        state.stored_timer(tenant, queue, key).map(|timer| Pending {
+            id: timer.view.id,
+            created: timer.view.created,
+            transaction_id: timer.view.transaction_id.to_owned(),
+            due: timer.view.due,
+            schedule: timer.options.schedule,
         })
     }
 
@@ -112,15 +147,15 @@ impl TimerOverlay {
 }
 
 /// Carries operations out; the keys of one call differ.
-pub fn carry_out(
+pub fn apply(
     state: &State,
     overlay: &mut TimerOverlay,
     draft: &mut Draft<'_>,
     (plan, tenant): (u64, Tenant),
-    ops: Vec<TimerOp>,
+    ops: Vec<TimerChange>,
 ) -> Vec<TimerResult> {
     let mut results = Vec::with_capacity(ops.len());
-    for TimerOp { queue, key, action } in ops {
+    for TimerChange { op: TimerOp { queue, key, action }, at, options } in ops {
         let before = overlay.pending(state, tenant, &queue, &key);
         results.push(match action {
             TimerAction::Cancel => match before {
@@ -139,12 +174,25 @@ pub fn carry_out(
                 transaction_id,
                 producer_sub,
             } => {
-                let (now, id) = (draft.now(), draft.mint());
-                let due = Micros(now.0.saturating_add(delay_us));
+                let now = draft.now();
+                let due = at.unwrap_or(Micros(now.0.saturating_add(delay_us)));
+                let schedule = options.schedule.clone();
+                // An occurrence keeps its id, so that registering a schedule again does not withdraw a push that has begun.
+                let same = before
+                    .as_ref()
+                    .filter(|it| schedule.is_some() && it.schedule.is_some() && it.due == due);
+                let id = same.map_or_else(|| draft.mint(), |same| same.id);
                 let created = before.as_ref().map_or(now, |before| before.created);
-                let pending = Pending { id, transaction_id: transaction_id.clone(), created };
+                let pending =
+                    Pending { id, created, transaction_id: transaction_id.clone(), due, schedule };
                 overlay.put(plan, (tenant, &queue, &key), Some(pending));
                 let bytes = 200 + queue.len() + key.len() + payload.len() + transaction_id.len();
+                let extra = options.first_field().map(|_| {
+                    (
+                        bytes - payload.len() + options.bytes(),
+                        change((tenant, &queue, &key), TimerEffect::Options(options)),
+                    )
+                });
                 let timer = TimerSet {
                     tenant,
                     queue,
@@ -161,11 +209,37 @@ pub fn carry_out(
                     updated: now,
                 };
                 draft.add(Effect::TimerSet(timer), Route::Anywhere, bytes);
+                if let Some((bytes, effect)) = extra {
+                    draft.add(effect, Route::Anywhere, bytes);
+                }
                 TimerResult::Set { is_new: before.is_none(), id, due }
             }
         });
     }
     results
+}
+
+fn change((tenant, queue, key): (Tenant, &str, &str), effect: TimerEffect) -> Effect {
+    let (queue, key) = (queue.to_owned(), key.to_owned());
+    ExtensionEffect::Timer { tenant, queue, key, effect: Box::new(effect) }.into()
+}
+
+/// Moves a recurring timer to `next`, with a new message id. Its last occurrence is pushed in the same draft.
+pub fn advance(
+    overlay: &mut TimerOverlay,
+    draft: &mut Draft<'_>,
+    plan: u64,
+    place: (Tenant, &str, &str),
+    next: Pending,
+) {
+    let (id, due, transaction_id) = (draft.mint(), next.due, next.transaction_id.clone());
+    let bytes = 96 + place.1.len() + place.2.len() + transaction_id.len();
+    overlay.put(plan, place, Some(Pending { id, ..next }));
+    draft.add(
+        change(place, TimerEffect::Advance { due, id, transaction_id }),
+        Route::Anywhere,
+        bytes,
+    );
 }
 
 /// Removes a timer that is pending: it was taken back, or its message is pushed in the same draft.

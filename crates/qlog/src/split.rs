@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use queen_record::compress::{PayloadCompressor, decompress};
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::ids::{Offset, TxHash};
 use queen_record::record::{Kind, MessageRecord, Record};
 
@@ -26,7 +26,7 @@ pub(crate) fn split(
     } else {
         record.payload.into()
     };
-    let (mut frames, mut starts) = (Frames::new(&payload), vec![0]);
+    let (mut frames, mut starts) = (FrameReader::new(&payload), vec![0]);
     while let Some(frame) = frames.next() {
         frame.ok()?;
         starts.push(frames.at());
@@ -41,7 +41,7 @@ pub(crate) fn split(
         if base < gap.start {
             let (first, last) = (index(base)?, index(gap.start)?);
             let plain = payload.get(*starts.get(first)?..*starts.get(last)?)?;
-            let packed = head.compressed.then(|| compressor.compress(plain)).flatten();
+            let packed = head.compressed.then(|| compressor.compress_frames(plain)).flatten();
             let part = MessageRecord {
                 seq: head.seq,
                 partition: head.partition,

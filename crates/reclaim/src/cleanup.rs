@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
 use queen_planner::retention::RetentionTerms;
-use queen_record::frame::FrameRef;
+use queen_record::frame::Frame;
 use queen_record::ids::Micros;
 
 use compactor::Compactor;
@@ -42,7 +42,7 @@ impl Key {
 }
 
 /// Returns the key of a message, if it has one, or the reason why the message cannot be read.
-pub type KeyReader<'a> = &'a dyn Fn(&FrameRef<'_>) -> Result<Option<Key>, String>;
+pub type KeyReader<'a> = &'a dyn Fn(&Frame<'_>) -> Result<Option<Key>, String>;
 
 /// A proposal for the cycle.
 #[derive(Debug)]

@@ -2,11 +2,16 @@
 //!
 //! One zstd frame with its content size in the header. Small payloads are left alone and a frame is kept only
 //! when it saves a tenth, so that reading most records costs no decompression at all.
+//!
+//! A framed pop sends records without decompressing them, but must not send one that has message headers. Such a record's zstd
+//! frame therefore states the dictionary ID 0. To a decoder that means no dictionary (RFC 8878, section 3.1.1.1.3).
 
 use std::cell::RefCell;
 
 use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe;
+
+use crate::frame::any_has_headers;
 
 /// Payloads below this many bytes are never compressed.
 pub const COMPRESS_MIN: usize = 512;
@@ -52,6 +57,41 @@ impl PayloadCompressor {
         }
         let packed = context.compress(payload).ok()?;
         (packed.len() * 10 <= payload.len() * 9).then_some(packed)
+    }
+
+    /// Like [`PayloadCompressor::compress`], for the frames of a message record. The result works with [`has_headers`].
+    pub fn compress_frames(&mut self, frames: &[u8]) -> Option<Vec<u8>> {
+        let packed = self.compress(frames)?;
+        if any_has_headers(frames) { mark_headers(&packed) } else { Some(packed) }
+    }
+}
+
+/// The position of a zstd frame's header descriptor, and two of its fields.
+const DESCRIPTOR_AT: usize = 4;
+const DICTIONARY_ID_SIZE: u8 = 0b11;
+const SINGLE_SEGMENT: u8 = 1 << 5;
+
+/// The same zstd frame, marked as holding message headers; `None` if it is truncated.
+#[must_use]
+pub fn mark_headers(packed: &[u8]) -> Option<Vec<u8>> {
+    let descriptor = *packed.get(DESCRIPTOR_AT)?;
+    if descriptor & DICTIONARY_ID_SIZE != 0 {
+        return Some(packed.to_vec());
+    }
+    let window_len = usize::from(descriptor & SINGLE_SEGMENT == 0);
+    let (head, rest) = packed.split_at_checked(DESCRIPTOR_AT + 1 + window_len)?;
+    let mut marked = [head, &[0], rest].concat();
+    *marked.get_mut(DESCRIPTOR_AT)? |= 1;
+    Some(marked)
+}
+
+/// Whether a message of a record may have headers. It decompresses nothing.
+#[must_use]
+pub fn has_headers(payload: &[u8], is_compressed: bool) -> bool {
+    if is_compressed {
+        payload.get(DESCRIPTOR_AT).is_some_and(|descriptor| descriptor & DICTIONARY_ID_SIZE != 0)
+    } else {
+        any_has_headers(payload)
     }
 }
 

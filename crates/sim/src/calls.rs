@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use queen_broker::api::{
-    CallError, PopRequest, PopTarget, PushBatch, PushItem, Subscribe, TimerAction, TimerOp,
+    CallError, NewMessage, PopRequest, PopTarget, Pushes, Subscribe, TimerAction, TimerChange,
+    TimerOp,
 };
 use queen_broker::cipher::Sealing;
-use queen_broker::prepare::{MintIds, Prepared, prepare};
+use queen_broker::prepare::{MintIds, Prepared, prepare_pushes};
 use queen_record::ids::Tenant;
 use tokio::sync::oneshot::Receiver;
 
@@ -45,23 +46,30 @@ pub(crate) fn message<'a>(
     partition: &'a str,
     id: &'a str,
     payload: &'a [u8],
-) -> PushItem<'a> {
+) -> NewMessage<'a> {
     let transaction_id = Some(id);
-    PushItem { queue, partition, transaction_id, payload, producer_sub: None, trace_id: None }
+    queen_broker::api::build!(NewMessage {
+        queue,
+        partition,
+        transaction_id,
+        payload,
+        producer_sub: None,
+        trace_id: None
+    })
 }
 
 /// Frames messages for a push.
 pub(crate) fn framed<'a>(
     ids: &dyn MintIds,
-    messages: impl Iterator<Item = PushItem<'a>>,
+    messages: impl Iterator<Item = NewMessage<'a>>,
 ) -> Result<Prepared, String> {
     let items: Vec<_> = messages.collect();
-    prepare(Tenant::DEFAULT, PushBatch::Items(&items), ids, 1, Sealing::PLAIN)
+    prepare_pushes(Tenant::DEFAULT, Pushes::Items(&items), ids, 1, Sealing::PLAIN)
         .map_err(|refused| refused.to_string())
 }
 
 /// Sets a timer that pushes this message.
-pub(crate) fn timer(key: &str, delay_us: i64, message: PushItem<'_>) -> TimerOp {
+pub(crate) fn timer(key: &str, delay_us: i64, message: NewMessage<'_>) -> TimerChange {
     let action = TimerAction::Set {
         delay_us,
         partition: message.partition.to_owned(),
@@ -71,5 +79,5 @@ pub(crate) fn timer(key: &str, delay_us: i64, message: PushItem<'_>) -> TimerOp 
         transaction_id: message.transaction_id.unwrap_or(key).to_owned(),
         producer_sub: None,
     };
-    TimerOp { queue: message.queue.to_owned(), key: key.to_owned(), action }
+    TimerOp { queue: message.queue.to_owned(), key: key.to_owned(), action }.into()
 }

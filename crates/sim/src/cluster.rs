@@ -150,6 +150,8 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "pops during a pause",
         "maxInFlight reached",
         "key delays",
+        "filter matches",
+        "missed occurrences fired once",
         "guarded writes refused",
         "planned on entries in flight",
         "window abandoned",
@@ -269,6 +271,8 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
     clients.push(tokio::spawn(next(rng).keep_transactions_open()));
     clients.push(tokio::spawn(next(rng).compact()));
     clients.push(tokio::spawn(next(rng).obey_limits()));
+    clients.push(tokio::spawn(next(rng).consume_filtered()));
+    clients.push(tokio::spawn(next(rng).keep_schedule()));
     for exhausted in [OnRetriesExhausted::DeadLetter, OnRetriesExhausted::Hold] {
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }
@@ -399,8 +403,8 @@ fn content(node: &LiveNode) -> Result<Content, String> {
     let (mut lanes, mut done) = (BTreeMap::new(), BTreeMap::new());
     for (id, row) in state.partitions() {
         let Some(queue) = state.queue_by_number(row.queue) else { continue };
-        // Its client checks it, because its log has holes.
-        if &*queue.name == crate::compaction::QUEUE {
+        // Their clients check them: one log has holes, and no client pushes to the other.
+        if [crate::compaction::QUEUE, client::schedules::QUEUE].contains(&&*queue.name) {
             continue;
         }
         let name = state.partition_name(row).to_owned();

@@ -15,7 +15,7 @@ use queen_broker::recover::warm_filter;
 use queen_io::SimDisk;
 use queen_qlog::{ReadLimit, StoredRecord};
 use queen_record::compress::decompress;
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
@@ -72,7 +72,7 @@ pub fn messages_of(records: &[StoredRecord]) -> Result<Vec<(u64, Found)>, String
             &record.payload
         };
         let mut count = 0;
-        for (offset, frame) in (record.base.0..).zip(Frames::new(frames)) {
+        for (offset, frame) in (record.base.0..).zip(FrameReader::new(frames)) {
             let frame = frame.map_err(|error| error.to_string())?;
             count += 1;
             found.push((

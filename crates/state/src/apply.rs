@@ -199,6 +199,7 @@ impl State {
         // The sweep of the queue takes its groups along.
         self.garbage.retain(|(queue, group)| *queue != number || group.is_none());
         self.garbage.insert((number, None));
+        self.filtered.retain(|(queue, _)| *queue != number);
         self.drop_staged(tenant, name)
     }
 
@@ -231,8 +232,11 @@ impl State {
         row.sweep_from = Some(0);
         let subscription = if metadata { None } else { row.subscription.take() };
         self.garbage.insert((number, Some(id)));
+        let filter = self.replace_filter((number, id), None);
         if let Some(subscription) = subscription {
             self.upsert_group(&subscription)?;
+            let successor = self.group_number(number, group)?;
+            self.replace_filter((number, successor), filter);
         }
         Ok(())
     }
@@ -413,6 +417,7 @@ impl State {
         self.drop_query_state(id);
         self.drop_addresses_below(id, Offset(u64::MAX));
         self.drop_gaps_below(id, Offset(u64::MAX));
+        self.drop_matches_below(id, Offset(u64::MAX));
         self.drop_compaction(id);
         self.drop_uncommitted(id);
         self.touch(&RowKey::Partition(id));
@@ -492,6 +497,7 @@ impl State {
             self.touch(&RowKey::Group(number, group));
             if let Some(id) = next {
                 self.drop_cursor(id, group);
+                self.drop_matches_of(id, group);
             }
             let Some(queue) = self.queue_mut(number) else { return true };
             if let Some(id) = next {

@@ -93,7 +93,8 @@ impl State {
         })
     }
 
-    /// The first offset from `wanted` on that is neither removed, nor in a gap, nor addressed to another group.
+    /// The first offset from `wanted` on that is neither removed, nor in a gap, nor addressed to another group, nor known to
+    /// fail the group's filter.
     pub fn next_for_group(
         &self,
         group: &str,
@@ -104,7 +105,7 @@ impl State {
         while self.addressed.get(&(id, next)).is_some_and(|to| &**to != group) {
             next = self.skip_gap(id, Offset(next.0 + 1));
         }
-        next
+        self.selection(id, group).map_or(next, |selection| selection.next(next))
     }
 
     /// The backlog of a group that has consumed everything up to `done` and holds `lease`.
@@ -116,8 +117,15 @@ impl State {
         lease: Option<&Lease>,
     ) -> GroupBacklog {
         let wanted = Offset(u64::try_from(done.saturating_add(1)).unwrap_or(0));
-        let first = self.next_for_group(group, (id, row), wanted);
+        let (selection, end) = (self.selection(id, group), row.next_offset());
+        let first = match selection {
+            Some(selection) => selection.matches(wanted..end).next().unwrap_or(end),
+            None => self.next_for_group(group, (id, row), wanted),
+        };
         let count_below = |end: Offset| {
+            if let Some(selection) = selection {
+                return selection.count(first..end);
+            }
             let addressed = self.addressed_from(id, first).take_while(|(offset, _)| *offset < end);
             let for_others =
                 addressed.filter(|(offset, to)| *to != group && !self.is_gap(id, *offset));
@@ -125,7 +133,7 @@ impl State {
                 - self.gap_count(id, first..end)
                 - for_others.count() as u64
         };
-        let pending = count_below(row.next_offset());
+        let pending = count_below(end);
         let leased = lease.map_or(0, |lease| count_below(Offset(lease.batch_end.0 + 1)));
         GroupBacklog { pending, processing: leased.min(pending), first }
     }

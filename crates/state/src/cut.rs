@@ -27,6 +27,7 @@ pub(crate) enum RowKey {
     Passed(PartitionId, GroupNumber),
     Copy(PartitionId, Offset),
     Gaps(PartitionId, Offset),
+    Matches(crate::matches::BlockKey),
     Compaction(PartitionId),
     Uncommitted(PartitionId, Offset),
     Transaction(OpenTransactionId),
@@ -56,6 +57,7 @@ impl RowKey {
             Self::Uncommitted(id, first) => {
                 (Keyspace::Cursors, addressed::key_with(id, first, transactions::RUN_SUFFIX))
             }
+            Self::Matches(block) => (Keyspace::Cursors, crate::matches::key(block)),
             Self::Transaction(id) => (Keyspace::Cursors, transactions::key(id)),
             Self::Cursor(id, group) => {
                 (Keyspace::Cursors, rows::key_partition(id, &rows::key_u32(group.0.get(), None)))

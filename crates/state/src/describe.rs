@@ -60,6 +60,7 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
                 ("passed", text(format_args!("{ranges:?}"))),
             ])
         }
+        Keyspace::Cursors if crate::matches::is_key(key) => matches(key, row),
         Keyspace::Cursors if crate::copies::is_key(key) => {
             let ((id, original), copy) = crate::copies::from_row(key, row)?;
             Ok(vec![
@@ -220,7 +221,19 @@ fn group(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
         fields.push(("subscription", text(format_args!("{:?}", subscription.mode))));
         fields.push(("subscribeAtUs", number(subscription.subscribe_at.0)));
     }
+    fields.extend(group.filter().map(|filter| ("where", text(filter.current()))));
     Ok(fields)
+}
+
+fn matches(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
+    let ((id, group, first), block) = crate::matches::from_row(key, row)?;
+    Ok(vec![
+        partition_of(id),
+        ("groupNumber", number(group.0.get())),
+        ("offset", number(first.0)),
+        ("evaluated", number(block.evaluated.len())),
+        ("matches", number(block.matches.len())),
+    ])
 }
 
 fn partition(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {

@@ -36,6 +36,14 @@ impl State {
             }
             ExtensionEffect::Transaction(id, effect) => self.apply_transaction(*id, effect),
             ExtensionEffect::Compaction(step) => self.apply_compaction(step),
+            ExtensionEffect::FilterSet(set) => self.apply_filter(set),
+            ExtensionEffect::Evaluated(result) => {
+                self.apply_evaluated(result);
+                Ok(())
+            }
+            ExtensionEffect::Timer { tenant, queue, key, effect } => {
+                self.change_timer((*tenant, queue, key), effect)
+            }
             _ => Err("this build cannot apply the effect".to_owned()),
         }
     }
@@ -82,6 +90,25 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
             ),
             ("freed", number(step.freed)),
             ("compaction", text(format_args!("{:?}", step.marks))),
+        ],
+        ExtensionEffect::Timer { tenant, queue, key, effect } => vec![
+            ("tenant", text(tenant)),
+            ("queue", text(queue)),
+            ("key", text(key)),
+            ("change", text(format_args!("{effect:?}"))),
+        ],
+        ExtensionEffect::FilterSet(set) => vec![
+            ("tenant", text(set.tenant)),
+            ("queue", text(&set.queue)),
+            ("group", text(&set.group)),
+            ("where", text(set.versions.last().map_or("", |(_, json)| json))),
+        ],
+        ExtensionEffect::Evaluated(result) => vec![
+            ("partition", number(result.id.0)),
+            ("groupNumber", number(result.group)),
+            ("offset", number(result.offsets.start.0)),
+            ("end", number(result.offsets.end.0)),
+            ("matches", number(result.match_count())),
         ],
         _ => Vec::new(),
     }

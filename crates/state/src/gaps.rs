@@ -16,15 +16,15 @@ use crate::rows::{PutRow, RowError, TakeRow, VERSION};
 use crate::tables::State;
 
 pub(crate) const KEY_SUFFIX: u8 = 2;
-const BLOCK: u32 = 1 << 16;
+pub(crate) const BLOCK: u32 = 1 << 16;
 
 /// The first offset of the bitmap that covers `offset`.
-fn block_of(offset: Offset) -> Offset {
+pub(crate) fn block_of(offset: Offset) -> Offset {
     Offset(offset.0 - offset.0 % u64::from(BLOCK))
 }
 
 /// The part of a range that lies in a block, relative to the block.
-fn within(block: Offset, offsets: &Range<Offset>) -> Range<u32> {
+pub(crate) fn within(block: Offset, offsets: &Range<Offset>) -> Range<u32> {
     let relative = |offset: Offset| {
         u32::try_from(offset.0.saturating_sub(block.0)).unwrap_or(BLOCK).min(BLOCK)
     };
@@ -32,35 +32,44 @@ fn within(block: Offset, offsets: &Range<Offset>) -> Range<u32> {
     start..relative(offsets.end).max(start)
 }
 
-fn absolute(block: Offset, run: &std::ops::RangeInclusive<u32>) -> Range<Offset> {
+pub(crate) fn absolute(block: Offset, run: &std::ops::RangeInclusive<u32>) -> Range<Offset> {
     Offset(block.0 + u64::from(*run.start()))..Offset(block.0 + u64::from(*run.end()) + 1)
 }
 
 pub(crate) fn row(bitmap: &RoaringBitmap) -> Vec<u8> {
-    let (mut row, mut runs, mut end) = (vec![VERSION], bitmap.iter(), 0);
+    let mut row = vec![VERSION];
+    put_runs(bitmap, &mut row);
+    row
+}
+
+pub(crate) fn put_runs(bitmap: &RoaringBitmap, row: &mut Vec<u8>) {
+    let (mut runs, mut end) = (bitmap.iter(), 0);
     while let Some(run) = runs.next_range() {
         row.put_number((run.start() - end).into());
         end = run.end() + 1;
         row.put_number((end - run.start()).into());
     }
-    row
 }
 
 pub(crate) fn from_row(
     key: &[u8],
     row: &[u8],
 ) -> Result<((PartitionId, Offset), RoaringBitmap), RowError> {
-    let (mut take, mut bitmap, mut end) = (TakeRow::versioned(row)?, RoaringBitmap::new(), 0_u32);
+    Ok((addressed::split_key(key)?, take_runs(TakeRow::versioned(row)?)?))
+}
+
+pub(crate) fn take_runs(mut take: TakeRow<'_>) -> Result<RoaringBitmap, RowError> {
+    let (mut bitmap, mut end) = (RoaringBitmap::new(), 0_u32);
     while !take.is_empty() {
         let start = end.saturating_add(take.narrow("a distance")?);
         end = start.saturating_add(take.narrow("a length")?);
         if end > BLOCK {
-            return Err(RowError("a row of gaps reaches beyond its block".to_owned()));
+            return Err(RowError("a run of offsets reaches beyond its block".to_owned()));
         }
         bitmap.insert_range(start..end);
     }
     bitmap.optimize();
-    Ok((addressed::split_key(key)?, bitmap))
+    Ok(bitmap)
 }
 
 impl State {
@@ -141,6 +150,7 @@ impl State {
         if offsets.is_empty() {
             return;
         }
+        self.remove_matches(id, &offsets);
         for block in (block_of(offsets.start).0..offsets.end.0).step_by(BLOCK as usize).map(Offset)
         {
             self.touch(&RowKey::Gaps(id, block));

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use queen_model::{DlqInsert, MessageMetadata};
 use queen_record::hash::tx_hash;
+use queen_record::headers::HeaderBlock;
 use queen_record::ids::{PartitionId, TxHash, Uuid};
 
 use crate::cut::RowKey;
@@ -18,33 +19,50 @@ use crate::queue::DeadLetterRow;
 use crate::rows::{self, PutRow, RowError, TakeRow};
 use crate::tables::State;
 
-/// The version of a row with metadata: flags for the trace ID (1) and the producer (2), those fields, and a row without metadata.
+/// The version of a row with metadata: flags for the trace ID (1), the producer (2) and headers (4), those fields, and a row without metadata.
 const VERSION_WITH_METADATA: u8 = 3;
 
 pub(crate) fn row(letter: &DeadLetterRow, metadata: Option<&MessageMetadata>) -> Vec<u8> {
     let plain = rows::dead_letter_row(letter);
-    let Some(MessageMetadata { trace_id, producer_sub, .. }) = metadata else { return plain };
-    let flags = u8::from(trace_id.is_some()) | u8::from(producer_sub.is_some()) << 1;
+    let Some(MessageMetadata { trace_id, producer_sub, headers, .. }) = metadata else {
+        return plain;
+    };
+    let flags = u8::from(trace_id.is_some())
+        | u8::from(producer_sub.is_some()) << 1
+        | u8::from(!headers.is_empty()) << 2;
     let mut row = vec![VERSION_WITH_METADATA, flags];
     row.extend(trace_id.iter().flat_map(|id| id.0));
     if let Some(sub) = producer_sub {
         row.put_text(sub);
+    }
+    if !headers.is_empty() {
+        let block = headers.block().as_bytes();
+        row.put_number(block.len() as u64);
+        row.extend_from_slice(block);
     }
     row.extend_from_slice(&plain);
     row
 }
 
 pub(crate) fn from_row(row: &[u8]) -> Result<(DeadLetterRow, Option<MessageMetadata>), RowError> {
-    let [VERSION_WITH_METADATA, flags @ 0..=3, rest @ ..] = row else {
+    let [VERSION_WITH_METADATA, flags @ 0..=7, rest @ ..] = row else {
         return Ok((rows::dead_letter_from_row(row)?, None));
     };
     let mut take = TakeRow(rest);
     let trace_id = (flags & 1 != 0).then(|| take.uuid()).transpose()?;
     let producer_sub = (flags & 2 != 0).then(|| take.text().map(str::to_owned)).transpose()?;
-    Ok((
-        rows::dead_letter_from_row(take.rest())?,
-        Some(MessageMetadata::new(trace_id, producer_sub)),
-    ))
+    let mut metadata = MessageMetadata::new(trace_id, producer_sub);
+    if flags & 4 != 0 {
+        let len = take.narrow::<usize>("a length")?;
+        let block = HeaderBlock::parse(take.bytes(len)?);
+        metadata.headers =
+            block.map_err(|error| RowError(format!("invalid headers: {error}")))?.into();
+    }
+    Ok((rows::dead_letter_from_row(take.rest())?, Some(metadata)))
+}
+
+fn header_bytes(metadata: &MessageMetadata) -> usize {
+    metadata.headers.block().as_bytes().len()
 }
 
 /// A dead letter as memory holds it.
@@ -56,6 +74,7 @@ pub struct LetterEntry {
     transaction: TxHash,
     transaction_bytes: usize,
     payload_bytes: usize,
+    header_bytes: usize,
     error_json_bytes: usize,
     /// The hash of the stored row, once it is unloaded.
     pub(crate) stored_hash: Option<u64>,
@@ -75,6 +94,7 @@ impl LetterEntry {
         };
         Self {
             group,
+            header_bytes: metadata.as_ref().map_or(0, header_bytes),
             metadata: metadata.map(Box::new),
             transaction: tx_hash(transaction_id),
             transaction_bytes: transaction_id.len(),
@@ -118,6 +138,11 @@ impl LetterEntry {
     /// The length of the stored payload.
     pub fn payload_bytes(&self) -> usize {
         self.payload_bytes
+    }
+
+    /// The length of the message's header block.
+    pub fn header_bytes(&self) -> usize {
+        self.header_bytes
     }
 
     /// The key of its row in the table of dead letters, if it is unloaded.
@@ -181,7 +206,10 @@ impl State {
         let entry = self.letter_entry(partition, id).filter(|entry| entry.stored_hash.is_none())?;
         let (key, queue) = ((entry.header().failed, id), self.partitions.get(partition)?.queue);
         self.touch(&RowKey::Dead(partition, id));
-        self.queue_mut(queue)?.dead.get_mut(&key)?.metadata = Some(Box::new(metadata.clone()));
+        let entry = self.queue_mut(queue)?.dead.get_mut(&key)?;
+        (entry.metadata, entry.header_bytes) =
+            (Some(Box::new(metadata.clone())), header_bytes(metadata));
+        self.loaded_letter_bytes += header_bytes(metadata) as u64;
         Some(())
     }
 

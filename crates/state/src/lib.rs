@@ -20,6 +20,7 @@ mod digest;
 mod ephemeral;
 mod extension;
 mod failures;
+mod filters;
 #[doc(hidden)]
 pub mod fixtures;
 mod flags;
@@ -28,6 +29,7 @@ mod keyspace;
 mod kv;
 mod letters;
 mod link;
+mod matches;
 mod partition;
 mod passed;
 mod pauses;
@@ -51,10 +53,12 @@ pub use describe::{
     Field, FieldValue, describe_ephemeral, describe_kv, describe_letter, describe_row,
 };
 pub use digest::{DIGEST_FORMAT, Digest};
+pub use filters::GroupFilter;
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use letters::LetterEntry;
 pub use link::{Fence, LINK_NOTE_VERSION, LinkNote, begins_following};
+pub use matches::Selection;
 pub use partition::{Marks, Partition, QueueNumber};
 pub use pauses::Pauses;
 pub use queue::{DeadLetterRow, Group, Queue, Tally};
@@ -64,5 +68,5 @@ pub use status::{DeliveryStatus, SkipReason};
 pub use stored::{RowPlace, stored_again};
 pub use streams::{QUERY_KEY_BYTES_MAX, QueryView};
 pub use tables::State;
-pub use timers::TimerView;
+pub use timers::{StoredTimer, TimerView};
 pub use transactions::OpenTransaction;

@@ -39,6 +39,8 @@ pub struct Group {
     pub cursor_count: u64,
     /// Set once it was deleted: the partition from which its rows are still to be removed.
     pub(crate) sweep_from: Option<u64>,
+    /// Only a live group with a subscription has one.
+    pub(crate) filter: Option<Arc<crate::GroupFilter>>,
 }
 
 /// What happened to a queue since this process holds the state: for those who look on. No row has it.
@@ -370,7 +372,14 @@ impl Queue {
         self.next_group += 1;
         let name: Arc<str> = name.into();
         self.group_names.insert(name.clone(), number);
-        let group = Group { number, name, subscription: None, cursor_count: 0, sweep_from: None };
+        let group = Group {
+            number,
+            name,
+            subscription: None,
+            cursor_count: 0,
+            sweep_from: None,
+            filter: None,
+        };
         self.groups.insert(number, group);
         (number, true)
     }

@@ -13,6 +13,7 @@ use queen_model::{
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
 use crate::cursor::{Busy, Cursor, GroupNumber};
+use crate::filters::GroupFilter;
 use crate::kv::{KvName, KvView};
 use crate::partition::{Marks, Partition, QueueNumber};
 use crate::queue::{DeadLetterRow, Group, Queue};
@@ -291,11 +292,19 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
     Ok(queue)
 }
 
+/// In place of the flag of a subscription: a filter follows, and then the subscription.
+const FILTERED: u8 = 2;
+
 pub(crate) fn group_row(group: &Group) -> Vec<u8> {
     let mut row = vec![VERSION];
     row.put_text(&group.name);
     row.put_number(group.sweep_from.map_or(0, |from| from + 1));
-    row.push(u8::from(group.subscription.is_some()));
+    if let Some(filter) = &group.filter {
+        row.push(FILTERED);
+        filter.put(&mut row);
+    } else {
+        row.push(u8::from(group.subscription.is_some()));
+    }
     if let Some(subscription) = &group.subscription {
         group_to_bytes(subscription, &mut row);
     }
@@ -306,14 +315,16 @@ pub(crate) fn group_from_row(number: GroupNumber, row: &[u8]) -> Result<Group, R
     let mut take = TakeRow::versioned(row)?;
     let name = take.text()?.into();
     let sweep_from = take.number()?.checked_sub(1);
-    let subscription = match take.byte()? {
+    let kind = take.byte()?;
+    let filter = if kind == FILTERED { Some(GroupFilter::take(&mut take)?.into()) } else { None };
+    let subscription = match kind {
         0 => {
             take.end()?;
             None
         }
         _ => Some(group_from_bytes(take.rest())?),
     };
-    Ok(Group { number, name, subscription, cursor_count: 0, sweep_from })
+    Ok(Group { number, name, subscription, cursor_count: 0, sweep_from, filter })
 }
 
 pub(crate) fn partition_row(partition: &Partition, name: &str) -> Vec<u8> {

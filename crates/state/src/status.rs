@@ -42,6 +42,8 @@ pub enum SkipReason {
     Conflated,
     /// It is a replay for another group.
     OtherGroup,
+    /// It does not match the group's filter.
+    Filtered,
 }
 
 impl SkipReason {
@@ -52,6 +54,7 @@ impl SkipReason {
             Self::Seek => "seek",
             Self::Conflated => "conflated",
             Self::OtherGroup => "other_group",
+            Self::Filtered => "filtered",
         }
     }
 }
@@ -69,6 +72,9 @@ impl State {
         let (position, cursor) = (offset.0.cast_signed(), self.cursor(id, group.number));
         if self.addressed.get(&(id, offset)).is_some_and(|to| *to != group.name) {
             return skipped(SkipReason::OtherGroup);
+        }
+        if self.selection(id, &group.name).is_some_and(|it| it.result(offset) == Some(false)) {
+            return skipped(SkipReason::Filtered);
         }
         if position > done {
             let lease = cursor.and_then(|cursor| cursor.live_lease(now));

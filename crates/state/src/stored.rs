@@ -16,7 +16,7 @@ use crate::partition::QueueNumber;
 use crate::rows::{self, RowError};
 use crate::tables::State;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
-use crate::{compaction, copies, gaps, letters, passed};
+use crate::{compaction, copies, gaps, letters, matches, passed};
 
 /// A stored row as this build would store it: rows of an older version differ from it in their bytes only.
 ///
@@ -45,6 +45,9 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
             addressed::row(addressed::from_row(key, value)?.2)
         }
         Keyspace::Cursors if passed::is_key(key) => passed::row(&passed::from_row(key, value)?.1),
+        Keyspace::Cursors if matches::is_key(key) => {
+            matches::row(&matches::from_row(key, value)?.1)
+        }
         Keyspace::Cursors if copies::is_key(key) => copies::row(&copies::from_row(key, value)?.1),
         Keyspace::Cursors if addressed::has_suffix(key, gaps::KEY_SUFFIX) => {
             gaps::row(&gaps::from_row(key, value)?.1)
@@ -103,6 +106,7 @@ impl RowPlace {
             | RowKey::Passed(id, _)
             | RowKey::Copy(id, _)
             | RowKey::Gaps(id, _)
+            | RowKey::Matches((id, ..))
             | RowKey::Compaction(id)
             | RowKey::Uncommitted(id, _)
             | RowKey::Dead(id, _) => id.0 < self.partition,
@@ -236,6 +240,9 @@ impl State {
         for row in self.gap_rows(id).chain(runs.map(|(run, _)| RowKey::Uncommitted(id, run.start)))
         {
             shown = show(row);
+        }
+        for block in self.match_blocks(id, &(Offset(0)..Offset(u64::MAX))) {
+            shown = show(RowKey::Matches(block));
         }
         let Some(queue) = self.queue_by_number(queue) else { return shown };
         for group in queue.groups.keys() {

@@ -20,7 +20,8 @@ use crate::rows::{self, RowError, Scalars};
 use crate::streams::Streams;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX, Transactions};
 use crate::{
-    Keyspace, addressed, compaction, copies, flags, gaps, letters, passed, rows::split_partition,
+    Keyspace, addressed, compaction, copies, flags, gaps, letters, matches, passed,
+    rows::split_partition,
 };
 
 /// What a row takes beside its value; all of a partition's.
@@ -58,6 +59,9 @@ pub struct State {
     /// The retained offsets that have no message, by the first offset of each bitmap.
     pub(crate) gaps: BTreeMap<(PartitionId, Offset), roaring::RoaringBitmap>,
     pub(crate) compactions: BTreeMap<PartitionId, queen_model::CompactionMarks>,
+    /// The live groups that have a filter, and what they receive.
+    pub(crate) filtered: BTreeSet<(QueueNumber, GroupNumber)>,
+    pub(crate) matches: BTreeMap<matches::BlockKey, matches::Block>,
     pub(crate) transactions: Transactions,
     /// Deleted queues (no group) and deleted groups whose rows are still to be removed.
     pub(crate) garbage: BTreeSet<(QueueNumber, Option<GroupNumber>)>,
@@ -110,6 +114,8 @@ impl State {
             copies: BTreeMap::new(),
             gaps: BTreeMap::new(),
             compactions: BTreeMap::new(),
+            filtered: BTreeSet::new(),
+            matches: BTreeMap::new(),
             transactions: Transactions::default(),
             garbage: BTreeSet::new(),
             kv: KvTable::default(),
@@ -391,6 +397,7 @@ impl State {
             RowKey::Copy(id, original) => self.copies.get(&(id, original)).map(copies::row),
             RowKey::Compaction(id) => self.compactions.get(&id).map(compaction::row),
             RowKey::Gaps(id, block) => self.gaps.get(&(id, block)).map(gaps::row),
+            RowKey::Matches(block) => self.matches.get(&block).map(matches::row),
             RowKey::Uncommitted(id, first) => self.transactions.run_row(id, first),
             RowKey::Transaction(id) => self.transactions.row(id),
             RowKey::Cursor(id, group) => self.cursors.get(&(id, group)).map(rows::cursor_row),
@@ -442,6 +449,10 @@ impl State {
             Keyspace::Cursors if passed::is_key(key) => {
                 let (key, ranges) = passed::from_row(key, value)?;
                 self.passed.insert(key, ranges.into());
+                Ok(())
+            }
+            Keyspace::Cursors if matches::is_key(key) => {
+                self.matches.extend([matches::from_row(key, value)?]);
                 Ok(())
             }
             Keyspace::Cursors if copies::is_key(key) => {
@@ -538,11 +549,13 @@ impl State {
         if !deleted {
             owner.group_names.insert(row.name.clone(), group);
         }
+        let is_filtered = row.filter.is_some() && !owner.deleted;
         owner.groups.insert(group, row);
         // The sweep of a deleted queue takes its groups along.
         if deleted && !owner.deleted {
             self.garbage.insert((queue, Some(group)));
         }
+        self.filtered.extend(is_filtered.then_some((queue, group)));
         Ok(())
     }
 

@@ -4,13 +4,14 @@
 //! of it in that of the value:
 //!
 //! ```text
-//! flags u8 (1 encrypted, 2 raw, 4 producer) | id 16 | partition | transactionId | producer, each behind its length u16 | payload
+//! flags u8 (1 encrypted, 2 raw, 4 producer, 8 options) | id 16 | partition | transactionId | producer, each behind its length u16
+//! | options, if flagged (cluster version 8) | payload
 //! ```
 
 use std::ops::Bound;
 
 use bytes::Bytes;
-use queen_model::{KvPut, TimerSet};
+use queen_model::{KvPut, TimerEffect, TimerOptions, TimerSet};
 use queen_record::ids::{Micros, Tenant, Uuid};
 
 use crate::cut::RowKey;
@@ -20,6 +21,7 @@ use crate::tables::State;
 const ENCRYPTED: u8 = 1;
 const RAW: u8 = 2;
 const PRODUCER: u8 = 4;
+const OPTIONS: u8 = 8;
 
 /// A timer as it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,14 +50,30 @@ pub struct TimerView<'a> {
     pub updated: Micros,
 }
 
-impl<'a> TimerView<'a> {
+/// A timer with its options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredTimer<'a> {
+    /// The parts that every timer has.
+    pub view: TimerView<'a>,
+    /// The optional parts.
+    pub options: TimerOptions,
+}
+
+impl<'a> StoredTimer<'a> {
     fn of(row: KvView<'a>) -> Option<Self> {
         let (flags, rest) = row.value().split_first()?;
         let (id, rest) = rest.split_first_chunk::<16>()?;
         let (partition, rest) = text(rest)?;
         let (transaction_id, rest) = text(rest)?;
-        let (producer, payload) = text(rest)?;
-        Some(Self {
+        let (producer, rest) = text(rest)?;
+        let (options, len) = if flags & OPTIONS == 0 {
+            Default::default()
+        } else {
+            TimerOptions::decode(rest).ok()?
+        };
+        let payload = rest.get(len..)?;
+        let view = TimerView {
             key: row.key(),
             due: row.expires()?,
             partition,
@@ -67,7 +85,8 @@ impl<'a> TimerView<'a> {
             producer_sub: (flags & PRODUCER != 0).then_some(producer),
             created: row.created(),
             updated: row.updated(),
-        })
+        };
+        Some(Self { view, options })
     }
 }
 
@@ -78,22 +97,35 @@ fn text(bytes: &[u8]) -> Option<(&str, &[u8])> {
 }
 
 /// The timer as a row of the table.
-fn row_of(timer: &TimerSet) -> Result<KvPut, String> {
-    let producer = timer.producer_sub.as_deref();
-    let flags = [(timer.encrypted, ENCRYPTED), (timer.is_raw, RAW), (producer.is_some(), PRODUCER)];
+fn row_of(
+    tenant: Tenant,
+    queue: &str,
+    timer: &TimerView<'_>,
+    options: &TimerOptions,
+) -> Result<KvPut, String> {
+    let (producer, has_options) = (timer.producer_sub, options.first_field().is_some());
+    let flags = [
+        (timer.encrypted, ENCRYPTED),
+        (timer.is_raw, RAW),
+        (producer.is_some(), PRODUCER),
+        (has_options, OPTIONS),
+    ];
     let flags = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum();
     let mut value = vec![flags];
     value.extend_from_slice(&timer.id.0);
-    for text in [&*timer.partition, &timer.transaction_id, producer.unwrap_or_default()] {
+    for text in [timer.partition, timer.transaction_id, producer.unwrap_or_default()] {
         let len = u16::try_from(text.len()).map_err(|_| "a timer field is too long")?;
         value.extend_from_slice(&len.to_le_bytes());
         value.extend_from_slice(text.as_bytes());
     }
-    value.extend_from_slice(&timer.payload);
+    if has_options {
+        options.encode(&mut value);
+    }
+    value.extend_from_slice(timer.payload);
     Ok(KvPut {
-        tenant: timer.tenant,
-        namespace: timer.queue.clone(),
-        key: timer.key.clone(),
+        tenant,
+        namespace: queue.to_owned(),
+        key: timer.key.to_owned(),
         value: Bytes::from(value),
         version: 0,
         expires: Some(timer.due),
@@ -105,7 +137,12 @@ fn row_of(timer: &TimerSet) -> Result<KvPut, String> {
 impl State {
     /// The timer of this key.
     pub fn timer(&self, tenant: Tenant, queue: &str, key: &str) -> Option<TimerView<'_>> {
-        TimerView::of(self.timers.get(tenant, queue, key)?)
+        self.stored_timer(tenant, queue, key).map(|timer| timer.view)
+    }
+
+    /// [`Self::timer`] with its options.
+    pub fn stored_timer(&self, tenant: Tenant, queue: &str, key: &str) -> Option<StoredTimer<'_>> {
+        StoredTimer::of(self.timers.get(tenant, queue, key)?)
     }
 
     /// The timers of a queue from a key on, in the order of the keys' bytes.
@@ -115,7 +152,17 @@ impl State {
         queue: &str,
         from: Bound<&str>,
     ) -> impl Iterator<Item = TimerView<'a>> + use<'a> {
-        self.timers.rows_from(tenant, queue, from).filter_map(TimerView::of)
+        self.stored_timers_from(tenant, queue, from).map(|timer| timer.view)
+    }
+
+    /// [`Self::timers_from`] with their options.
+    pub fn stored_timers_from<'a>(
+        &'a self,
+        tenant: Tenant,
+        queue: &str,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = StoredTimer<'a>> + use<'a> {
+        self.timers.rows_from(tenant, queue, from).filter_map(StoredTimer::of)
     }
 
     /// When the first timer is due.
@@ -128,8 +175,16 @@ impl State {
         &self,
         now: Micros,
     ) -> impl Iterator<Item = (Tenant, &str, TimerView<'_>)> + '_ {
+        self.stored_timers_due(now).map(|(tenant, queue, timer)| (tenant, queue, timer.view))
+    }
+
+    /// [`Self::timers_due`] with their options.
+    pub fn stored_timers_due(
+        &self,
+        now: Micros,
+    ) -> impl Iterator<Item = (Tenant, &str, StoredTimer<'_>)> + '_ {
         let due = self.timers.expired(now);
-        due.filter_map(|(tenant, queue, row)| Some((tenant, queue, TimerView::of(row)?)))
+        due.filter_map(|(tenant, queue, row)| Some((tenant, queue, StoredTimer::of(row)?)))
     }
 
     /// Timers of a tenant, and the bytes of their keys and messages.
@@ -138,7 +193,42 @@ impl State {
     }
 
     pub(crate) fn set_timer(&mut self, timer: &TimerSet) -> Result<(), String> {
-        let (number, row, name) = self.timers.made(&row_of(timer)?)?;
+        let view = TimerView {
+            key: &timer.key,
+            due: timer.due,
+            partition: &timer.partition,
+            transaction_id: &timer.transaction_id,
+            id: timer.id,
+            payload: &timer.payload,
+            encrypted: timer.encrypted,
+            is_raw: timer.is_raw,
+            producer_sub: timer.producer_sub.as_deref(),
+            created: timer.created,
+            updated: timer.updated,
+        };
+        self.put_timer(&row_of(timer.tenant, &timer.queue, &view, &TimerOptions::default())?)
+    }
+
+    pub(crate) fn change_timer(
+        &mut self,
+        (tenant, queue, key): (Tenant, &str, &str),
+        effect: &TimerEffect,
+    ) -> Result<(), String> {
+        let timer = self.stored_timer(tenant, queue, key);
+        let timer = timer.ok_or_else(|| format!("timer {key} of queue {queue} does not exist"))?;
+        let row = match effect {
+            TimerEffect::Options(options) => row_of(tenant, queue, &timer.view, options)?,
+            TimerEffect::Advance { due, id, transaction_id } => {
+                let view = TimerView { due: *due, id: *id, transaction_id, ..timer.view };
+                row_of(tenant, queue, &view, &timer.options)?
+            }
+            _ => return Err("this build cannot apply the effect".to_owned()),
+        };
+        self.put_timer(&row)
+    }
+
+    fn put_timer(&mut self, row: &KvPut) -> Result<(), String> {
+        let (number, row, name) = self.timers.made(row)?;
         self.touch(&RowKey::Keyed(Keyed::Timers, name));
         self.timers.put(number, row);
         Ok(())

@@ -19,15 +19,25 @@ const CRON_BYTES_MAX: usize = 256;
 const ZONE_BYTES_MAX: usize = 64;
 /// The longest wait for a date that exists: 29 February on a given weekday, across a century.
 const SEARCH_YEARS: i32 = 40;
-/// The fields from last to first, and the number of values of each.
-const FIELDS: [(&str, u32); 6] = [
-    ("day of week", 7),
-    ("month", 12),
-    ("day of month", 31),
-    ("hour", 24),
-    ("minute", 60),
-    ("second", 60),
+/// The fields from last to first, each with the number of its values and their range.
+const FIELDS: [(&str, u32, &str); 6] = [
+    ("day of week", 7, "0 to 7 or SUN to SAT, with #1 to #5 for one week of the month"),
+    ("month", 12, "1 to 12 or JAN to DEC"),
+    ("day of month", 31, "1 to 31 or L"),
+    ("hour", 24, "0 to 23"),
+    ("minute", 60, "0 to 59"),
+    ("second", 60, "0 to 59"),
 ];
+
+/// The bytes that [`occurrence_id`] appends.
+pub const OCCURRENCE_SUFFIX_BYTES: usize = 21;
+
+/// The transactionId of one occurrence, such as `report@2027-01-04T08:00:00Z`.
+pub fn occurrence_id(prefix: &str, time: Micros) -> String {
+    let mut text = Vec::new();
+    super::iso0(&mut text, time);
+    format!("{prefix}@{}", String::from_utf8_lossy(&text))
+}
 
 /// A cron expression in a time zone.
 ///
@@ -149,7 +159,7 @@ fn parse(text: &str) -> Result<Cron, String> {
         return Err(advice.to_owned());
     }
     // croner reads `*/90` as `0`, which would fire every 60 minutes.
-    for (field, (name, values)) in fields().zip(FIELDS) {
+    for (field, (name, values, _)) in fields().zip(FIELDS) {
         let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
         if let Some(step) = steps.find(|step: &u32| *step > values) {
             return Err(format!("the step {step} is too large: the {name} has {values} values"));
@@ -159,14 +169,24 @@ fn parse(text: &str) -> Result<Cron, String> {
         .seconds(Seconds::Optional)
         .year(Year::Disallowed)
         .fixed_time_rule(FixedTimeRule::NoWildcard);
-    parser.build().parse(text).map_err(|error| match error {
-        _ if text.starts_with('@') => {
-            "use @hourly, @daily, @weekly, @monthly or @yearly".to_owned()
+    let parser = parser.build();
+    parser.parse(text).map_err(|error| {
+        if text.starts_with('@') {
+            return "use @hourly, @daily, @weekly, @monthly or @yearly".to_owned();
         }
-        CronError::InvalidPattern(reason)
-        | CronError::IllegalCharacters(reason)
-        | CronError::ComponentError(reason) => reason,
-        other => other.to_string(),
+        // croner does not say which field is wrong, so each is tried alone.
+        let is_invalid = |at: usize, field: &str| {
+            let alone: Vec<_> = (0..6).rev().map(|it| if it == at { field } else { "*" }).collect();
+            parser.parse(&alone.join(" ")).is_err()
+        };
+        match fields().zip(FIELDS).enumerate().find(|(at, (field, _))| is_invalid(*at, field)) {
+            Some((_, (field, (name, _, range)))) => {
+                format!(
+                    "the {name} is {field:?}: use {range}, and write a range in ascending order"
+                )
+            }
+            None => error.to_string(),
+        }
     })
 }
 
@@ -302,6 +322,11 @@ mod tests {
         }
         for cron in ["", "* * * *", "0 0 0 1 1 * 2030", "60 * * * *", "*/90 * * * *", "@reboot"] {
             assert!(error(cron, "UTC").starts_with("invalid cron"), "{cron}");
+        }
+        for (cron, field) in
+            [("0 25 * * *", "the hour is"), ("0 0 * * FRI-MON", "the day of week is")]
+        {
+            assert!(error(cron, "UTC").contains(field), "{cron}");
         }
         for zone in ["", "Mars/Base", "+02:00", "Etc/Unknown", "../UTC"] {
             assert!(error("@daily", zone).starts_with("unknown timezone"), "{zone}");

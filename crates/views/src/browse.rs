@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use queen_api::{
-    CallError, ConsumeMode, DeliveryStatus, Limited, MESSAGES_DEPTH_MAX, MessageList, MessageQuery,
-    MessageRow, QUEUE_MODE, escaped_len,
+    CallError, ConsumeMode, DeliveryStatus, Limited, MESSAGES_DEPTH_MAX, MessageEntry, MessageList,
+    MessageQuery, QUEUE_MODE, escaped_len,
 };
 use queen_model::Refusal;
 use queen_record::ids::{Micros, Offset, PartitionId};
@@ -264,12 +264,14 @@ fn rows(
 }
 
 /// Bytes of a row in an answer at most.
-fn json_len(row: &MessageRow) -> u64 {
+fn json_len(row: &MessageEntry) -> u64 {
     let message = &row.message;
     let names = escaped_len(&*row.queue) + escaped_len(&row.partition);
     let labels = escaped_len(&row.labels.0) + escaped_len(&row.labels.1);
     let producer = message.producer_sub.as_ref().map_or(0, escaped_len);
-    let texts = escaped_len(&message.transaction_id) + producer;
+    let texts = escaped_len(&message.transaction_id)
+        + producer
+        + queen_api::headers_json_len(message.headers.block());
     // The names are shown twice, and so is the payload.
     ROW_JSON_MAX + 2 * (names + message.data.len() as u64) + labels + texts
 }
@@ -305,7 +307,7 @@ fn row(
     id: PartitionId,
     shown: Shown,
     wanted: Option<DeliveryStatus>,
-) -> Option<(MessageRow, (DeliveryStatus, Option<DeliveryStatus>))> {
+) -> Option<(MessageEntry, (DeliveryStatus, Option<DeliveryStatus>))> {
     let now = views.clock.now();
     let state = views.state.read();
     let at = At { state: &state, queue: target.queue(&state)?, id, row: state.partition(id)? };
@@ -316,7 +318,7 @@ fn row(
         return None;
     }
     let options = &at.queue.options;
-    let row = MessageRow {
+    let row = queen_api::build!(MessageEntry {
         message: shown.message,
         encrypted: shown.encrypted,
         hash: shown.hash,
@@ -333,6 +335,6 @@ fn row(
         groups: tally.named_groups,
         lease_expires: status::lease_expires(at, now)
             .filter(|_| status == DeliveryStatus::Processing),
-    };
+    });
     Some((row, (status, tally.queue_mode)))
 }

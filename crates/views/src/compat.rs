@@ -1,11 +1,35 @@
 //! Items of earlier releases that have been superseded. They still work, and nothing else in the workspace uses them.
 #![expect(deprecated, reason = "this module implements the deprecated items")]
 
-use queen_api::{CallError, Limited, MessageDetail, MessagePage, MessageQuery, PartitionRef};
+use queen_api::{
+    CallError, DeadLetterPage, DeadLetterQuery, Fetched, Limited, MessageDetail, MessagePage,
+    MessageQuery, PartitionRef, SearchPage, SearchQuery,
+};
+use queen_api::{TimerPage, TimerQuery, TimerRow};
 use queen_model::OptionsPatch;
 use queen_record::ids::Tenant;
 
 use crate::Views;
+
+/// A timer with its payload.
+///
+/// # Errors
+/// As [`crate::describe_timer`].
+#[deprecated(note = "use `describe_timer`")]
+pub fn timer(
+    views: &Views,
+    tenant: Tenant,
+    queue: &str,
+    key: &str,
+) -> Result<Option<TimerRow>, CallError> {
+    Ok(crate::describe_timer(views, tenant, queue, key)?.map(|timer| timer.row))
+}
+
+/// A page of a queue's timers.
+#[deprecated(note = "use `list_timers`")]
+pub fn timers(views: &Views, query: &TimerQuery) -> TimerPage {
+    crate::list_timers(views, query).into()
+}
 
 /// The options of the queue of traces.
 #[deprecated(note = "use `trace_queue::changes`")]
@@ -22,7 +46,7 @@ pub fn options(kept_s: i32, is_encrypted: bool) -> OptionsPatch {
 pub fn messages(views: &Views, query: &MessageQuery) -> Result<Limited<MessagePage>, CallError> {
     let Limited { value, truncated } =
         crate::list_messages(views, query, query.status.map(Into::into))?;
-    Ok(Limited { value: value.page, truncated })
+    Ok(Limited { value: value.page.into(), truncated })
 }
 
 /// One message by its partition and transactionId.
@@ -36,5 +60,31 @@ pub fn message(
     partition: PartitionRef,
     transaction_id: &str,
 ) -> Result<Option<MessageDetail>, CallError> {
-    Ok(crate::message_report(views, tenant, partition, transaction_id)?.map(|it| it.detail))
+    Ok(crate::message_report(views, tenant, partition, transaction_id)?.map(|it| it.detail.into()))
+}
+
+/// A page of dead letters.
+///
+/// # Errors
+/// As [`crate::list_dead_letters`].
+#[deprecated(note = "use `list_dead_letters`")]
+pub fn dead_letters(views: &Views, query: &DeadLetterQuery) -> Result<DeadLetterPage, CallError> {
+    crate::list_dead_letters(views, query).map(Into::into)
+}
+
+/// One step of a search.
+///
+/// # Errors
+/// As [`crate::search_messages`].
+#[deprecated(note = "use `search_messages`")]
+pub fn search(views: &Views, query: &SearchQuery) -> Result<Option<SearchPage>, CallError> {
+    Ok(crate::search_messages(views, query)?.map(Into::into))
+}
+
+impl crate::Fetch {
+    /// The result of each entry, in the order of the request.
+    #[deprecated(note = "use `into_messages`")]
+    pub fn into_answer(self) -> Vec<Fetched> {
+        queen_api::compat::each(self.into_messages())
+    }
 }

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::Bound;
 
-use queen_api::{CallError, DeadLetter, DeadLetterPage, DeadLetterQuery, escaped_len};
+use queen_api::{CallError, DeadLetterQuery, ListedLetter, ListedLetters, escaped_len};
 use queen_record::ids::{Micros, Uuid};
 use queen_state::{LetterEntry, State};
 
-use super::stored_letters::{LoadedLetter, load_letters};
+use super::stored_letters::{LoadedLetter, WithMetadata, load_with_metadata};
 use super::walk::{self, Target};
 use crate::Views;
 
@@ -23,13 +23,16 @@ const LETTER_JSON_MAX: u64 = 600;
 ///
 /// # Errors
 /// A payload of the page does not open.
-pub fn dead_letters(views: &Views, query: &DeadLetterQuery) -> Result<DeadLetterPage, CallError> {
+pub fn list_dead_letters(
+    views: &Views,
+    query: &DeadLetterQuery,
+) -> Result<ListedLetters, CallError> {
     let (entries, total) = page(views, query);
-    let rows = load_letters(views, &entries)?.into_iter().map(dead_letter).collect();
-    Ok(DeadLetterPage { rows, total })
+    let rows = load_with_metadata(views, &entries)?.into_iter().map(dead_letter).collect();
+    Ok(queen_api::build!(ListedLetters { rows, total }))
 }
 
-/// The ids of the dead letters that [`dead_letters`] lists. A limit of `usize::MAX` stands for all pages.
+/// The ids of the dead letters that [`list_dead_letters`] lists. A limit of `usize::MAX` stands for all pages.
 pub fn listed_letters(views: &Views, query: &DeadLetterQuery) -> Vec<Uuid> {
     if query.limit == usize::MAX {
         return newest(views, query, &targets(views, query))
@@ -149,7 +152,8 @@ fn json_len(state: &State, entry: &LetterEntry) -> u64 {
         + row.map_or(0, |row| escaped_len(state.partition_name(row)))
         + escaped_len(entry.group());
     // The payload is shown twice, and an escape has up to six bytes.
-    let unloaded = 2 * entry.payload_bytes() + 6 * entry.transaction_bytes();
+    let unloaded =
+        2 * entry.payload_bytes() + 6 * (entry.transaction_bytes() + entry.header_bytes());
     LETTER_JSON_MAX + names + (unloaded + entry.error_json_bytes()) as u64
 }
 
@@ -163,8 +167,8 @@ fn matches_query(state: &State, query: &DeadLetterQuery, entry: &LetterEntry) ->
         && query.to.is_none_or(|to| letter.failed < to)
 }
 
-fn dead_letter(LoadedLetter { letter, partition }: LoadedLetter) -> DeadLetter {
-    DeadLetter {
+fn dead_letter((LoadedLetter { letter, partition }, metadata): WithMetadata) -> ListedLetter {
+    queen_api::build!(ListedLetter {
         id: letter.id,
         queue: letter.queue,
         partition,
@@ -173,12 +177,13 @@ fn dead_letter(LoadedLetter { letter, partition }: LoadedLetter) -> DeadLetter {
         offset: letter.offset,
         message_id: letter.message_id,
         transaction_id: letter.transaction_id,
+        headers: metadata.map(|it| it.headers).unwrap_or_default(),
         payload: letter.payload,
         error: letter.error,
         retries: letter.retries,
         failed: letter.failed,
         created: letter.message_id.map(created_of),
-    }
+    })
 }
 
 /// A `UUIDv7` begins with its time.

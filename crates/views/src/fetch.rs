@@ -3,8 +3,8 @@
 //! A read goes on where it stopped when it is asked again, so one that waits reads every message once.
 
 use queen_api::{
-    Bounds, CallError, FetchEntry, FetchError, FetchRequest, Fetched, Message, OffsetFound,
-    OffsetQuery, Readable, escaped_len,
+    Bounds, CallError, FetchEntry, FetchError, FetchRequest, FetchedMessages, OffsetFound,
+    OffsetQuery, Readable, StoredMessage, escaped_len,
 };
 use queen_qlog::ReadLimit;
 use queen_record::hash::queue_id;
@@ -62,7 +62,7 @@ struct Reading {
     full: bool,
     /// Whether damage lies ahead: what stands before it is read by single records.
     damage_ahead: bool,
-    answer: Fetched,
+    answer: FetchedMessages,
 }
 
 impl Fetch {
@@ -74,7 +74,7 @@ impl Fetch {
             bytes_left: entry.bytes_max,
             full: false,
             damage_ahead: false,
-            answer: Fetched::default(),
+            answer: FetchedMessages::default(),
             entry,
         };
         Self {
@@ -140,7 +140,7 @@ impl Fetch {
     }
 
     /// The result of each entry, in the order of the request.
-    pub fn into_answer(self) -> Vec<Fetched> {
+    pub fn into_messages(self) -> Vec<FetchedMessages> {
         self.readings.into_iter().map(|reading| reading.answer).collect()
     }
 
@@ -261,13 +261,15 @@ impl Reading {
     }
 
     fn fail(&mut self, error: FetchError, bounds: Bounds) {
-        self.answer = Fetched { messages: Vec::new(), bounds, error: Some(error) };
+        self.answer =
+            queen_api::build!(FetchedMessages { messages: Vec::new(), bounds, error: Some(error) });
     }
 
     /// Takes the next message if there is room for it; whether there may be room for another.
-    fn take(&mut self, message: Message, room: &mut Room) -> bool {
+    fn take(&mut self, message: StoredMessage, room: &mut Room) -> bool {
         let bytes = (message.data.len() as u64).max(1);
-        let texts = escaped_len(&message.transaction_id);
+        let texts = escaped_len(&message.transaction_id)
+            + queen_api::headers_json_len(message.headers.block());
         let held = bytes + texts + MESSAGE_OVERHEAD;
         let fits = bytes <= self.bytes_left && bytes <= room.bytes && held <= room.held;
         if !fits && !self.answer.messages.is_empty() {

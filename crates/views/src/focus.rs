@@ -53,7 +53,7 @@ impl<'s> Groups<'s> {
     /// The groups to look at in a partition. One without a cursor may be repeated.
     ///
     /// Among groups without a cursor, none has more pending messages than the one that starts first, unless messages are
-    /// addressed to it.
+    /// addressed to it or that one has a filter.
     pub(super) fn of(
         &self,
         state: &'s State,
@@ -68,7 +68,10 @@ impl<'s> Groups<'s> {
             let has_no_cursor = move |group: &&Group| state.cursor(id, group.number).is_none();
             let addressed = state.addressed_from(id, Offset(0)).map(|(_, name)| name);
             let named = addressed.chain([QUEUE_MODE]).filter_map(|name| queue.group(name));
-            let earliest = by_start.iter().copied().find(has_no_cursor);
+            let is_unfiltered =
+                move |group: &&Group| has_no_cursor(group) && group.filter().is_none();
+            let filtered = state.filtered_groups(queue).filter(has_no_cursor);
+            let earliest = filtered.chain(by_start.iter().copied().find(is_unfiltered));
             state.groups_with_cursor(queue, id).chain(named.filter(has_no_cursor)).chain(earliest)
         });
         listed.iter().copied().chain(deciding)

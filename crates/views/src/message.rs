@@ -3,7 +3,7 @@
 //! A replay gives a transactionId several offsets. The newest is shown, and each group reports on the newest that it receives.
 
 use queen_api::{
-    CallError, DeliveryStatus, GroupReport, MessageDetail, MessageGroup, MessageReport,
+    CallError, DeliveryStatus, DescribedMessage, GroupReport, MessageGroup, MessageReport,
     PartitionRef, SkipReason,
 };
 use queen_record::hash::tx_hash;
@@ -103,7 +103,7 @@ fn report(
             queue.letter_entry(queue.dead_letters_at(id, position..=position).next()?.letter.id)
         });
     let status = tally.status(letter.is_some());
-    let detail = MessageDetail {
+    let detail = queen_api::build!(DescribedMessage {
         message: shown.message,
         encrypted: shown.encrypted,
         partition_uuid: row.uuid,
@@ -114,7 +114,7 @@ fn report(
         error: None,
         retries: letter.map_or(0, |entry| entry.header().retries),
         groups: groups.iter().map(|report| report.group.clone()).collect(),
-    };
+    });
     Some((MessageReport::new(detail, status, groups), letter.cloned()))
 }
 

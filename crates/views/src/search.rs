@@ -3,8 +3,8 @@
 mod matcher;
 
 use queen_api::{
-    CallError, FetchEntry, FetchError, FetchRequest, Fetched, OffsetQuery, SearchCursor,
-    SearchMatch, SearchPage, SearchQuery,
+    CallError, FetchEntry, FetchError, FetchRequest, FetchedMessages, OffsetQuery, SearchCursor,
+    SearchHit, SearchHits, SearchQuery,
 };
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::{Queue, State};
@@ -39,19 +39,22 @@ struct Step<'a> {
     views: &'a Views,
     query: &'a SearchQuery,
     matcher: Matcher,
-    page: SearchPage,
+    page: SearchHits,
     work_bytes: u64,
     match_bytes: usize,
 }
 
 /// Runs one step of a search. Returns `None` if the query names a queue that does not exist.
-pub fn search(views: &Views, query: &SearchQuery) -> Result<Option<SearchPage>, CallError> {
+pub fn search_messages(
+    views: &Views,
+    query: &SearchQuery,
+) -> Result<Option<SearchHits>, CallError> {
     let Some(mut targets) = walk::selected(views, query.tenant, query.queue.as_deref()) else {
         return Ok(None);
     };
     targets.sort_by(|a, b| a.name.cmp(&b.name));
     let count = || targets.iter().map(|target| retained(views, target, query)).sum();
-    let page = SearchPage { total: query.cursor.is_none().then(count), ..SearchPage::default() };
+    let page = queen_api::build!(SearchHits { total: query.cursor.is_none().then(count) });
     let matcher = Matcher::new(query);
     let mut step = Step { views, query, matcher, page, work_bytes: 0, match_bytes: 0 };
     for target in &targets {
@@ -159,13 +162,15 @@ impl Step<'_> {
                 self.work_bytes += MESSAGE_COST + message.data.len() as u64;
                 if self.matcher.matches(&message) {
                     detach(&mut message);
-                    self.match_bytes += message.data.len() + message.transaction_id.len();
-                    self.page.matches.push(SearchMatch {
+                    self.match_bytes += message.data.len()
+                        + message.transaction_id.len()
+                        + message.headers.block().as_bytes().len();
+                    self.page.matches.push(queen_api::build!(SearchHit {
                         queue: target.name.clone(),
                         partition: partition.name.clone(),
                         partition_uuid: partition.uuid,
                         message,
-                    });
+                    }));
                 }
             }
         }
@@ -189,7 +194,7 @@ impl Step<'_> {
         target: &Target,
         partition: &Partition,
         offset: u64,
-    ) -> Result<Fetched, CallError> {
+    ) -> Result<FetchedMessages, CallError> {
         let (queue, partition) = (target.name.to_string(), partition.name.clone());
         let mut fetch = Fetch::new(FetchRequest {
             tenant: target.tenant,
@@ -199,7 +204,7 @@ impl Step<'_> {
             bytes_min: 0,
         });
         fetch.pass(self.views)?;
-        Ok(fetch.into_answer().pop().unwrap_or_default())
+        Ok(fetch.into_messages().pop().unwrap_or_default())
     }
 
     fn is_full(&self) -> bool {

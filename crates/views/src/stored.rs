@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use queen_api::{CallError, Message};
+use queen_api::{CallError, StoredMessage};
 use queen_lookup::frames_of;
-use queen_lookup::message_of;
+use queen_lookup::stored_message;
 use queen_qlog::{ReadLimit, StoredRecord};
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId, TxHash};
 
 use super::opened::{opened, place};
@@ -15,7 +15,7 @@ use crate::Views;
 
 /// One message and where it was found.
 pub(crate) struct Shown {
-    pub(crate) message: Message,
+    pub(crate) message: StoredMessage,
     /// Whether its payload is stored encrypted.
     pub(crate) encrypted: bool,
     pub(crate) hash: TxHash,
@@ -84,7 +84,7 @@ pub(crate) fn messages_of(
     };
     let frames = frames_of(record).ok_or_else(|| broken(record.base.0))?;
     let (hashes, _) = record.hashes.as_chunks::<16>();
-    let mut walk = Frames::new(&frames);
+    let mut walk = FrameReader::new(&frames);
     let all = record.base..Offset(record.base.0 + hashes.len() as u64);
     let mut hidden: Vec<_> = views.state.read().hidden_in(id, all).collect();
     hidden.sort_unstable_by_key(|range| range.start);
@@ -99,7 +99,7 @@ pub(crate) fn messages_of(
         if offset < offsets.start || hidden.peek().is_some_and(|range| range.start.0 <= offset) {
             continue;
         }
-        let mut message = message_of(Offset(offset), &frames, &found, record.created);
+        let mut message = stored_message(Offset(offset), &frames, &found, record.created);
         if found.encrypted {
             message.data = opened(views, (&message.data, true), || place_of(views, id, offset))?;
         }
@@ -127,7 +127,7 @@ fn place_of(views: &Views, id: PartitionId, offset: u64) -> String {
 }
 
 /// Copies a message out of the buffer that it is a slice of, so that a small one does not hold a large record.
-pub(crate) fn detach(message: &mut Message) {
+pub(crate) fn detach(message: &mut StoredMessage) {
     let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
     message.transaction_id = copy(&message.transaction_id);
     message.producer_sub = message.producer_sub.as_ref().map(copy);

@@ -52,7 +52,16 @@ pub(crate) fn load_error(views: &Views, entry: &LetterEntry) -> Result<Option<St
     Ok(load_rows(views, std::slice::from_ref(entry))?.pop().map(|(found, _)| found.letter.error))
 }
 
-type WithMetadata = (LoadedLetter, Option<MessageMetadata>);
+pub(crate) type WithMetadata = (LoadedLetter, Option<MessageMetadata>);
+
+/// Like [`load_letters`], with the metadata that is stored with each.
+pub(crate) fn load_with_metadata(
+    views: &Views,
+    entries: &[LetterEntry],
+) -> Result<Vec<WithMetadata>, CallError> {
+    let loaded = load_rows(views, entries)?.into_iter();
+    loaded.map(|(found, metadata)| Ok((decrypt(views, found)?, metadata))).collect()
+}
 
 fn decrypt(
     views: &Views,
@@ -78,7 +87,7 @@ fn read_missing_metadata(views: &Views, letters: &mut [WithMetadata]) {
     });
     offsets.dedup();
     let mut read = std::collections::BTreeMap::new();
-    let result = views.reader.messages(log, known.partition, &offsets, |offset, frame| {
+    let result = views.reader.read_frames(log, known.partition, &offsets, |offset, frame| {
         read.extend(MessageMetadata::of(frame).map(|metadata| (offset, metadata)));
         true
     });

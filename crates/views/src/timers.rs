@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use queen_api::{CallError, TimerPage, TimerQuery, TimerRow};
+use queen_api::{CallError, TimerDetail, TimerListing, TimerQuery, TimerRow};
 use queen_record::ids::Tenant;
 use queen_state::TimerView;
 
@@ -14,31 +14,34 @@ use crate::Views;
 const HELD_ROWS: usize = 2000;
 
 /// A timer with its payload.
-pub fn timer(
+pub fn describe_timer(
     views: &Views,
     tenant: Tenant,
     queue: &str,
     key: &str,
-) -> Result<Option<TimerRow>, CallError> {
+) -> Result<Option<TimerDetail>, CallError> {
     let found = {
         let state = views.state.read();
-        state
-            .timer(tenant, queue, key)
-            .map(|timer| (row(&timer), Bytes::copy_from_slice(timer.payload)))
+        let timer = state.stored_timer(tenant, queue, key);
+        timer.map(|it| (row(&it.view), it.options, Bytes::copy_from_slice(it.view.payload)))
     };
-    let Some((row, payload)) = found else { return Ok(None) };
+    let Some((row, options, payload)) = found else { return Ok(None) };
     let place = || format!("timer {key} of queue {queue}");
     let payload = Some(opened(views, (&payload, row.encrypted), place)?);
-    Ok(Some(TimerRow { payload, ..row }))
+    Ok(Some(TimerDetail::new(TimerRow { payload, ..row }, options)))
 }
 
 /// A page of a queue's timers, without their payloads.
-pub fn timers(views: &Views, query: &TimerQuery) -> TimerPage {
+pub fn list_timers(views: &Views, query: &TimerQuery) -> TimerListing {
     let state = views.state.read();
     let from = query.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let mut timers = state.timers_from(query.tenant, &query.queue, from);
-    let rows = timers.by_ref().take(query.limit).map(|timer| row(&timer)).collect();
-    TimerPage { rows, is_cut: timers.next().is_some() }
+    let mut timers = state.stored_timers_from(query.tenant, &query.queue, from);
+    let rows = timers
+        .by_ref()
+        .take(query.limit)
+        .map(|timer| TimerDetail::new(row(&timer.view), timer.options))
+        .collect();
+    TimerListing::new(rows, timers.next().is_some())
 }
 
 /// How many timers of a queue have keys that begin with this.

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::load::{self, Load, Shared};
 use super::{SHOWN_MAX, three};
@@ -107,7 +107,9 @@ fn roll(cluster: &mut Cluster, old: &Path, new: &Path) -> anyhow::Result<()> {
 
     restart(cluster, first, new)?;
     stage(cluster, "old leader, one new follower", last, version)?;
+    check_refusals(cluster, first).context("on a new follower")?;
     stage(cluster, "new leader, two old followers", first, version)?;
+    check_refusals(cluster, first).context("on a new leader")?;
     fall_behind(cluster, second)?;
     stage(cluster, "snapshot from a new leader to an old follower", first, version)?;
 
@@ -140,6 +142,38 @@ fn stage(cluster: &mut Cluster, name: &str, leader: usize, version: u64) -> anyh
         .and_then(|()| check_version(cluster, version))
         .with_context(|| format!("stage \"{name}\""))?;
     println!("{name}: digests agree, cluster version {version}");
+    Ok(())
+}
+
+/// Checks that an upgraded member refuses what an old one would drop or could not read.
+fn check_refusals(cluster: &mut Cluster, at: usize) -> anyhow::Result<()> {
+    let (queue, headers) = ("refused", json!({"type": "refund"}));
+    let items = json!([{"queue": queue, "payload": 1, "headers": headers}]);
+    let delayed = json!([{"op": "schedule", "queue": queue, "timerKey": "k", "txn": "t",
+        "payload": "MQ==", "delayMs": 0, "headers": headers}]);
+    let recurring = json!([{"op": "schedule", "queue": queue, "timerKey": "k", "payload": "MQ==",
+        "cron": "@daily"}]);
+    let messages = json!([{"payload": 1, "headers": headers}]);
+    let options = cluster.options(at)?.clone();
+    for (method, path, body) in [
+        ("POST", "push", json!({ "items": items })),
+        ("POST", "transaction", json!({"operations": [{"type": "push", "items": items}]})),
+        ("POST", "ephemeral/push", json!({"queue": queue, "messages": messages})),
+        ("POST", "timers", delayed),
+        ("POST", "timers", recurring),
+        ("POST", "consumer-groups/g/subscription", json!({"queue": queue, "where": "data exists"})),
+        ("GET", "pop/queue/refused?consumerGroup=g&where=data%20exists", Value::Null),
+        ("PUT", "limits/refused", json!({"ratePerSecond": 1})),
+    ] {
+        let (path, mut last) = (format!("/api/v1/{path}"), None);
+        cluster.wait(&format!("an answer to {method} {path}"), |_| {
+            last = options.ask(method, &path, &body, REQUEST_LIMIT).ok();
+            last.as_ref().is_some_and(|answer| answer.status != 503)
+        })?;
+        let answer = last.context("no answer")?;
+        let (status, text) = (answer.status, answer.json().to_string());
+        ensure!(status == 400 && text.contains("cluster version"), "{path}: {status} {text}");
+    }
     Ok(())
 }
 

@@ -12,7 +12,8 @@ use super::{Finding, array};
 const LAYERS: &[(&str, &[&str])] = &[
     ("record", &[]),
     ("model", &["record"]),
-    ("state", &["model"]),
+    ("filter", &[]),
+    ("state", &["filter", "model"]),
     ("planner", &["state"]),
     ("ephemeral", &["model"]),
     ("cluster-types", &["model"]),
@@ -65,7 +66,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// The pure core: no clock, environment, thread or file, not even in tests of another layer.
-const CORE: &[&str] = &["record", "model", "state", "planner", "ephemeral"];
+const CORE: &[&str] = &["record", "model", "filter", "state", "planner", "ephemeral"];
 
 /// What each core crate's `clippy.toml` must name.
 const CORE_BANS: &[&str] = &[

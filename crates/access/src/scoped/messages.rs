@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    Ack, AckAnswer, Acks, Api, CommitRequest, ConsumeRequest, Extended, LeaseExtension, PopAnswer,
-    PopRequest, PopTarget, PushAnswer, PushBatch, RequestId, Seek, TransactionAnswer,
+    Ack, AckAnswer, Acks, Api, CommitRequest, ConsumeRequest, Consumed, Extended, LeaseExtension,
+    PopRequest, PopTarget, PushAnswer, Pushes, RequestId, Seek, TransactionAnswer,
 };
 use queen_record::ids::{Micros, Tenant};
 
@@ -16,25 +16,25 @@ use crate::{Error, Forbidden};
 
 impl<A: Api> Scoped<'_, A> {
     /// Needs `produce` on each partition.
-    pub async fn push(
+    pub async fn produce(
         self,
         tenant: Tenant,
-        batch: PushBatch<'_>,
+        batch: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<Vec<PushAnswer>, Error> {
         self.check_pushes(batch)?;
-        Ok(self.api.push(tenant, batch, request, deadline).await?)
+        Ok(self.api.produce(tenant, batch, request, deadline).await?)
     }
 
-    pub(super) fn check_pushes(self, batch: PushBatch<'_>) -> Result<(), Forbidden> {
+    pub(super) fn check_pushes(self, batch: Pushes<'_>) -> Result<(), Forbidden> {
         let Some(grants) = self.grants else { return Ok(()) };
         let check = |queue, name| grants.require(Produce, Resource::partition(queue, name));
         match batch {
-            PushBatch::Items(items) => {
+            Pushes::Items(items) => {
                 items.iter().try_for_each(|item| check(item.queue, item.partition))
             }
-            PushBatch::Framed(groups, _) => {
+            Pushes::Framed(groups, _) => {
                 groups.iter().try_for_each(|group| check(&group.queue, &group.partition))
             }
         }
@@ -42,8 +42,9 @@ impl<A: Api> Scoped<'_, A> {
 
     /// Needs `consume` for the group on the partition, or on the whole queue. A pop by namespace or task takes only from
     /// queues that the caller may consume as a whole. The grants replace the request's filter.
-    pub async fn consume(self, mut request: ConsumeRequest) -> Result<PopAnswer, Error> {
+    pub async fn consume(self, mut request: ConsumeRequest) -> Result<Consumed, Error> {
         self.check_pop(&request.pop)?;
+        self.check_where(&request)?;
         if let Some(grants) = self.grants {
             request.filter = Some(grants.clone());
         }

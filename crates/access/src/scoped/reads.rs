@@ -1,12 +1,12 @@
 //! Reads of what the request names. A missing queue, partition or group filter stands for all of them.
 
 use queen_api::{
-    Api, BusyPartitions, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery, FetchRequest,
-    Fetched, Label, LabelSummary, Limited, MessageQuery, OffsetFound, OffsetQuery, Overview,
+    Api, BusyPartitions, Changed, ChangedQuery, DeadLetterQuery, FetchRequest, FetchedMessages,
+    Label, LabelSummary, Limited, ListedLetters, MessageQuery, OffsetFound, OffsetQuery, Overview,
     PartitionLag, PartitionLagQuery, PartitionRef, QueueDepth, QueueDetail, QueueTotals,
-    SearchPage, SearchQuery,
+    SearchHits, SearchQuery,
 };
-use queen_api::{DeliveryStatus, MessageDetail, MessageList, MessageReport};
+use queen_api::{DeliveryStatus, DescribedMessage, MessageList, MessageReport};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -68,9 +68,9 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on what the query selects.
-    pub async fn dead_letters(self, query: DeadLetterQuery) -> Result<DeadLetterPage, Error> {
+    pub async fn list_dead_letters(self, query: DeadLetterQuery) -> Result<ListedLetters, Error> {
         self.require(Read, letters_of(&query))?;
-        Ok(self.api.dead_letters(query).await?)
+        Ok(self.api.list_dead_letters(query).await?)
     }
 
     /// Needs `read` on what the query selects.
@@ -84,9 +84,9 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on what the query selects.
-    pub async fn search(self, query: SearchQuery) -> Result<Option<SearchPage>, Error> {
+    pub async fn search_messages(self, query: SearchQuery) -> Result<Option<SearchHits>, Error> {
         self.require(Read, Resource::filtered(query.queue.as_deref(), query.partition.as_deref()))?;
-        Ok(self.api.search(query).await?)
+        Ok(self.api.search_messages(query).await?)
     }
 
     /// Needs `read` on the partition, and shows only the groups that the caller may read.
@@ -104,7 +104,7 @@ impl<A: Api> Scoped<'_, A> {
         }
         let mut found = self.api.message_report(tenant, partition, transaction_id).await?;
         if let Some(MessageReport { detail, groups: reports, .. }) = &mut found {
-            let MessageDetail { queue, partition, groups, error, retries, .. } = detail;
+            let DescribedMessage { queue, partition, groups, error, retries, .. } = detail;
             let resource = Resource::partition(queue, partition);
             reports.retain(|report| self.allows(Read, resource.group(&report.group.name)));
             groups.retain(|group| self.allows(Read, resource.group(&group.name)));
@@ -117,11 +117,14 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on each partition.
-    pub async fn fetch(self, request: FetchRequest) -> Result<Vec<Fetched>, Error> {
+    pub async fn fetch_messages(
+        self,
+        request: FetchRequest,
+    ) -> Result<Vec<FetchedMessages>, Error> {
         for entry in &request.entries {
             self.require(Read, Resource::partition(&entry.queue, &entry.partition))?;
         }
-        Ok(self.api.fetch(request).await?)
+        Ok(self.api.fetch_messages(request).await?)
     }
 
     /// Needs `read` on each partition.

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, KvAction, KvNamespace, KvOp, KvOutcome, KvPage, KvQuery, RequestId, TimerAction, TimerOp,
-    TimerPage, TimerQuery, TimerResult, TimerRow,
+    Api, KvAction, KvNamespace, KvOp, KvOutcome, KvPage, KvQuery, RequestId, TimerAction,
+    TimerChange, TimerDetail, TimerListing, TimerQuery, TimerResult,
 };
 use queen_record::ids::Tenant;
 
@@ -66,19 +66,19 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `produce` on the partition of each key, and on each destination.
-    pub async fn timers(
+    pub async fn change_timers(
         self,
         tenant: Tenant,
-        ops: Vec<TimerOp>,
+        ops: Vec<TimerChange>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<Vec<TimerResult>, Error> {
         self.check_timers(&ops)?;
-        Ok(self.api.timers(tenant, ops, request, deadline).await?)
+        Ok(self.api.change_timers(tenant, ops, request, deadline).await?)
     }
 
-    pub(super) fn check_timers(self, ops: &[TimerOp]) -> Result<(), Forbidden> {
-        ops.iter().try_for_each(|op| {
+    pub(super) fn check_timers(self, ops: &[TimerChange]) -> Result<(), Forbidden> {
+        ops.iter().try_for_each(|TimerChange { op, .. }| {
             if let TimerAction::Set { partition, .. } = &op.action {
                 self.require(Produce, Resource::partition(&op.queue, partition))?;
             }
@@ -99,21 +99,21 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on the partition of the key, and on the timer's destination.
-    pub async fn timer(
+    pub async fn describe_timer(
         self,
         tenant: Tenant,
         queue: String,
         key: String,
-    ) -> Result<Option<TimerRow>, Error> {
+    ) -> Result<Option<TimerDetail>, Error> {
         self.check_timer_key(Read, &queue, &key)?;
-        let row = self.api.timer(tenant, queue.clone(), key).await?;
-        Ok(row.filter(|row| self.allows(Read, Resource::partition(&queue, &row.partition))))
+        let timer = self.api.describe_timer(tenant, queue.clone(), key).await?;
+        Ok(timer.filter(|it| self.allows(Read, Resource::partition(&queue, &it.row.partition))))
     }
 
     /// Needs `read` on the whole queue.
-    pub async fn timer_page(self, query: TimerQuery) -> Result<TimerPage, Error> {
+    pub async fn list_timers(self, query: TimerQuery) -> Result<TimerListing, Error> {
         self.require(Read, Resource::queue(&query.queue))?;
-        Ok(self.api.timer_page(query).await?)
+        Ok(self.api.list_timers(query).await?)
     }
 
     /// Needs `read` on the whole queue.

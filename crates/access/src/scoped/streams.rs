@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, CycleAnswer, PartitionRef, PushBatch, QueryCycle, QueryStateQuery, QueryStateRow,
+    Api, CycleAnswer, PartitionRef, Pushes, QueryCycle, QueryStateQuery, QueryStateRow,
     QuerySummary, QuietClaim, QuietClaimed, Registered, Registration, RequestId, StatePartitions,
     StatePartitionsQuery, WindowEnd,
 };
@@ -44,11 +44,11 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `consume` on the query's source and on the partition's queue, and `produce` on each destination.
-    pub async fn cycle(
+    pub async fn commit_cycle(
         self,
         tenant: Tenant,
         cycle: QueryCycle,
-        pushes: PushBatch<'_>,
+        pushes: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, Error> {
@@ -64,7 +64,7 @@ impl<A: Api> Scoped<'_, A> {
         if !self.check_source(tenant, cycle.partition)? {
             return Ok(CycleAnswer::NoPartition);
         }
-        Ok(self.api.cycle(tenant, cycle, pushes, request, deadline).await?)
+        Ok(self.api.commit_cycle(tenant, cycle, pushes, request, deadline).await?)
     }
 
     /// Needs `consume` on the queue of each partition.

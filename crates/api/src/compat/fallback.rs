@@ -9,10 +9,11 @@ use queen_record::ids::Tenant;
 
 use super::{AckItem, Transaction, TransactionAck};
 use crate::{
-    Ack, AckAnswer, Acks, Api, CallError, CommitRequest, Configured, ConsumeRequest, Extended,
-    GroupAck, GroupOnQueue, LagReport, LaggingCursor, LeaseExtension, Limited, LinkError,
-    MembersError, MessagePage, MessageQuery, PopAnswer, QueueChange, QueueDetail, QueueTotals,
-    Reads, Replay, ReplayRequest, TransactionAnswer,
+    Ack, AckAnswer, Acks, Api, CallError, CommitRequest, Configured, ConsumeRequest, Consumed,
+    CycleAnswer, Extended, GroupAck, GroupOnQueue, LagReport, LaggingCursor, LeaseExtension,
+    Limited, LinkError, MembersError, MessageEntries, MessagePage, MessageQuery, PushAnswer,
+    Pushes, QueryCycle, QueueChange, QueueDetail, QueueTotals, Reads, Replay, ReplayRequest,
+    RequestId, TransactionAnswer,
 };
 
 /// The refusal of a request that uses a feature which the implementation lacks.
@@ -22,6 +23,20 @@ pub(crate) fn unsupported(feature: &str) -> CallError {
 
 pub(crate) fn refuse_if(is_used: bool, feature: &str) -> Result<(), CallError> {
     if is_used { Err(unsupported(feature)) } else { Ok(()) }
+}
+
+pub(crate) fn timer_ops(
+    changes: Vec<crate::TimerChange>,
+) -> Result<Vec<crate::TimerOp>, CallError> {
+    let plain = |change: crate::TimerChange| match change
+        .at
+        .map(|_| "deliverAt")
+        .or(change.options.first_field())
+    {
+        Some(field) => Err(unsupported(field)),
+        None => Ok(change.op),
+    };
+    changes.into_iter().map(plain).collect()
 }
 
 pub(crate) fn no_standby() -> LinkError {
@@ -40,6 +55,29 @@ fn split(acks: impl IntoIterator<Item = Ack>) -> (Vec<AckItem>, Vec<Option<u32>>
     };
     let (items, delays): (_, Vec<_>) = acks.into_iter().map(split).unzip();
     (items, if delays.iter().any(Option::is_some) { delays } else { Vec::new() })
+}
+
+pub(crate) async fn produce(
+    api: &(impl Api + ?Sized),
+    tenant: Tenant,
+    pushes: Pushes<'_>,
+    request: RequestId,
+    deadline: Duration,
+) -> Result<Vec<PushAnswer>, CallError> {
+    refuse_if(pushes.has_headers(), "headers")?;
+    api.push(tenant, super::messages::batch(pushes, &mut Vec::new()), request, deadline).await
+}
+
+pub(crate) async fn commit_cycle(
+    api: &(impl Api + ?Sized),
+    (tenant, cycle): (Tenant, QueryCycle),
+    pushes: Pushes<'_>,
+    request: RequestId,
+    deadline: Duration,
+) -> Result<CycleAnswer, CallError> {
+    refuse_if(pushes.has_headers(), "headers")?;
+    api.cycle(tenant, cycle, super::messages::batch(pushes, &mut Vec::new()), request, deadline)
+        .await
 }
 
 pub(crate) async fn commit(
@@ -70,17 +108,22 @@ pub(crate) async fn commit(
     let (items, delays) = split(acks);
     let acks =
         groups.into_iter().zip(items).map(|(group, item)| TransactionAck { group, item }).collect();
+    let timers = timer_ops(timers)?;
+    refuse_if(pushes.has_headers(), "headers")?;
+    let mut items = Vec::new();
+    let pushes = super::messages::batch(pushes, &mut items);
     let transaction = Transaction { tenant, acks, pushes, positions, kv, timers, request };
     api.transaction_with_delays(transaction, delays, deadline).await
 }
 
 pub(crate) async fn consume(
     api: &(impl Api + ?Sized),
-    ConsumeRequest { pop, filter, .. }: ConsumeRequest,
-) -> Result<PopAnswer, CallError> {
+    ConsumeRequest { pop, filter, group_filter, .. }: ConsumeRequest,
+) -> Result<Consumed, CallError> {
+    refuse_if(group_filter.is_some(), "filtered groups")?;
     match filter {
-        None => api.pop(pop).await,
-        Some(filter) => api.pop_within(pop, filter).await,
+        None => api.pop(pop).await.map(Into::into),
+        Some(filter) => api.pop_within(pop, filter).await.map(Into::into),
     }
 }
 
@@ -135,7 +178,7 @@ pub(crate) async fn list_messages(
         return Err(unsupported("this status filter"));
     }
     let Limited { value, truncated } = reads.messages_limited(query).await?;
-    Ok(Limited { value: value.into(), truncated })
+    Ok(Limited { value: MessageEntries::from(value).into(), truncated })
 }
 
 pub(crate) async fn lagging_limited(

@@ -5,6 +5,34 @@
 /// Declares the superseded methods of `Api`.
 macro_rules! superseded_writes {
     () => {
+        /// Does all of a query's cycle or nothing.
+        #[deprecated(note = "use `commit_cycle`")]
+        fn cycle(
+            &self,
+            tenant: Tenant,
+            cycle: QueryCycle,
+            pushes: $crate::PushBatch<'_>,
+            request: RequestId,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send;
+
+        /// Stores messages; one answer per item in input order.
+        #[deprecated(note = "use `produce`")]
+        fn push(
+            &self,
+            tenant: Tenant,
+            batch: $crate::PushBatch<'_>,
+            request: RequestId,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send;
+
+        /// Takes room for a write of about this many bytes.
+        #[deprecated(note = "use `admit_for`")]
+        fn admit(
+            &self,
+            bytes: usize,
+        ) -> impl Future<Output = Result<$crate::Admission, CallError>> + Send;
+
         /// Does all of a transaction or nothing.
         #[deprecated(note = "use `commit`")]
         fn transaction(
@@ -26,6 +54,16 @@ macro_rules! superseded_writes {
                 self.transaction(transaction, deadline).await
             }
         }
+
+        /// Sets and cancels timers.
+        #[deprecated(note = "use `change_timers`")]
+        fn timers(
+            &self,
+            tenant: Tenant,
+            ops: Vec<$crate::TimerOp>,
+            request: $crate::RequestId,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<Vec<$crate::TimerResult>, CallError>> + Send;
 
         /// Takes messages.
         #[deprecated(note = "use `consume`")]
@@ -146,6 +184,45 @@ macro_rules! superseded_writes {
 /// Declares the superseded methods of `Reads`.
 macro_rules! superseded_reads {
     () => {
+        /// A page of dead letters.
+        #[deprecated(note = "use `list_dead_letters`")]
+        fn dead_letters(
+            &self,
+            query: DeadLetterQuery,
+        ) -> impl Future<Output = Result<$crate::DeadLetterPage, CallError>> + Send;
+
+        /// One step of a message search; `None` if the query names a queue that does not exist.
+        #[deprecated(note = "use `search_messages`")]
+        fn search(
+            &self,
+            _query: $crate::SearchQuery,
+        ) -> impl Future<Output = Result<Option<$crate::SearchPage>, CallError>> + Send {
+            async { Err(fallback::unsupported("searching messages")) }
+        }
+
+        /// Messages by offset; may be dropped while it waits.
+        #[deprecated(note = "use `fetch_messages`")]
+        fn fetch(
+            &self,
+            request: FetchRequest,
+        ) -> impl Future<Output = Result<Vec<$crate::Fetched>, CallError>> + Send;
+
+        /// A timer with its payload.
+        #[deprecated(note = "use `describe_timer`")]
+        fn timer(
+            &self,
+            tenant: Tenant,
+            queue: String,
+            key: String,
+        ) -> impl Future<Output = Result<Option<$crate::TimerRow>, CallError>> + Send;
+
+        /// A page of a queue's timers.
+        #[deprecated(note = "use `list_timers`")]
+        fn timer_page(
+            &self,
+            query: $crate::TimerQuery,
+        ) -> impl Future<Output = Result<$crate::TimerPage, CallError>> + Send;
+
         /// One queue with its partitions.
         #[deprecated(note = "use `queue_with_totals`")]
         fn queue(

@@ -47,10 +47,12 @@ pub(super) async fn idle(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
     Ok(lines)
 }
 
-/// A quiet tenant's push latency, alone and beside a tenant that saturates its group, with one group and with two.
+/// The push latency of a quiet tenant or queue, alone and beside a tenant that saturates its group.
 pub(super) async fn neighbor(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
     let mut lines = Vec::new();
-    for groups in [1, 2] {
+    for (case, tenant, groups) in
+        [("another tenant", QUIET, 1), ("another queue", BUSY, 1), ("another group", QUIET, 2)]
+    {
         let (scratch, count) = (bed.scratch()?, groups.to_string());
         let pins = format!("{QUIET}=0,{BUSY}={}", groups - 1);
         let own = [
@@ -62,7 +64,7 @@ pub(super) async fn neighbor(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
         let node = bed.start_with(&own, &scratch).await?;
         let (mut line, time) = (Line::default(), bed.options.time);
         line.add("groups", groups);
-        let mut quiet = node.connect().await?.with_tenant(QUIET);
+        let mut quiet = node.connect().await?.with_tenant(tenant);
         line.latency("alone", paced(&mut quiet, Instant::now() + time).await?);
         let (mut busy, started) = (JoinSet::new(), Instant::now());
         for _ in 0..BUSY_CONNECTIONS {
@@ -71,6 +73,9 @@ pub(super) async fn neighbor(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
         line.latency("beside", paced(&mut quiet, started + time).await?);
         let pushed = busy.join_all().await.into_iter().sum::<anyhow::Result<u64>>()?;
         line.number("busy_msg_s", (pushed as f64 / started.elapsed().as_secs_f64()).round());
+        let ratio = line.value("beside_p50_ms") / line.value("alone_p50_ms");
+        line.case(case, &format!("p50 {ratio:.1} x that on an idle node"));
+        line.require("at most 5 x", ratio <= 5.0);
         node.stop()?;
         lines.push(line);
     }
@@ -79,7 +84,7 @@ pub(super) async fn neighbor(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
 
 /// Pushes single messages with pauses, and returns their latencies in microseconds.
 async fn paced(client: &mut Client, until: Instant) -> anyhow::Result<Vec<u32>> {
-    let body = json!({"items": [{"queue": "orders", "payload": 1}]}).to_string();
+    let body = json!({"items": [{"queue": "receipts", "payload": 1}]}).to_string();
     let mut latencies = Vec::new();
     while Instant::now() < until {
         let sent = Instant::now();

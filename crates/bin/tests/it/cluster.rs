@@ -6,6 +6,7 @@ mod cli;
 mod digest;
 mod ephemeral;
 mod full;
+mod headers;
 mod identity;
 mod ipv6;
 mod leaving;

@@ -2,6 +2,8 @@
 
 mod admin;
 mod delivery;
+mod filters;
+mod headers;
 mod import;
 mod limits;
 mod pop;

@@ -55,6 +55,11 @@ impl Program {
         Self::in_home(self.home, settings)
     }
 
+    /// The data directory of a fresh node.
+    pub(crate) fn data_dir(&self) -> std::path::PathBuf {
+        self.home.path().join("data")
+    }
+
     pub(crate) fn address(&self) -> &str {
         &self.address
     }

@@ -1,5 +1,7 @@
 //! Timers of a running node: messages that come once, and not before their time.
 
+mod recurring;
+
 use std::ops::Range;
 use std::time::{Duration, Instant};
 

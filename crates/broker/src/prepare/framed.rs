@@ -2,10 +2,11 @@
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_api::{CallError, FramedGroup, PushItem};
+use queen_api::{CallError, FramedGroup, NewMessage};
 use queen_model::Refusal;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
-use queen_record::frame::{FrameRef, Frames};
+use queen_record::compress::mark_headers;
+use queen_record::frame::{FLAG_HEADERS, Frame, FrameReader, any_has_headers};
 use queen_record::hash::tx_hash;
 use queen_record::ids::Tenant;
 
@@ -32,12 +33,12 @@ pub(super) fn prepare<'a>(
         if whole.len() <= part as usize {
             whole.push(as_it_came);
         }
-        let mut frames = Frames::new(&group.frames);
+        let mut frames = FrameReader::new(&group.frames);
         while let Some(frame) = frames.next() {
             let frame = frame.map_err(|error| Refusal::BadRequest(error.to_string()))?;
-            if frame.flags != 0 {
+            if frame.flags() & !FLAG_HEADERS != 0 {
                 // Above all no payload that only calls itself encrypted.
-                let text = "a frame of a request must have no flags".to_owned();
+                let text = "a frame of a request must have no flag but that of headers".to_owned();
                 return Err(Refusal::BadRequest(text).into());
             }
             places.push((part, index(building.items.len())));
@@ -61,17 +62,17 @@ pub(super) fn prepare<'a>(
 fn restamp(
     building: &mut Building<'_>,
     group: &FramedGroup,
-    frame: &FrameRef<'_>,
+    frame: &Frame<'_>,
     sub: Option<&str>,
 ) -> Result<(), CallError> {
-    let item = PushItem {
+    let item = queen_api::build!(NewMessage {
         queue: &group.queue,
         partition: &group.partition,
         transaction_id: Some(frame.transaction_id),
         payload: frame.data,
         producer_sub: sub,
-        trace_id: None,
-    };
+        headers: frame.headers,
+    });
     add(building, &item, frame.id)
 }
 
@@ -87,7 +88,10 @@ fn taken_over(tenant: Tenant, mut items: Vec<PushPartItem>, group: &FramedGroup)
         partition: group.partition.clone(),
         items,
         frames: group.frames.clone(),
-        packed: saves.then(|| group.packed.clone()),
+        packed: match saves {
+            true if any_has_headers(&group.frames) => mark_headers(&group.packed).map(Into::into),
+            saves => saves.then(|| group.packed.clone()),
+        },
         ids: IdsOf::Caller,
     }
 }

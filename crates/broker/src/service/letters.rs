@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use queen_api::{
     AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterOrigin, LetterRef,
-    LetterSelect, PartitionRef, PushBatch, PushItem, Replay, ReplayEnd, ReplayRequest, Rollback,
+    LetterSelect, NewMessage, PartitionRef, Pushes, Replay, ReplayEnd, ReplayRequest, Rollback,
     RollbackReason,
 };
 use queen_cycle::{
@@ -135,17 +135,19 @@ impl Broker {
     ) -> Result<Option<ReplayEnd>, CallError> {
         let items: Vec<_> = letters
             .iter()
-            .map(|(found, metadata)| PushItem {
-                queue,
-                partition: &found.partition,
-                transaction_id: Some(&found.letter.transaction_id),
-                payload: &found.letter.payload,
-                producer_sub: metadata.as_ref().and_then(|it| it.producer_sub.as_deref()),
-                trace_id: metadata.as_ref().and_then(|it| it.trace_id),
+            .map(|(found, metadata)| {
+                queen_api::build!(NewMessage {
+                    queue,
+                    partition: &found.partition,
+                    transaction_id: Some(&found.letter.transaction_id),
+                    payload: &found.letter.payload,
+                    producer_sub: metadata.as_ref().and_then(|it| it.producer_sub.as_deref()),
+                    headers: metadata.as_ref().map(|it| it.headers.block()).unwrap_or_default(),
+                    trace_id: metadata.as_ref().and_then(|it| it.trace_id),
+                })
             })
             .collect();
-        let Handed { parts, minted, places } = match self.prepare(tenant, PushBatch::Items(&items))
-        {
+        let Handed { parts, minted, places } = match self.prepare(tenant, Pushes::Items(&items)) {
             Err(CallError::Refused(refusal)) => {
                 let (reason, error) = (RollbackReason::of(&refusal), refusal.to_string());
                 return Ok(Some(ReplayEnd::Refused(Rollback { reason, error })));

@@ -1,12 +1,16 @@
 //! Sends a pop or a stream claim to the core, and gives its lease back if the response is not delivered.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use queen_api::offload::offload;
-use queen_api::{CallError, ConsumeRequest, PopAnswer, QuietClaim, QuietClaimed};
+use queen_api::{
+    Api, CallError, ConsumeRequest, Consumed, PopRequest, PopTarget, QUEUE_MODE, QuietClaim,
+    QuietClaimed,
+};
 use queen_cycle::Command;
-use queen_record::ids::Uuid;
+use queen_record::ids::{Tenant, Uuid};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -16,6 +20,8 @@ use crate::shared::Shared;
 
 /// How long a pop that waits is held when it meets damage: whoever is told at once asks again at once.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+/// How long an empty pop of a filtered group waits to learn whether its scan has ended.
+const SCAN_QUERY: Duration = Duration::from_millis(500);
 
 /// Tells the core that a pop's caller is gone, unless it was answered.
 struct PopGuard<'a> {
@@ -66,20 +72,18 @@ impl Broker {
             .await
     }
 
-    pub(super) async fn pop_guarded(
-        &self,
-        request: ConsumeRequest,
-    ) -> Result<PopAnswer, CallError> {
+    pub(super) async fn pop_guarded(&self, request: ConsumeRequest) -> Result<Consumed, CallError> {
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
         let _poll = self.shared.views.poll(&request.pop);
         let (frames, waits) = (request.pop.frames, request.pop.wait);
         let deadline = request.pop.timeout + Duration::from_millis(500);
         let until = Instant::now() + request.pop.timeout;
+        let filtered = self.filtered_group(&request);
         let mut guard = PopGuard { shared: &self.shared, token, answered: false };
         let granted =
             self.shared.call(deadline, |reply| Command::Consume(token, request, reply)).await;
         guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
-        match granted {
+        let mut consumed = match granted {
             Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),
             Ok(granted) => {
                 offload(granted.stored_bytes(), || answer_of(&self.shared, granted)).inspect_err(
@@ -91,13 +95,31 @@ impl Broker {
                 )
             }
             // A pop changes nothing that its caller knows of: no answer in time means nothing was there.
-            Err(CallError::Timeout(_)) => Ok(PopAnswer::default()),
+            Err(CallError::Timeout(_)) => Ok(Consumed::default()),
             Err(error) => {
                 if waits && matches!(error, CallError::Internal(_)) {
                     tokio::time::sleep_until(until.min(Instant::now() + DAMAGE_PAUSE)).await;
                 }
                 Err(error)
             }
+        }?;
+        consumed.is_filtered = filtered.is_some();
+        if let Some(names) = filtered.filter(|_| consumed.claims.is_empty()) {
+            let asked = self.shared.call(SCAN_QUERY, |reply| Command::IsScanning(names, reply));
+            // Without an answer, the caller must not conclude that the group has nothing left.
+            consumed.is_scanning = asked.await.unwrap_or(true);
         }
+        Ok(consumed)
+    }
+
+    /// The tenant, the queue and the group of a pop, if the group has a filter or is to get one.
+    fn filtered_group(&self, request: &ConsumeRequest) -> Option<(Tenant, Arc<str>, Arc<str>)> {
+        let PopRequest { tenant, target, group, .. } = &request.pop;
+        let (PopTarget::Queue(queue) | PopTarget::Partition { queue, .. }) = target else {
+            return None;
+        };
+        let is_filtered = request.group_filter.is_some()
+            || (group != QUEUE_MODE && self.group_filter(*tenant, queue, group).is_some());
+        is_filtered.then(|| (*tenant, queue.as_str().into(), group.as_str().into()))
     }
 }

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use queen_api::panic::fatal_future;
-use queen_api::{CallError, Place, PushAnswer, PushBatch, RequestId};
+use queen_api::{CallError, Place, PushAnswer, Pushes, RequestId};
 use queen_cycle::{Command, PartAnswer, PushCommand};
 use queen_planner::push::{PushPart, PushVerdict, is_stored_as};
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -38,15 +38,18 @@ impl Broker {
     pub(super) async fn push_batch(
         &self,
         tenant: Tenant,
-        batch: PushBatch<'_>,
+        batch: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<Vec<PushAnswer>, CallError> {
         let came = Instant::now();
         let until = came + deadline;
+        if batch.has_headers() {
+            Box::pin(self.require_headers(deadline)).await?;
+        }
         // A caller that makes its own ids may have pushed the same ones before.
         let stored_before =
-            matches!(batch, PushBatch::Framed(..)).then(|| self.shared.state.read().last_time());
+            matches!(batch, Pushes::Framed(..)).then(|| self.shared.state.read().last_time());
         let (mut lost, mut is_unsealed) = (None::<SameIds>, false);
         loop {
             let is_unsure = lost.is_some() || request.asked_before.is_some();
@@ -99,7 +102,7 @@ impl Broker {
     async fn await_safe_repeat(
         &self,
         tenant: Tenant,
-        batch: PushBatch<'_>,
+        batch: Pushes<'_>,
         (before, came): (Duration, Instant),
         until: Instant,
     ) -> Result<(), CallError> {
@@ -129,7 +132,7 @@ impl Broker {
     }
 
     /// Whether every item has a transactionId, and its queue remembers ids for longer than `age`.
-    fn is_deduplicated(&self, tenant: Tenant, batch: PushBatch<'_>, age: Duration) -> bool {
+    fn is_deduplicated(&self, tenant: Tenant, batch: Pushes<'_>, age: Duration) -> bool {
         let state = self.shared.state.read();
         let remembers = |queue: &str| {
             state.queue(tenant, queue).is_none_or(|queue| {
@@ -138,10 +141,10 @@ impl Broker {
             })
         };
         match batch {
-            PushBatch::Items(items) => {
+            Pushes::Items(items) => {
                 items.iter().all(|item| item.transaction_id.is_some() && remembers(item.queue))
             }
-            PushBatch::Framed(groups, _) => groups.iter().all(|group| remembers(&group.queue)),
+            Pushes::Framed(groups, _) => groups.iter().all(|group| remembers(&group.queue)),
         }
     }
 }

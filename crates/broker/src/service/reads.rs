@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use queen_api::{
-    BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterPage, DeadLetterQuery,
-    FETCH_WAIT_MAX, FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage,
-    KvQuery, Label, LabelSummary, LaggingCursor, MessageQuery, OffsetFound, OffsetQuery, Overview,
+    BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterQuery, FETCH_WAIT_MAX,
+    FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label,
+    LabelSummary, LaggingCursor, ListedLetters, MessageQuery, OffsetFound, OffsetQuery, Overview,
     PartitionRef, Position, QueryStateQuery, QueryStateRow, QueueDepth, QueueDetail, QueueLiveness,
-    QueueSummary, QueueTally, Reads, Stored, TimerPage, TimerQuery, TimerRow, TraceNames,
+    QueueSummary, QueueTally, Reads, Stored, TimerDetail, TimerListing, TimerQuery, TraceNames,
     TracePage, TraceQuery,
 };
-use queen_api::{ConsumerActivity, PartitionLag, PartitionLagQuery, SearchPage, SearchQuery};
+use queen_api::{ConsumerActivity, PartitionLag, PartitionLagQuery, SearchHits, SearchQuery};
 use queen_api::{DeliveryStatus, LagReport, Limited, MessageList, MessageReport, QueueTotals};
 use queen_model::Flag;
 use queen_record::ids::{PartitionId, Tenant, Uuid};
@@ -95,8 +95,8 @@ impl Reads for Broker {
         Ok(lag)
     }
 
-    async fn search(&self, query: SearchQuery) -> Result<Option<SearchPage>, CallError> {
-        self.read(move |shared| views::search(&shared.views, &query)).await
+    async fn search_messages(&self, query: SearchQuery) -> Result<Option<SearchHits>, CallError> {
+        self.read(move |shared| views::search_messages(&shared.views, &query)).await
     }
 
     fn stored(&self, tenant: Tenant) -> Stored {
@@ -139,8 +139,8 @@ impl Reads for Broker {
         self.read(move |shared| views::queue(&shared.views, tenant, &queue, partitions_max)).await
     }
 
-    async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage, CallError> {
-        self.read(move |shared| views::dead_letters(&shared.views, &query)).await
+    async fn list_dead_letters(&self, query: DeadLetterQuery) -> Result<ListedLetters, CallError> {
+        self.read(move |shared| views::list_dead_letters(&shared.views, &query)).await
     }
 
     async fn message_report(
@@ -183,17 +183,17 @@ impl Reads for Broker {
         self.read(move |shared| Ok(views::kv_page(&shared.views, &query))).await
     }
 
-    async fn timer(
+    async fn describe_timer(
         &self,
         tenant: Tenant,
         queue: String,
         key: String,
-    ) -> Result<Option<TimerRow>, CallError> {
-        self.read(move |shared| views::timer(&shared.views, tenant, &queue, &key)).await
+    ) -> Result<Option<TimerDetail>, CallError> {
+        self.read(move |shared| views::describe_timer(&shared.views, tenant, &queue, &key)).await
     }
 
-    async fn timer_page(&self, query: TimerQuery) -> Result<TimerPage, CallError> {
-        self.read(move |shared| Ok(views::timers(&shared.views, &query))).await
+    async fn list_timers(&self, query: TimerQuery) -> Result<TimerListing, CallError> {
+        self.read(move |shared| Ok(views::list_timers(&shared.views, &query))).await
     }
 
     async fn timer_count(
@@ -438,7 +438,10 @@ impl Reads for Broker {
         .await
     }
 
-    async fn fetch(&self, request: FetchRequest) -> Result<Vec<Fetched>, CallError> {
+    async fn fetch_messages(
+        &self,
+        request: FetchRequest,
+    ) -> Result<Vec<FetchedMessages>, CallError> {
         let until = Instant::now() + request.wait.min(FETCH_WAIT_MAX);
         let waits = !request.wait.is_zero();
         let earliest = self.shared.arrivals.topic_wake().map(|after| Instant::now() + after);
@@ -466,7 +469,7 @@ impl Reads for Broker {
             is_queue_written = waiter.as_ref().is_some_and(Waiter::is_queue_written);
             fetch = self.pass(fetch).await?;
         }
-        Ok(fetch.into_answer())
+        Ok(fetch.into_messages())
     }
 
     async fn offsets(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use queen_api::{
-    CallError, CycleAnswer, PushBatch, QueryCycle, Registered, Registration, RequestId, StateOp,
+    CallError, CycleAnswer, Pushes, QueryCycle, Registered, Registration, RequestId, StateOp,
 };
 use queen_cycle::{
     Command, Missing, PartAnswer, PreparedTransaction, RegisterCommand, TransactionOutcome,
@@ -34,7 +34,7 @@ impl Broker {
         &self,
         tenant: Tenant,
         cycle: QueryCycle,
-        pushes: PushBatch<'_>,
+        pushes: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {

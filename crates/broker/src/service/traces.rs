@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_api::{Api, CallError, PushBatch, PushItem, QueueChange, RequestId, Trace, TracesOf};
+use queen_api::{Api, CallError, NewMessage, Pushes, QueueChange, RequestId, Trace, TracesOf};
 use queen_cycle::{Command, PreparedTransaction, TransactionOutcome};
 use queen_model::{Refusal, StoredOptions};
 use queen_planner::kv::{Expiry, KvAction, KvOp};
@@ -36,7 +36,7 @@ impl Broker {
         if bytes > max {
             return Err(Refusal::TooLarge { bytes, max }.into());
         }
-        let _room = self.admissions.take(bytes).await?;
+        let _room = self.admissions.take_for(tenant, bytes).await?;
         self.open_traces(tenant, deadline).await?;
         let keeper = keeper(tenant);
         let of_message = place(&TracesOf::Message(partition, transaction_id));
@@ -44,17 +44,19 @@ impl Broker {
         let message = Uuid(tx_hash(&of_message.1).0);
         let of_names = names.iter().map(|name| place(&TracesOf::Name(name.clone())));
         let places: Vec<(String, String)> = [of_message].into_iter().chain(of_names).collect();
-        let item = |(partition, id)| PushItem {
-            queue: QUEUE,
-            partition,
-            transaction_id: Some(id),
-            payload: &body,
-            producer_sub: None,
-            trace_id: Some(message),
+        let item = |(partition, id)| {
+            queen_api::build!(NewMessage {
+                queue: QUEUE,
+                partition,
+                transaction_id: Some(id),
+                payload: &body,
+                producer_sub: None,
+                trace_id: Some(message),
+            })
         };
-        let items: Vec<PushItem<'_>> =
+        let items: Vec<NewMessage<'_>> =
             places.iter().map(|(partition, id)| item((partition.as_str(), id.as_str()))).collect();
-        let Handed { parts, .. } = hand_over(self.prepare(keeper, PushBatch::Items(&items))?);
+        let Handed { parts, .. } = hand_over(self.prepare(keeper, Pushes::Items(&items))?);
         let kept_s = i64::from(self.options.traces_kept_s);
         let note = |name: String| KvOp {
             namespace: QUEUE.to_owned(),

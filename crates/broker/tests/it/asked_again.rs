@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{CallError, RequestId, TimerAction, TimerOp, TimerResult};
-use queen_broker::cycle::{Command, TimersCommand};
+use queen_broker::api::{CallError, RequestId, TimerAction, TimerChange, TimerOp, TimerResult};
+use queen_broker::cycle::{Command, TimerChanges};
 use queen_record::ids::Uuid;
 use tokio::sync::oneshot::{Receiver, channel};
 
@@ -12,10 +12,10 @@ use crate::support::{T, timer};
 
 type Answer = Receiver<Result<Vec<TimerResult>, CallError>>;
 
-fn call(id: u8, ops: Vec<TimerOp>, asked_before: Option<Duration>) -> (Command, Answer) {
+fn call(id: u8, ops: Vec<TimerChange>, asked_before: Option<Duration>) -> (Command, Answer) {
     let (reply, answer) = channel();
     let request = Some(RequestId { id: Uuid([id; 16]), asked_before });
-    (Command::Timers(TimersCommand { tenant: T, ops, request, reply }), answer)
+    (Command::Timers(TimerChanges::new(T, ops, request), reply), answer)
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn what_a_call_about_timers_came_to_outlives_the_leader_that_carried_it_out() {
     first.apply(&entry, true);
     next.apply(&entry, false);
 
-    let ops = || vec![set("new"), TimerOp { action: TimerAction::Cancel, ..set("old") }];
+    let ops = || vec![set("new"), TimerOp { action: TimerAction::Cancel, ..set("old").op }.into()];
     let (input, mut answer) = call(2, ops(), None);
     let entry = first.plan(6, input).0.unwrap();
     // Committed, and its leader is lost before anybody hears of it.

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use queen_broker::RetentionOptions;
 use queen_broker::api::{
-    AckStatus, Api, DeadLetterQuery, LAGGING_DEFAULT, Label, LetterRef, MessageQuery,
-    MessageStatus, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayRequest, ReplayTo,
-    Seek, SeekTo, Subscribe,
+    AckStatus, Api, Consumed, DeadLetterQuery, LAGGING_DEFAULT, Label, LetterRef, MessageQuery,
+    MessageStatus, PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayRequest, ReplayTo, Seek, SeekTo,
+    Subscribe,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::Micros;
@@ -49,7 +49,7 @@ struct Run {
     rig: Rig,
     random: StdRng,
     pushed: u32,
-    leases: Vec<(&'static str, PopAnswer)>,
+    leases: Vec<(&'static str, Consumed)>,
 }
 
 impl Run {
@@ -140,7 +140,7 @@ impl Run {
     async fn replay(&mut self) {
         let query = DeadLetterQuery { tenant: T, limit: 1, ..DeadLetterQuery::default() };
         let api = self.rig.api();
-        for letter in api.dead_letters(query).await.unwrap().rows {
+        for letter in api.list_dead_letters(query).await.unwrap().rows {
             let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());
             let mut request = ReplayRequest::new(T, id, to);
             request.is_group_only = letter.offset % 2 != 0;
@@ -343,7 +343,7 @@ async fn the_slowest_of_several_groups_without_a_cursor_counts() {
     assert_eq!(run.reported_for_queue().await, pending(1));
 
     let query = DeadLetterQuery { tenant: T, limit: 2, ..DeadLetterQuery::default() };
-    let letters = run.rig.api().dead_letters(query).await.unwrap().rows;
+    let letters = run.rig.api().list_dead_letters(query).await.unwrap().rows;
     assert_eq!(letters.len(), 2);
     for letter in letters {
         let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());

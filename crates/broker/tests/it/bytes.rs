@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use queen_broker::api::{PushBatch, PushItem};
+use queen_broker::api::{NewMessage, Pushes};
 use queen_broker::prepare::MintIds;
 use queen_io::ManualClock;
 use queen_record::ids::Uuid;
@@ -31,11 +31,11 @@ async fn a_node_with_its_clock_and_id_writes_the_published_record() {
         rig.configure(&format!("other-{n}"), queen_model::OptionChanges::default()).await;
     }
     rig.clock.set_us(CREATED_US);
-    let item = PushItem {
+    let item = queen_broker::api::build!(NewMessage {
         payload: br#"{"orderId":8891}"#,
         ..item("orders", "Default", Some("order-8891"))
-    };
-    rig.try_push(PushBatch::Items(&[item])).await.unwrap();
+    });
+    rig.try_push(Pushes::Items(&[item])).await.unwrap();
     let record = concat!(
         "6e000000da25b6dc1ed0878c0b000000000000000100000000000000000000000000000001000000",
         "75e7b953935e060000b97eb77dcc2db6dcbcff49435480b3c8",

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use queen_broker::api::{
-    AckStatus, Api, CallError, CommitRequest, CycleAnswer, DeadLetterQuery, FetchEntry,
-    FramedGroup, LetterRef, MessageDetail, MessageQuery, PartitionRef, PopAnswer, PopRequest,
-    PushBatch, PushItem, QUEUE_MODE, QueryCycle, Reads, Registered, Registration, ReplayEnd,
+    AckStatus, Api, CallError, CommitRequest, Consumed, CycleAnswer, DeadLetterQuery,
+    DescribedMessage, FetchEntry, FramedGroup, LetterRef, MessageQuery, NewMessage, PartitionRef,
+    PopRequest, Pushes, QUEUE_MODE, QueryCycle, Reads, Registered, Registration, ReplayEnd,
     ReplayRequest, ReplayTo, TransactionAnswer,
 };
 use queen_broker::cipher::EncryptionKey;
@@ -38,19 +38,19 @@ async fn rig() -> Rig {
 }
 
 /// The payloads of an answer.
-fn payloads(answer: &PopAnswer) -> Vec<String> {
+fn payloads(answer: &Consumed) -> Vec<String> {
     let messages = answer.claims.iter().flat_map(|claim| &claim.messages);
     messages.map(|message| text(&message.data)).collect()
 }
 
-async fn detail(rig: &Rig, id: &str) -> Result<MessageDetail, CallError> {
+async fn detail(rig: &Rig, id: &str) -> Result<DescribedMessage, CallError> {
     let partition = PartitionRef::Number(PartitionId(1));
     rig.api().message_report(T, partition, id.to_owned()).await.map(|found| found.unwrap().detail)
 }
 
 async fn dead_payloads(rig: &Rig) -> Result<Vec<String>, CallError> {
     let query = DeadLetterQuery { tenant: T, limit: 10, ..Default::default() };
-    let page = rig.api().dead_letters(query).await?;
+    let page = rig.api().list_dead_letters(query).await?;
     Ok(page.rows.iter().map(|letter| text(&letter.payload)).collect())
 }
 
@@ -229,7 +229,7 @@ async fn a_message_that_does_not_open_is_an_error_and_stays() {
 /// The payload at an offset of the first partition, and what the message list says of it.
 async fn by_offset(rig: &Rig, offset: u64) -> Result<(String, String, bool), CallError> {
     let request = fetch(vec![FetchEntry { bytes_max: 1, ..entry("q", "p", offset) }]);
-    let fetched = rig.api().fetch(request).await;
+    let fetched = rig.api().fetch_messages(request).await;
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
     let listed = rig.api().list_messages(query, None).await?.value.page;
     assert_eq!(fetched.is_err(), !listed.damaged.is_empty(), "{listed:?}");
@@ -322,16 +322,16 @@ async fn every_way_in_is_encrypted() {
     let text = format!("{{\"orders\":\"{}\"}}", MARKER.repeat(100));
     let api = rig.api();
     let groups = [two_framed(false, &text)];
-    api.push(T, PushBatch::Framed(&groups, None), REQUEST, DEADLINE).await.unwrap();
-    let item = PushItem {
+    api.produce(T, Pushes::Framed(&groups, None), REQUEST, DEADLINE).await.unwrap();
+    let item = queen_broker::api::build!(NewMessage {
         queue: "q",
         partition: "p",
         transaction_id: Some("bundled"),
         payload: text.as_bytes(),
         producer_sub: Some("somebody"),
         trace_id: Some(Uuid([1; 16])),
-    };
-    let pushes = PushBatch::Items(&[item]);
+    });
+    let pushes = Pushes::Items(&[item]);
     let transaction = CommitRequest::new(T, pushes, REQUEST);
     let done = api.commit(transaction, DEADLINE).await.unwrap();
     assert!(matches!(done, TransactionAnswer::Committed { .. }), "{done:?}");
@@ -350,9 +350,14 @@ async fn every_way_in_is_encrypted() {
         other => panic!("{other:?}"),
     };
     rig.configure("out", encrypted(true)).await;
-    let output = PushItem { queue: "out", transaction_id: Some("summed"), ..item };
+    let output = queen_broker::api::build!(NewMessage {
+        queue: "out",
+        transaction_id: Some("summed"),
+        ..item
+    });
     let cycle = QueryCycle { query, partition: source, settle: None, ops: Vec::new() };
-    let done = api.cycle(T, cycle, PushBatch::Items(&[output]), REQUEST, DEADLINE).await.unwrap();
+    let done =
+        api.commit_cycle(T, cycle, Pushes::Items(&[output]), REQUEST, DEADLINE).await.unwrap();
     assert!(matches!(done, CycleAnswer::Committed { .. }), "{done:?}");
     assert_eq!(payloads(&rig.pop("out", QUEUE_MODE, 10).await), [&*text]);
     let popped = rig.pop("q", QUEUE_MODE, 10).await;
@@ -413,7 +418,7 @@ async fn a_framed_pop_falls_back_to_json_only_for_encrypted_records() {
 async fn a_client_cannot_call_its_payload_encrypted() {
     for rig in [Rig::new(), Rig::with_key(key('a'))] {
         let groups = [two_framed(true, &"[\"anything\"]".repeat(100))];
-        let error = rig.try_push(PushBatch::Framed(&groups, None)).await.unwrap_err();
+        let error = rig.try_push(Pushes::Framed(&groups, None)).await.unwrap_err();
         assert!(matches!(error, CallError::Refused(_)), "{error}");
         assert!(rig.pop("q", QUEUE_MODE, 1).await.claims.is_empty());
     }

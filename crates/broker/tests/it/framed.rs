@@ -1,8 +1,8 @@
 //! Messages that the caller framed, and pops that hand stored records on.
 
 use bytes::Bytes;
-use queen_broker::api::{FramedGroup, PopRequest, PushAnswer, PushBatch, PushStatus};
-use queen_record::frame::Frames;
+use queen_broker::api::{FramedGroup, PopRequest, PushAnswer, PushStatus, Pushes};
+use queen_record::frame::FrameReader;
 use queen_record::ids::{Offset, Uuid};
 
 use crate::support::{Rig, framed, ids, pop};
@@ -18,7 +18,7 @@ fn group(partition: &str, messages: &[(u8, &str)]) -> FramedGroup {
 }
 
 async fn push(rig: &Rig, groups: &[FramedGroup], sub: Option<&str>) -> Vec<PushAnswer> {
-    rig.try_push(PushBatch::Framed(groups, sub)).await.unwrap()
+    rig.try_push(Pushes::Framed(groups, sub)).await.unwrap()
 }
 
 /// The records of one partition, as a framed pop gives them.
@@ -96,7 +96,7 @@ async fn a_framed_pop_leases_and_may_hold_more_than_was_taken() {
     let claim = &answer.records[0];
     assert_eq!((claim.first, claim.last, claim.attempt), (Offset(0), Offset(1), 1));
     let frames = zstd::bulk::decompress(&claim.records[0].payload, 4096).unwrap();
-    assert_eq!(Frames::new(&frames).count(), 3);
+    assert_eq!(FrameReader::new(&frames).count(), 3);
     // A group that only wants the newest message is answered with messages.
     let newest = PopRequest { frames: true, conflation: Some(true), ..pop("q", "n", 1) };
     let answer = rig.consume(newest).await;

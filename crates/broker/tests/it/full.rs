@@ -1,6 +1,6 @@
 //! A disk that fills: what would be pushed to it waits until there is room.
 
-use queen_broker::api::{AckStatus, Api, CallError, PushBatch, Reads};
+use queen_broker::api::{AckStatus, Api, CallError, Pushes, Reads};
 use queen_io::Space;
 
 use crate::support::{DEADLINE, REQUEST, Rig, T, ids, item, pop, timer};
@@ -8,7 +8,7 @@ use crate::support::{DEADLINE, REQUEST, Rig, T, ids, item, pop, timer};
 /// Pushes beside what the test looks at until the node knows how full its disk is.
 async fn looked(rig: &Rig, is_full: bool) {
     loop {
-        match rig.try_push(PushBatch::Items(&[item("beside", "p", None)])).await {
+        match rig.try_push(Pushes::Items(&[item("beside", "p", None)])).await {
             Err(CallError::StorageFull) if is_full => return,
             Ok(_) if !is_full => return,
             Ok(_) | Err(CallError::StorageFull) => tokio::task::yield_now().await,
@@ -80,7 +80,10 @@ async fn timers_wait_while_the_disk_is_full() {
     fill(&rig.disk, 50);
     // Whether its volume has an end, a node asks once.
     rig.restart();
-    rig.api().timers(T, vec![timer("timed", 3_600_000_000, "1")], REQUEST, DEADLINE).await.unwrap();
+    rig.api()
+        .change_timers(T, vec![timer("timed", 3_600_000_000, "1")], REQUEST, DEADLINE)
+        .await
+        .unwrap();
 
     fill(&rig.disk, 90);
     looked(&rig, true).await;
@@ -89,7 +92,7 @@ async fn timers_wait_while_the_disk_is_full() {
         // Each call is a plan, which would push what is due.
         assert!(ids(&rig.pop("q", "g", 1).await).is_empty());
     }
-    let timer = rig.api().timer(T, "q".to_owned(), "timed".to_owned()).await.unwrap();
+    let timer = rig.api().describe_timer(T, "q".to_owned(), "timed".to_owned()).await.unwrap();
     assert!(timer.is_some(), "it went without a message");
 
     fill(&rig.disk, 50);

@@ -2,8 +2,8 @@
 
 use queen_broker::api::{
     Ack, AckStatus, Api, CommitRequest, DeadLetterQuery, GroupAck, LetterRef, LetterSelect,
-    PartitionRef, PopRequest, PushBatch, Reads, ReplayEnd, ReplayRequest, ReplayTo, SeekTo,
-    Subscribe, TransactionAnswer,
+    PartitionRef, PopRequest, Pushes, Reads, ReplayEnd, ReplayRequest, ReplayTo, SeekTo, Subscribe,
+    TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId, Uuid};
@@ -21,7 +21,7 @@ async fn bury(rig: &Rig, queue: &str, id: &str) -> PartitionId {
 
 async fn letters(rig: &Rig) -> Vec<(Uuid, String)> {
     let query = DeadLetterQuery { tenant: T, limit: 100, ..DeadLetterQuery::default() };
-    let page = rig.api().dead_letters(query).await.unwrap();
+    let page = rig.api().list_dead_letters(query).await.unwrap();
     page.rows.into_iter().map(|row| (row.id, row.transaction_id)).collect()
 }
 
@@ -70,7 +70,7 @@ async fn pages_of_many_letters_follow_each_other() {
     }
     let api = rig.api();
     let page = async |query: DeadLetterQuery| {
-        let page = api.dead_letters(query).await.unwrap();
+        let page = api.list_dead_letters(query).await.unwrap();
         let rows = page.rows.into_iter().map(|row| (row.failed, row.id, row.queue));
         (rows.collect::<Vec<_>>(), page.total)
     };
@@ -135,7 +135,7 @@ async fn more_than_an_entry_holds_is_not_filed_at_once() {
     }
     assert!(letters(&rig).await.is_empty());
     let transaction = |lease: Option<Uuid>, from, to| {
-        let mut transaction = CommitRequest::new(T, PushBatch::Items(&[]), REQUEST);
+        let mut transaction = CommitRequest::new(T, Pushes::Items(&[]), REQUEST);
         for (name, status) in dead(from, to) {
             let lease = lease.map(|lease| lease.to_string());
             let ack = Ack::new(name.to_owned(), Some(partition), lease, status);

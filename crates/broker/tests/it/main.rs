@@ -22,6 +22,7 @@ mod pipeline;
 mod read_limits;
 mod read_waits;
 mod reads;
+mod recurring;
 mod refuse;
 mod released;
 mod remembered;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use queen_broker::LeaderClock;
-use queen_broker::api::{CallError, PushBatch, PushItem};
+use queen_broker::api::{CallError, NewMessage, Pushes};
 use queen_broker::cipher::{Sealing, Vault};
 use queen_broker::cycle::{Command, Cycle, CycleLimits, PartAnswer, PushCommand};
 use queen_broker::lookup::{Lookup, Reader};
-use queen_broker::prepare::{ClockIds, prepare};
+use queen_broker::prepare::{ClockIds, prepare_pushes};
 use queen_broker::recover::{self, Kind};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::Entry;
@@ -31,11 +31,11 @@ pub(crate) fn open_empty(qlog: &queen_qlog::Options) -> recover::Opened {
 }
 
 pub(crate) fn push_command(
-    items: &[PushItem<'_>],
+    items: &[NewMessage<'_>],
 ) -> (Command, Receiver<Result<Vec<PartAnswer>, CallError>>) {
     let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5 * SECOND))));
     let ids = ClockIds::new(clock, Micros(0));
-    let parts = prepare(T, PushBatch::Items(items), &ids, 0, Sealing::PLAIN).unwrap().parts;
+    let parts = prepare_pushes(T, Pushes::Items(items), &ids, 0, Sealing::PLAIN).unwrap().parts;
     let (reply, answer) = channel();
     (Command::Push(PushCommand { parts, reply }), answer)
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 use queen_broker::LeaderClock;
 use queen_broker::api::{
-    Ack, AckStatus, Acks, CallError, PopRequest, PositionSet, PushBatch, QueueChange,
+    Ack, AckStatus, Acks, CallError, PopRequest, PositionSet, Pushes, QueueChange,
 };
 use queen_broker::cipher::{Sealing, Vault};
 use queen_broker::cycle::{
@@ -16,7 +16,7 @@ use queen_broker::cycle::{
 };
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
-use queen_broker::prepare::{ClockIds, prepare};
+use queen_broker::prepare::{ClockIds, prepare_pushes};
 use queen_io::ManualClock;
 use queen_model::OptionChanges;
 use queen_planner::consume::Place;
@@ -135,7 +135,7 @@ impl Leader {
     fn push(&mut self, partition: &str, id: &str) {
         let items = [item("q", partition, Some(id))];
         let parts =
-            prepare(T, PushBatch::Items(&items), &self.ids, 0, Sealing::PLAIN).unwrap().parts;
+            prepare_pushes(T, Pushes::Items(&items), &self.ids, 0, Sealing::PLAIN).unwrap().parts;
         self.send(|reply| Command::Push(PushCommand { parts, reply }));
     }
 

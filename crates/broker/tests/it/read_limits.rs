@@ -2,7 +2,7 @@
 
 use queen_broker::api::{
     AckStatus, Api, CallError, ChangedQuery, FetchEntry, FetchError, Label, MESSAGES_DEPTH_MAX,
-    MessageQuery, PopRequest, PushBatch, PushItem, Reads,
+    MessageQuery, NewMessage, PopRequest, Pushes, Reads,
 };
 use queen_model::Refusal;
 use std::time::Duration;
@@ -25,12 +25,12 @@ async fn one_answer_holds_so_many_bytes_and_the_rest_is_asked_for_again() {
     push_large(&rig, 40).await;
     let entries: Vec<FetchEntry> =
         (0..40).map(|n| entry("large", &format!("p{n:02}"), 0)).collect();
-    let fetched = rig.api().fetch(fetch(entries.clone())).await.unwrap();
+    let fetched = rig.api().fetch_messages(fetch(entries.clone())).await.unwrap();
     let got = fetched.iter().take_while(|entry| entry.messages.len() == 1).count();
     assert_eq!(got, 32, "until 32 MiB are passed");
     assert!(fetched[got..].iter().all(|entry| entry.messages.is_empty()));
     assert!(fetched.iter().all(|entry| entry.bounds.high_watermark == 1 && entry.error.is_none()));
-    let fetched = rig.api().fetch(fetch(entries[got..].to_vec())).await.unwrap();
+    let fetched = rig.api().fetch_messages(fetch(entries[got..].to_vec())).await.unwrap();
     assert!(fetched.iter().all(|entry| entry.messages.len() == 1));
 
     let query = |offset| MessageQuery { tenant: T, limit: 40, offset, ..MessageQuery::default() };
@@ -50,14 +50,17 @@ async fn one_entry_holds_so_many_messages() {
     let items: Vec<(String, String)> =
         (0..10_050).map(|n| (format!("t{n}"), n.to_string())).collect();
     rig.push_payloads("q", "p", &items).await;
-    let fetched =
-        rig.api().fetch(fetch(vec![entry("q", "p", 0), entry("q", "p", 0)])).await.unwrap();
+    let fetched = rig
+        .api()
+        .fetch_messages(fetch(vec![entry("q", "p", 0), entry("q", "p", 0)]))
+        .await
+        .unwrap();
     for entry in &fetched {
         assert_eq!(entry.messages.len(), 10_000);
         assert_eq!(entry.messages.last().unwrap().offset.0, 9999);
     }
     // They are so small that their number counts: many entries do not multiply it.
-    let many = rig.api().fetch(fetch(vec![entry("q", "p", 0); 1024])).await.unwrap();
+    let many = rig.api().fetch_messages(fetch(vec![entry("q", "p", 0); 1024])).await.unwrap();
     let count: usize = many.iter().map(|entry| entry.messages.len()).sum();
     assert!((100_000..300_000).contains(&count), "{count}");
     let query =
@@ -76,12 +79,12 @@ async fn a_queue_with_many_partitions() {
     const PARTITIONS: usize = 21_000;
     let rig = Rig::new();
     let names: Vec<String> = (0..PARTITIONS).map(|n| format!("p{n}")).collect();
-    let mut items: Vec<PushItem<'_>> =
+    let mut items: Vec<NewMessage<'_>> =
         names.iter().map(|partition| item("many.small", partition, None)).collect();
     // The one that an estimate would not meet.
     let most = items[PARTITIONS / 2 + 7];
     items.extend(std::iter::repeat_n(most, 500));
-    rig.api().push(T, PushBatch::Items(&items), REQUEST, Duration::from_mins(1)).await.unwrap();
+    rig.api().produce(T, Pushes::Items(&items), REQUEST, Duration::from_mins(1)).await.unwrap();
     let total = (PARTITIONS + 500) as u64;
 
     let api = rig.api();
@@ -181,10 +184,11 @@ async fn damage_is_an_error_and_a_flag_and_never_an_empty_answer() {
     assert!(rig.api().health().serving);
     damage(&rig, &data);
     let api = rig.api();
-    let sound = api.fetch(fetch(vec![entry("q", "sound", 0)])).await.unwrap();
+    let sound = api.fetch_messages(fetch(vec![entry("q", "sound", 0)])).await.unwrap();
     assert_eq!(sound[0].messages.len(), 1);
     assert!(api.health().serving);
-    let fetched = api.fetch(fetch(vec![entry("q", "sound", 0), entry("q", "p", 0)])).await.unwrap();
+    let fetched =
+        api.fetch_messages(fetch(vec![entry("q", "sound", 0), entry("q", "p", 0)])).await.unwrap();
     assert_eq!((fetched[0].messages.len(), fetched[0].error), (1, None));
     assert_eq!((fetched[1].messages.len(), fetched[1].error), (0, Some(FetchError::Damaged)));
     let health = api.health();

@@ -160,7 +160,7 @@ async fn check_fetch_of_all(rig: &Rig, model: &Model) -> Vec<Part> {
         for row in detail.partitions {
             let pushed = &model.pushed[&(queue, row.name.clone())];
             let request = fetch(vec![entry(queue_name, &row.name, 0)]);
-            let fetched = rig.api().fetch(request).await.unwrap().pop().unwrap();
+            let fetched = rig.api().fetch_messages(request).await.unwrap().pop().unwrap();
             assert_eq!(fetched.bounds.high_watermark, pushed.len() as u64);
             let mut messages = Vec::new();
             for ((offset, message), (id, data)) in fetched.messages.iter().enumerate().zip(pushed) {
@@ -224,7 +224,7 @@ async fn check_fetch(rig: &Rig, parts: &[Part], dice: &mut Roll) {
         .collect();
     let bytes_max = dice.maybe(|dice| dice.below(4000) as u64 + 1).unwrap_or(u64::MAX);
     let request = FetchRequest { bytes_max, ..fetch(entries.clone()) };
-    let fetched = rig.api().fetch(request).await.unwrap();
+    let fetched = rig.api().fetch_messages(request).await.unwrap();
     assert_eq!(fetched.len(), entries.len());
     let mut call_left = bytes_max;
     for (entry, found) in entries.iter().zip(fetched) {

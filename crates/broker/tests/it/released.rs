@@ -18,7 +18,7 @@ use crate::support::{DEADLINE, REQUEST, Rig, T, ids, pop};
 
 fn item(popped: &PopAnswer, status: AckStatus) -> AckItem {
     AckItem {
-        transaction_id: ids(popped).remove(0),
+        transaction_id: ids(&popped.clone().into()).remove(0),
         partition_id: Some(popped.claims[0].partition_id),
         lease: popped.lease.map(|lease| lease.to_string()),
         status,
@@ -56,7 +56,7 @@ async fn the_methods_of_the_first_release_work() {
     assert_eq!(letter.error, "boom");
     let replayed = api.replay(T, LetterRef::Id(letter.id), ReplayTo::default(), DEADLINE).await;
     let popped = api.pop(pop("q", "g", 1)).await.unwrap();
-    assert_eq!(ids(&popped), [replayed.unwrap().unwrap().copy_id]);
+    assert_eq!(ids(&popped.clone().into()), [replayed.unwrap().unwrap().copy_id]);
     let done = api.transaction(transaction(item(&popped, AckStatus::Completed)), DEADLINE).await;
     assert!(matches!(done, Ok(TransactionAnswer::Committed { .. })), "{done:?}");
 
@@ -80,10 +80,13 @@ async fn delays_and_retry_options_of_the_second_release_take_effect() {
 
     let delays = vec![Some(3_600_000)];
     rig.push("q", "a", &["1"]).await;
-    let acks = (vec![item(&rig.pop("q", "g", 1).await, AckStatus::Retry)], delays.clone());
+    let acks = (
+        vec![item(&PopAnswer::from(rig.pop("q", "g", 1).await), AckStatus::Retry)],
+        delays.clone(),
+    );
     api.ack_with_delays(T, "g".into(), acks, DEADLINE).await.unwrap()[0].result.clone().unwrap();
     rig.push("q", "b", &["2"]).await;
-    let retried = transaction(item(&rig.pop("q", "g", 1).await, AckStatus::Retry));
+    let retried = transaction(item(&PopAnswer::from(rig.pop("q", "g", 1).await), AckStatus::Retry));
     let done = api.transaction_with_delays(retried, delays, DEADLINE).await;
     assert!(matches!(done, Ok(TransactionAnswer::Committed { .. })), "{done:?}");
     assert_eq!(ids(&rig.pop("q", "g", 1).await), [""; 0], "both partitions wait");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use queen_broker::api::{
-    AckAnswer, AckStatus, Api, FetchError, Fetched, PopRequest, QUEUE_MODE, Reads, SeekTo,
+    AckAnswer, AckStatus, Api, FetchError, FetchedMessages, PopRequest, QUEUE_MODE, Reads, SeekTo,
 };
 use queen_broker::cycle::CycleLimits;
 use queen_model::OptionChanges;
@@ -29,8 +29,8 @@ fn window(seconds: i32) -> OptionChanges {
     OptionChanges::default().dedup_window_seconds(seconds)
 }
 
-async fn read(rig: &Rig, queue: &str, offset: u64) -> Fetched {
-    rig.api().fetch(fetch(vec![entry(queue, "p", offset)])).await.unwrap().remove(0)
+async fn read(rig: &Rig, queue: &str, offset: u64) -> FetchedMessages {
+    rig.api().fetch_messages(fetch(vec![entry(queue, "p", offset)])).await.unwrap().remove(0)
 }
 
 async fn start(rig: &Rig, queue: &str) -> u64 {

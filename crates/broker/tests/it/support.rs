@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use metrics::NoopRecorder;
 use queen_broker::api::{
-    Ack, AckAnswer, AckStatus, Acks, Api, CallError, FetchEntry, FetchRequest, FramedGroup,
-    PopAnswer, PopRequest, PopTarget, PushAnswer, PushBatch, PushItem, PushStatus, QueueChange,
-    QueueDetail, Reads, RequestId, Seek, SeekTo, Subscribe, TimerAction, TimerOp,
+    Ack, AckAnswer, AckStatus, Acks, Api, CallError, Consumed, FetchEntry, FetchRequest,
+    FramedGroup, NewMessage, PopRequest, PopTarget, PushAnswer, PushStatus, Pushes, QueueChange,
+    QueueDetail, Reads, RequestId, Seek, SeekTo, Subscribe, TimerAction, TimerChange, TimerOp,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_broker::cycle::CycleLimits;
@@ -20,7 +20,7 @@ use queen_broker::{
 };
 use queen_io::{Clock, Disk, ManualClock, SimDisk};
 use queen_model::OptionChanges;
-use queen_record::frame::FrameRef;
+use queen_record::frame::Frame;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_record::layout::Shards;
 use queen_store::DiskStore;
@@ -168,33 +168,32 @@ impl Rig {
         partition: &str,
         items: &[(impl AsRef<str>, impl AsRef<str>)],
     ) -> Vec<PushAnswer> {
-        let items: Vec<PushItem<'_>> = items
+        let items: Vec<NewMessage<'_>> = items
             .iter()
-            .map(|(id, payload)| PushItem {
-                payload: payload.as_ref().as_bytes(),
-                ..item(queue, partition, Some(id.as_ref()))
+            .map(|(id, payload)| {
+                queen_broker::api::build!(NewMessage {
+                    payload: payload.as_ref().as_bytes(),
+                    ..item(queue, partition, Some(id.as_ref()))
+                })
             })
             .collect();
-        self.try_push(PushBatch::Items(&items)).await.unwrap()
+        self.try_push(Pushes::Items(&items)).await.unwrap()
     }
 
-    pub(crate) async fn try_push(
-        &self,
-        batch: PushBatch<'_>,
-    ) -> Result<Vec<PushAnswer>, CallError> {
-        self.api().push(T, batch, REQUEST, DEADLINE).await
+    pub(crate) async fn try_push(&self, batch: Pushes<'_>) -> Result<Vec<PushAnswer>, CallError> {
+        self.api().produce(T, batch, REQUEST, DEADLINE).await
     }
 
-    pub(crate) async fn pop(&self, queue: &str, group: &str, batch: u32) -> PopAnswer {
+    pub(crate) async fn pop(&self, queue: &str, group: &str, batch: u32) -> Consumed {
         self.consume(pop(queue, group, batch)).await
     }
 
-    pub(crate) async fn consume(&self, request: PopRequest) -> PopAnswer {
+    pub(crate) async fn consume(&self, request: PopRequest) -> Consumed {
         self.api().consume(request.into()).await.unwrap()
     }
 
     /// Starts a pop that waits for a message.
-    pub(crate) fn waiting(&self, request: PopRequest) -> JoinHandle<PopAnswer> {
+    pub(crate) fn waiting(&self, request: PopRequest) -> JoinHandle<Consumed> {
         let (api, request) = (self.api(), PopRequest { wait: true, ..request });
         tokio::spawn(async move { api.consume(request.into()).await.unwrap() })
     }
@@ -211,7 +210,7 @@ impl Rig {
     pub(crate) async fn ack(
         &self,
         group: &str,
-        popped: &PopAnswer,
+        popped: &Consumed,
         items: &[(&str, AckStatus)],
     ) -> Vec<AckAnswer> {
         self.ack_in(group, popped.lease, popped.claims[0].partition_id, items).await
@@ -317,9 +316,16 @@ pub(crate) fn pinned(queue: &str, partition: &str, group: &str, batch: u32) -> P
 }
 
 /// A message with the payload `1`.
-pub(crate) fn item<'a>(queue: &'a str, partition: &'a str, id: Option<&'a str>) -> PushItem<'a> {
+pub(crate) fn item<'a>(queue: &'a str, partition: &'a str, id: Option<&'a str>) -> NewMessage<'a> {
     let (producer_sub, trace_id) = (None, None);
-    PushItem { queue, partition, transaction_id: id, payload: b"1", producer_sub, trace_id }
+    queen_broker::api::build!(NewMessage {
+        queue,
+        partition,
+        transaction_id: id,
+        payload: b"1",
+        producer_sub,
+        trace_id
+    })
 }
 
 /// Messages for the queue `q`, framed and compressed as a client does it.
@@ -331,8 +337,8 @@ pub(crate) fn framed(
 ) -> FramedGroup {
     let mut frames = Vec::new();
     for &(id, transaction_id) in messages {
-        let (data, trace, producer_sub) = (data.as_bytes(), None, None);
-        let frame = FrameRef { flags: 0, id, trace, transaction_id, producer_sub, data, encrypted };
+        let mut frame = Frame::new(id, transaction_id, data.as_bytes());
+        frame.encrypted = encrypted;
         frame.encode(&mut frames).unwrap();
     }
     let packed = zstd::bulk::compress(&frames, 1).unwrap().into();
@@ -340,7 +346,7 @@ pub(crate) fn framed(
 }
 
 /// Sets a timer of the queue `q`. Its key is also its transactionId.
-pub(crate) fn timer(key: &str, delay_us: i64, payload: &str) -> TimerOp {
+pub(crate) fn timer(key: &str, delay_us: i64, payload: &str) -> TimerChange {
     let action = TimerAction::Set {
         delay_us,
         partition: "p".to_owned(),
@@ -350,7 +356,7 @@ pub(crate) fn timer(key: &str, delay_us: i64, payload: &str) -> TimerOp {
         transaction_id: key.to_owned(),
         producer_sub: None,
     };
-    TimerOp { queue: "q".to_owned(), key: key.to_owned(), action }
+    TimerOp { queue: "q".to_owned(), key: key.to_owned(), action }.into()
 }
 
 /// Moves the group `g` of the queue `q`.
@@ -373,7 +379,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 }
 
 /// The transactionIds of an answer.
-pub(crate) fn ids(answer: &PopAnswer) -> Vec<String> {
+pub(crate) fn ids(answer: &Consumed) -> Vec<String> {
     let messages = answer.claims.iter().flat_map(|claim| &claim.messages);
     messages.map(|message| text(&message.transaction_id)).collect()
 }

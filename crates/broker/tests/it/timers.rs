@@ -32,7 +32,7 @@ async fn who_sorts_by_millisecond_and_id_has_the_order_of_the_partition() {
     for (name, count) in [("some", 40), ("many", 400)] {
         let timers =
             (0..count).map(|n| timer(&format!("{name}{n}"), (count - n) * 10 + 500_000, "1"));
-        rig.api().timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
+        rig.api().change_timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
         rig.push("q", "p", &[&format!("{name} before")]).await;
         rig.advance_seconds(1);
         while rig.api().timer_count(T, "q".into(), name.into()).await.unwrap() > 0 {
@@ -54,7 +54,7 @@ async fn timers_of_one_partition_do_not_fall_behind_whatever_their_order() {
     let count = 2000;
     // Scattered: hardly three in a row are due in the order in which they were set.
     let timers = (0..count).map(|n| timer(&format!("t{n}"), n * 7919 % 1000 * 100, "1"));
-    rig.api().timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
+    rig.api().change_timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
     rig.advance_seconds(1);
     while rig.api().timer_count(T, "q".into(), "t".into()).await.unwrap() > 0 {
         rig.clock.advance_us(1000);
@@ -69,7 +69,7 @@ async fn timers_of_one_partition_do_not_fall_behind_whatever_their_order() {
 async fn timers_set_for_one_instant_come_as_they_were_set() {
     let rig = Rig::new();
     let timers = (0..30).map(|n| timer(&format!("t{n}"), 500_000, "1"));
-    rig.api().timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
+    rig.api().change_timers(T, timers.collect(), REQUEST, DEADLINE).await.unwrap();
     rig.advance_seconds(1);
     let found = all(&rig, 30).await;
     assert!(found.iter().map(|(id, ..)| &**id).eq((0..30).map(|n| format!("t{n}"))), "{found:?}");
@@ -84,7 +84,7 @@ async fn timers_that_are_sealed_when_they_are_due_still_fit() {
     let payload = format!("\"{}\"", "x".repeat(16 << 10));
     for n in 0..60 {
         let timers = vec![timer(&format!("t{n}"), 1_000_000, &payload)];
-        rig.api().timers(T, timers, REQUEST, DEADLINE).await.unwrap();
+        rig.api().change_timers(T, timers, REQUEST, DEADLINE).await.unwrap();
     }
     rig.configure("q", OptionChanges::default().encryption_enabled(true)).await;
     rig.advance_seconds(2);

@@ -1,8 +1,8 @@
 //! Calls that meet in one round, and callers that wait while the world changes.
 
 use queen_broker::api::{
-    Ack, AckStatus, Acks, Api, CallError, DeadLetterQuery, PopRequest, PushBatch, QUEUE_MODE,
-    Reads, Subscribe,
+    Ack, AckStatus, Acks, Api, CallError, DeadLetterQuery, PopRequest, Pushes, QUEUE_MODE, Reads,
+    Subscribe,
 };
 use queen_model::OptionChanges;
 
@@ -162,7 +162,7 @@ async fn dead_letters_outlive_their_group_and_are_filed_on_demand() {
     rig.api().delete_group(T, "g".into(), None, true, DEADLINE).await.unwrap();
     rig.restart();
     let query = DeadLetterQuery { tenant: T, limit: 10, ..Default::default() };
-    let page = rig.api().dead_letters(query).await.unwrap();
+    let page = rig.api().list_dead_letters(query).await.unwrap();
     assert_eq!(page.rows.iter().map(|row| &*row.transaction_id).collect::<Vec<_>>(), ["filed"]);
 }
 
@@ -219,7 +219,7 @@ async fn trap_t8_the_longest_names_reach_the_checkpoint_and_longer_ones_reach_no
     assert_eq!(statuses(&rig.push(&queue, &partition, &["a", "c"]).await), [(false, 0), (true, 2)]);
     assert_eq!(ids(&rig.pop(&queue, &group, 9).await), ["c"]);
     let longer = partition + "x";
-    let pushed = rig.try_push(PushBatch::Items(&[item(&queue, &longer, Some("a"))])).await;
+    let pushed = rig.try_push(Pushes::Items(&[item(&queue, &longer, Some("a"))])).await;
     assert!(matches!(pushed, Err(CallError::Refused(_))), "{pushed:?}");
     let popped = rig.api().consume(pop(&queue, &(group + "x"), 1).into()).await;
     assert!(matches!(popped, Err(CallError::Refused(_))), "{popped:?}");

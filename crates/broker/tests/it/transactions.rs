@@ -1,8 +1,8 @@
 //! Transactions: all of it or nothing, whatever guard fails.
 
 use queen_broker::api::{
-    Ack, AckStatus, Api, CommitRequest, Expiry, GroupAck, KvAction, KvLost, KvOp, KvOutcome,
-    KvResult, Number, PopAnswer, PositionSet, PushBatch, PushItem, PushStatus, QUEUE_MODE, Reads,
+    Ack, AckStatus, Api, CommitRequest, Consumed, Expiry, GroupAck, KvAction, KvLost, KvOp,
+    KvOutcome, KvResult, NewMessage, Number, PositionSet, PushStatus, Pushes, QUEUE_MODE, Reads,
     RollbackReason, TransactionAnswer,
 };
 use queen_model::OptionChanges;
@@ -21,7 +21,7 @@ struct Parts {
 
 impl Parts {
     /// Acknowledges the first `count` messages of the answer's first claim.
-    fn ack(mut self, group: &str, answer: &PopAnswer, count: usize, status: AckStatus) -> Self {
+    fn ack(mut self, group: &str, answer: &Consumed, count: usize, status: AckStatus) -> Self {
         let claim = &answer.claims[0];
         for message in &claim.messages[..count] {
             let item = Ack::new(
@@ -58,12 +58,12 @@ impl Parts {
     }
 
     async fn run(self, rig: &Rig) -> TransactionAnswer {
-        let items: Vec<PushItem<'_>> = self
+        let items: Vec<NewMessage<'_>> = self
             .pushes
             .iter()
             .map(|(queue, partition, id)| item(queue, partition, Some(id)))
             .collect();
-        let mut transaction = CommitRequest::new(T, PushBatch::Items(&items), REQUEST);
+        let mut transaction = CommitRequest::new(T, Pushes::Items(&items), REQUEST);
         transaction.acks = self.acks;
         transaction.positions = self.positions;
         transaction.kv = self.keys;

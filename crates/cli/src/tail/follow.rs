@@ -57,6 +57,7 @@ pub(super) struct Follow<'a> {
     pinned: Option<&'a str>,
     from: &'a From,
     format: Format,
+    shows_headers: bool,
     places: BTreeMap<String, Place>,
     /// Partitions with messages behind their places.
     behind: BTreeSet<String>,
@@ -74,6 +75,7 @@ impl<'a> Follow<'a> {
             reader: Reader { node, queue: &args.queue },
             pinned: args.partition.as_deref(),
             from: &args.from,
+            shows_headers: args.headers,
             format: match (args.json, io::stdout().is_terminal()) {
                 (true, _) => Format::Json,
                 (false, true) => Format::Terminal,
@@ -235,7 +237,7 @@ impl<'a> Follow<'a> {
             }
             // F1.
             if record.offset >= place.next {
-                show(&mut self.output, self.format, name, record)?;
+                show(&mut self.output, (self.format, self.shows_headers), name, record)?;
                 place.next = record.offset + 1;
                 self.left = self.left.map(|left| left - 1);
             }
@@ -249,7 +251,7 @@ impl<'a> Follow<'a> {
 
 fn show(
     output: &mut Output,
-    format: Format,
+    (format, shows_headers): (Format, bool),
     partition: &str,
     record: &Record<'_>,
 ) -> Result<(), Failure> {
@@ -266,6 +268,8 @@ fn show(
         partition,
         offset: record.offset,
         transaction_id: &record.transaction_id,
+        headers: shows_headers
+            .then(|| record.headers.map_or("{}", serde_json::value::RawValue::get)),
         payload: record.payload,
     };
     match (format, envelope.as_ref().map(Decoded::new)) {

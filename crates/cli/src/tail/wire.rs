@@ -140,6 +140,8 @@ pub(super) struct Record<'a> {
     pub(super) transaction_id: Cow<'a, str>,
     #[serde(borrow)]
     pub(super) payload: &'a RawValue,
+    #[serde(borrow, skip_serializing_if = "Option::is_none")]
+    pub(super) headers: Option<&'a RawValue>,
     #[serde(borrow)]
     pub(super) ts: Cow<'a, str>,
 }

@@ -105,6 +105,7 @@ impl Program<'_> {
             ("TRANSACTION_ID", message.transaction_id.clone()),
             ("ATTEMPT", message.delivery_attempt.to_string()),
             ("CREATED_AT", message.created_at.clone()),
+            ("HEADERS", serde_json::json!(message.headers).to_string()),
         ];
         let variables = variables.map(|(name, value)| (format!("QUEEN_MESSAGE_{name}"), value));
         let json = message.data.get();

@@ -1,5 +1,6 @@
 //! What a handler receives and returns.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Deserialize;
@@ -26,6 +27,9 @@ pub struct Message {
     pub created_at: String,
     /// The payload, as the producer wrote it.
     pub data: Box<RawValue>,
+    /// The headers by name.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
     pub(super) partition_id: String,
     pub(super) lease_id: String,
 }

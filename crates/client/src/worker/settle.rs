@@ -93,7 +93,7 @@ fn is_release_unsupported(error: &RequestError) -> bool {
 /// is stopping. Returns `None` if it gave up and the worker can continue.
 fn repeat<T>(
     worker: &Worker<'_>,
-    Delivery { message, lease }: &Delivery,
+    Delivery { message, lease, .. }: &Delivery,
     patience: Duration,
     mut attempt: impl FnMut() -> Result<T, RequestError>,
 ) -> Result<Option<T>, WorkerError> {

@@ -23,21 +23,29 @@ const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(90);
 
 /// The response to a pop of one message.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 pub(super) struct Popped {
     messages: Vec<Message>,
+    #[serde(default)]
+    filtered: bool,
+    /// The group's filter has not seen every message, so its lag may be incomplete.
+    #[serde(default)]
+    scanning: bool,
 }
 
 pub(super) struct Delivery {
     pub(super) message: Message,
     pub(super) lease: Arc<Lease>,
+    /// The group should have a filter, but the broker has applied none.
+    lacks_filter: bool,
 }
 
 impl Popped {
     pub(super) fn into_delivery(self, worker: &Worker<'_>, requested: Moment) -> Option<Delivery> {
+        let lacks_filter = worker.expects_filter.fetch_or(self.filtered, SeqCst) && !self.filtered;
         let message = self.messages.into_iter().next()?;
         let lease = Arc::new(Lease::new(&message.lease_id, worker.options.lease(), requested));
-        Some(Delivery { message, lease })
+        Some(Delivery { message, lease, lacks_filter })
     }
 }
 
@@ -46,19 +54,19 @@ pub(super) fn run(worker: &Worker<'_>, handler: &mut impl Handler) -> Result<(),
         handler.check().map_err(WorkerError::Fault)?;
         let next_poll = Moment::now().plus(POLL_MIN);
         let pause = match pop(worker) {
-            Ok(Some(delivery)) => {
+            Ok(Poll::Delivered(delivery)) => {
                 worker.busy.fetch_add(1, SeqCst);
                 let result = work_through(worker, handler, delivery);
                 worker.busy.fetch_sub(1, SeqCst);
                 result?;
                 continue;
             }
-            Ok(None) if worker.options.drain => match drain::check(worker) {
+            Ok(Poll::Empty) if worker.options.drain => match drain::check(worker) {
                 Ok(drain::Backlog::Empty) => break,
                 Ok(drain::Backlog::CheckAgainAfter(pause)) => Ok(pause),
                 Err(error) => Err(error),
             },
-            Ok(None) => Ok(Duration::ZERO),
+            Ok(Poll::Empty | Poll::Scanning) => Ok(Duration::ZERO),
             Err(error) => {
                 worker.note_failed_pop(&error);
                 Err(error)
@@ -74,7 +82,13 @@ pub(super) fn run(worker: &Worker<'_>, handler: &mut impl Handler) -> Result<(),
     Ok(())
 }
 
-fn pop(worker: &Worker<'_>) -> Result<Option<Delivery>, RequestError> {
+enum Poll {
+    Delivered(Delivery),
+    Empty,
+    Scanning,
+}
+
+fn pop(worker: &Worker<'_>) -> Result<Poll, RequestError> {
     let options = &worker.options;
     let mut path = vec!["pop", "queue", &options.queue];
     path.extend(options.partition.iter().flat_map(|name| ["partition", name.as_str()]));
@@ -84,9 +98,10 @@ fn pop(worker: &Worker<'_>) -> Result<Option<Delivery>, RequestError> {
     let request = request.with("wait", true).with("timeout", wait.as_millis());
     let requested = Moment::now();
     let body = worker.transport.send(&request)?;
-    let popped = (!body.is_empty()).then(|| transport::parse::<Popped>(&body)).transpose()?;
+    let popped = if body.is_empty() { Popped::default() } else { transport::parse(&body)? };
     worker.report_success();
-    Ok(popped.and_then(|popped| popped.into_delivery(worker, requested)))
+    let nothing = if popped.scanning { Poll::Scanning } else { Poll::Empty };
+    Ok(popped.into_delivery(worker, requested).map_or(nothing, Poll::Delivered))
 }
 
 /// Processes this message, and those that the acks return.
@@ -125,9 +140,14 @@ fn work_through(
 
 /// Runs the handler, while another thread renews the lease.
 fn process(worker: &Worker<'_>, handler: &mut impl Handler, delivery: &Delivery) -> Outcome {
-    let (Delivery { message, lease }, control) = (delivery, &worker.control);
+    let (Delivery { message, lease, lacks_filter }, control) = (delivery, &worker.control);
     if control.is_stopping() {
         return Outcome::Released;
+    }
+    if *lacks_filter {
+        let reason = "the group has no filter, because it was deleted or the broker is too old: \
+                      delete the group, and create it with its filter";
+        return Outcome::Fault(reason.to_owned());
     }
     if let Err(reason) = handler.check() {
         return Outcome::Fault(reason);

@@ -198,7 +198,7 @@ impl Cycle {
 }
 
 /// An append as the log will have it.
-fn record_of(append: &Append, index: EntryIndex) -> Option<StoredRecord> {
+pub(crate) fn record_of(append: &Append, index: EntryIndex) -> Option<StoredRecord> {
     let AppendPayload::Stored { bytes, compressed, .. } = &append.payload else { return None };
     let hashes: Vec<u8> = append.hashes.iter().flat_map(|hash| hash.0).collect();
     Some(StoredRecord {

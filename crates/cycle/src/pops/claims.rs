@@ -4,7 +4,9 @@ use queen_api::{
     BATCH_DEFAULT, CallError, Chosen, MESSAGE_JSON_MAX, PARTITIONS_DEFAULT, PopRequest, PopTarget,
     escaped_len,
 };
-use queen_lookup::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Lookup, Reader, Weight};
+use queen_lookup::{
+    ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, FilterRead, Lookup, Reader, Weight,
+};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::{
     Claim, ClaimFrom, ClaimRequest, Delivered, EngineGroup, LeaseTerms, Start, Taken,
@@ -92,6 +94,9 @@ impl Cycle {
         draft: &mut Draft<'_>,
         token: u64,
     ) -> Option<Attempt> {
+        if self.answer_if_outdated(state, token) {
+            return Some(Attempt::Taken);
+        }
         // Out of the table while it is worked on; nothing below looks for it there.
         let Some(mut pop) = self.pops.remove(&token) else { return Some(Attempt::Taken) };
         // A caller that has just left still claims. `grant` gives the claims back, which wakes the next waiter.
@@ -117,11 +122,18 @@ impl Cycle {
         let sealed: Vec<bool> = claims.iter().map(|(group, _)| is_sealed(group)).collect();
         // As `PopGranted::can_be_framed` will have it.
         let is_newest = |claim: &Claim| matches!(claim.from, ClaimFrom::Newest { .. });
-        let is_framed = takes_frames && !claims.iter().any(|(_, claim)| is_newest(claim));
+        // The records of a filtered group hold other messages too, so its matches are always copied out of them.
+        let is_filtered = state.has_filters()
+            && claims.iter().any(|(group, claim)| {
+                self.engine.claimed_offsets((claim.partition, *group)).is_some()
+            });
+        let is_framed =
+            takes_frames && !is_filtered && !claims.iter().any(|(_, claim)| is_newest(claim));
         let mut room = ClaimRoom::new(self.budgets.pop, claims.len());
         let mut held = Vec::with_capacity(claims.len());
         let mut later = Vec::new();
         for (at, ((group, claim), sealed)) in claims.into_iter().zip(sealed).enumerate() {
+            let sealed = sealed || is_filtered;
             let weight =
                 if is_framed { Weight::Stored } else { self.json_weight(state, group, &claim) };
             let now = if sealed { None } else { reader.try_claim(&claim, weight, &mut room) };
@@ -134,7 +146,12 @@ impl Cycle {
             held.push(PendingClaim { group, claim, sealed: sealed && !is_framed, read });
         }
         let complete = later.is_empty();
-        if !complete {
+        if is_filtered {
+            let offsets =
+                held.iter().map(|it| self.engine.claimed_offsets((it.claim.partition, it.group)));
+            let claims = later.into_iter().zip(offsets).collect();
+            self.filter_reads.push(FilterRead::Claims { pop: token, claims, room });
+        } else if !complete {
             self.lookups.push(Lookup::Claims { pop: token, claims: later, room });
         }
         if let Some(pop) = self.pops.get_mut(&token) {
@@ -173,7 +190,10 @@ impl Cycle {
             if now_left.messages == 0 || now_left.partitions == 0 {
                 break;
             }
-            let Some(queue) = self.view_of(state, group) else { continue };
+            let (tenant, name, _) = self.engine.names(group);
+            let view = self.overlay.queue(state, tenant, &name).filter(|view| !view.in_flight);
+            let is_changing = self.overlay.is_filter_changing((tenant, &name), &request.group);
+            let Some(queue) = view.filter(|_| !is_changing) else { continue };
             let asked = ClaimRequest {
                 token,
                 messages_max: now_left.messages,
@@ -299,7 +319,7 @@ impl Cycle {
         }
     }
 
-    /// A pop that asked for frames met an encrypted message. Messages are larger as JSON, so all its claims are selected again.
+    /// A pop that asked for frames met an encrypted message, or headers. Messages are larger as JSON, so all its claims are selected again.
     fn read_again_for_json(&mut self, state: &State, token: u64) {
         let Some(mut pop) = self.pops.remove(&token) else { return };
         let room = ClaimRoom::new(self.budgets.pop, pop.claims.len());

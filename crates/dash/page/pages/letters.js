@@ -6,7 +6,7 @@ import { h, show } from "../dom.js";
 import { count, group as named, of } from "../format.js";
 import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { bar, button, facts, fill, head, moment, say, table, when } from "../parts.js";
-import { payloadSection } from "../payload.js";
+import { headersSection, payloadSection } from "../payload.js";
 import { filterFacts, isGroupOnly, recipients, replayMatching } from "../replay.js";
 
 export const title = () => "Dead letters";
@@ -140,6 +140,7 @@ function inspect(row, changed) {
       h("h3", null, "Error"),
       h("pre", { tabindex: "0" }, row.errorMessage || "No error message"),
       payloadSection(row.payload),
+      headersSection(row.headers),
       facts([
         ["Queue", row.queue],
         ["Partition", row.partition],

@@ -7,7 +7,7 @@ import { h } from "../dom.js";
 import { group as named, of, pretty } from "../format.js";
 import { choice, known, label, open as dialog, text, values } from "../forms.js";
 import { badge, button, facts, fill, head, link, moment, table, when } from "../parts.js";
-import { glimpse, payloadSection } from "../payload.js";
+import { glimpse, headersSection, payloadSection } from "../payload.js";
 import { push } from "../push.js";
 import { search } from "../search.js";
 
@@ -32,6 +32,7 @@ const SKIP_REASONS = {
   seek: "by a seek",
   conflated: "for a newer message",
   other_group: "as a replay for another group",
+  filtered: "by the group's filter",
 };
 
 export function open(root, [queue = "", partition = ""], life, given) {
@@ -151,13 +152,15 @@ function inspect(row, pushed) {
           "Push a copy",
           () => {
             close();
-            push({ queue: row.queue, partition: row.partition, payload: pretty(row.payload) }, pushed);
+            const headers = row.headers && pretty(row.headers);
+            push({ queue: row.queue, partition: row.partition, payload: pretty(row.payload), headers }, pushed);
           },
           "main",
         ),
         link("View traces", "traces", row.partitionId, row.transactionId),
       ),
       payloadSection(row.payload),
+      headersSection(row.headers),
       facts([
         ["Queue", row.queue],
         ["Partition", link(row.partition, "partitions", row.queue, row.partition)],

@@ -6,6 +6,7 @@ import { h } from "../dom.js";
 import { of, pretty } from "../format.js";
 import { confirm, known, label, open as dialog, text, values } from "../forms.js";
 import { button, facts, fill, head, moment, say, table, when } from "../parts.js";
+import { headersSection } from "../payload.js";
 
 export const title = () => "Timers";
 
@@ -44,7 +45,7 @@ export function open(root, [queue = ""], life) {
     list.again();
   };
   root.append(
-    head("Timers", "A timer pushes one message to a queue at a scheduled time."),
+    head("Timers", "A timer pushes a message to a queue, once or on a schedule."),
     filters,
     hint,
     list.element,
@@ -52,6 +53,8 @@ export function open(root, [queue = ""], life) {
   queueNames(life, queues.fill);
   if (queue) list.again();
 }
+
+const schedule = (row) => (row.cron ? `${row.cron} (${row.timezone})` : "Once");
 
 const timers = (rows, queue, changed) =>
   table({
@@ -65,6 +68,7 @@ const timers = (rows, queue, changed) =>
         cell: (row) => h("button", { type: "button", class: "link", onclick: () => inspect(row) }, row.timerKey),
       },
       { title: "Due", cell: (row) => when(row.deliverAt) },
+      { title: "Schedule", cell: schedule },
       { title: "Partition", more: true, cell: (row) => row.partition },
       { title: "Transaction ID", more: true, cell: (row) => row.txn },
       {
@@ -86,10 +90,12 @@ function inspect(row) {
     () => [
       h("h3", null, "Payload"),
       payload,
+      headersSection(row.headers),
       facts([
         ["Queue", row.queue],
         ["Partition", row.partition],
         ["Due", moment(row.deliverAt)],
+        ["Schedule", schedule(row)],
         ["Transaction ID", row.txn],
         ["Message ID", row.messageId],
         ["Producer", row.producerSub],
@@ -120,7 +126,9 @@ function decoded(base64) {
 function cancel(row, changed) {
   confirm({
     title: `Delete timer ${row.timerKey}?`,
-    about: `Its message will not be pushed to ${row.queue}.`,
+    about: row.cron
+      ? `It will push no more messages to ${row.queue}.`
+      : `Its message will not be pushed to ${row.queue}.`,
     action: "Delete timer",
     send: async () => {
       const done = await call("DELETE", `api/v1/timers/${segment(row.queue)}/${segment(row.timerKey)}`);

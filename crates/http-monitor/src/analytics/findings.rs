@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Not;
 
-use queen_api::{Api, DeadLetter, DeadLetterQuery};
+use queen_api::{Api, DeadLetterQuery, ListedLetter};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
@@ -53,14 +53,14 @@ async fn signatures<A: Api>(call: &Call<'_, A>) -> Handled {
         limit: usize::try_from(limit).unwrap_or(1),
         ..DeadLetterQuery::default()
     };
-    let page = call.api()?.dead_letters(query).await?;
+    let page = call.api()?.list_dead_letters(query).await?;
     let letters = &page.rows;
     let sample = wide(letters.len());
     let failed = || letters.iter().map(|letter| letter.failed);
     let bytes: usize = letters.iter().map(|letter| letter.payload.len()).sum();
     let mut signatures = counted(letters, |letter| signature(&letter.error));
     signatures.sort_by_key(|(_, n)| std::cmp::Reverse(*n));
-    let day = |letter: &DeadLetter| {
+    let day = |letter: &ListedLetter| {
         let mut text = Vec::new();
         queen_http_core::time::iso0(&mut text, letter.failed);
         text.truncate("2026-01-01".len());
@@ -138,8 +138,8 @@ pub(crate) struct DayCount {
 
 /// How many there are of each, in the order of the keys.
 fn counted<'l, K: Ord>(
-    letters: &'l [DeadLetter],
-    key: impl Fn(&'l DeadLetter) -> K,
+    letters: &'l [ListedLetter],
+    key: impl Fn(&'l ListedLetter) -> K,
 ) -> Vec<(K, u64)> {
     let mut counts: BTreeMap<K, u64> = BTreeMap::new();
     for letter in letters {

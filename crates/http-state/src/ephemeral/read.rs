@@ -1,13 +1,17 @@
 //! Bodies of the routes of ephemeral queues, read and checked.
 
+use std::borrow::Cow;
+
 use queen_api::AckStatus;
-use queen_api::ephemeral::{GivenOptions, Verdict};
+use queen_api::ephemeral::{GivenOptions, Verdict, join_headers};
 use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
 use queen_http_core::fields;
+use queen_http_core::headers::{RequestHeaders, check_block};
 use queen_http_core::read::{self, Fields, Integer, List, Object, Raw, Text};
 use queen_http_core::shared::ITEMS_MAX;
 use queen_model::FullPolicy;
+use queen_record::headers::HeaderLimits;
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
 
@@ -50,9 +54,20 @@ impl<'a> EphemeralPushRequest<'a> {
         Ok(read)
     }
 
-    pub(super) fn payloads(&self) -> Vec<&'a [u8]> {
+    pub(super) fn has_headers(&self) -> bool {
+        let mut messages = self.messages.iter().flat_map(|messages| &messages.items);
+        messages.any(|Object(message)| message.headers.as_ref().is_some_and(|it| !it.0.is_empty()))
+    }
+
+    /// The payloads, each with its headers.
+    pub(super) fn payloads(&self, limits: HeaderLimits) -> Result<Vec<Cow<'a, [u8]>>, ApiError> {
         let messages = self.messages.as_ref().map(|messages| &*messages.items).unwrap_or_default();
-        messages.iter().filter_map(|Object(message)| Some(message.payload?.0.as_bytes())).collect()
+        let payload = |Object(message): &Object<EphemeralItem<'a>>| {
+            let headers = message.headers.as_ref().map(|it| it.0.block()).unwrap_or_default();
+            check_block(limits, headers)?;
+            Ok(join_headers(message.payload.map_or("null", |it| it.0).as_bytes(), headers))
+        };
+        messages.iter().map(payload).collect()
     }
 }
 
@@ -67,10 +82,12 @@ fields!(EphemeralPushRequest<'de>, "an object with \"queue\" and \"messages\"", 
 pub(crate) struct EphemeralItem<'a> {
     #[schema(value_type = serde_json::Value)]
     payload: Option<Raw<'a>>,
+    headers: Option<RequestHeaders>,
 }
 
 fields!(EphemeralItem<'de>, "a message with \"payload\"", {
     "payload" => payload as Some [required],
+    "headers" => headers,
 });
 
 // Acknowledgments.
@@ -323,12 +340,19 @@ mod tests {
     fn payloads_are_taken_as_they_are() {
         let body = br#"{"messages":[{"payload": { "a" :1.0e2 }},{"x":1,"payload":null}]}"#;
         let push = EphemeralPushRequest::read(body).unwrap();
-        assert_eq!(push.payloads(), [br#"{ "a" :1.0e2 }"#.as_slice(), b"null"]);
+        assert_eq!(
+            push.payloads(HeaderLimits::default()).unwrap(),
+            [br#"{ "a" :1.0e2 }"#.as_slice(), b"null"]
+        );
         let many = |count| {
             format!(r#"{{"messages":[{}{{"payload":1}}]}}"#, "{\"payload\":1},".repeat(count))
         };
         assert_eq!(
-            EphemeralPushRequest::read(many(9_999).as_bytes()).unwrap().payloads().len(),
+            EphemeralPushRequest::read(many(9_999).as_bytes())
+                .unwrap()
+                .payloads(HeaderLimits::default())
+                .unwrap()
+                .len(),
             10_000
         );
         assert!(EphemeralPushRequest::read(many(10_000).as_bytes()).is_err());

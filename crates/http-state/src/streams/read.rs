@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use queen_api::{
-    AckStatus, BatchSettle, BatchStep, CallError, PartitionRef, PushItem, QueryCycle, Registration,
-    StateOp,
+    AckStatus, BatchSettle, BatchStep, CallError, NewMessage, PartitionRef, QueryCycle,
+    Registration, StateOp,
 };
 use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
@@ -210,7 +210,7 @@ impl<'a> CycleRequest<'a> {
         self.ops.as_ref().map_or(0, |ops| ops.items.len())
     }
 
-    pub(super) fn outputs(&self) -> Result<Vec<PushItem<'_>>, ApiError> {
+    pub(super) fn outputs(&self) -> Result<Vec<NewMessage<'_>>, ApiError> {
         let outputs = self.outputs.as_ref().map(|outputs| &*outputs.items).unwrap_or_default();
         let missing =
             || ApiError::bad_request("queue and payload are required in every item of push_items");

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use queen_api::{TimerAction, TimerOp};
+use queen_api::{TimerAction, TimerChange, TimerOp};
 use queen_http_core::error::ApiError;
+use queen_http_core::headers::RequestHeaders;
 use queen_http_core::options::TimerLimits;
 use queen_http_core::read::{self, Fields, Object, Raw, Text};
 use queen_record::compress::{content_size, decompress};
@@ -14,16 +15,15 @@ use serde::de::MapAccess;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+use super::due::Due;
 use crate::kv::read::{OPS_READ_MAX, Ops, operations};
 
-/// Microseconds of a delay either way at most: what is further away is as good as never.
-const DELAY_US_MAX: f64 = 4e17;
 /// Bytes of a transactionId at most.
 const TRANSACTION_ID_BYTES_MAX: usize = 65_535;
 /// Bytes that the payloads of a call may have together when they are unpacked: what a body may have that is not packed.
 const UNPACKED_MAX: u64 = 64 << 20;
 /// Fields that only the broker writes.
-const OWNED: [&str; 15] = [
+const OWNED: [&str; 14] = [
     "producerSub",
     "producer_sub",
     "messageId",
@@ -31,7 +31,6 @@ const OWNED: [&str; 15] = [
     "tenant",
     "tenantId",
     "tenant_id",
-    "deliverAt",
     "deliver_at",
     "delaySeconds",
     "delay_seconds",
@@ -44,18 +43,19 @@ const OWNED: [&str; 15] = [
 /// Checked operations, and the transactionId that each cancel was sent with.
 #[derive(Debug, Default)]
 pub struct TimerOps {
-    pub ops: Vec<TimerOp>,
+    pub ops: Vec<TimerChange>,
     pub(crate) sent: Vec<Option<String>>,
 }
 
 /// Why an operation cannot be meant.
-enum Bad {
+pub(super) enum Bad {
     Request(&'static str, String),
     TooFar(String),
     TooLarge(String),
+    Headers(String),
 }
 
-fn bad<T>(reason: &'static str, detail: impl Into<String>) -> Result<T, Bad> {
+pub(super) fn bad<T>(reason: &'static str, detail: impl Into<String>) -> Result<T, Bad> {
     Err(Bad::Request(reason, detail.into()))
 }
 
@@ -89,23 +89,25 @@ fn checked(raw: Ops<'_>, limits: Option<TimerLimits>) -> Result<TimerOps, ApiErr
     for (at, raw) in raw.items.into_iter().enumerate() {
         let refuse = |bad: Bad| match bad {
             Bad::Request(reason, text) => ApiError::bad_timers(reason, format!("op {at}: {text}")),
+            Bad::Headers(text) => ApiError::bad_request(format!("op {at}: {text}")),
             Bad::TooFar(text) => ApiError::timer_too_far(format!("op {at}: {text}")),
             Bad::TooLarge(text) => {
                 ApiError::kv_too_large("timers_payload_too_large", format!("op {at}: {text}"))
             }
         };
-        let (op, sent) = operation(raw, limits, &mut left).map_err(refuse)?;
-        if !places.insert((op.queue.clone(), op.key.clone())) {
+        let (change, sent) = operation(raw, limits, &mut left).map_err(refuse)?;
+        if !places.insert((change.op.queue.clone(), change.op.key.clone())) {
             let text = "a timer can appear only once per request".to_owned();
             return Err(refuse(Bad::Request("timers_duplicate_key_in_call", text)));
         }
-        read.ops.push(op);
+        read.ops.push(change);
         read.sent.push(sent);
     }
     Ok(read)
 }
 
-/// `op` is `schedule`, `reschedule` or `cancel`. The first two require `delayMs`, `txn` and a base64 `payload`.
+/// `op` is `schedule`, `reschedule` or `cancel`. The first two require `payload`, and one of `delayMs`, `deliverAt` and `cron`.
+/// Without `cron`, they also require `txn`.
 #[derive(Debug, Default, ToSchema)]
 pub struct TimerOperation<'a> {
     #[schema(value_type = String)]
@@ -117,13 +119,29 @@ pub struct TimerOperation<'a> {
     key: Option<&'a RawValue>,
     #[serde(rename = "delayMs")]
     #[schema(value_type = Option<f64>)]
-    delay: Option<&'a RawValue>,
+    pub(super) delay: Option<&'a RawValue>,
+    /// When to push the message, in RFC 3339.
+    #[serde(rename = "deliverAt")]
+    #[schema(value_type = Option<String>)]
+    pub(super) at: Option<&'a RawValue>,
+    /// Makes the timer recurring: five fields, six with seconds first, or a name such as `@daily`.
+    #[schema(value_type = Option<String>)]
+    pub(super) cron: Option<&'a RawValue>,
+    /// The IANA time zone of `cron`. Default: `UTC`.
+    #[schema(value_type = Option<String>)]
+    pub(super) timezone: Option<&'a RawValue>,
     #[schema(value_type = Option<String>)]
     txn: Option<&'a RawValue>,
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<serde_json::Value>)]
     payload: Option<&'a RawValue>,
+    /// `json` or `base64`. Default: `base64` if `payload` is a string, and otherwise `json`.
+    #[serde(rename = "payloadEncoding")]
+    #[schema(value_type = Option<String>)]
+    encoding: Option<&'a RawValue>,
     #[schema(value_type = Option<String>)]
     partition: Option<&'a RawValue>,
+    #[schema(value_type = Option<RequestHeaders>)]
+    headers: Option<&'a RawValue>,
     #[serde(rename = "payloadZstd")]
     #[schema(value_type = Option<bool>)]
     zstd: Option<&'a RawValue>,
@@ -131,6 +149,8 @@ pub struct TimerOperation<'a> {
     encrypted: Option<&'a RawValue>,
     #[serde(skip)]
     owned: Option<String>,
+    #[serde(skip)]
+    pub(super) has_misspelled_zone: bool,
 }
 
 impl<'de> Fields<'de> for TimerOperation<'de> {
@@ -145,19 +165,28 @@ impl<'de> Fields<'de> for TimerOperation<'de> {
             "queue" => &mut self.queue,
             "timerKey" => &mut self.key,
             "delayMs" => &mut self.delay,
+            "deliverAt" => &mut self.at,
+            "cron" => &mut self.cron,
+            "timezone" => &mut self.timezone,
+            "payloadEncoding" => &mut self.encoding,
             "txn" => &mut self.txn,
             "payload" => &mut self.payload,
             "partition" => &mut self.partition,
+            "headers" => &mut self.headers,
             "payloadZstd" => &mut self.zstd,
             "encrypted" => &mut self.encrypted,
-            _ => return read::unknown(name, map),
+            _ => {
+                let letters = name.replace(['_', '-'], "").to_lowercase();
+                self.has_misspelled_zone |= matches!(&*letters, "timezone" | "tz" | "zone");
+                return read::unknown(name, map);
+            }
         };
         *slot = Some(map.next_value()?);
         Ok(())
     }
 }
 
-fn text(raw: Option<&RawValue>) -> Option<String> {
+pub(super) fn text(raw: Option<&RawValue>) -> Option<String> {
     let text: Text<'_> = serde_json::from_str(raw?.get()).ok()?;
     Some(text.0.into_owned())
 }
@@ -166,15 +195,15 @@ fn operation(
     raw: &RawValue,
     limits: Option<TimerLimits>,
     left: &mut u64,
-) -> Result<(TimerOp, Option<String>), Bad> {
+) -> Result<(TimerChange, Option<String>), Bad> {
     let given = match serde_json::from_str::<Object<TimerOperation<'_>>>(raw.get()) {
         Ok(given) => given.0,
         Err(error) => return bad("timers_bad_op", error.to_string()),
     };
     if let Some(name) = &given.owned {
         let text = match &**name {
-            "deliverAt" | "deliver_at" | "delaySeconds" | "delay_seconds" => {
-                format!("{name} is not supported: use delayMs, the delay in milliseconds from now")
+            "deliver_at" | "delaySeconds" | "delay_seconds" => {
+                format!("{name} is not supported: use delayMs or deliverAt")
             }
             _ => format!("{name} is set by the broker: remove it"),
         };
@@ -194,17 +223,20 @@ fn operation(
     };
     let txn = text(given.txn);
     if named == "cancel" {
-        return Ok((TimerOp { queue, key, action: TimerAction::Cancel }, txn));
+        return Ok((TimerOp { queue, key, action: TimerAction::Cancel }.into(), txn));
     }
-    let delay_us = delay(given.delay, limits)?;
+    let Due { delay_us, at, schedule } = Due::of(&given, limits)?;
+    let suffix = schedule.as_ref().map_or(0, |_| queen_time::OCCURRENCE_SUFFIX_BYTES);
+    let txn =
+        if schedule.is_some() && present(given.txn).is_none() { Some(key.clone()) } else { txn };
     let Some(transaction_id) = txn.filter(|txn| !txn.is_empty()) else {
         return bad(
             "timers_bad_op",
             "txn must be a non-empty string: it becomes the transactionId of the message",
         );
     };
-    if transaction_id.len() > TRANSACTION_ID_BYTES_MAX {
-        let text = format!("txn must be at most {TRANSACTION_ID_BYTES_MAX} bytes long");
+    if transaction_id.len() + suffix > TRANSACTION_ID_BYTES_MAX {
+        let text = format!("txn must be at most {} bytes long", TRANSACTION_ID_BYTES_MAX - suffix);
         return bad("timers_bad_op", text);
     }
     for (name, raw) in [("payloadZstd", given.zstd), ("encrypted", given.encrypted)] {
@@ -236,26 +268,41 @@ fn operation(
         transaction_id,
         producer_sub: None,
     };
-    Ok((TimerOp { queue, key, action }, None))
+    let mut change = TimerChange::from(TimerOp { queue, key, action });
+    (change.at, change.options.schedule) = (at, schedule);
+    if let Some(raw) = present(given.headers) {
+        let headers = serde_json::from_str::<RequestHeaders>(raw.get());
+        change.options.headers = headers.map_err(|error| Bad::Headers(error.to_string()))?.0;
+    }
+    Ok((change, None))
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "its bounds are checked before")]
-fn delay(raw: Option<&RawValue>, limits: Option<TimerLimits>) -> Result<i64, Bad> {
-    let millis = raw.and_then(|raw| raw.get().parse::<f64>().ok());
-    let Some(micros) = millis.map(|millis| (millis * 1000.0).round()) else {
-        return bad("timers_delay_required", "delayMs must be a number");
+/// A field that is given and not null.
+pub(super) fn present(raw: Option<&RawValue>) -> Option<&RawValue> {
+    raw.filter(|raw| raw.get() != "null")
+}
+
+/// The bytes that `payload` stands for.
+fn decoded(given: &TimerOperation<'_>) -> Result<Vec<u8>, Bad> {
+    let is_json = match present(given.encoding).map(|raw| text(Some(raw))) {
+        None => present(given.payload).is_some_and(|raw| !raw.get().starts_with('"')),
+        Some(Some(name)) if name == "json" || name == "base64" => name == "json",
+        Some(_) => return bad("timers_bad_op", "payloadEncoding must be json or base64"),
     };
-    if micros.abs() > DELAY_US_MAX {
-        return bad("timers_delay_required", "delayMs is out of range");
-    }
-    let micros = micros as i64;
-    match limits.map(|limits| limits.horizon_s) {
-        Some(horizon) if micros > horizon.saturating_mul(1_000_000) => {
-            let text =
-                format!("delayMs exceeds the limit of {horizon} s (QUEEN_TIMERS_MAX_HORIZON_S)");
-            Err(Bad::TooFar(text))
+    match given.payload.filter(|_| is_json) {
+        Some(_) if given.zstd.is_some_and(|raw| raw.get() == "true") => {
+            bad("timers_bad_op", "payloadZstd needs a base64 payload")
         }
-        _ => Ok(micros),
+        Some(json) => Ok(json.get().into()),
+        None => {
+            let Some(encoded) = text(given.payload) else {
+                let text = "payload must be a base64 string, or JSON with payloadEncoding json";
+                return bad("timers_payload_required", text);
+            };
+            let text =
+                "payload is not valid base64: to send a JSON string, set payloadEncoding to json";
+            STANDARD.decode(encoded).or_else(|_| bad("timers_payload_not_base64", text))
+        }
     }
 }
 
@@ -265,12 +312,7 @@ fn payload(
     limits: Option<TimerLimits>,
     left: &mut u64,
 ) -> Result<(Bytes, bool), Bad> {
-    let Some(encoded) = text(given.payload) else {
-        return bad("timers_payload_required", "payload must be a base64 string");
-    };
-    let Ok(mut bytes) = STANDARD.decode(&*encoded) else {
-        return bad("timers_payload_not_base64", "payload is not valid base64");
-    };
+    let mut bytes = decoded(given)?;
     let most = limits.map_or(usize::MAX, |limits| limits.payload_bytes_max);
     let too_large = |bytes: u64| {
         Err(Bad::TooLarge(format!(
@@ -337,7 +379,7 @@ mod tests {
             (set(r#""payload":"MQ==","partition":"""#), "timers_bad_op"),
             (set(r#""payload":"MQ==","payloadZstd":1"#), "timers_bad_op"),
             (set(r#""payload":"MQ==","encrypted":"x""#), "timers_bad_op"),
-            (set(r#""payload":1"#), "timers_payload_required"),
+            (set(r#""payload":null"#), "timers_payload_required"),
             (set(r#""payload":"?""#), "timers_payload_not_base64"),
             (set(r#""payload":"MTExMTExMTExMTExMTExMTExMTExMTEx""#), "timers_payload_too_large"),
             (set(r#""payload":"MQ==","payloadZstd":true"#), "timers_payload_not_base64"),
@@ -357,7 +399,7 @@ mod tests {
             );
             let ops = call(op.as_bytes(), LIMITS).unwrap().ops;
             let TimerAction::Set { delay_us, payload, is_raw, partition, .. } =
-                ops.into_iter().next().unwrap().action
+                ops.into_iter().next().unwrap().op.action
             else {
                 panic!("it is a cancel")
             };

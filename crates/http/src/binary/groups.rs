@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! group = queue | partition | messages u32 | length u32 | one zstd frame with its content size
-//! inside: messages = (length u32 | flags u8 (=0) | id 16 | transactionId | payload)*
+//! inside: messages = (length u32 | flags u8 (0 or 8) | id 16 | transactionId | [headers, flag 8] | payload)*
 //! ```
 
 use bytes::Bytes;
@@ -10,7 +10,8 @@ use queen_api::FramedGroup;
 use queen_http_core::body::{BodyBudget, Room};
 use queen_http_core::error::ApiError;
 use queen_record::compress::{content_size, decompress_exact};
-use queen_record::frame::Frames;
+use queen_record::frame::{FLAG_HEADERS, FrameReader, InvalidFrame};
+use queen_record::headers::HeaderLimits;
 use queen_record::le::Reader;
 
 use super::{bad, check_json, take_blob, take_place, take_u32};
@@ -24,13 +25,26 @@ pub(crate) struct GroupReader<'b> {
     unpacked: usize,
     room: Room<'b>,
     budget: &'b BodyBudget,
+    header_limits: HeaderLimits,
 }
 
 impl<'b> GroupReader<'b> {
     /// A reader for a body of this limit.
     pub(crate) fn new(body_bytes_max: usize, budget: &'b BodyBudget) -> Self {
         let messages_left = super::messages_max(body_bytes_max);
-        Self { bytes_left: body_bytes_max, messages_left, unpacked: 0, room: None, budget }
+        Self {
+            bytes_left: body_bytes_max,
+            messages_left,
+            unpacked: 0,
+            room: None,
+            budget,
+            header_limits: HeaderLimits::default(),
+        }
+    }
+
+    /// Replaces the default limits of headers.
+    pub(crate) fn with_header_limits(self, header_limits: HeaderLimits) -> Self {
+        Self { header_limits, ..self }
     }
 
     /// Counts messages against the limit.
@@ -71,7 +85,7 @@ impl<'b> GroupReader<'b> {
             let stated = content_size(&packed).map_err(|error| bad(&error.to_string()))?;
             let len = usize::try_from(stated).map_err(|_| bad("a group is too large"))?;
             let frames = self.unpack(&packed, len)?;
-            check_frames(&frames, messages)?;
+            check_frames(&frames, messages, self.header_limits)?;
             let (queue, partition) = (queue.to_owned(), partition.to_owned());
             groups.push(FramedGroup { queue, partition, frames, packed });
         }
@@ -83,11 +97,17 @@ impl<'b> GroupReader<'b> {
 }
 
 /// Checks the messages of a group: as many as stated, each whole, plain, named and JSON.
-fn check_frames(frames: &[u8], count: u32) -> Result<(), ApiError> {
+fn check_frames(frames: &[u8], count: u32, limits: HeaderLimits) -> Result<(), ApiError> {
     let mut found = 0_u32;
-    for frame in Frames::new(frames) {
-        let frame = frame.map_err(|error| bad(&error.to_string()))?;
-        if frame.flags != 0 {
+    for frame in FrameReader::new(frames) {
+        let frame = frame.map_err(|error| match error {
+            InvalidFrame::Headers(_) => ApiError::bad_request(error.to_string()),
+            _ => bad(&error.to_string()),
+        })?;
+        if !frame.headers.is_empty() {
+            queen_http_core::headers::check_block(limits, frame.headers)?;
+        }
+        if frame.flags() & !FLAG_HEADERS != 0 {
             return Err(bad("a message sets flags that are reserved for the broker"));
         }
         if frame.transaction_id.is_empty() {

@@ -7,7 +7,7 @@
 //! ```
 
 use bytes::Bytes;
-use queen_api::{FramedGroup, PushItem};
+use queen_api::{FramedGroup, NewMessage};
 use queen_http_core::error::ApiError;
 use queen_record::le::Reader;
 
@@ -29,7 +29,7 @@ pub(crate) struct BinaryPush {
 /// What a binary push holds.
 #[derive(Debug)]
 pub(crate) enum Binary<'a> {
-    Items(Vec<PushItem<'a>>),
+    Items(Vec<NewMessage<'a>>),
     Framed(Vec<FramedGroup>),
 }
 
@@ -88,14 +88,14 @@ impl BinaryPush {
                 };
                 let payload = take_blob(&mut reader, "a payload")?;
                 check_json(payload)?;
-                items.push(PushItem {
+                items.push(queen_api::build!(NewMessage {
                     queue,
                     partition,
                     transaction_id: id.filter(|id| !id.is_empty()),
                     payload,
                     producer_sub: None,
                     trace_id: None,
-                });
+                }));
             }
         }
         if !reader.rest().is_empty() {

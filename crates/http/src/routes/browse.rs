@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::ops::Not;
 
 use queen_api::{
-    Api, DamagedMessages, DeliveryStatus, Limited, MessageList, MessageQuery, MessageRow,
+    Api, DamagedMessages, DeliveryStatus, Limited, MessageEntry, MessageList, MessageQuery,
     escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
+use queen_http_core::headers::ShownHeaders;
 use queen_http_core::routes;
 use queen_http_core::shared::{self, MessageState, Mode, Pagination, count, wide};
 use queen_http_core::wire::{self, Id, Payload, TimeMicros, TimeMillis};
@@ -119,7 +120,7 @@ pub(crate) struct MessagesResponse<'a> {
 }
 
 /// Bytes of a row in the answer at most.
-fn json_len(row: &MessageRow) -> u64 {
+fn json_len(row: &MessageEntry) -> u64 {
     let names = escaped_len(&*row.queue) + escaped_len(&row.partition);
     let labels = escaped_len(&row.labels.0) + escaped_len(&row.labels.1);
     let payload = wide(row.message.data.len());
@@ -131,7 +132,7 @@ fn damaged_len(part: &DamagedMessages) -> u64 {
 }
 
 fn render(
-    (row, (status, queue_status)): (&MessageRow, (DeliveryStatus, Option<DeliveryStatus>)),
+    (row, (status, queue_status)): (&MessageEntry, (DeliveryStatus, Option<DeliveryStatus>)),
 ) -> ListedMessage<'_> {
     let message = &row.message;
     ListedMessage {
@@ -140,6 +141,7 @@ fn render(
         txn_hash: row.hash.to_string(),
         data: Payload(&message.data),
         payload: Payload(&message.data),
+        headers: ShownHeaders::of(&message.headers),
         trace_id: message.trace_id.map(Id),
         producer_sub: message.producer_sub.as_deref().map(String::from_utf8_lossy),
         created_at: TimeMillis(message.created),
@@ -169,6 +171,8 @@ pub(crate) struct ListedMessage<'a> {
     txn_hash: String,
     data: Payload<'a>,
     payload: Payload<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<ShownHeaders<'a>>,
     #[schema(required)]
     trace_id: Option<Id>,
     #[schema(required)]

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use queen_api::offload::offload;
 use queen_api::{
-    Api, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest, Fetched,
-    OffsetFound, OffsetQuery, escaped_len,
+    Api, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
+    FetchedMessages, OffsetFound, OffsetQuery, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::headers::ShownHeaders;
 use queen_http_core::read::{self, Integer, Lenient, Name, Raw, Text};
 use queen_http_core::shared::{Entries, Place, UNKNOWN_QUEUE, entries, message_json_len, wide};
 use queen_http_core::wire::{self, Payload, TimeMicros};
@@ -54,17 +55,17 @@ async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let names = request.entries.iter();
     let names: Vec<(String, String)> =
         names.map(|entry| (entry.queue.clone(), entry.partition.clone())).collect();
-    let fetched = call.api()?.fetch(request).await?;
+    let fetched = call.api()?.fetch_messages(request).await?;
     let bytes = json_len(&names, &fetched);
     let room = call.room(bytes).await?;
     offload(bytes, || wire::ok_in(room, &render(&names, &fetched)))
 }
 
 /// Bytes of the answer at most.
-fn json_len(names: &[(String, String)], fetched: &[Fetched]) -> u64 {
+fn json_len(names: &[(String, String)], fetched: &[FetchedMessages]) -> u64 {
     let name =
         |(queue, partition): &(String, String)| 256 + escaped_len(queue) + escaped_len(partition);
-    let entry = |entry: &Fetched| {
+    let entry = |entry: &FetchedMessages| {
         let texts: u64 = entry.messages.iter().map(message_json_len).sum();
         wide(entry.messages.len()) * 128 + texts
     };
@@ -89,7 +90,7 @@ pub(crate) fn request(tenant: Tenant, body: &[u8]) -> Result<FetchRequest, ApiEr
     })
 }
 
-fn render<'a>(names: &'a [(String, String)], fetched: &'a [Fetched]) -> FetchResponse<'a> {
+fn render<'a>(names: &'a [(String, String)], fetched: &'a [FetchedMessages]) -> FetchResponse<'a> {
     FetchResponse {
         entries: names
             .iter()
@@ -104,6 +105,7 @@ fn render<'a>(names: &'a [(String, String)], fetched: &'a [Fetched]) -> FetchRes
                         offset: message.offset.0,
                         transaction_id: String::from_utf8_lossy(&message.transaction_id),
                         payload: Payload(&message.data),
+                        headers: ShownHeaders::of(&message.headers),
                         ts: TimeMicros(message.created),
                     })
                     .collect(),
@@ -142,6 +144,8 @@ pub(crate) struct FetchRecord<'a> {
     offset: u64,
     transaction_id: Cow<'a, str>,
     payload: Payload<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<ShownHeaders<'a>>,
     ts: TimeMicros,
 }
 

@@ -6,6 +6,7 @@ use queen_api::{Api, ConsumeMode, CursorName, GroupReport, MessageReport, QUEUE_
 use queen_http_core::blocker::Blocker;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::headers::ShownHeaders;
 use queen_http_core::queue_options::Options;
 use queen_http_core::routes;
 use queen_http_core::shared::{self, MessageState, Mode, partition_ref};
@@ -62,6 +63,7 @@ fn render(
         transaction_id: String::from_utf8_lossy(&message.transaction_id),
         data: Payload(&message.data),
         payload: Payload(&message.data),
+        headers: ShownHeaders::of(&message.headers),
         trace_id: message.trace_id.map(Id),
         producer_sub: message.producer_sub.as_deref().map(String::from_utf8_lossy),
         created_at: TimeMicros(message.created),
@@ -106,6 +108,8 @@ pub(crate) struct MessageResponse<'a> {
     transaction_id: Cow<'a, str>,
     data: Payload<'a>,
     payload: Payload<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<ShownHeaders<'a>>,
     #[schema(required)]
     trace_id: Option<Id>,
     #[schema(required)]

@@ -51,6 +51,9 @@ struct NextParameters {
     conflation: Option<bool>,
     /// Let the broker choose `batch` and `partitions` if they are omitted
     autopilot: Option<bool>,
+    /// The [filter](filters.md) that the group must have
+    #[serde(rename = "where")]
+    filter: Option<String>,
 }
 
 #[derive(ToSchema)]
@@ -144,6 +147,8 @@ fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError>
         None => PopTarget::Queue(queue),
     };
     let request = pop::request(call, target).map_err(|error| ApiError::bad_pop(error.0))?;
+    // An invalid filter must refuse the write too.
+    pop::filter(call, &request)?;
     if request.commit_on_delivery {
         // A pop that completes its messages could not be taken back after a failed write.
         return Err(ApiError::bad_pop("commitOnDelivery and autoAck cannot be used on this route"));

@@ -6,8 +6,8 @@ use std::time::Duration;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    Api, BATCH_MAX, Chosen, Claim, ConsumeRequest, FramedClaim, MESSAGE_JSON_MAX, PopAnswer,
-    PopRequest, PopTarget, QUEUE_MODE, Subscribe, escaped_len,
+    Api, BATCH_MAX, Chosen, ClaimedMessages, ConsumeRequest, Consumed, FramedClaim,
+    MESSAGE_JSON_MAX, PopRequest, PopTarget, QUEUE_MODE, Subscribe, WantedFilter, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
@@ -17,7 +17,7 @@ use queen_http_core::query::{BadQuery, Query};
 use queen_http_core::route::rules::LongPoll;
 use queen_http_core::shared::{self, wide};
 use queen_http_core::wire::ErrorResponse;
-use queen_http_core::{holder, parameters, receipt, routes, time, warning};
+use queen_http_core::{group_filter, holder, parameters, receipt, routes, time, warning};
 use queen_record::ids::{Micros, Uuid};
 
 use crate::binary::framed_answer;
@@ -30,7 +30,7 @@ const TIMEOUT_MAX: i64 = 60_000;
 const MESSAGE_BYTES: usize = 330;
 
 const LONG_POLL: LongPoll =
-    LongPoll { empty: |_| Ok(error::no_content()), extra_wait: Duration::ZERO };
+    LongPoll { empty: |query| Ok(ended(query)), extra_wait: Duration::ZERO };
 
 parameters!(DeliveryParameters {
     "commitOnDelivery": bool = "Complete messages on delivery, so that no ack is needed",
@@ -77,12 +77,13 @@ routes! {
         ("wait" = Option<bool>, Query, description = "Long-poll until a message is available"),
         ("timeout" = Option<i64>, Query, description = "Long-poll timeout in milliseconds, 1 to 60000"),
         ("leaseSeconds" = Option<i64>, Query, description = "Lease duration in seconds. Default: the queue's `leaseTime`"),
+        ("where" = Option<String>, Query, description = "The [filter](filters.md) of the group, as text or a JSON list. Its first pop stores it"),
         DeliveryParameters,
     ),
     responses(
-        (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the response reports the group's conflation policy"),
+        (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the group has a filter, or if the response reports its conflation policy"),
         (status = 204, description = "No messages are available"),
-        (status = 400, body = ErrorResponse, description = "Invalid parameter"),
+        (status = 400, body = ErrorResponse, description = "Invalid parameter. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
     ),
 )]
 async fn pop_queue<A: Api>(
@@ -105,6 +106,27 @@ async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Handled {
     deliver(call, request).await
 }
 
+/// The `where` of a pop. An empty one is invalid, because it would create a group without a filter.
+pub(super) fn filter<A>(
+    call: &Call<'_, A>,
+    request: &PopRequest,
+) -> Result<Option<WantedFilter>, ApiError> {
+    let source = call.query.text("where").map_err(|error| group_filter::invalid(error.0))?;
+    source.map(|source| call.filters.parse(&source, &request.group)).transpose()
+}
+
+/// The response to a long poll that this node ends itself. A client that sent `where` stops if the response lacks `filtered`.
+/// It has `scanning`, because it does not prove that the group has nothing left.
+fn ended(query: &Query<'_>) -> Answer {
+    if query.pairs().all(|(name, _)| name != "where") {
+        return error::no_content();
+    }
+    let mut json = Json::new();
+    json.raw("{").field("success").bool(true).field("messages").raw("[]");
+    json.field("filtered").bool(true).field("scanning").bool(true).raw("}");
+    error::ok(json)
+}
+
 pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, request: PopRequest) -> Handled {
     call.count(|stats| &stats.pop_requests, 1);
     let queue = match &request.target {
@@ -112,13 +134,16 @@ pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, request: PopRequest) -> 
         PopTarget::Labels { .. } => String::new(),
     };
     let (group, asked) = (request.group.clone(), request.conflation);
+    let wanted = filter(call, &request)?;
     call.some_room().await?;
     let queues = &call.options.stats.queues;
     let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
     let mut request = ConsumeRequest::from(request);
     request.is_default_start = request.pop.subscribe == Subscribe::New && !names_start(&call.query);
     request.holder = holder::describe(call);
-    let answer = call.api()?.consume(request).await.map_err(ApiError::of_pop)?;
+    request.group_filter = wanted;
+    let answer = call.api()?.consume(request).await;
+    let answer = answer.map_err(|error| group_filter::refused(error, ApiError::of_pop))?;
     let receipt = answer.lease.and_then(|lease| call.receipt(1, move |api| api.give_back(lease)));
     drop(waiting);
     queen_http_core::encryption::check_pop(call, &queue);
@@ -141,7 +166,7 @@ pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, request: PopRequest) -> 
         framed.body_mut().set_room(room);
         return Ok(receipt::attach(framed, receipt));
     }
-    if answer.claims.is_empty() && policy == Policy::default() {
+    if answer.claims.is_empty() && policy == Policy::default() && !answer.is_filtered {
         return Ok(error::no_content());
     }
     let messages = answer.claims.iter().flat_map(|claim| &claim.messages);
@@ -157,7 +182,7 @@ pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, request: PopRequest) -> 
     Ok(receipt::attach(response, receipt))
 }
 
-/// Marks a response that has no message, and reports the group's conflation policy.
+/// Marks a response that has no message, and reports the group's conflation policy or that it has a filter.
 #[derive(Clone, Copy)]
 struct OnlyPolicy;
 
@@ -168,9 +193,9 @@ pub(super) fn is_empty(response: &Answer) -> bool {
 }
 
 /// Bytes of an answer at most.
-fn json_len(queue: &str, group: &str, answer: &PopAnswer) -> u64 {
+fn json_len(queue: &str, group: &str, answer: &Consumed) -> u64 {
     let group_len = escaped_len(group);
-    let claim = |claim: &Claim| {
+    let claim = |claim: &ClaimedMessages| {
         let fields = MESSAGE_JSON_MAX + escaped_len(&*claim.partition) + group_len;
         let texts: u64 = claim.messages.iter().map(shared::message_json_len).sum();
         wide(claim.messages.len()) * fields + texts
@@ -181,18 +206,24 @@ fn json_len(queue: &str, group: &str, answer: &PopAnswer) -> u64 {
 }
 
 /// Bytes of the records of a framed answer.
-fn framed_len(answer: &PopAnswer) -> u64 {
+fn framed_len(answer: &Consumed) -> u64 {
     let records = answer.records.iter().flat_map(|claim| &claim.records);
     records.map(|record| wide(record.payload.len()) + 32).sum()
 }
 
 /// What an answer says beside its messages.
-fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j mut Json {
+fn own_keys<'j>(json: &'j mut Json, answer: &Consumed, policy: Policy) -> &'j mut Json {
     if policy.conflates {
         json.field("conflation").bool(true);
     }
     if policy.conflicts {
         json.field("conflationConflict").bool(true);
+    }
+    if answer.is_filtered {
+        json.field("filtered").bool(true);
+    }
+    if answer.is_scanning {
+        json.field("scanning").bool(true);
     }
     if let Some(Chosen { batch, partitions }) = answer.chosen {
         json.field("autopilot").raw("{").field("partitions").u64(partitions.into());
@@ -232,6 +263,9 @@ async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Handled {
     if namespace.is_none() && task.is_none() {
         return Err(ApiError::bad_pop("namespace or task is required"));
     }
+    if call.query.pairs().any(|(name, _)| name == "where") {
+        return Err(group_filter::invalid("where requires a pop from one queue"));
+    }
     pop(call, PopTarget::Labels { namespace, task }).await
 }
 
@@ -244,7 +278,7 @@ struct Policy {
 }
 
 impl Policy {
-    fn of(asked: Option<bool>, answer: &PopAnswer) -> Self {
+    fn of(asked: Option<bool>, answer: &Consumed) -> Self {
         let conflates = answer.conflates;
         Self { conflates, conflicts: asked.is_some_and(|asked| asked != conflates) }
     }
@@ -344,7 +378,7 @@ fn subscribe(
     })
 }
 
-fn render(queue: &str, group: &str, answer: &PopAnswer, policy: Policy) -> Json {
+fn render(queue: &str, group: &str, answer: &Consumed, policy: Policy) -> Json {
     let mut json = Json::with_capacity(256 + answer.claims.iter().map(claim_bytes).sum::<usize>());
     json.raw("{").field("success").bool(true).field("queue").string(queue);
     if let Some(first) = answer.claims.first() {
@@ -362,7 +396,7 @@ fn render(queue: &str, group: &str, answer: &PopAnswer, policy: Policy) -> Json 
     json
 }
 
-fn render_claim(json: &mut Json, claim: &Claim, leased: Option<&Uuid>, group: &str) {
+fn render_claim(json: &mut Json, claim: &ClaimedMessages, leased: Option<&Uuid>, group: &str) {
     // The fields that the messages of one push share are written once and then copied.
     let mut common: Option<(Micros, Range<usize>)> = None;
     for message in &claim.messages {
@@ -370,6 +404,7 @@ fn render_claim(json: &mut Json, claim: &Claim, leased: Option<&Uuid>, group: &s
         json.field("transactionId").text(&message.transaction_id);
         json.field("traceId").option(message.trace_id.as_ref(), Json::uuid);
         json.field("data").verbatim(&message.data);
+        queen_http_core::headers::write(json, &message.headers);
         json.field("producerSub").option(message.producer_sub.as_deref(), Json::text);
         if let Some((_, fields)) = common.as_ref().filter(|(at, _)| *at == message.created) {
             json.repeat(fields.clone());
@@ -388,7 +423,7 @@ fn render_claim(json: &mut Json, claim: &Claim, leased: Option<&Uuid>, group: &s
     }
 }
 
-fn claim_bytes(claim: &Claim) -> usize {
+fn claim_bytes(claim: &ClaimedMessages) -> usize {
     let data: usize = claim
         .messages
         .iter()
@@ -398,7 +433,7 @@ fn claim_bytes(claim: &Claim) -> usize {
 }
 
 /// A partition's number is a string of digits on the wire.
-fn partition_id<'j>(json: &'j mut Json, claim: &Claim) -> &'j mut Json {
+fn partition_id<'j>(json: &'j mut Json, claim: &ClaimedMessages) -> &'j mut Json {
     json.raw("\"").u64(claim.partition_id.0).raw("\"")
 }
 

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
-use queen_api::{Api, PushAnswer, PushBatch, PushItem, PushStatus, escaped_len};
+use queen_api::{Api, NewMessage, PushAnswer, PushStatus, Pushes, escaped_len};
 use queen_history::queues::QueueCount;
 use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
@@ -16,7 +16,7 @@ use queen_http_core::json::Json;
 use queen_http_core::read::{self, List, Object};
 use queen_http_core::shared::{ITEMS_MAX, wide};
 use queen_http_core::{encryption, fields, routes};
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use utoipa::ToSchema;
 
 use crate::binary::{Binary, BinaryPush};
@@ -42,6 +42,7 @@ routes! {
 /// - If the partition has seen an item's `transactionId` within the queue's `dedupWindowSeconds`, the item is not stored again. Its
 ///   status is `duplicate`, with the ID and offset of the original message.
 /// - Items for one partition are stored atomically. Different partitions succeed or fail independently.
+/// - `headers` are names with string values; see [Message headers](headers.md). Invalid headers reject the whole request.
 /// - An item's `traceId` is not stored. Only pushes in a transaction keep it.
 /// - A request is limited to 131,072 items and a 64 MiB response. A larger one is rejected with 413, and nothing is stored.
 /// - The binary format starts with `QPB1`, has the content type `application/x-queen-push`, and can be compressed.
@@ -61,22 +62,23 @@ async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
 
 /// Stores messages that came in a binary form.
 async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
-    let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies);
+    let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies)
+        .with_header_limits(call.header_limits);
     let push = BinaryPush::open(body, &mut limits)?;
     match offload(push.content_len(), || push.read(&mut limits))? {
         Binary::Items(items) => store(call, items, push.wants_counts()).await,
         Binary::Framed(groups) => {
             let named = || {
                 groups.iter().flat_map(|group| {
-                    let frames = Frames::new(&group.frames).filter_map(Result::ok);
+                    let frames = FrameReader::new(&group.frames).filter_map(Result::ok);
                     frames.map(|frame| (&*group.queue, Some(frame.transaction_id)))
                 })
             };
             let bytes = if push.wants_counts() { 0 } else { json_len(named()) };
             let room = call.mirror_room(bytes).await?;
-            let batch = PushBatch::Framed(&groups, call.sub);
+            let batch = Pushes::Framed(&groups, call.sub);
             let (request, deadline) = (call.request, call.push_deadline());
-            let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
+            let answers = call.api()?.produce(call.tenant, batch, request, deadline).await?;
             encryption::check_pushes(call, batch);
             warn_of_hidden_partition(call, batch);
             Ok(answer(
@@ -90,7 +92,12 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     }
 }
 
-async fn store<A: Api>(call: &Call<'_, A>, mut items: Vec<PushItem<'_>>, counts: bool) -> Handled {
+async fn store<A: Api>(
+    call: &Call<'_, A>,
+    mut items: Vec<NewMessage<'_>>,
+    counts: bool,
+) -> Handled {
+    queen_http_core::headers::check_items(call.header_limits, &items)?;
     for item in &mut items {
         item.producer_sub = call.sub;
     }
@@ -100,22 +107,20 @@ async fn store<A: Api>(call: &Call<'_, A>, mut items: Vec<PushItem<'_>>, counts:
     }
     let bytes = if counts { 0 } else { json_len(named.clone()) };
     let room = call.mirror_room(bytes).await?;
-    let batch = PushBatch::Items(&items);
+    let batch = Pushes::Items(&items);
     let (request, deadline) = (call.request, call.push_deadline());
-    let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
+    let answers = call.api()?.produce(call.tenant, batch, request, deadline).await?;
     encryption::check_pushes(call, batch);
     warn_of_hidden_partition(call, batch);
     Ok(answer(call, named, &answers, room, counts))
 }
 
 /// Warns of the first message that went to a Kafka topic, but to none of the partitions that Kafka clients read.
-fn warn_of_hidden_partition<A: Api>(call: &Call<'_, A>, batch: PushBatch<'_>) {
+fn warn_of_hidden_partition<A: Api>(call: &Call<'_, A>, batch: Pushes<'_>) {
     let (true, Ok(api)) = (call.has_kafka, call.api()) else { return };
     let mut places: Vec<(&str, &str)> = match batch {
-        PushBatch::Items(items) => items.iter().map(|item| (item.queue, item.partition)).collect(),
-        PushBatch::Framed(groups, _) => {
-            groups.iter().map(|it| (&*it.queue, &*it.partition)).collect()
-        }
+        Pushes::Items(items) => items.iter().map(|item| (item.queue, item.partition)).collect(),
+        Pushes::Framed(groups, _) => groups.iter().map(|it| (&*it.queue, &*it.partition)).collect(),
     };
     places.dedup();
     for (queue, partition) in places {
@@ -219,7 +224,7 @@ impl<'a> PushRequest<'a> {
     }
 
     /// Its messages.
-    pub(crate) fn items(&self) -> Vec<PushItem<'_>> {
+    pub(crate) fn items(&self) -> Vec<NewMessage<'_>> {
         let items = self.items.as_ref().map(|items| &*items.items).unwrap_or_default();
         items.iter().map(|item| item.0.of_push()).collect()
     }

@@ -51,6 +51,10 @@ pub(crate) struct Popped {
     partitions_claimed: u64,
     conflation: Option<bool>,
     conflation_conflict: Option<bool>,
+    /// True if the group has a [filter](filters.md).
+    filtered: Option<bool>,
+    /// True if a filtered group got no message, but its filter may not have seen every message yet.
+    scanning: Option<bool>,
     autopilot: Option<Autopilot>,
 }
 
@@ -68,6 +72,7 @@ pub(crate) struct PoppedMessage {
     #[schema(required)]
     trace_id: Option<Id>,
     data: serde_json::Value,
+    headers: Option<queen_http_core::headers::ShownHeaders<'static>>,
     #[schema(required)]
     producer_sub: Option<String>,
     created_at: TimeMicros,

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use queen_api::{Api, SearchCursor, SearchQuery};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::headers::ShownHeaders;
 use queen_http_core::shared::count;
 use queen_http_core::wire::{ErrorResponse, Id, Payload, TimeMillis};
 use queen_http_core::{routes, warning};
@@ -62,7 +63,7 @@ async fn search<A: Api>(call: &Call<'_, A>) -> Handled {
     if query.transaction_id.is_none() && query.text.is_none() {
         return Err(ApiError::bad_request("nothing to search for: give transactionId or text"));
     }
-    let page = call.api()?.search(query).await?;
+    let page = call.api()?.search_messages(query).await?;
     let page = page.ok_or_else(|| ApiError::not_found("Queue not found"))?;
     let messages = page.matches.iter().map(|found| FoundMessage {
         queue: &found.queue,
@@ -72,6 +73,7 @@ async fn search<A: Api>(call: &Call<'_, A>) -> Handled {
         transaction_id: String::from_utf8_lossy(&found.message.transaction_id),
         created_at: TimeMillis(found.message.created),
         data: Payload(&found.message.data),
+        headers: ShownHeaders::of(&found.message.headers),
     });
     let cursor =
         |next: &SearchCursor| format!("{}.{}.{}", next.partition.0, next.offset, next.queue);
@@ -120,4 +122,6 @@ pub(crate) struct FoundMessage<'a> {
     transaction_id: Cow<'a, str>,
     created_at: TimeMillis,
     data: Payload<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<ShownHeaders<'a>>,
 }

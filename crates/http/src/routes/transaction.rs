@@ -8,8 +8,8 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckDone, Api, CommitRequest, GroupAck, KvOp, KvRefused, KvResult, PushAnswer, PushBatch,
-    PushItem, PushStatus, Rollback, RollbackReason, TimerAction, TimerOp, TimerResult,
+    AckDone, Api, CommitRequest, GroupAck, KvOp, KvRefused, KvResult, NewMessage, PushAnswer,
+    PushStatus, Pushes, Rollback, RollbackReason, TimerAction, TimerChange, TimerResult,
     TransactionAnswer, escaped_len,
 };
 use queen_history::queues::QueueCount;
@@ -103,6 +103,7 @@ pub(super) async fn run<A: Api>(
     {
         return Ok(rolled_back(&id, &Rollback { reason: RollbackReason::BadRequest, error }));
     }
+    queen_http_core::headers::check_items(call.header_limits, &items)?;
     for item in &mut items {
         item.producer_sub = call.sub;
     }
@@ -113,7 +114,8 @@ pub(super) async fn run<A: Api>(
     let room = call.mirror_room(bytes).await?;
     let (kv, key_names) = Riders::of(keys);
     let (timers, timer_names) = timers::named(timers, call.sub);
-    let pushes = PushBatch::Items(&items);
+    queen_http_core::headers::check_timers(call.header_limits, &timers)?;
+    let pushes = Pushes::Items(&items);
     encryption::check_pushes(call, pushes);
     encryption::check_timers(call, &timers);
     let mut request = CommitRequest::new(call.tenant, pushes, call.request);
@@ -169,9 +171,11 @@ const USUAL_ID: u64 = 64;
 
 /// Bytes of the elements of these operations, but for the ids of what is cancelled.
 fn timers_json_max(timers: &TimerOps) -> u64 {
-    let of = |op: &TimerOp| {
+    let of = |TimerChange { op, .. }: &TimerChange| {
         let id = match &op.action {
-            TimerAction::Set { transaction_id, .. } => escaped_len(transaction_id),
+            TimerAction::Set { transaction_id, .. } => {
+                escaped_len(transaction_id) + wide(queen_time::OCCURRENCE_SUFFIX_BYTES)
+            }
             // Of the timer that it removes: mostly short, and never a reason to refuse a cancel.
             TimerAction::Cancel => USUAL_ID,
         };
@@ -265,7 +269,7 @@ impl Results {
         json.field("error").null().field("dlq").bool(dead).raw("}");
     }
 
-    fn push(&mut self, item: Option<&PushItem<'_>>, answer: Option<&PushAnswer>) {
+    fn push(&mut self, item: Option<&NewMessage<'_>>, answer: Option<&PushAnswer>) {
         let (Some(item), Some(answer)) = (item, answer) else { return };
         self.pushed(item.queue, item.transaction_id, answer);
     }

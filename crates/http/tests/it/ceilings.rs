@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use queen_api::Fetched;
+use queen_api::FetchedMessages;
 use queen_http::ServeOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -115,8 +115,9 @@ async fn who_does_not_read_makes_way_for_who_does() {
     const BYTES: usize = 100 << 20;
 
     let node = Node::start().await;
-    *node.fake.reads.fetched.lock().unwrap() =
-        vec![Fetched { messages: vec![message(0, "t", vec![b'1'; BYTES])], ..Fetched::default() }];
+    *node.fake.reads.fetched.lock().unwrap() = vec![queen_api::build!(FetchedMessages {
+        messages: vec![message(0, "t", vec![b'1'; BYTES])]
+    })];
     let head = format!(
         "POST /api/v1/fetch HTTP/1.1\r\nHost: q\r\nContent-Length: {}\r\n\r\n",
         FETCH.len()

@@ -8,13 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_api::{
     Ack, AckAnswer, AckDone, Acks, Admission, Api, Backup, BatchSettled, BulkReplay, BulkReplayed,
-    CallError, ClusterStats, CommitRequest, Compared, Configured, ConsumeRequest, CycleAnswer,
-    CycleDone, DeadLetterQuery, DemotionToken, Extended, FramedGroup, GroupAck, GroupDeleted,
-    Health, KvOp, KvOutcome, KvResult, LeaseExtension, LetterRef, LetterSelect, LinkChange,
-    LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Message, Place,
-    PopAnswer, PopRequest, PositionSet, PushAnswer, PushBatch, PushStatus, QueryCycle, QueueChange,
-    QuietClaim, QuietClaimed, Registered, Registration, Replay, ReplayRequest, ReplayTo, RequestId,
-    Seek, StuckPartitions, TimerOp, TimerResult, Trace, TransactionAnswer, WriteHold,
+    CallError, ClusterStats, CommitRequest, Compared, Configured, ConsumeRequest, Consumed,
+    CycleAnswer, CycleDone, DeadLetterQuery, DemotionToken, Extended, FramedGroup, GroupAck,
+    GroupDeleted, Health, KvOp, KvOutcome, KvResult, LeaseExtension, LetterRef, LetterSelect,
+    LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Place,
+    PopRequest, PositionSet, PushAnswer, PushStatus, Pushes, QueryCycle, QueueChange, QuietClaim,
+    QuietClaimed, Registered, Registration, Replay, ReplayRequest, ReplayTo, RequestId, Seek,
+    StoredMessage, StuckPartitions, TimerChange, TimerResult, Trace, TransactionAnswer, WriteHold,
 };
 use queen_model::{KINDS_VERSION, RetryPolicy, StoredOptions};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
@@ -40,8 +40,8 @@ pub(crate) fn message(
     offset: u64,
     transaction_id: &'static str,
     data: impl Into<Bytes>,
-) -> Message {
-    Message {
+) -> StoredMessage {
+    queen_api::build!(StoredMessage {
         offset: Offset(offset),
         id: ID,
         transaction_id: transaction_id.into(),
@@ -49,12 +49,12 @@ pub(crate) fn message(
         producer_sub: None,
         data: data.into(),
         created: AT,
-    }
+    })
 }
 
 /// What a pop does.
 pub(crate) enum Pop {
-    Answer(Result<PopAnswer, CallError>),
+    Answer(Result<Consumed, CallError>),
     /// Parks until it is released or dropped; the sender is dropped with the call.
     Park {
         started: oneshot::Sender<()>,
@@ -138,7 +138,7 @@ pub(crate) struct Fake {
     pub(crate) is_unconfirmed: Mutex<bool>,
     pub(crate) places_asked: AtomicUsize,
     pub(crate) changes: Mutex<Vec<(MembersChange, Duration)>>,
-    pub(crate) timers: Mutex<Vec<Vec<TimerOp>>>,
+    pub(crate) timers: Mutex<Vec<Vec<TimerChange>>>,
     pub(crate) timer_ends: Mutex<VecDeque<Result<Vec<TimerResult>, CallError>>>,
     pub(crate) compared: Mutex<Option<Result<Compared, MembersError>>>,
     pub(crate) changed: Mutex<VecDeque<Result<(), MembersError>>>,
@@ -169,7 +169,7 @@ impl Api for Fake {
             && matches!(&*self.place.lock().unwrap(), None | Some(Place::Here))
     }
 
-    async fn admit(&self, bytes: usize) -> Called<Admission> {
+    async fn admit_for(&self, _: Tenant, bytes: usize) -> Called<Admission> {
         let is_late = {
             let mut admitted = self.admitted.lock().unwrap();
             admitted.push(bytes);
@@ -185,17 +185,17 @@ impl Api for Fake {
         Ok(Backup { index: 7, bytes, pieces })
     }
 
-    async fn push(
+    async fn produce(
         &self,
         tenant: Tenant,
-        batch: PushBatch<'_>,
+        batch: Pushes<'_>,
         request: RequestId,
         _: Duration,
     ) -> Called<Vec<PushAnswer>> {
         self.requests.lock().unwrap().push(request);
         let items = match batch {
-            PushBatch::Items(items) => items,
-            PushBatch::Framed(groups, sub) => {
+            Pushes::Items(items) => items,
+            Pushes::Framed(groups, sub) => {
                 self.framed_by.lock().unwrap().push(sub.map(str::to_owned));
                 self.framed.lock().unwrap().extend_from_slice(groups);
                 let queued = PushAnswer { message_id: ID, status: PushStatus::Queued(Offset(0)) };
@@ -224,9 +224,9 @@ impl Api for Fake {
         _: Duration,
     ) -> Called<TransactionAnswer> {
         let (items, count) = match transaction.pushes {
-            PushBatch::Items(items) => (items, items.len()),
+            Pushes::Items(items) => (items, items.len()),
             // Each group of these tests holds one message.
-            PushBatch::Framed(groups, sub) => {
+            Pushes::Framed(groups, sub) => {
                 self.framed_by.lock().unwrap().push(sub.map(str::to_owned));
                 (&[][..], groups.len())
             }
@@ -250,18 +250,18 @@ impl Api for Fake {
         self.ends.lock().unwrap().pop_front().unwrap_or(Ok(committed))
     }
 
-    async fn consume(&self, request: ConsumeRequest) -> Called<PopAnswer> {
+    async fn consume(&self, request: ConsumeRequest) -> Called<Consumed> {
         self.popped.lock().unwrap().push(request.pop);
         let scripted = self.pops.lock().unwrap().pop_front();
         match scripted {
-            None => Ok(PopAnswer::default()),
+            None => Ok(Consumed::default()),
             Some(Pop::Answer(answer)) => answer,
             Some(Pop::Panic) => panic!("as the test wants"),
             Some(Pop::Park { started, release, gone }) => {
                 started.send(()).ok();
                 release.await.ok();
                 drop(gone);
-                Ok(PopAnswer::default())
+                Ok(Consumed::default())
             }
         }
     }
@@ -295,10 +295,10 @@ impl Api for Fake {
         self.key_ends.lock().unwrap().pop_front().unwrap_or(Ok(KvOutcome::Done(none)))
     }
 
-    async fn timers(
+    async fn change_timers(
         &self,
         _: Tenant,
-        ops: Vec<TimerOp>,
+        ops: Vec<TimerChange>,
         _: RequestId,
         _: Duration,
     ) -> Called<Vec<TimerResult>> {
@@ -317,15 +317,15 @@ impl Api for Fake {
         Ok(self.registered.lock().unwrap().pop_front().unwrap_or(Registered::Fresh(ID)))
     }
 
-    async fn cycle(
+    async fn commit_cycle(
         &self,
         _: Tenant,
         cycle: QueryCycle,
-        pushes: PushBatch<'_>,
+        pushes: Pushes<'_>,
         _: RequestId,
         _: Duration,
     ) -> Called<CycleAnswer> {
-        let PushBatch::Items(items) = pushes else { panic!("a cycle pushes items") };
+        let Pushes::Items(items) = pushes else { panic!("a cycle pushes items") };
         let queued = |at| PushAnswer { message_id: ID, status: PushStatus::Queued(Offset(at)) };
         let count = u64::try_from(items.len()).unwrap();
         let settled = cycle.settle.as_ref().map(|_| BatchSettled { count: 3, released: true });
@@ -468,6 +468,9 @@ impl Api for Fake {
         [async] pause(queen_api::PauseChange, Duration) -> Called<Option<queen_api::PauseChanged>> = Ok(None);
         [async] set_limits(queen_api::LimitScope, Option<queen_model::DeliveryLimits>, Duration) -> Called<queen_api::LimitsChanged> =
             Ok(queen_api::LimitsChanged::default());
+        [async] set_filter(queen_api::FilterChange, Duration) -> Called<bool> = Ok(false);
+        [] group_filter(Tenant, &str, &str) -> Option<std::sync::Arc<queen_api::Filter>> = None;
+        [async] unread(Tenant, String) -> Called<Option<u64>> = Ok(None);
         [] limits(&queen_api::LimitScope) -> Option<queen_model::DeliveryLimits> = None;
         [] stored_limits(Tenant, Option<&str>) -> queen_api::Limited<Vec<queen_api::StoredLimits>> = queen_api::Limited::whole(Vec::new());
         [async] demand(Tenant, String, String) -> Called<Option<queen_api::Demand>> = Ok(None);

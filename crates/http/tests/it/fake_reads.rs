@@ -3,14 +3,14 @@
 use std::sync::Mutex;
 
 use queen_api::{
-    Bounds, BusyPartitions, CallError, Changed, ChangedQuery, ConsumerActivity, DeadLetterPage,
-    DeadLetterQuery, FetchRequest, Fetched, GroupOnQueue, GroupSummary, KvNamespace, KvPage,
-    KvQuery, KvRead, Label, LabelSummary, LagReport, LaggingCursor, LetterOrigin, LetterRef,
-    Limited, MessageDetail, MessagePage, MessageQuery, OffsetFound, OffsetQuery, Overview,
-    PartitionLag, PartitionLagQuery, PartitionRef, Position, QueryStateQuery, QueryStateRow,
-    QuerySummary, QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally, QueueTotals,
-    Reads, SearchPage, SearchQuery, StatePartitions, StatePartitionsQuery, Stored, TimerPage,
-    TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery, WindowEnd,
+    Bounds, BusyPartitions, CallError, Changed, ChangedQuery, ConsumerActivity, DeadLetterQuery,
+    DescribedMessage, FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace,
+    KvPage, KvQuery, KvRead, Label, LabelSummary, LagReport, LaggingCursor, LetterOrigin,
+    LetterRef, Limited, ListedLetters, MessageEntries, MessageQuery, OffsetFound, OffsetQuery,
+    Overview, PartitionLag, PartitionLagQuery, PartitionRef, Position, QueryStateQuery,
+    QueryStateRow, QuerySummary, QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally,
+    QueueTotals, Reads, SearchHits, SearchQuery, StatePartitions, StatePartitionsQuery, Stored,
+    TimerDetail, TimerListing, TimerPage, TimerQuery, TraceNames, TracePage, TraceQuery, WindowEnd,
 };
 use queen_model::QueueOptions;
 use queen_record::ids::{Micros, PartitionId, Tenant};
@@ -25,11 +25,11 @@ pub(crate) type Places = Vec<(String, String)>;
 pub(crate) struct FakeReads {
     pub(crate) queues: Mutex<Vec<QueueSummary>>,
     pub(crate) queue: Mutex<Option<QueueDetail>>,
-    pub(crate) letters: Mutex<DeadLetterPage>,
+    pub(crate) letters: Mutex<ListedLetters>,
     pub(crate) letter_queries: Mutex<Vec<DeadLetterQuery>>,
-    pub(crate) message: Mutex<Option<MessageDetail>>,
+    pub(crate) message: Mutex<Option<DescribedMessage>>,
     pub(crate) messages: Mutex<Vec<(PartitionRef, String)>>,
-    pub(crate) page: Mutex<MessagePage>,
+    pub(crate) page: Mutex<MessageEntries>,
     pub(crate) page_queries: Mutex<Vec<MessageQuery>>,
     pub(crate) depth: Mutex<Option<QueueDepth>>,
     pub(crate) depth_queries: Mutex<Vec<(String, Option<String>)>>,
@@ -44,7 +44,7 @@ pub(crate) struct FakeReads {
     pub(crate) lagging_queries: Mutex<Vec<i64>>,
     pub(crate) positions: Mutex<Vec<Position>>,
     pub(crate) position_queries: Mutex<Vec<(String, Option<Places>)>>,
-    pub(crate) fetched: Mutex<Vec<Fetched>>,
+    pub(crate) fetched: Mutex<Vec<FetchedMessages>>,
     pub(crate) fetches: Mutex<Vec<FetchRequest>>,
     pub(crate) offsets: Mutex<Vec<OffsetFound>>,
     pub(crate) offset_queries: Mutex<Vec<OffsetQuery>>,
@@ -102,14 +102,19 @@ impl Reads for Fake {
         Ok(self.reads.keys.lock().unwrap().clone().unwrap_or(none))
     }
 
-    async fn timer(&self, _: Tenant, queue: String, key: String) -> Called<Option<TimerRow>> {
+    async fn describe_timer(
+        &self,
+        _: Tenant,
+        queue: String,
+        key: String,
+    ) -> Called<Option<TimerDetail>> {
         self.reads.timer_queries.lock().unwrap().push((queue, key));
-        Ok(self.reads.timers.lock().unwrap().rows.first().cloned())
+        Ok(self.reads.timers.lock().unwrap().rows.first().cloned().map(Into::into))
     }
 
-    async fn timer_page(&self, query: TimerQuery) -> Called<TimerPage> {
+    async fn list_timers(&self, query: TimerQuery) -> Called<TimerListing> {
         self.reads.timer_queries.lock().unwrap().push((query.queue, format!("{:?}", query.after)));
-        Ok(self.reads.timers.lock().unwrap().clone())
+        Ok(self.reads.timers.lock().unwrap().clone().into())
     }
 
     async fn timer_count(&self, _: Tenant, queue: String, prefix: String) -> Called<u64> {
@@ -128,7 +133,7 @@ impl Reads for Fake {
         Ok(self.reads.queue.lock().unwrap().clone().map(|detail| (detail, totals)))
     }
 
-    async fn dead_letters(&self, query: DeadLetterQuery) -> Called<DeadLetterPage> {
+    async fn list_dead_letters(&self, query: DeadLetterQuery) -> Called<ListedLetters> {
         self.reads.letter_queries.lock().unwrap().push(query);
         Ok(self.reads.letters.lock().unwrap().clone())
     }
@@ -247,7 +252,7 @@ impl Reads for Fake {
         Ok(self.reads.positions.lock().unwrap().clone())
     }
 
-    async fn fetch(&self, request: FetchRequest) -> Called<Vec<Fetched>> {
+    async fn fetch_messages(&self, request: FetchRequest) -> Called<Vec<FetchedMessages>> {
         self.reads.fetches.lock().unwrap().push(request);
         Ok(self.reads.fetched.lock().unwrap().clone())
     }
@@ -278,7 +283,7 @@ impl Reads for Fake {
             Ok(ConsumerActivity::default());
         [async] partition_lag(PartitionLagQuery) -> Called<Limited<Vec<PartitionLag>>> =
             Ok(Limited::whole(Vec::new()));
-        [async] search(SearchQuery) -> Called<Option<SearchPage>> = Ok(None);
+        [async] search_messages(SearchQuery) -> Called<Option<SearchHits>> = Ok(None);
         [async] locate_letter(Tenant, LetterRef) -> Called<Option<LetterOrigin>> = Ok(None);
         [] partition_names(Tenant, PartitionId) -> Option<(String, String)> = None;
         [] is_consumer(Tenant, &str, &str) -> bool = true;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use queen_api::{
-    Bounds, Changed, ChangedError, ChangedPage, ChangedPartition, FetchEntry, FetchError, Fetched,
-    OffsetFound,
+    Bounds, Changed, ChangedError, ChangedPage, ChangedPartition, FetchEntry, FetchError,
+    FetchedMessages, OffsetFound,
 };
 use serde_json::json;
 
@@ -16,11 +16,15 @@ async fn fetch_answers_entry_by_entry() {
     let node = Node::start().await;
     let bounds = Bounds { log_start: 2, high_watermark: 9 };
     let message = |offset| message(offset, "t\"", "{\"n\": 1}");
-    let failed = |error| Fetched { error: Some(error), ..Fetched::default() };
+    let failed = |error| queen_api::build!(FetchedMessages { error: Some(error) });
     *node.fake.reads.fetched.lock().unwrap() = vec![
-        Fetched { messages: vec![message(7), message(8)], bounds, error: None },
+        queen_api::build!(FetchedMessages {
+            messages: vec![message(7), message(8)],
+            bounds,
+            error: None
+        }),
         failed(FetchError::UnknownQueue),
-        Fetched { bounds, ..failed(FetchError::OffsetOutOfRange) },
+        queen_api::build!(FetchedMessages { bounds, ..failed(FetchError::OffsetOutOfRange) }),
     ];
     let body = r#"{"entries":[{"queue":"orders","partition":"p","offset":7,"maxBytes":5},
         {"queue":"none","partition":12.50,"offset":null,"maxBytes":-1},

@@ -159,7 +159,7 @@ async fn current_calls_reach_its_methods() {
     let ack = Ack::new("t".into(), Some(PartitionId(1)), None, AckStatus::Failed);
     old.acknowledge(Acks::new(tenant, "g".into(), vec![ack.clone()]), DEADLINE).await.unwrap();
     let request = RequestId { id: Uuid::default(), asked_before: None };
-    let mut transaction = CommitRequest::new(tenant, PushBatch::Items(&[]), request);
+    let mut transaction = CommitRequest::new(tenant, Pushes::Items(&[]), request);
     transaction.acks.push(GroupAck::new("g".into(), ack));
     assert_eq!(old.commit(transaction, DEADLINE).await, Err(CallError::StorageFull));
     let item = AckItem {

@@ -2,7 +2,7 @@
 
 use queen_api::{
     Backlog, BusyPartition, BusyPartitions, ConsumeMode, Counts, DamagedMessages, LabelSummary,
-    Message, MessagePage, MessageRow, MessageStatus, Overview, QueueDepth, Spread,
+    MessageEntries, MessageEntry, MessageStatus, Overview, QueueDepth, Spread, StoredMessage,
 };
 use queen_record::ids::{EntryIndex, Micros, TxHash};
 use serde_json::json;
@@ -108,8 +108,11 @@ async fn sums_by_label_and_over_all() {
 #[tokio::test]
 async fn the_message_list() {
     let node = Node::start().await;
-    let message = Message { producer_sub: Some("sub".into()), ..message(17, "t", "{ }") };
-    let row = MessageRow {
+    let message = queen_api::build!(StoredMessage {
+        producer_sub: Some("sub".into()),
+        ..message(17, "t", "{ }")
+    });
+    let row = queen_api::build!(MessageEntry {
         message,
         encrypted: false,
         hash: TxHash([0xab; 16]),
@@ -125,7 +128,7 @@ async fn the_message_list() {
         consumed_by: 1,
         groups: 2,
         lease_expires: Some(AT),
-    };
+    });
     let damaged = vec![DamagedMessages {
         queue: "q".into(),
         partition: "\"".into(),
@@ -134,8 +137,11 @@ async fn the_message_list() {
         left_out: 1,
         reason: "byte 7".into(),
     }];
-    *node.fake.reads.page.lock().unwrap() =
-        MessagePage { rows: vec![row], damaged, mode: ConsumeMode { queue_mode: true, groups: 2 } };
+    *node.fake.reads.page.lock().unwrap() = queen_api::build!(MessageEntries {
+        rows: vec![row],
+        damaged,
+        mode: ConsumeMode { queue_mode: true, groups: 2 }
+    });
     let path = "/api/v1/messages?queue=q&partition=&status=dead_letter&limit=5000&offset=-3\
                 &from=2026-10-02&namespace=n";
     assert_eq!(

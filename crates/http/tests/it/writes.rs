@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_api::{
-    AckAnswer, AckDone, AckStatus, Chosen, Claim, Extended, Message, PopAnswer, PopRequest,
-    PopTarget, PushAnswer, PushStatus, QUEUE_MODE, Subscribe,
+    AckAnswer, AckDone, AckStatus, Chosen, ClaimedMessages, Consumed, Extended, PopRequest,
+    PopTarget, PushAnswer, PushStatus, QUEUE_MODE, StoredMessage, Subscribe,
 };
 use queen_model::{Patch, Refusal};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
@@ -75,8 +75,13 @@ async fn an_empty_push_is_made() {
     assert!(node.fake.pushed.lock().unwrap().is_empty());
 }
 
-fn claim(id: u64, partition: &str, messages: Vec<Message>) -> Claim {
-    Claim { partition_id: PartitionId(id), partition: partition.into(), attempt: 2, messages }
+fn claim(id: u64, partition: &str, messages: Vec<StoredMessage>) -> ClaimedMessages {
+    queen_api::build!(ClaimedMessages {
+        partition_id: PartitionId(id),
+        partition: partition.into(),
+        attempt: 2,
+        messages
+    })
 }
 
 #[tokio::test]
@@ -86,7 +91,7 @@ async fn a_pop_answer_holds_payloads_byte_for_byte() {
         claim(4, "c/42", vec![message(0, "t\"1", r#"{ "a" : 1.0 }"#), message(1, "t\"1", "")]),
         claim(5, "p", vec![message(9, "t\"1", "7")]),
     ];
-    let answer = PopAnswer { lease: Some(ID), claims, ..PopAnswer::default() };
+    let answer = queen_api::build!(Consumed { lease: Some(ID), claims });
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
     let reply = node.get("/api/v1/pop/queue/orders?consumerGroup=b+1&batch=10").await;
     assert_eq!(reply.status, 200, "{reply:?}");
@@ -110,11 +115,10 @@ async fn a_pop_answer_holds_payloads_byte_for_byte() {
 #[tokio::test]
 async fn a_pop_without_a_lease_and_with_autopilot() {
     let node = Node::start().await;
-    let answer = PopAnswer {
+    let answer = queen_api::build!(Consumed {
         claims: vec![claim(4, "p", vec![message(0, "t\"1", "1")])],
-        chosen: Some(Chosen { batch: 7, partitions: 64 }),
-        ..PopAnswer::default()
-    };
+        chosen: Some(Chosen { batch: 7, partitions: 64 })
+    });
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
     let path = "/api/v1/pop/queue/q?autoAck=true&autopilot=true&batch=7";
     let answer = node.get(path).await.json();
@@ -138,7 +142,7 @@ async fn a_policy_of_newest_only_is_echoed_also_when_nothing_is_there() {
         ("", true, Some(json!(true)), None),
     ];
     for (query, conflates, conflation, conflict) in rows {
-        let answer = PopAnswer { conflates, ..PopAnswer::default() };
+        let answer = queen_api::build!(Consumed { conflates });
         node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
         let reply = node.get(&format!("/api/v1/pop/queue/q?consumerGroup=g&{query}")).await;
         assert_eq!(reply.status, 200, "{query}");
@@ -347,11 +351,10 @@ async fn requests_and_messages_are_counted() {
     let node = Node::start().await;
     let body = r#"{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}"#;
     node.post("/api/v1/push", body).await;
-    let answer = PopAnswer {
+    let answer = queen_api::build!(Consumed {
         claims: vec![claim(4, "p", vec![message(0, "t\"1", "1")])],
-        chosen: Some(Chosen { batch: 7, partitions: 64 }),
-        ..PopAnswer::default()
-    };
+        chosen: Some(Chosen { batch: 7, partitions: 64 })
+    });
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
     node.get("/api/v1/pop/queue/q").await;
     node.post("/api/v1/ack", r#"{"transactionId":"a","partitionId":"4"}"#).await;

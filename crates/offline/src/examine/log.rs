@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use queen_cli::failure::Failure;
 use queen_cli::output::Output;
-use queen_doctor::{Described, describe_effect, describe_frame, describe_record};
+use queen_doctor::{Described, describe_effect, describe_message, describe_record};
 use queen_io::{Disk, OpenMode, RealDisk};
 use queen_qlog::walk::{FileWalk, Walked};
 use queen_raft::StoredEntry;
 use queen_record::compress::decompress;
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::record::{EntryBody, Record};
 use queen_record::side::SideHeader;
 use queen_record::{qhsh, qidx};
@@ -111,8 +111,8 @@ impl Dump<'_> {
                 record.payload
             };
             let mut frames = Vec::new();
-            for (offset, frame) in (record.head.base.0..).zip(Frames::new(payload)) {
-                frames.push(describe_frame(offset, &frame.map_err(|error| wrong(&error))?));
+            for (offset, frame) in (record.head.base.0..).zip(FrameReader::new(payload)) {
+                frames.push(describe_message(offset, &frame.map_err(|error| wrong(&error))?));
             }
             return self.print(&described, Some(("messages", &frames)));
         };

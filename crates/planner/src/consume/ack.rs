@@ -4,9 +4,10 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::{Lease, Refusal, Released};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
-use queen_state::{Partition, State};
+use queen_state::{Partition, Selection, State};
 
 use super::failures::{FailureRules, Settlement};
+use super::filtered::{count_between, skip_unmatched};
 use super::letter::{DeadMessage, check_letters};
 use super::named::Named;
 use super::part::Part;
@@ -159,13 +160,13 @@ impl Engine {
         let Some(row) = state.partition(key.0) else {
             return AckOutcome::Done(vec![ItemResult::Unresolved; call.items.len()]);
         };
-        let rules = self.failure_rules(state, row);
+        let (rules, selection) = (self.failure_rules(state, row), self.selection(state, key));
         let Some(part) = self.load_part(state, key.0, group, Start::Stored) else {
             return AckOutcome::Done(vec![ItemResult::Unresolved; call.items.len()]);
         };
         let leased = part.live_lease(now).is_some();
         let is_applied = !part.dirty && part.rows_in_flight == 0;
-        match judge(part, (call, facts), (queue, rules), (now, row, max)) {
+        match judge(part, (call, facts), (queue, rules, selection), (now, row, max)) {
             Judged::NeedLog(question) => {
                 self.unload_if_idle(key);
                 AckOutcome::NeedLog(question)
@@ -258,8 +259,10 @@ impl Engine {
     ) {
         let decision = &settlement.decision;
         self.newly_held.extend(settlement.held().map(|offset| (key, offset)));
+        let selection = self.selection(state, key);
         let Some(part) = self.parts.get_mut(&key) else { return };
         let progresses = decision.committed > part.committed;
+        part.consumed += count_between(selection, part.committed, decision.committed);
         let held = part.live_lease(now).copied();
         let low = part.lease_low;
         let moved = advance(part, settlement, now);
@@ -269,7 +272,7 @@ impl Engine {
                 self.queue_if_final(key);
             }
             if let Some(lease) = held.filter(|_| decision.settled && progresses) {
-                let messages = (lease.batch_end.0 + 1).saturating_sub(low.0);
+                let messages = count_between(selection, signed(low) - 1, signed(lease.batch_end));
                 self.state_of_mut(key.1).drained(messages, now.0 - lease.acquired.0);
             }
         }
@@ -302,7 +305,6 @@ pub(super) fn advance(part: &mut Part, settlement: &Settlement, now: Micros) -> 
     let leased = part.live_lease(now).is_some();
     let before = (part.committed, part.retries, part.attempt_offset);
     part.note_settled(decision, &settlement.dropped);
-    part.consumed += u64::try_from(decision.committed - part.committed).unwrap_or(0);
     part.committed = decision.committed;
     part.seed_time = None;
     if decision.marker == Some(Marker::Reset) {
@@ -355,7 +357,7 @@ pub(super) fn advance(part: &mut Part, settlement: &Settlement, now: Micros) -> 
 pub(super) fn judge(
     part: &Part,
     (call, facts): (&PartitionAcks, &AckFacts),
-    (queue, rules): (&QueueView, FailureRules),
+    (queue, rules, selection): (&QueueView, FailureRules, Option<Selection<'_>>),
     (now, row, letters_max): (Micros, &Partition, usize),
 ) -> Judged {
     let live = part.live_lease(now);
@@ -372,7 +374,7 @@ pub(super) fn judge(
     let end = held.map_or(end, |held| signed(held.offset).min(end));
 
     let conflated = live.is_some_and(|lease| lease.conflated);
-    let places = match places(part, (call, facts), (known_from, end), conflated) {
+    let places = match places(part, (call, facts), (known_from, end), (conflated, selection)) {
         Ok(places) => places,
         Err(question) => return Judged::NeedLog(question),
     };
@@ -386,7 +388,8 @@ pub(super) fn judge(
     };
     let verdicts: Vec<_> =
         places.iter().copied().zip(call.items.iter().map(|item| item.verdict)).collect();
-    let mut decision = decide_counted(&cursor, part.failure_counts(), &verdicts);
+    let skip = |position| skip_unmatched(selection, position, end);
+    let mut decision = decide_counted(&cursor, part.failure_counts(), &verdicts, skip);
     if part.seed_time.is_some() && decision.committed == part.committed {
         // Nothing was ever delivered from here, and only the log knows where the group starts: it must not start earlier now.
         return Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
@@ -466,19 +469,23 @@ fn places(
     part: &Part,
     (call, facts): (&PartitionAcks, &AckFacts),
     (known_from, end): (Offset, i64),
-    conflated: bool,
+    (conflated, selection): (bool, Option<Selection<'_>>),
 ) -> Result<Vec<Place>, AckQuestion> {
     let keys = part.keys.as_deref().unwrap_or_default();
-    let low = part.lease_low.0;
     let mut places = Vec::with_capacity(call.items.len());
     let mut unknown = Vec::new();
-    let done = part.wanted().0.saturating_sub(low);
-    let mut batch = Named::new(keys, usize::try_from(done).unwrap_or(usize::MAX));
+    let done = match &part.offsets {
+        Some(offsets) => offsets.partition_point(|offset| *offset < part.wanted()),
+        None => {
+            usize::try_from(part.wanted().0.saturating_sub(part.lease_low.0)).unwrap_or(usize::MAX)
+        }
+    };
+    let mut batch = Named::new(keys, done);
     // As in the batch: an id that names several messages, named again, means the next of them.
     let mut named: HashMap<TxHash, usize, FixedState> = HashMap::default();
     for item in &call.items {
         let place = if let Some(at) = batch.next(item.hash) {
-            let offset = Offset(low + at as u64);
+            let offset = part.offset_at(part.lease_low, at);
             if signed(offset) > end {
                 Place::Unknown
             } else if signed(offset) > part.committed {
@@ -487,6 +494,11 @@ fn places(
                 Place::Below(offset)
             }
         } else if let Some(offsets) = facts.offsets.get(&item.hash) {
+            // A message that does not match may have the same id as one that does.
+            let matching = selection.map(|selection| -> Vec<Offset> {
+                offsets.iter().copied().filter(|it| selection.result(*it) != Some(false)).collect()
+            });
+            let offsets = matching.as_ref().unwrap_or(offsets);
             let count = |last: i64| offsets.partition_point(|offset| signed(*offset) <= last);
             let open = offsets.get(count(part.committed)..count(end)).unwrap_or_default();
             let times = named.entry(item.hash).or_default();

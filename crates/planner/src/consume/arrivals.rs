@@ -118,7 +118,7 @@ mod tests {
             arrivals.note(PartitionId(partition));
         }
         assert_eq!(look(&mut arrivals, &mut busy), [1, 2, 3]);
-        assert_eq!(look(&mut arrivals, &mut busy), []);
+        assert_eq!(look(&mut arrivals, &mut busy), [0; 0]);
         arrivals.note(PartitionId(2));
         assert_eq!(look(&mut arrivals, &mut busy), [2]);
         let mut found = look(&mut arrivals, &mut idle);

@@ -4,6 +4,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
 
 use super::failures::Settlement;
+use super::filtered::count_between;
 use super::{Engine, EngineGroup, Start};
 use crate::ack::{AckCursor, Place, Verdict, decide};
 
@@ -40,6 +41,7 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         (lease, step): (Option<Uuid>, BatchStep),
     ) -> Option<BatchDecision> {
+        let selection = self.selection(state, key);
         let part = self.load_part(state, key.0, key.1, Start::Stored)?;
         let live = part.live_lease(now).copied().filter(|live| Some(live.worker) == lease);
         let decision = live.map(|live| {
@@ -56,8 +58,15 @@ impl Engine {
                 BatchStep::Whole => Some((live.batch_end, Verdict::Completed)),
                 BatchStep::Messages(0) => None,
                 BatchStep::Messages(count) => {
-                    let last = Offset(next.0.saturating_add(count - 1)).min(live.batch_end);
-                    Some((last, Verdict::Completed))
+                    let rest = match selection {
+                        Some(selection) => {
+                            let mut matches = selection.matches(next..Offset(live.batch_end.0 + 1));
+                            matches.nth(usize::try_from(count).unwrap_or(usize::MAX))
+                        }
+                        None => next.0.checked_add(count).map(Offset),
+                    };
+                    let last = rest.map_or(live.batch_end, |rest| Offset(rest.0 - 1));
+                    Some((last.min(live.batch_end), Verdict::Completed))
                 }
                 BatchStep::Back => Some((next, Verdict::Retry)),
             };
@@ -79,7 +88,8 @@ impl Engine {
         let BatchDecision(settlement @ Settlement { decision, .. }) = decision;
         let before = self.load_part(state, key.0, key.1, Start::Stored).map(|part| part.committed);
         self.settle(state, key, settlement, now, None);
-        let count = before.map_or(0, |before| decision.committed - before);
-        BatchSettled { count: u64::try_from(count).unwrap_or(0), released: decision.release }
+        let selection = self.selection(state, key);
+        let count = before.map_or(0, |before| count_between(selection, before, decision.committed));
+        BatchSettled { count, released: decision.release }
     }
 }

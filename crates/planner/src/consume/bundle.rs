@@ -159,7 +159,7 @@ impl Engine {
         let key = (call.partition, ack.group);
         let unresolved = || Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
         let Some(row) = state.partition(key.0) else { return unresolved() };
-        let rules = self.failure_rules(state, row);
+        let (rules, selection) = (self.failure_rules(state, row), self.selection(state, key));
         let part = match shadows.get(&key) {
             Some(part) => part,
             None => match self.load_part(state, key.0, key.1, Start::Stored) {
@@ -173,7 +173,7 @@ impl Engine {
             // A settled lease is not answered again here: a transaction that repeats is a new one.
             return Judged::Unchanged(vec![ItemResult::LeaseLost; call.items.len()]);
         }
-        judge(part, (call, facts), (&ack.queue, rules), (now, row, max))
+        judge(part, (call, facts), (&ack.queue, rules, selection), (now, row, max))
     }
 
     fn shadow(

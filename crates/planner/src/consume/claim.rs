@@ -10,6 +10,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash, Uuid};
 use queen_state::{Partition, State};
 
 use super::addressed::is_interrupted;
+use super::filtered::count_between;
 use super::poison::max_deliveries;
 use super::retention::pass_removed;
 use super::{Engine, EngineGroup, PartKey, QUEUE_MODE};
@@ -223,6 +224,7 @@ impl Engine {
             || request.conflates
             || self.held.contains_key(&key)
             || self.addressing.contains_key(&key.0)
+            || self.selection(state, key).is_some()
             || self.is_paused(state, row, key.1)
             || !self.allows_overtaking(key.1)
         {
@@ -286,8 +288,15 @@ impl Engine {
             self.unload_if_idle(key);
             return None;
         };
+        let selection = self.selection(state, key).filter(|_| probe_window_us.is_none());
         let part = self.parts.get_mut(&key)?;
         (part.reserved, part.probe_window_us) = (Some(request.token), probe_window_us);
+        part.offsets = match (selection, from) {
+            (Some(selection), ClaimFrom::Offset(first)) => {
+                Some(selection.batch(first..row.next_offset(), messages_max).into())
+            }
+            _ => None,
+        };
         let age_us = probe_window_us.unwrap_or(delay_us);
         Some(Claim {
             partition: key.0,
@@ -353,6 +362,11 @@ impl Engine {
         if behind <= 0 {
             return Readiness::Idle;
         }
+        let selection = self.selection(state, key);
+        if let Some(time) = since.filter(|_| selection.is_some()) {
+            // Matches are known by offset, so the start must be too.
+            return Readiness::Probe(ClaimFrom::Time(time));
+        }
         let wanted = self.skip_addressed(state, key, wanted, request.now);
         if wanted >= row.next_offset() {
             self.pass_to_end(key, row);
@@ -361,7 +375,9 @@ impl Engine {
         // The end of a transaction offers the partition again, and so does a step of compaction once it is applied.
         let end = state.stable_end(key.0, row);
         let available = end.0.saturating_sub(wanted.0);
-        if available == 0 || self.is_being_removed(key.0, wanted) {
+        // So does the evaluation of a filter.
+        let is_unevaluated = selection.is_some_and(|it| it.result(wanted).is_none());
+        if available == 0 || is_unevaluated || self.is_being_removed(key.0, wanted) {
             return Readiness::Idle;
         }
         if self.is_stopped(state, row, key) {
@@ -379,6 +395,16 @@ impl Engine {
         {
             // Where the batch must end depends on where it starts.
             return Readiness::Probe(ClaimFrom::Time(time));
+        }
+        if let Some(selection) = selection {
+            let from = if request.conflates {
+                let last = self.newest_match(selection, key, (wanted, end));
+                ClaimFrom::Newest { wanted, last, since }
+            } else {
+                ClaimFrom::Offset(wanted)
+            };
+            let available = selection.batch(wanted..end, request.messages_max).len() as u64;
+            return Readiness::Ready { from, available };
         }
         let available =
             self.before_addressed(state, key, wanted, available.min(request.messages_max.into()));
@@ -411,7 +437,11 @@ impl Engine {
         (now, delay_us, terms): (Micros, i64, LeaseTerms),
     ) -> Taken {
         let key = (claim.partition, group);
-        let is_for_others = self.before_addressed(state, key, delivered.first, 1) == 0;
+        let selection = self.selection(state, key);
+        let is_for_others = match selection {
+            Some(selection) => selection.result(delivered.first) != Some(true),
+            None => self.before_addressed(state, key, delivered.first, 1) == 0,
+        };
         let (Some(log_start), Some(part)) = (
             state.partition(claim.partition).map(|row| self.log_start(claim.partition, row)),
             self.parts.get_mut(&key).filter(|part| part.reserved == Some(token)),
@@ -441,8 +471,10 @@ impl Engine {
         let count = delivered.hashes.len();
         let conflated = matches!(claim.from, ClaimFrom::Newest { .. });
         if conflated && count > 0 && is_for_others {
-            // A newer message for this group exists, and becomes deliverable within the delay.
-            self.hold(key, Micros(now.0 + delay_us.clamp(1, 1_000_000)));
+            if !self.claim_older_match(state, key, delivered.first) {
+                // A newer message for this group exists, and becomes deliverable within the delay.
+                self.hold(key, Micros(now.0 + delay_us.clamp(1, 1_000_000)));
+            }
             self.unload_if_idle(key);
             return Taken::Nothing;
         }
@@ -455,20 +487,18 @@ impl Engine {
         if sought || count > 0 {
             part.seed_time = None;
         }
-        let Some(last) =
-            (count as u64).checked_sub(1).map(|ahead| Offset(delivered.first.0 + ahead))
-        else {
+        let Some(last) = count.checked_sub(1).map(|at| part.offset_at(delivered.first, at)) else {
             return self.nothing(key, delivered, (delay_us, sought));
         };
-        let newest = delivered.first.0;
-        let passed_over = if conflated { newest.saturating_sub(part.wanted().0) } else { 0 };
+        let passed_over =
+            if conflated { count_between(selection, part.committed, before(last)) } else { 0 };
         let taken = match terms {
             LeaseTerms::Commit => {
                 if conflated {
                     part.note_passed(last, PassReason::Conflated);
                 }
                 let position = i64::try_from(last.0).unwrap_or(i64::MAX);
-                part.consumed += u64::try_from(position - part.committed).unwrap_or(0);
+                part.consumed += count_between(selection, part.committed, position);
                 part.committed = position;
                 (part.retries, part.attempt_offset, part.attempts) = (0, None, 0);
                 part.note_progress();

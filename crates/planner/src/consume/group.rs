@@ -27,6 +27,8 @@ pub(super) struct GroupState {
     drain_rate: u64,
     /// For each partition whose `windowBuffer` has passed, the end of the messages that it had accumulated.
     pub(super) buffered: super::Table<PartitionId, Offset>,
+    /// For a conflating group with a filter: the newest message of a partition that is old enough, if it does not match.
+    pub(super) aged: super::Table<PartitionId, Offset>,
     pub(super) throttle: super::throttle::GroupThrottle,
     ready: VecDeque<PartitionId>,
     queued: HashSet<PartitionId, FixedState>,
@@ -46,6 +48,7 @@ impl GroupState {
             holders: 0,
             drain_rate: 0,
             buffered: super::Table::default(),
+            aged: super::Table::default(),
             throttle: super::throttle::GroupThrottle::default(),
             ready: VecDeque::new(),
             queued: HashSet::with_hasher(FixedState::default()),
@@ -113,6 +116,7 @@ impl GroupState {
     pub(super) fn unload(&mut self) {
         self.seen = None;
         self.buffered = super::Table::default();
+        self.aged = super::Table::default();
         self.ready = VecDeque::new();
         self.queued = HashSet::with_hasher(FixedState::default());
     }

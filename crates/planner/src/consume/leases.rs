@@ -44,7 +44,7 @@ impl Engine {
         if let Some(part) = self.parts.get_mut(&key)
             && let Some(lease) = part.lease.take()
         {
-            (part.keys, part.holder) = (None, None);
+            (part.keys, part.offsets, part.holder) = (None, None, None);
             self.due.remove(&(over(lease.expires), key));
             self.forget_lease(lease.worker, key);
         }

@@ -118,7 +118,9 @@ impl Engine {
                 && let Some(metadata) =
                     self.metadata.values().find_map(|read| read.get(&(key.0, *offset)))
             {
-                let bytes = 64 + metadata.producer_sub.as_ref().map_or(0, String::len);
+                let bytes = 64
+                    + metadata.producer_sub.as_ref().map_or(0, String::len)
+                    + metadata.headers.block().as_bytes().len();
                 let effect = ExtensionEffect::LetterMetadata {
                     id: key.0,
                     letter: id,

@@ -21,6 +21,8 @@ pub(super) struct Part {
     pub(super) lease_low: Offset,
     /// Hashes of the leased batch from `lease_low` on; absent after a restart.
     pub(super) keys: Option<Arc<[TxHash]>>,
+    /// The offsets of the claimed or leased messages, if the group has a filter; absent after a restart.
+    pub(super) offsets: Option<Arc<[Offset]>>,
     pub(super) retries: u32,
     pub(super) attempt_offset: Option<Offset>,
     pub(super) attempts: u32,
@@ -124,6 +126,12 @@ impl Part {
         (self.retry.final_delivery, self.retry.not_before) = (is_final.then_some(last), None);
     }
 
+    /// The offset of a message of the claim or the batch that starts at `first`.
+    pub(super) fn offset_at(&self, first: Offset, index: usize) -> Offset {
+        let listed = self.offsets.as_ref().and_then(|offsets| offsets.get(index).copied());
+        listed.unwrap_or(Offset(first.0 + index as u64))
+    }
+
     /// First offset that the group has not done.
     pub(super) fn wanted(&self) -> Offset {
         Offset(u64::try_from(self.committed + 1).unwrap_or(0))
@@ -206,6 +214,7 @@ fn from_row(row: &CursorSet, route: QueueId) -> Part {
         lease: row.lease,
         lease_low: Offset(u64::try_from(row.committed + 1).unwrap_or(0)),
         keys: None,
+        offsets: None,
         retries: row.retries,
         attempt_offset: row.attempt_offset,
         attempts: row.attempts,
@@ -248,6 +257,7 @@ impl Part {
             lease: None,
             lease_low: Offset(0),
             keys: None,
+            offsets: None,
             retries: 0,
             attempt_offset: None,
             attempts: 0,

@@ -9,7 +9,7 @@ use queen_planner::overlay::Overlay;
 use queen_planner::push::{
     IdOrder, IdsOf, PushContext, PushFacts, PushPart, PushPlan, PushVerdict, tick_max, tick_of,
 };
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::State;
@@ -102,7 +102,7 @@ fn ids_ascend_although_pushes_are_planned_in_another_order() {
     for append in &appends {
         let AppendPayload::Stored { bytes, raw_len, .. } = &append.payload else { panic!() };
         assert_eq!(bytes.len(), *raw_len as usize);
-        for (frame, hash) in Frames::new(bytes).zip(&append.hashes) {
+        for (frame, hash) in FrameReader::new(bytes).zip(&append.hashes) {
             let frame = frame.unwrap();
             assert!(tick_of(frame.id) > last, "{} follows {last}", frame.id);
             last = tick_of(frame.id);
@@ -121,7 +121,7 @@ fn stored(entry: &Entry) -> Vec<(Uuid, Micros)> {
     let mut stored = Vec::new();
     for append in appends(entry) {
         let AppendPayload::Stored { bytes, .. } = &append.payload else { panic!() };
-        stored.extend(Frames::new(bytes).map(|frame| (frame.unwrap().id, append.created)));
+        stored.extend(FrameReader::new(bytes).map(|frame| (frame.unwrap().id, append.created)));
     }
     stored
 }

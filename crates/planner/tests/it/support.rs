@@ -2,7 +2,7 @@
 
 use queen_model::{Effect, Entry};
 use queen_planner::push::PushPartItem;
-use queen_record::frame::FrameRef;
+use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Uuid};
 use queen_state::State;
@@ -31,10 +31,8 @@ pub(crate) fn frame(
     frames: &mut Vec<u8>,
 ) -> PushPartItem {
     let own = id.to_string();
-    let (transaction_id, trace, producer_sub) = (text.unwrap_or(&own), None, None);
-    let frame =
-        FrameRef { flags: 0, id, trace, transaction_id, producer_sub, data, encrypted: false };
-    frame.encode(frames).unwrap();
+    let transaction_id = text.unwrap_or(&own);
+    Frame::new(id, transaction_id, data).encode(frames).unwrap();
     let end = u32::try_from(frames.len()).unwrap();
     PushPartItem { hash: tx_hash(transaction_id), id, end, own_text: text.is_none(), leader: None }
 }

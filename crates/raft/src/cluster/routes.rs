@@ -69,7 +69,7 @@ impl Routes {
                     | Effect::LocksExtend { .. }
                     | Effect::Link(_)
                     | Effect::FlagSet { .. }
-            );
+            ) || matches!(effect, Effect::Delivery(DeliveryEffect::Extension(it)) if it.is_stored_anywhere());
             logs.push(if is_anywhere { None } else { Some(self.log(index, effect)?) });
         }
         // What has no place of its own goes where the entry goes anyway.

@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use queen_planner::retention::Proposal;
 use queen_qlog::{Qlog, ReadError, ReadLimit, StoredRecord};
 use queen_record::compress::decompress;
-use queen_record::frame::{FrameRef, Frames};
+use queen_record::frame::{Frame, FrameReader};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 use queen_record::record::HASH_LEN;
 use queen_state::State;
@@ -47,7 +47,7 @@ pub struct Source<'a> {
 /// A message as the log has it.
 pub(super) struct Scanned<'a> {
     pub(super) offset: Offset,
-    pub(super) frame: FrameRef<'a>,
+    pub(super) frame: Frame<'a>,
     /// What it counts as retained, unless it is a gap below the `counted` mark.
     pub(super) bytes: u64,
     /// The overhead of the append that it starts; 0 below the `counted` mark.
@@ -138,7 +138,7 @@ impl<'a> Source<'a> {
             } else {
                 Cow::Borrowed(&*record.payload)
             };
-            let mut frames = Frames::new(&payload);
+            let mut frames = FrameReader::new(&payload);
             for offset in (record.base.0..end_of(record).min(end).0).map(Offset) {
                 let at = frames.at();
                 let frame = frames.next().and_then(Result::ok);

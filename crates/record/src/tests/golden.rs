@@ -1,6 +1,6 @@
 //! Published bytes decode, mean what they should, and encode to the same bytes again.
 
-use crate::frame::{FrameRef, Frames};
+use crate::frame::{Frame, FrameReader};
 use crate::hash::{checksum, queue_id, tx_hash};
 use crate::header::{FileHeader, HEADER_LEN};
 use crate::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
@@ -48,7 +48,7 @@ fn hex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| (pair[0] << 4) | pair[1]).collect()
 }
 
-fn frames(list: &[FrameRef<'_>]) -> Vec<u8> {
+fn frames(list: &[Frame<'_>]) -> Vec<u8> {
     let mut out = Vec::new();
     for frame in list {
         frame.encode(&mut out).unwrap();
@@ -57,8 +57,8 @@ fn frames(list: &[FrameRef<'_>]) -> Vec<u8> {
 }
 
 fn t1() -> Vec<u8> {
-    let payload = frames(&[FrameRef {
-        flags: 0,
+    let payload = frames(&[Frame {
+        headers: crate::headers::HeaderBlock::default(),
         id: Uuid::parse("01a16d65-4e4f-7001-bf27-b56a9334d445").unwrap(),
         trace: None,
         transaction_id: "order-8891",
@@ -81,8 +81,8 @@ fn t1() -> Vec<u8> {
 }
 
 fn t2() -> Vec<u8> {
-    let first = FrameRef {
-        flags: 1,
+    let first = Frame {
+        headers: crate::headers::HeaderBlock::default(),
         id: Uuid::parse("01a16d65-4e4f-7001-8000-000000000001").unwrap(),
         trace: Some(Uuid::parse("00112233-4455-6677-8899-aabbccddeeff").unwrap()),
         transaction_id: "a-1",
@@ -90,8 +90,8 @@ fn t2() -> Vec<u8> {
         data: br#"{"n":1}"#,
         encrypted: false,
     };
-    let second = FrameRef {
-        flags: 2,
+    let second = Frame {
+        headers: crate::headers::HeaderBlock::default(),
         id: Uuid::parse("01a16d65-4e4f-7001-8000-000000000002").unwrap(),
         trace: None,
         transaction_id: "a-2",
@@ -100,7 +100,7 @@ fn t2() -> Vec<u8> {
         encrypted: false,
     };
     let payload = frames(&[first, second]);
-    let read: Vec<_> = Frames::new(&payload).map(Result::unwrap).collect();
+    let read: Vec<_> = FrameReader::new(&payload).map(Result::unwrap).collect();
     assert_eq!(read, [first, second]);
     let mut out = Vec::new();
     MessageRecord {
@@ -155,7 +155,7 @@ fn the_dump_reads_from_header_to_the_next_record() {
     assert_eq!(header.encode(), dump[..HEADER_LEN]);
     let mut scanner = Scanner::new(&dump, HEADER_LEN);
     let Step::Record { at: 0x20, record } = scanner.step() else { panic!("no record at 0x20") };
-    let frame = Frames::new(record.payload).next().unwrap().unwrap();
+    let frame = FrameReader::new(record.payload).next().unwrap().unwrap();
     assert_eq!(frame.transaction_id, "order-8891");
     assert_eq!(frame.data, br#"{"orderId":8891}"#);
     assert_eq!(frame.id.to_string(), "01a16d65-4e4f-7001-bf27-b56a9334d445");

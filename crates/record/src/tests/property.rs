@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::frame::{FrameRef, Frames};
+use crate::frame::{Frame, FrameReader};
 use crate::ids::{EntryIndex, Micros, Offset, PartitionId, TxHash, Uuid};
 use crate::qhsh::{self, QhshHead, QhshRecord};
 use crate::qidx;
@@ -30,7 +30,7 @@ proptest! {
         drop(compress::content_size(&bytes));
         let mut scanner = Scanner::new(&bytes, 0);
         while let Step::Record { .. } = scanner.step() {}
-        for frame in Frames::new(&bytes).flatten() {
+        for frame in FrameReader::new(&bytes).flatten() {
             let mut again = Vec::new();
             prop_assert!(frame.encode(&mut again).is_ok());
             prop_assert!(bytes.windows(again.len()).any(|window| window == again));
@@ -62,12 +62,12 @@ proptest! {
     ) {
         let mut out = Vec::new();
         for (id, trace, transaction_id, producer, data, encrypted) in &list {
-            FrameRef {
-                flags: 0, id: Uuid(*id), trace: trace.map(Uuid), transaction_id,
+            Frame {
+                headers: crate::headers::HeaderBlock::default(), id: Uuid(*id), trace: trace.map(Uuid), transaction_id,
                 producer_sub: producer.as_deref(), data, encrypted: *encrypted,
             }.encode(&mut out).unwrap();
         }
-        let read: Vec<_> = Frames::new(&out).map(Result::unwrap).collect();
+        let read: Vec<_> = FrameReader::new(&out).map(Result::unwrap).collect();
         prop_assert_eq!(read.len(), list.len());
         for (frame, (id, trace, transaction_id, producer, data, encrypted)) in read.iter().zip(&list) {
             prop_assert_eq!((frame.id, frame.trace), (Uuid(*id), trace.map(Uuid)));

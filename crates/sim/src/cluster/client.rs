@@ -3,11 +3,13 @@
 mod batches;
 mod compaction;
 mod control;
+mod filters;
 mod idempotency;
 mod limits;
 mod locks;
 mod open_transactions;
 mod retries;
+pub(super) mod schedules;
 mod stream;
 
 use std::time::Duration;

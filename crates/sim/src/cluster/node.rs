@@ -575,6 +575,9 @@ impl Core {
         if let Some(damage) = round.damage.filter(|_| !self.power.is_off()) {
             self.watchers.judge.violated(format!("node {}: damage met: {damage}", self.node));
         }
+        for read in self.machine.take_filter_reads() {
+            self.inbox.put(Command::FilterAnswer(self.machine.reader().read_filtered(read)));
+        }
         for lookup in round.lookups {
             let found = self.machine.reader().look_up(lookup);
             self.inbox.put(Command::Answer(found));

@@ -1,9 +1,11 @@
 //! Timers that are never due in the run, and what queries keep: rows that only the digests tell of.
 
 use bytes::Bytes;
-use queen_broker::api::{QueryCycle, Registered, Registration, StateOp, TimerAction, TimerOp};
+use queen_broker::api::{
+    QueryCycle, Registered, Registration, StateOp, TimerAction, TimerChange, TimerOp,
+};
 use queen_broker::cycle::{
-    Command, PreparedTransaction, RegisterCommand, TimersCommand, TransactionOutcome,
+    Command, PreparedTransaction, RegisterCommand, TimerChanges, TransactionOutcome,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;
@@ -12,14 +14,15 @@ use super::Script;
 use crate::calls::{message, timer};
 use crate::node::SimNode;
 
-fn set(queue: &str, key: &str, payload: &[u8]) -> TimerOp {
+fn set(queue: &str, key: &str, payload: &[u8]) -> TimerChange {
     timer(key, 86_400_000_000, message(queue, "p0", &format!("later-{key}"), payload))
 }
 
 impl Script {
     /// Timers are set, moved and taken back; a query is registered, keeps things, and begins anew, also in a checkpoint's way.
     pub(super) fn later(node: &mut SimNode) -> Result<(), String> {
-        let cancel = |key| TimerOp { action: TimerAction::Cancel, ..set("orders", key, b"") };
+        let cancel =
+            |key| TimerOp { action: TimerAction::Cancel, ..set("orders", key, b"").op }.into();
         let calls = [
             vec![
                 set("orders", "a", b"1"),
@@ -30,7 +33,7 @@ impl Script {
         ];
         for ops in calls {
             let (tenant, request) = (Tenant::DEFAULT, None);
-            node.ask(|reply| Command::Timers(TimersCommand { tenant, ops, request, reply }))?;
+            node.ask(|reply| Command::Timers(TimerChanges::new(tenant, ops, request), reply))?;
         }
         let partition = node.with_state(|state: &State| {
             let queue = state.queue(Tenant::DEFAULT, "orders")?;

@@ -91,6 +91,8 @@ pub(super) fn candidates(
         Some(DeliveryStatus::Purged) => passed(PassReason::Purged)?,
         Some(DeliveryStatus::Dropped) => passed(PassReason::Dropped)?,
         Some(DeliveryStatus::Unknown) => passed(PassReason::Unknown)?,
+        // A message that fails a filter is skipped wherever the group's cursor is.
+        Some(_) if state.filtered_groups(queue).next().is_some() => (first, last),
         Some(_) => (first, boundary().1),
     };
     Some((from.max(first), to.min(last)))

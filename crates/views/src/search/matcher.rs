@@ -1,6 +1,6 @@
 //! Decides whether a message matches a search.
 
-use queen_api::{Message, SearchQuery};
+use queen_api::{SearchQuery, StoredMessage};
 
 pub(super) struct Matcher {
     transaction_id: Option<String>,
@@ -15,7 +15,7 @@ impl Matcher {
         }
     }
 
-    pub(super) fn matches(&self, message: &Message) -> bool {
+    pub(super) fn matches(&self, message: &StoredMessage) -> bool {
         self.transaction_id.as_ref().is_none_or(|id| id.as_bytes() == message.transaction_id)
             && self.lowercase_text.as_ref().is_none_or(|text| contains(&message.data, text))
     }

@@ -167,6 +167,24 @@ fn timers_are_set_listed_cancelled_and_fired() {
 }
 
 #[test]
+fn a_timer_takes_a_schedule_or_an_exact_time() {
+    let fresh = Fresh::new(&[("QUEEN_TIMERS_MAX_HORIZON_S", "2000000000")]);
+    fresh.cli("queue create q").printed();
+    fresh
+        .run(&["timer", "set", "q", "k", "1", "--cron", "0 9 1 1 *", "--timezone", "Asia/Tokyo"])
+        .printed();
+    assert!(fresh.cli("timer list q").printed().contains("0 9 1 1 * (Asia/Tokyo)"));
+    let timer = fresh.cli("timer get q k --json").json();
+    assert!(timer["txn"].as_str().unwrap().ends_with("-01-01T00:00:00Z"), "{timer}");
+    assert!(fresh.cli("timer set q k 1 --cron @never").failed().contains("invalid cron"));
+    for flags in ["", " --in 1h --cron @daily", " --in 1h --timezone UTC"] {
+        assert_eq!(fresh.cli(&format!("timer set q k 1{flags}")).code, Some(2), "{flags}");
+    }
+    let set = fresh.cli("timer set q k 1 --at 2080-01-31T09:00:00+01:00");
+    assert!(set.printed().contains("2080-01-31T08:00:00.000000Z"));
+}
+
+#[test]
 fn a_mistake_that_would_select_nothing_or_everything_is_reported() {
     let fresh = Fresh::new(&[]);
     fresh.push("orders", "p", &["1"]);

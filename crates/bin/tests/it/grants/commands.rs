@@ -21,6 +21,7 @@ fn each_command_works_with_the_documented_grant() {
         (device, "group seek h q --partition d1 --to start --yes"),
         (producer, "push q --partition d1 1"),
         (producer, "timer set q d1/t 1 --in 1h --partition d1"),
+        (producer, "timer set q d1/t 1 --cron @yearly --partition d1"),
         (producer, "timer cancel q d1/t --yes"),
         ("read queue=q partition={sub}", "dlq q --partition d1"),
         (manager, "queue configure q --lease-time 40s"),

@@ -96,3 +96,20 @@ fn only_a_token_for_all_partitions_of_a_key_can_delay_it() {
     Caller::granted(node.address(), "consume queue=q partition=a/*").ok(&requests[1]);
     assert_eq!(admin.pop("q", "a%2F3"), Value::Null);
 }
+
+#[test]
+fn only_a_token_for_the_whole_queue_can_store_a_filter() {
+    let node = start(&[]);
+    let admin = Caller::admin(node.address());
+    admin.ok(&push(&[("q", "a"), ("q", "b")]));
+    let confined = Caller::granted(node.address(), "consume queue=q partition=a");
+    let pop = "GET /api/v1/pop/queue/q/partition/a?consumerGroup=g&where=data%20exists";
+    let change =
+        r#"POST /api/v1/consumer-groups/g/subscription {"queue":"q","where":"data exists"}"#;
+    assert!(confined.refused(pop).contains("where"));
+    confined.refused(change);
+    assert_eq!(admin.ok("GET /api/v1/consumer-groups"), json!([]));
+    Caller::granted(node.address(), "consume queue=q group=g").ok(change);
+    assert_eq!(confined.ok(pop)["filtered"], true);
+    confined.refused(change);
+}

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use queen_api::{GroupAck, PositionSet, PushItem, Subscribe};
+use queen_api::{GroupAck, NewMessage, PositionSet, Subscribe};
 use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
 use queen_http_core::options::{KvLimits, SubscribeDefault};
@@ -43,7 +43,7 @@ pub(crate) struct Shape<'a> {
     pub(crate) acks: Vec<GroupAck>,
     /// The transactionId of each.
     pub(crate) ack_ids: Vec<&'a str>,
-    pub(crate) items: Vec<PushItem<'a>>,
+    pub(crate) items: Vec<NewMessage<'a>>,
     pub(crate) positions: Vec<PositionSet>,
     /// What each result of `operations` belongs to.
     pub(crate) order: Vec<Slot>,
@@ -354,7 +354,7 @@ impl Operation<'_> {
         Ok((&id.0, GroupAck::new(group, item.into_item())))
     }
 
-    fn put_items<'t>(&'t self, to: &mut Vec<PushItem<'t>>) -> Result<(), String> {
+    fn put_items<'t>(&'t self, to: &mut Vec<NewMessage<'t>>) -> Result<(), String> {
         let missing = || "queue and payload are required in every push".to_owned();
         if let Some(items) = &self.items {
             for item in &items.items {

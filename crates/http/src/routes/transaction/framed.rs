@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use queen_api::{
-    Api, CommitRequest, FramedGroup, PushBatch, Rollback, RollbackReason, TransactionAnswer,
+    Api, CommitRequest, FramedGroup, Pushes, Rollback, RollbackReason, TransactionAnswer,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
@@ -10,7 +10,7 @@ use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::options::KvLimits;
 use queen_http_core::{ack_status, encryption};
 use queen_http_state::{kv, timers};
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 
 use super::body::{Bundle, Shape};
 use super::{
@@ -26,7 +26,8 @@ pub(super) async fn transaction<A: Api>(
     body: &Bytes,
     pop_group: Option<&str>,
 ) -> Handled {
-    let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies);
+    let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies)
+        .with_header_limits(call.header_limits);
     let BinaryTransaction { head, groups, wants_counts } =
         BinaryTransaction::read(body, &mut limits)?;
     let value_bytes_max = call.options.kv.value_bytes_max;
@@ -50,7 +51,7 @@ pub(super) async fn transaction<A: Api>(
     let position_count = positions.len();
     let named = || {
         groups.iter().flat_map(|group| {
-            let frames = Frames::new(&group.frames).filter_map(Result::ok);
+            let frames = FrameReader::new(&group.frames).filter_map(Result::ok);
             frames.map(|frame| (&*group.queue, frame.transaction_id))
         })
     };
@@ -65,8 +66,9 @@ pub(super) async fn transaction<A: Api>(
     let room = call.mirror_room(bytes).await?;
     let (kv, riders) = Riders::of(keys);
     let (timers, timer_names) = timers::named(timers, call.sub);
+    queen_http_core::headers::check_timers(call.header_limits, &timers)?;
     let before = acks.len();
-    let pushes = PushBatch::Framed(&groups, call.sub);
+    let pushes = Pushes::Framed(&groups, call.sub);
     encryption::check_pushes(call, pushes);
     encryption::check_timers(call, &timers);
     let mut request = CommitRequest::new(call.tenant, pushes, call.request);

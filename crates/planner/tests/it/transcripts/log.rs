@@ -7,7 +7,7 @@ use queen_model::{Append, AppendPayload};
 use queen_planner::consume::{AckFacts, AckQuestion, Claim, ClaimFrom, DeadMessage, Delivered};
 use queen_planner::overlay::Original;
 use queen_planner::push::{HashQuestion, PushFacts};
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, TxHash, Uuid};
 
 struct Message {
@@ -48,7 +48,7 @@ impl Log {
         let (created, retained) = (append.created, u64::from(append.retained()));
         let end = Offset(append.base.0 + u64::from(append.count()));
         self.appends.entry(append.id).or_default().push(Made { end, created, retained });
-        let frames: Vec<_> = Frames::new(bytes).map(Result::unwrap).collect();
+        let frames: Vec<_> = FrameReader::new(bytes).map(Result::unwrap).collect();
         assert_eq!(frames.len(), append.hashes.len());
         for (frame, hash) in frames.iter().zip(&append.hashes) {
             assert_eq!(queen_record::hash::tx_hash(frame.transaction_id), *hash);

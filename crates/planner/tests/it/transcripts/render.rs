@@ -4,7 +4,7 @@ use queen_model::{
     CursorSet, DeliveryEffect, DlqInsert, Effect, Entry, ExtensionEffect, QueueOptions,
     SubscriptionMode, Watermark,
 };
-use queen_record::frame::Frames;
+use queen_record::frame::FrameReader;
 
 use super::names::{short, time};
 use super::world::{Says, World};
@@ -56,7 +56,7 @@ impl World {
                 let queen_model::AppendPayload::Stored { bytes, .. } = &append.payload else {
                     panic!("a plan has its payload")
                 };
-                let frames = Frames::new(bytes).map(Result::unwrap);
+                let frames = FrameReader::new(bytes).map(Result::unwrap);
                 let mut messages: Vec<String> = frames
                     .zip(&append.hashes)
                     .map(|(frame, hash)| {

@@ -1,0 +1,44 @@
+//! The filters of consumer groups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use queen_api::{Api, ConsumeRequest, Filter, FilterChange, PopTarget};
+use queen_record::ids::Tenant;
+
+use super::Scoped;
+use crate::Action::{Consume, Read};
+use crate::grants::Resource;
+use crate::{Error, Forbidden};
+
+impl<A: Api> Scoped<'_, A> {
+    /// Needs `consume` for the group on the whole queue.
+    pub async fn set_filter(self, change: FilterChange, deadline: Duration) -> Result<bool, Error> {
+        self.require(Consume, Resource::queue(&change.queue).group(&change.group))?;
+        Ok(self.api.set_filter(change, deadline).await?)
+    }
+
+    /// `None` also without `read` or `consume` for the group on the whole queue: a filter can name other partitions.
+    pub fn group_filter(self, tenant: Tenant, queue: &str, group: &str) -> Option<Arc<Filter>> {
+        let filter = self.api.group_filter(tenant, queue, group)?;
+        self.sees_cursors(Resource::queue(queue).group(group)).then_some(filter)
+    }
+
+    /// Needs `read` on the whole queue.
+    pub async fn unread(self, tenant: Tenant, queue: String) -> Result<Option<u64>, Error> {
+        self.require(Read, Resource::queue(&queue))?;
+        Ok(self.api.unread(tenant, queue).await?)
+    }
+
+    /// A filter applies to every partition, so a pop that would store one needs `consume` on all of them. The cycle checks this
+    /// again, because the group may be deleted meanwhile.
+    pub(super) fn check_where(self, request: &ConsumeRequest) -> Result<(), Forbidden> {
+        let (pop, Some(_)) = (&request.pop, &request.group_filter) else { return Ok(()) };
+        let PopTarget::Partition { queue, .. } = &pop.target else { return Ok(()) };
+        if self.api.group_filter(pop.tenant, queue, &pop.group).is_some() {
+            return Ok(());
+        }
+        self.require(Consume, Resource::queue(queue).group(&pop.group))
+            .map_err(|Forbidden(text)| Forbidden(format!("{text}, which where affects")))
+    }
+}

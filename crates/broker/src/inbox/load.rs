@@ -1,0 +1,77 @@
+//! Whose a request is, and an estimate of the time that it takes on the core thread.
+
+use std::hash::BuildHasher;
+
+use foldhash::fast::FixedState;
+use queen_api::{BATCH_DEFAULT, PopTarget};
+use queen_cycle::Command;
+use queen_planner::push::PushPart;
+use queen_record::ids::Tenant;
+
+/// Costs in nanoseconds. Only their order of magnitude matters.
+const REQUEST_NS: u64 = 3000;
+/// A partition, acknowledgment, key or timer.
+const ROW_NS: u64 = 2000;
+const MESSAGE_NS: u64 = 300;
+const BYTE_NS: u64 = 1;
+
+/// What the scheduler knows of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Load {
+    /// `None` for administration.
+    pub(super) tenant: Option<Tenant>,
+    /// The hash of the first queue that it names.
+    pub(super) queue: Option<u64>,
+    pub(super) cost_ns: u64,
+    /// What it appends to the logs.
+    pub(super) bytes: usize,
+}
+
+impl Load {
+    pub(super) fn of(command: &Command) -> Self {
+        let rows = |tenant, rows| Self::new(Some(tenant), None, rows, 0);
+        match command {
+            Command::Push(push) => {
+                Self::of_parts(push.parts.first().map(|part| part.tenant), &push.parts, 0)
+            }
+            Command::Commit(commit, _) => {
+                let rows = commit.acks.len()
+                    + commit.positions.len()
+                    + commit.kv.len()
+                    + commit.timers.len();
+                let load = Self::of_parts(Some(commit.tenant), &commit.parts, rows);
+                // The end of an open transaction must not overtake a step whose caller has timed out.
+                Self { queue: load.queue.filter(|_| commit.step.is_none()), ..load }
+            }
+            Command::Consume(_, request, _) => {
+                let pop = &request.pop;
+                let queue = match &pop.target {
+                    PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } => Some(&**queue),
+                    PopTarget::Labels { .. } => None,
+                };
+                let messages = pop.batch.unwrap_or(BATCH_DEFAULT);
+                let partitions = pop.partitions.unwrap_or(1).min(messages);
+                Self::new(Some(pop.tenant), queue, partitions as usize, messages as usize)
+            }
+            Command::Acknowledge(acks, _) => rows(acks.tenant, acks.items.len()),
+            Command::ExtendLease(request, _) => rows(request.tenant, 1),
+            Command::Kv(command) => rows(command.tenant, command.ops.len()),
+            Command::Timers(request, _) => rows(request.tenant, request.changes.len()),
+            _ => Self::new(None, None, 1, 0),
+        }
+    }
+
+    fn of_parts(tenant: Option<Tenant>, parts: &[PushPart], other_rows: usize) -> Self {
+        let (messages, bytes) =
+            parts.iter().fold((0, 0), |sum, part| (sum.0 + part.items.len(), sum.1 + part.bytes()));
+        let queue = parts.first().map(|part| &*part.queue);
+        let load = Self::new(tenant, queue, parts.len() + other_rows, messages);
+        Self { cost_ns: load.cost_ns + bytes as u64 * BYTE_NS, bytes, ..load }
+    }
+
+    fn new(tenant: Option<Tenant>, queue: Option<&str>, rows: usize, messages: usize) -> Self {
+        let queue = queue.map(|name| FixedState::default().hash_one(name));
+        let cost_ns = REQUEST_NS + rows as u64 * ROW_NS + messages as u64 * MESSAGE_NS;
+        Self { tenant, queue, cost_ns, bytes: 0 }
+    }
+}

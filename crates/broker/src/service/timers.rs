@@ -1,0 +1,44 @@
+//! Prepares timers before they reach the core thread.
+
+use queen_api::{CallError, TimerAction, TimerChange, TimerOp};
+use queen_model::Refusal;
+use queen_planner::limits::check_names;
+use queen_record::ids::Tenant;
+
+use super::{Broker, ROW_COPIES, sum_of};
+
+/// Bytes that a timer's queue and key may have together: a store key of 511 less tenant and length.
+const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
+
+impl Broker {
+    /// Checks what timers need to become messages, and seals their payloads as their queues' options say.
+    pub(super) fn prepare_timers(
+        &self,
+        tenant: Tenant,
+        ops: &mut [TimerChange],
+    ) -> Result<(), CallError> {
+        self.check_growth(sum_of(ops.iter().map(|it| match &it.op.action {
+            TimerAction::Set { payload, .. } => {
+                Some(ROW_COPIES * (payload.len() + it.options.bytes()))
+            }
+            TimerAction::Cancel => None,
+        })))?;
+        let sealing = self.shared.reader.vault().sealing(&self.shared.state);
+        for TimerChange { op: TimerOp { queue, key, action }, .. } in ops {
+            let TimerAction::Set { partition, payload, encrypted, .. } = action else { continue };
+            check_names(queue, partition)?;
+            let (bytes, max) = (queue.len() + key.len(), TIMER_NAMES_BYTES_MAX);
+            if bytes > max {
+                return Err(Refusal::NameTooLong { bytes, max }.into());
+            }
+            let stored = sealing.of(tenant, queue).stored(payload).map_err(|error| {
+                tracing::error!(%queue, "cannot set a timer: {error}");
+                CallError::Internal(format!("nothing was stored: {error}"))
+            })?;
+            if stored.encrypted {
+                (*payload, *encrypted) = (stored.data.into_owned().into(), true);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! Recurring timers, one plan at a time.
+
+use queen_broker::api::{CallError, TimerChange};
+use queen_broker::cycle::{Command, PreparedTransaction, TimerChanges};
+use queen_model::{EXTENSION_VERSION, Effect, Entry, Refusal, TimerSchedule};
+use queen_record::ids::Micros;
+use tokio::sync::oneshot::channel;
+
+use crate::member::{Member, SECOND};
+use crate::support::{T, timer};
+
+fn every_minute(payload: &str) -> TimerChange {
+    let mut change = timer("k", 0, payload);
+    change.options.schedule = Some(TimerSchedule::new("* * * * *".to_owned(), "UTC".to_owned()));
+    change
+}
+
+fn register(payload: &str) -> Command {
+    Command::Timers(TimerChanges::new(T, vec![every_minute(payload)], None), channel().0)
+}
+
+fn leader(others_read: u32) -> Member {
+    let mut member = Member::new();
+    member.cycle.others_read(others_read);
+    let entry = member.plan(1, Command::Progress).0.unwrap();
+    member.apply(&entry, true);
+    member
+}
+
+fn appends(entry: &Entry) -> usize {
+    entry.effects.iter().filter(|effect| matches!(effect, Effect::Append(_))).count()
+}
+
+#[test]
+fn a_schedule_is_refused_while_a_member_cannot_read_it() {
+    let mut member = leader(EXTENSION_VERSION - 1);
+    let refused = CallError::from(Refusal::cluster_version("cron"));
+    let changes = vec![timer("plain", SECOND, "1"), every_minute("1")];
+
+    let (reply, mut answer) = channel();
+    let command = Command::Timers(TimerChanges::new(T, changes.clone(), None), reply);
+    assert!(member.plan(2, command).0.is_none());
+    member.cycle.release();
+    assert_eq!(answer.try_recv().unwrap().unwrap_err(), refused);
+
+    let (mut transaction, (reply, mut answer)) =
+        (PreparedTransaction::new(T, Vec::new()), channel());
+    transaction.timers = changes;
+    assert!(member.plan(3, Command::Commit(Box::new(transaction), reply)).0.is_none());
+    member.cycle.release();
+    assert_eq!(answer.try_recv().unwrap().unwrap_err(), refused);
+}
+
+#[test]
+fn registrations_in_flight_neither_delay_nor_repeat_an_occurrence() {
+    let mut member = leader(EXTENSION_VERSION);
+    let entry = member.plan(2, register("1")).0.unwrap();
+    member.apply(&entry, true);
+    // None of these is applied when the next is planned.
+    let plans = [(59, "2"), (60, "3"), (61, "4")];
+    let entries =
+        plans.map(|(seconds, payload)| member.plan(seconds, register(payload)).0.unwrap());
+    assert_eq!(entries.each_ref().map(appends), [0, 1, 0]);
+    for entry in &entries {
+        member.apply(entry, true);
+    }
+    let timer = member.state.timer(T, "q", "k").unwrap();
+    assert_eq!((timer.due, timer.payload), (Micros(120 * SECOND), &b"4"[..]));
+}
+
+#[test]
+fn after_a_day_without_a_leader_a_timer_fires_once() {
+    let mut member = leader(EXTENSION_VERSION);
+    let entry = member.plan(2, register("1")).0.unwrap();
+    member.apply(&entry, true);
+    let entry = member.plan(86_430, Command::Progress).0.unwrap();
+    assert_eq!(appends(&entry), 1);
+    member.apply(&entry, true);
+    assert!(member.plan(86_459, Command::Progress).0.is_none());
+    let timer = member.state.timer(T, "q", "k").unwrap();
+    assert!(timer.transaction_id.ends_with("@1970-01-02T00:01:00Z"), "{timer:?}");
+}

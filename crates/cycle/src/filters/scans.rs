@@ -1,0 +1,331 @@
+//! Evaluates filters in the background: the history of a new group, large appends, and what a seek has uncovered.
+//!
+//! A group works in *passes*. Work that arrives during a pass is collected for the next one, so a pop that waits for the filter
+//! to catch up waits for two passes at most, however busy the queue is. Nothing here is stored: a new leader visits every
+//! partition of each filtered group once, and reads only what has not been evaluated.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use queen_lookup::{FilterRead, LookupError, Reader, Scan, ScanRange, Scanned, ScannedRange};
+use queen_model::{Effect, Entry, Evaluated};
+use queen_planner::draft::Draft;
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_state::{Cursor, Group, GroupNumber, Queue, State};
+
+use crate::Cycle;
+
+/// Scans that are read at once, each for another group.
+const READS_MAX: usize = 2;
+/// The groups that one plan advances, and the partitions that it looks at for each.
+const GROUPS_MAX: usize = 16;
+const VISITS_MAX: usize = 1024;
+/// The messages of one scan. This limits the size of its effects.
+const MESSAGES_MAX: u64 = 1 << 16;
+/// The pause before a message that could not be read is tried again.
+const RETRY_SECONDS: i64 = 5;
+
+/// Tenant, queue and group.
+pub(crate) type Names = (Tenant, Arc<str>, Arc<str>);
+
+/// One partition in a pass.
+#[derive(Clone, Copy)]
+struct Job {
+    id: PartitionId,
+    /// `None` is the group's position.
+    from: Option<Offset>,
+    /// The end of the partition when the job began.
+    end: Option<Offset>,
+}
+
+#[derive(Default)]
+struct Passes {
+    /// The current pass: its jobs, and the next partition if it visits all of them.
+    jobs: VecDeque<Job>,
+    walk: Option<PartitionId>,
+    /// The next pass.
+    next: BTreeMap<PartitionId, Option<Offset>>,
+    walks_next: bool,
+    is_reading: bool,
+    /// The last plan with an effect for the group. No pass ends before it is applied.
+    plan: u64,
+    /// The parked pops that try again when the pass ends.
+    pops: BTreeSet<u64>,
+}
+
+impl Passes {
+    fn has_jobs(&self) -> bool {
+        !self.jobs.is_empty() || self.walk.is_some()
+    }
+
+    fn has_next(&self) -> bool {
+        !self.next.is_empty() || self.walks_next
+    }
+
+    fn can_advance(&self, applied: u64, may_read: bool) -> bool {
+        !self.is_reading && if self.has_jobs() { may_read } else { self.plan <= applied }
+    }
+
+    fn next_job(&mut self, queue: &Queue) -> Option<Job> {
+        self.jobs.pop_front().or_else(|| {
+            let id = queue.partitions_from(self.walk.take()?).next()?;
+            self.walk = Some(PartitionId(id.0 + 1));
+            Some(Job { id, from: None, end: None })
+        })
+    }
+}
+
+/// The evaluation that is outstanding.
+#[derive(Default)]
+pub(crate) struct Scans {
+    groups: BTreeMap<Names, Passes>,
+    /// The group that was advanced last.
+    last: Option<Names>,
+    /// The scans that are being read, by ticket.
+    reads: BTreeMap<u64, (Names, GroupNumber, Vec<Job>)>,
+    /// The partitions in which a message cannot be evaluated, each with the error.
+    stalled: BTreeMap<(Names, PartitionId), String>,
+    pub(crate) retry_at: Option<Micros>,
+}
+
+impl Scans {
+    pub(crate) fn new(state: &State) -> Self {
+        let mut scans = Self::default();
+        for queue in state.all_queues().take_while(|_| state.has_filters()) {
+            for group in state.filtered_groups(queue) {
+                scans.restart((queue.tenant, &queue.name), &group.name, 0);
+            }
+        }
+        scans
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.groups.len()
+    }
+
+    /// Whether no group is behind or stalled.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.groups.is_empty() && self.stalled.is_empty()
+    }
+
+    /// Visits every partition for a group, once `plan` is applied.
+    pub(crate) fn restart(&mut self, (tenant, queue): (Tenant, &str), group: &str, plan: u64) {
+        let passes = self.groups.entry((tenant, queue.into(), group.into())).or_default();
+        (passes.walks_next, passes.plan) = (true, passes.plan.max(plan));
+    }
+
+    fn add(&mut self, names: Names, id: PartitionId, from: Option<Offset>) {
+        let known = self.groups.entry(names).or_default().next.entry(id).or_insert(from);
+        *known = from.min(*known);
+    }
+
+    /// The passes after which everything that exists now has been evaluated for a group.
+    pub(crate) fn passes_ahead(&self, names: &Names) -> u8 {
+        self.groups.get(names).map_or(0, |passes| 1 + u8::from(passes.has_next()))
+    }
+
+    /// Has a parked pop try again at the end of the current pass; returns whether there is one.
+    pub(crate) fn await_pass(&mut self, names: &Names, token: u64) -> bool {
+        self.groups.get_mut(names).map(|passes| passes.pops.insert(token)).is_some()
+    }
+
+    /// The errors that stop a group, each with its partition.
+    pub(crate) fn stalls(&self, names: &Names) -> impl Iterator<Item = (PartitionId, &str)> {
+        let all = (names.clone(), PartitionId(0))..=(names.clone(), PartitionId(u64::MAX));
+        self.stalled.range(all).map(|((_, id), error)| (*id, error.as_str()))
+    }
+
+    fn resume(&mut self, names: &Names, id: PartitionId) {
+        if !self.stalled.is_empty() {
+            self.stalled.remove(&(names.clone(), id));
+        }
+    }
+
+    /// The next group that can be advanced. They take turns.
+    pub(crate) fn next_group(&self, applied: u64) -> Option<&Names> {
+        let from = self.last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        let mut groups =
+            self.groups.range::<Names, _>((from, Bound::Unbounded)).chain(&self.groups);
+        let may_read = self.reads.len() < READS_MAX;
+        groups.find(|(_, passes)| passes.can_advance(applied, may_read)).map(|(names, _)| names)
+    }
+
+    /// Notes what an applied entry leaves unevaluated.
+    pub(crate) fn applied(&mut self, state: &State, entry: &Entry) {
+        if !state.has_filters() {
+            return;
+        }
+        for effect in &entry.effects {
+            let (id, group, from) = match effect {
+                Effect::Append(append) => (append.id, None, Some(append.base)),
+                Effect::CursorSet(set) => (set.id, Some(&set.group), None),
+                Effect::CursorDelete { id, group } => (*id, Some(group), None),
+                _ => continue,
+            };
+            let Some(row) = state.partition(id) else { continue };
+            let Some(queue) = state.queue_by_number(row.queue) else { continue };
+            let groups = state.filtered_groups(queue);
+            for group in groups.filter(|it| group.is_none_or(|name| *it.name == **name)) {
+                let first = from.or_else(|| state.cursor(id, group.number).map(Cursor::wanted));
+                let rest = first.unwrap_or(Offset(0)).max(row.log_start())..row.next_offset();
+                if state
+                    .selection(id, &group.name)
+                    .is_some_and(|it| !it.unevaluated(rest).is_empty())
+                {
+                    self.add((queue.tenant, queue.name.clone(), group.name.clone()), id, from);
+                }
+            }
+        }
+    }
+}
+
+fn filtered<'s>(
+    state: &'s State,
+    (tenant, queue, group): &Names,
+) -> Option<(&'s Queue, &'s Group)> {
+    let queue = state.queue(*tenant, queue)?;
+    Some((queue, queue.group(group).filter(|group| group.filter().is_some())?))
+}
+
+/// What a job must read next; `None` if it is done.
+fn range_of(state: &State, group: &Group, job: &mut Job) -> Option<ScanRange> {
+    let row = state.partition(job.id)?;
+    let end = *job.end.get_or_insert(row.next_offset());
+    let wanted = state.cursor(job.id, group.number).map(Cursor::wanted);
+    let from = job.from.max(wanted);
+    let since = group.start_time().filter(|time| from.is_none() && !row.is_all_since(*time));
+    if since.is_some_and(|time| row.last_created < time) {
+        return None;
+    }
+    let from = from.unwrap_or(Offset(0)).max(row.log_start());
+    let mut offsets = state.selection(job.id, &group.name)?.unevaluated(from..end);
+    if offsets.is_empty() {
+        return None;
+    }
+    offsets.end =
+        if since.is_some() { end } else { offsets.end.min(Offset(offsets.start.0 + MESSAGES_MAX)) };
+    Some(ScanRange::new(job.id, state.partition_name(row).to_owned(), offsets, since))
+}
+
+/// Cuts a result at the first message that the log has lost. Returns the error at its end, unless that message is removed.
+fn verify(state: &State, id: PartitionId, result: &mut ScannedRange) -> Option<LookupError> {
+    let lost = result.holes.iter().find(|hole| state.next_stored(id, hole.start) < hole.end);
+    if let Some(offset) = lost.map(|hole| hole.start) {
+        result.offsets.end = offset;
+        result.matches.retain(|run| run.start < offset);
+        result.error = Some(LookupError::Missing { partition: id, offset });
+    }
+    let (error, at) = (result.error.take()?, result.offsets.end);
+    result.offsets.end = state.skip_gap(id, at.max(state.partition(id)?.log_start()));
+    (result.offsets.end == at).then_some(error)
+}
+
+impl Cycle {
+    /// Starts the next scans, and retries the pops that have waited for a pass.
+    pub(crate) fn advance_scans(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>) {
+        if self.scans.retry_at.take_if(|at| *at <= draft.now()).is_some() {
+            for (names, id) in self.scans.stalled.keys().cloned().collect::<Vec<_>>() {
+                self.scans.add(names, id, None);
+            }
+        }
+        if !self.scans.stalled.is_empty() {
+            self.scans.retry_at.get_or_insert(draft.now().plus_seconds(RETRY_SECONDS));
+        }
+        for _ in 0..GROUPS_MAX {
+            let Some(names) = self.scans.next_group(self.applied).cloned() else { return };
+            let Some(mut passes) = self.scans.groups.remove(&names) else { return };
+            self.scans.last = Some(names.clone());
+            if passes.has_jobs() {
+                self.start_scan(state, &names, &mut passes);
+                self.scans.groups.insert(names, passes);
+                continue;
+            }
+            if passes.has_next() {
+                let jobs = passes.next.into_iter().map(|(id, from)| Job { id, from, end: None });
+                let walk = passes.walks_next.then_some(PartitionId(0));
+                self.scans
+                    .groups
+                    .insert(names, Passes { jobs: jobs.collect(), walk, ..Passes::default() });
+            }
+            for token in passes.pops {
+                self.pass_ended(state, reader, draft, token);
+            }
+        }
+    }
+
+    fn start_scan(&mut self, state: &State, names: &Names, passes: &mut Passes) {
+        let found = filtered(state, names).and_then(|(queue, it)| Some((queue, it, it.filter()?)));
+        let Some((queue, group, filter)) = found else {
+            (passes.jobs, passes.walk) = (VecDeque::new(), None);
+            return self.scans.stalled.retain(|(of, _), _| of != names);
+        };
+        let (mut jobs, mut ranges, mut messages) = (Vec::new(), Vec::new(), 0);
+        for mut job in std::iter::from_fn(|| passes.next_job(queue)).take(VISITS_MAX) {
+            let Some(range) = range_of(state, group, &mut job) else {
+                // A job that starts at an append says nothing about the messages before it.
+                if job.from.is_none() {
+                    self.scans.resume(names, job.id);
+                }
+                continue;
+            };
+            messages += range.since.map_or(range.offsets.end.0 - range.offsets.start.0, |_| 1);
+            jobs.push(job);
+            ranges.push(range);
+            if messages >= MESSAGES_MAX {
+                break;
+            }
+        }
+        if !ranges.is_empty() {
+            let (ticket, queue) = (self.ticket(), (queue.name.clone(), queue.route));
+            self.filter_reads.push(FilterRead::Scan(Scan::new(
+                ticket,
+                queue,
+                filter.clone(),
+                ranges,
+            )));
+            self.scans.reads.insert(ticket, (names.clone(), group.number, jobs));
+            passes.is_reading = true;
+        }
+    }
+
+    /// Records the result of a scan. Its jobs continue behind what it has evaluated.
+    pub(crate) fn scanned(&mut self, state: &State, draft: &mut Draft<'_>, scanned: Scanned) {
+        let Some((names, number, jobs)) = self.scans.reads.remove(&scanned.ticket) else { return };
+        let found = filtered(state, &names);
+        let found =
+            found.filter(|(queue, group)| group.number == number && self.is_kept(state, queue));
+        let (mut results, mut rest, mut plan) = (scanned.ranges.into_iter(), Vec::new(), 0);
+        for job in jobs {
+            let (id, result) = (job.id, results.next());
+            let is_kept = state.partition(id).is_some() && !self.overlay.is_partition_gone(id);
+            let Some((queue, _)) = found.filter(|_| is_kept) else { continue };
+            let Some(mut result) = result else {
+                rest.push(job);
+                continue;
+            };
+            if let Some(error) = verify(state, id, &mut result) {
+                let name = state.partition(id).map_or("", |row| state.partition_name(row));
+                let (queue, group) = (&names.1, &names.2);
+                let text =
+                    format!("queue {queue}, partition {name}, filter of group {group}: {error}");
+                self.damage = Some(queen_qlog::Damage { text: text.clone(), ..error.into() });
+                self.scans.stalled.insert((names.clone(), id), text);
+            } else {
+                rest.push(Job { from: Some(result.offsets.end), ..job });
+                if job.from.is_none() {
+                    self.scans.resume(&names, id);
+                }
+            }
+            if !result.offsets.is_empty() {
+                let result = Evaluated::new(id, number.0.get(), result.offsets, result.matches);
+                self.add_evaluated(draft, queue.route, result);
+                plan = self.proposed + 1;
+            }
+        }
+        if let Some(passes) = self.scans.groups.get_mut(&names) {
+            (passes.is_reading, passes.plan) = (false, passes.plan.max(plan));
+            rest.into_iter().rev().for_each(|job| passes.jobs.push_front(job));
+        }
+    }
+}

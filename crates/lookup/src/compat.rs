@@ -1,0 +1,57 @@
+//! Items of earlier releases that have been superseded. They still work, and nothing else in the workspace uses them.
+#![expect(deprecated, reason = "this module implements the deprecated items")]
+
+use bytes::Bytes;
+use queen_api::Message;
+use queen_record::frame::FrameRef;
+use queen_record::ids::{LogId, Micros, Offset, PartitionId};
+
+use crate::{LookupError, Reader, missing};
+
+/// A message as slices of its frames.
+#[deprecated(note = "use `stored_message`")]
+pub fn message_of(
+    offset: Offset,
+    frames: &Bytes,
+    frame: &FrameRef<'_>,
+    created: Micros,
+) -> Message {
+    crate::stored_message(offset, frames, &(*frame).into(), created).into()
+}
+
+impl Reader {
+    /// The earlier form of [`Reader::read_frames`].
+    ///
+    /// # Errors
+    /// As [`Reader::read_frames`].
+    #[deprecated(note = "use `read_frames`")]
+    pub fn messages(
+        &self,
+        log: LogId,
+        partition: PartitionId,
+        offsets: &[Offset],
+        mut take: impl FnMut(Offset, &FrameRef<'_>) -> bool,
+    ) -> Result<(), LookupError> {
+        self.read_frames(log, partition, offsets, |offset, frame| take(offset, &(*frame).into()))
+    }
+
+    /// One message, handed to `take`.
+    ///
+    /// # Errors
+    /// Damage, also when the message is not where the log says it is.
+    #[deprecated(note = "use `read_frames`")]
+    pub fn message<T>(
+        &self,
+        log: LogId,
+        partition: PartitionId,
+        offset: Offset,
+        take: impl FnOnce(&FrameRef<'_>) -> T,
+    ) -> Result<T, LookupError> {
+        let (mut take, mut taken) = (Some(take), None);
+        self.messages(log, partition, &[offset], |_, frame| {
+            taken = take.take().map(|take| take(frame));
+            false
+        })?;
+        taken.ok_or_else(|| missing(partition, offset))
+    }
+}

@@ -1,0 +1,165 @@
+//! The reads of filtered groups. They can be long, so they have their own threads, and other lookups do not wait for them.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use queen_api::escaped_len;
+use queen_planner::consume::{Claim, Delivered};
+use queen_qlog::{ReadLimit, StoredRecord};
+use queen_record::frame::FrameReader;
+use queen_record::ids::{Offset, TxHash};
+use queen_record::record::HASH_LEN;
+
+use crate::{
+    ClaimLookup, ClaimRead, ClaimRoom, Found, LookupError, Reader, Scan, Scanned, Weight, missing,
+};
+
+/// The records that one pop reads to collect its matches, in decompressed bytes. Its batch ends there.
+const READ_BYTES_MAX: u64 = 64 << 20;
+/// The JSON around the headers of a message, and around each of them.
+const HEADERS_JSON_BYTES: u64 = 16;
+
+/// A read for a filtered group.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum FilterRead {
+    /// Evaluates its filter.
+    Scan(Scan),
+    /// Like [`crate::Lookup::Claims`], for a pop with at least one claim that is a list of offsets.
+    Claims {
+        /// The pop.
+        pop: u64,
+        /// What to read.
+        claims: Vec<(ClaimLookup, Option<Arc<[Offset]>>)>,
+        /// Room for all of them.
+        room: ClaimRoom,
+    },
+}
+
+/// The result of a [`FilterRead`].
+#[derive(Debug)]
+pub enum FilterAnswer {
+    /// Of a scan.
+    Scanned(Scanned),
+    /// Of any other read.
+    Found(Found),
+}
+
+/// A claim that is being read.
+struct Collecting<'a> {
+    claim: &'a Claim,
+    /// The offsets that have not been read.
+    rest: &'a [Offset],
+    read: ClaimRead,
+    /// The bytes that it may take in the response, and those of each message beside its own texts.
+    share: u64,
+    fields: u64,
+}
+
+impl Reader {
+    /// Does a read for a filtered group; may wait for the disk.
+    pub fn read_filtered(&self, read: FilterRead) -> FilterAnswer {
+        let (pop, claims, mut room) = match read {
+            FilterRead::Scan(scan) => return FilterAnswer::Scanned(self.scan(&scan)),
+            FilterRead::Claims { pop, claims, room } => (pop, claims, room),
+        };
+        let mut budget = READ_BYTES_MAX;
+        let read = |(asked, offsets): (ClaimLookup, Option<Arc<[Offset]>>)| {
+            let Some(offsets) = offsets else { return (asked.at, self.claim(&asked, &mut room)) };
+            let share = room.share().filter(|_| budget > 0);
+            let read = share.map(|share| self.collect(&asked, &offsets, share, &mut budget));
+            room.take(read.iter().flatten().map(|read| read.bytes).sum());
+            (asked.at, read)
+        };
+        FilterAnswer::Found(Found::Claims { pop, reads: claims.into_iter().map(read).collect() })
+    }
+
+    /// Each message becomes a decrypted record of its own. One that cannot be read ends the batch, and fails the next claim.
+    fn collect(
+        &self,
+        asked: &ClaimLookup,
+        offsets: &[Offset],
+        share: u64,
+        budget: &mut u64,
+    ) -> Result<ClaimRead, LookupError> {
+        let claim = &asked.claim;
+        let first = *offsets.first().ok_or_else(|| missing(claim.partition, claim.start))?;
+        let delivered = Delivered { first, hashes: Vec::new(), too_young: None };
+        let read = ClaimRead { delivered, records: Vec::new(), bytes: 0, damage: None };
+        let fields = if let Weight::Json { fields } = asked.weight { fields } else { 0 };
+        let mut batch = Collecting { claim, rest: offsets, read, share, fields };
+        while let Some(&next) = batch.rest.first().filter(|_| *budget > 0) {
+            match self.collect_record(&mut batch, next, budget) {
+                Ok(ControlFlow::Continue(())) => {}
+                Err(error) if batch.read.records.is_empty() => return Err(error),
+                Ok(ControlFlow::Break(())) | Err(_) => break,
+            }
+        }
+        Ok(batch.read)
+    }
+
+    /// Takes the messages of the record that holds `next`.
+    fn collect_record(
+        &self,
+        batch: &mut Collecting<'_>,
+        next: Offset,
+        budget: &mut u64,
+    ) -> Result<ControlFlow<()>, LookupError> {
+        let (partition, read) = (batch.claim.partition, &mut batch.read);
+        let log = self.log(batch.claim.route, partition);
+        let records = self.qlog.read(log, partition, next, ReadLimit { messages: 1, bytes: 1 })?;
+        let end_of = |record: &StoredRecord| Offset(record.base.0 + u64::from(record.count));
+        let record = records.first().filter(|record| (record.base..end_of(record)).contains(&next));
+        let record = record.ok_or_else(|| missing(partition, next))?;
+        if batch.claim.deliver_until.is_some_and(|until| record.created > until) {
+            read.delivered.too_young = Some(record.created);
+            return Ok(ControlFlow::Break(()));
+        }
+        let (here, rest) =
+            batch.rest.split_at(batch.rest.partition_point(|it| *it < end_of(record)));
+        batch.rest = rest;
+        // The next batch may start in the last record of this one, so that stays in the cache.
+        let last = here.last().filter(|_| rest.is_empty());
+        let used = last.map_or(end_of(record), |last| Offset(last.0 + 1));
+        let frames = self.unpacked.up_to(partition, record, used);
+        let frames = frames.ok_or_else(|| missing(partition, next))?;
+        *budget = budget.saturating_sub(frames.len() as u64);
+        let (mut frames, mut passed) = (FrameReader::new(&frames), 0);
+        for &offset in here {
+            let index = usize::try_from(offset.0 - record.base.0).unwrap_or(usize::MAX);
+            let frame = frames.nth(index - passed).and_then(Result::ok);
+            let hash = record.hashes.get(index * HASH_LEN..).and_then(<[u8]>::first_chunk);
+            let (mut frame, hash) = frame.zip(hash).ok_or_else(|| missing(partition, offset))?;
+            passed = index + 1;
+            let data = self
+                .vault
+                .opened(frame.data, frame.encrypted)
+                .map_err(|error| LookupError::Sealed { partition, offset, error })?;
+            (frame.data, frame.encrypted) = (&data, false);
+            let headers = frame
+                .headers
+                .iter()
+                .map(|(name, value)| HEADERS_JSON_BYTES + name.len() as u64 + escaped_len(value));
+            let texts =
+                escaped_len(frame.transaction_id) + frame.producer_sub.map_or(0, escaped_len);
+            let bytes = batch.fields + texts + headers.sum::<u64>() + data.len() as u64;
+            if read.bytes + bytes > batch.share && !read.records.is_empty() {
+                return Ok(ControlFlow::Break(()));
+            }
+            let mut payload = Vec::new();
+            frame.encode(&mut payload).map_err(|_| missing(partition, offset))?;
+            read.bytes += bytes;
+            read.delivered.hashes.push(TxHash(*hash));
+            read.records.push(StoredRecord {
+                base: offset,
+                count: 1,
+                created: record.created,
+                index: record.index,
+                compressed: false,
+                hashes: hash.to_vec().into(),
+                payload: payload.into(),
+            });
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+}

@@ -1,0 +1,144 @@
+//! The parts of timers that need cluster version 8, and their encoding. Each body starts with tenant, queue and key.
+//!
+//! | kind | rest of the body |
+//! | --- | --- |
+//! | 0x8150 | options: opt (cron, timezone), header block (empty for none) |
+//! | 0x8151 | due i64, message id, transactionId |
+
+use queen_record::headers::{HeaderBlock, Headers};
+use queen_record::ids::{Micros, Uuid};
+
+use crate::codec::{DecodeError, Put, Take};
+
+pub(crate) const OPTIONS: u16 = 0x8150;
+pub(crate) const ADVANCE: u16 = 0x8151;
+
+/// When a recurring timer fires. Only the leader evaluates it, and writes each due time to the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TimerSchedule {
+    /// A cron expression.
+    pub cron: String,
+    /// An IANA time zone name.
+    pub timezone: String,
+}
+
+impl TimerSchedule {
+    /// The arguments are the fields of the same names.
+    pub fn new(cron: String, timezone: String) -> Self {
+        Self { cron, timezone }
+    }
+}
+
+/// The optional parts of a timer. The default has none, and is not stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TimerOptions {
+    /// Makes the timer recurring.
+    pub schedule: Option<TimerSchedule>,
+    /// The headers of each message that it pushes.
+    pub headers: Headers,
+}
+
+impl TimerOptions {
+    /// The name of a request field that is set, if any is.
+    pub fn first_field(&self) -> Option<&'static str> {
+        self.schedule.as_ref().map(|_| "cron").or((!self.headers.is_empty()).then_some("headers"))
+    }
+
+    /// About the length of the encoding.
+    pub fn bytes(&self) -> usize {
+        self.schedule.as_ref().map_or(0, |it| it.cron.len() + it.timezone.len())
+            + self.headers.block().as_bytes().len()
+    }
+
+    /// Appends the encoding that the log and the checkpoint share.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.put_bool(self.schedule.is_some());
+        if let Some(schedule) = &self.schedule {
+            out.put_text(&schedule.cron);
+            out.put_text(&schedule.timezone);
+        }
+        out.put_blob(self.headers.block().as_bytes());
+    }
+
+    /// Reads what [`Self::encode`] wrote at the start of `bytes`, and returns how many bytes it took.
+    ///
+    /// # Errors
+    /// The bytes are short or invalid.
+    pub fn decode(bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
+        let mut take = Take::new(bytes);
+        Ok((Self::take(&mut take)?, take.at()))
+    }
+
+    fn take(body: &mut Take<'_>) -> Result<Self, DecodeError> {
+        let schedule = body.option("schedule", |body| {
+            Ok(TimerSchedule::new(body.text("cron")?.to_owned(), body.text("timezone")?.to_owned()))
+        })?;
+        let at = body.at();
+        let headers = match body.blob("headers")? {
+            [] => HeaderBlock::default(),
+            bytes => HeaderBlock::parse(bytes).map_err(|error| DecodeError::Invalid {
+                what: "headers",
+                at,
+                detail: error.to_string(),
+            })?,
+        };
+        Ok(Self { schedule, headers: headers.into() })
+    }
+}
+
+/// A change to a timer that exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TimerEffect {
+    /// Sets its options. It follows the timer's `TimerSet`, which clears them.
+    Options(TimerOptions),
+    /// Moves a recurring timer to its next occurrence. The same entry pushes the one before.
+    Advance {
+        /// The time of the occurrence.
+        due: Micros,
+        /// The id of its message.
+        id: Uuid,
+        /// The transactionId of its message.
+        transaction_id: String,
+    },
+}
+
+impl TimerEffect {
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Options(_) => "timer options",
+            Self::Advance { .. } => "timer advance",
+        }
+    }
+
+    pub(crate) fn kind(&self) -> u16 {
+        match self {
+            Self::Options(_) => OPTIONS,
+            Self::Advance { .. } => ADVANCE,
+        }
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Options(options) => options.encode(out),
+            Self::Advance { due, id, transaction_id } => {
+                out.put_i64(due.0);
+                out.put_uuid(*id);
+                out.put_text(transaction_id);
+            }
+        }
+    }
+
+    pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
+        if kind == OPTIONS {
+            return TimerOptions::take(body).map(Self::Options);
+        }
+        Ok(Self::Advance {
+            due: Micros(body.i64("due")?),
+            id: body.uuid("message id")?,
+            transaction_id: body.text("transactionId")?.to_owned(),
+        })
+    }
+}

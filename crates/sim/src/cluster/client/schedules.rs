@@ -1,0 +1,140 @@
+//! A service that registers one recurring timer again and again, alone or in a transaction.
+//!
+//! - S1: on every node, each message is the first occurrence after the push of the one before, and the timer waits for the next.
+//! - S2: no occurrence is pushed before its time.
+//! - S3: an occurrence that a response promised is pushed, or is still the next.
+//! - S4: after the faults end, the timer fires.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use queen_broker::api::{TimerAction, TimerChange, TimerResult};
+use queen_broker::cycle::{Command, PreparedTransaction, TimerChanges, TransactionOutcome};
+use queen_model::{EXTENSION_VERSION, TimerSchedule};
+use queen_qlog::ReadLimit;
+use queen_record::ids::{Micros, Offset, Tenant};
+use queen_state::State;
+use tokio::time::{Instant, sleep};
+
+use super::control::DRAIN_WITHIN;
+use super::{Client, LiveNode};
+use crate::calls;
+use crate::oracle::messages_of;
+
+pub(crate) const QUEUE: &str = "recurring";
+const CRON: &str = "*/2 * * * * *";
+const PERIOD_US: i64 = 2_000_000;
+
+/// The time at the end of a transactionId.
+fn occurrence(transaction_id: &str) -> Option<Micros> {
+    queen_time::parse(transaction_id.rsplit_once('@')?.1)
+}
+
+impl Client {
+    /// Works until the run has ended and the timer is cancelled.
+    pub(crate) async fn keep_schedule(mut self) {
+        // Clients of an earlier phase of the run have used the same queue.
+        let key = format!("job {}", self.rng.draw());
+        let mut promised = BTreeSet::new();
+        while !self.world.is_over() {
+            sleep(Duration::from_millis(20 + self.rng.below(900))).await;
+            if self.on_leader(State::catalogue) < Some(EXTENSION_VERSION) {
+                continue;
+            }
+            promised.extend(self.register(&key).await);
+            if let Some(node) = self.world.any() {
+                self.check_occurrences(&node, &key);
+            }
+        }
+        let (ended, mut first_count) = (Instant::now(), None);
+        while ended.elapsed() < DRAIN_WITHIN + self.world.clocks_apart() {
+            let leader = self.world.leader().filter(|leader| leader.plans());
+            let found = leader.and_then(|leader| self.check_occurrences(&leader, &key));
+            if let Some(found) = found {
+                let has_fired = found.len() > *first_count.get_or_insert(found.len());
+                if found.is_empty() || has_fired {
+                    self.require(promised.is_subset(&found), "S3 an occurrence is lost", &key);
+                    return self.cancel_schedule(&key).await;
+                }
+            }
+            sleep(Duration::from_millis(300)).await;
+        }
+        self.require(false, "S4 the timer never fires", &key);
+    }
+
+    /// The next occurrence, if there is a response.
+    async fn register(&mut self, key: &str) -> Option<Micros> {
+        self.made += 1;
+        // As clients do, it sends another transactionId each time.
+        let id = format!("start {}", self.made);
+        let mut change = calls::timer(key, 0, calls::message(QUEUE, key, &id, b"1"));
+        change.options.schedule = Some(TimerSchedule::new(CRON.to_owned(), "UTC".to_owned()));
+        let results = if self.rng.below(2) == 0 {
+            self.change_timer(change).await?
+        } else {
+            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
+            transaction.timers.push(change);
+            let command = |_: &LiveNode, reply| Ok(Command::Commit(Box::new(transaction), reply));
+            match self.call("a transaction", command).await? {
+                TransactionOutcome::Committed { timers, .. } => timers,
+                _ => Vec::new(),
+            }
+        };
+        let [TimerResult::Set { due, .. }] = *results else {
+            self.require(false, "S3 the timer is not set", key);
+            return None;
+        };
+        Some(due)
+    }
+
+    async fn change_timer(&self, change: TimerChange) -> Option<Vec<TimerResult>> {
+        let request = TimerChanges::new(Tenant::DEFAULT, vec![change], None);
+        self.call("a timer", |_, reply| Ok(Command::Timers(request, reply))).await
+    }
+
+    async fn cancel_schedule(&self, key: &str) {
+        let mut change = calls::timer(key, 0, calls::message(QUEUE, key, key, b"1"));
+        change.op.action = TimerAction::Cancel;
+        let began = Instant::now();
+        while self.change_timer(change.clone()).await.is_none() && began.elapsed() < DRAIN_WITHIN {}
+    }
+
+    /// Checks S1 and S2, and returns the pushed occurrences with the next one. `None` if the node's disk cannot be read.
+    fn check_occurrences(&self, node: &LiveNode, key: &str) -> Option<BTreeSet<Micros>> {
+        let state = node.state.read();
+        let (mut found, mut expected, mut is_late) = (BTreeSet::new(), None, false);
+        let mut check = |due: Option<Micros>, expected: Option<Micros>| {
+            let is_next = due.is_some_and(|due| found.insert(due)) && expected.or(due) == due;
+            self.require(is_next, "S1 an occurrence is skipped or repeated", key);
+        };
+        let queue = state.queue(Tenant::DEFAULT, QUEUE);
+        let partitions =
+            queue.iter().flat_map(|queue| queue.partitions().map(|id| (queue.route, id)));
+        for (route, id) in partitions {
+            let Some(row) = state.partition(id).filter(|row| state.partition_name(row) == key)
+            else {
+                continue;
+            };
+            let all = ReadLimit { messages: u32::MAX, bytes: u64::MAX };
+            let records = node.qlog.read(node.qlog.log_of(route, Some(id)), id, Offset(0), all);
+            for record in records.ok()?.iter().filter(|record| record.base < row.next_offset()) {
+                for (_, message) in messages_of(std::slice::from_ref(record)).ok()? {
+                    let due = occurrence(&message.transaction_id);
+                    check(due, expected);
+                    self.require(due <= Some(record.created), "S2 an occurrence is early", key);
+                    let next = (record.created.0 / PERIOD_US + 1) * PERIOD_US;
+                    is_late |= due.is_some_and(|due| next > due.0 + PERIOD_US);
+                    expected = Some(Micros(next));
+                }
+            }
+        }
+        let next = state.timer(Tenant::DEFAULT, QUEUE, key).map(|timer| timer.due);
+        if next.or(expected).is_some() {
+            check(next, expected);
+        }
+        if is_late {
+            self.judge().count("missed occurrences fired once");
+        }
+        Some(found)
+    }
+}

@@ -1,0 +1,164 @@
+//! The filters of groups. A filter is stored in its group's row.
+//!
+//! A change applies to the messages that are appended after it. The group therefore keeps its earlier filters, and a message
+//! gets the same result whenever it is evaluated.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use queen_filter::{Filter, Limits};
+use queen_model::FilterSet;
+use queen_record::ids::Micros;
+
+use crate::cursor::GroupNumber;
+use crate::cut::RowKey;
+use crate::partition::QueueNumber;
+use crate::queue::{Group, Queue};
+use crate::rows::{PutRow, RowError, TakeRow};
+use crate::tables::State;
+
+/// The earlier filters that a group keeps. The oldest of them also applies to all messages before it.
+const EARLIER_MAX: usize = 7;
+
+/// The filter of a group, with the ones that it has replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupFilter {
+    created: Micros,
+    /// Oldest first, each with the time at which it was replaced.
+    earlier: Vec<(Arc<Filter>, Micros)>,
+    current: Arc<Filter>,
+}
+
+impl GroupFilter {
+    /// The filter of a new group.
+    pub fn new(current: Arc<Filter>, created: Micros) -> Self {
+        Self { created, earlier: Vec::new(), current }
+    }
+
+    /// With another filter for the messages that are appended from `now` on.
+    #[must_use]
+    pub fn changed(&self, filter: Arc<Filter>, now: Micros) -> Self {
+        let kept = self.earlier.iter().skip((self.earlier.len() + 1).saturating_sub(EARLIER_MAX));
+        let earlier = kept.cloned().chain([(self.current.clone(), now)]).collect();
+        Self { created: self.created, earlier, current: filter }
+    }
+
+    /// When the group got its first filter. This tells it from a later group of the same name.
+    pub fn created(&self) -> Micros {
+        self.created
+    }
+
+    /// Whether the group has had another filter.
+    pub fn has_changed(&self) -> bool {
+        !self.earlier.is_empty()
+    }
+
+    /// The filter for new messages.
+    pub fn current(&self) -> &Arc<Filter> {
+        &self.current
+    }
+
+    /// The filter for a message that was appended at this time.
+    pub fn at(&self, appended: Micros) -> &Filter {
+        let earlier = self.earlier.iter().find(|(_, replaced)| appended < *replaced);
+        earlier.map_or(&self.current, |(filter, _)| filter)
+    }
+
+    /// The stored form, as in [`FilterSet::versions`].
+    pub fn versions(&self) -> Vec<(Micros, String)> {
+        let times = [self.created].into_iter().chain(self.earlier.iter().map(|(_, time)| *time));
+        let filters = self.earlier.iter().map(|(filter, _)| filter).chain([&self.current]);
+        times.zip(filters.map(|filter| filter.to_json())).collect()
+    }
+
+    fn of_versions(versions: &[(Micros, String)]) -> Result<Self, String> {
+        let parse = |json: &str| {
+            Filter::parse(json, Limits::NONE).map(Arc::new).map_err(|error| error.to_string())
+        };
+        let ((created, first), later) = versions.split_first().ok_or("the filter is missing")?;
+        let mut all = Self::new(parse(first)?, *created);
+        for (since, json) in later {
+            all.earlier.push((std::mem::replace(&mut all.current, parse(json)?), *since));
+        }
+        Ok(all)
+    }
+
+    pub(crate) fn put(&self, row: &mut Vec<u8>) {
+        let versions = self.versions();
+        row.put_number(versions.len() as u64);
+        for (since, json) in versions {
+            row.put_signed(since.0);
+            row.put_text(&json);
+        }
+    }
+
+    pub(crate) fn take(take: &mut TakeRow<'_>) -> Result<Self, RowError> {
+        let mut versions = Vec::new();
+        for _ in 0..take.number()? {
+            versions.push((Micros(take.signed()?), take.text()?.to_owned()));
+        }
+        Self::of_versions(&versions).map_err(RowError)
+    }
+}
+
+impl Group {
+    /// Its filter, if it receives only some messages.
+    pub fn filter(&self) -> Option<&Arc<GroupFilter>> {
+        self.filter.as_ref()
+    }
+}
+
+impl State {
+    /// Whether any live group has a filter.
+    pub fn has_filters(&self) -> bool {
+        !self.filtered.is_empty()
+    }
+
+    /// The live groups of a queue that have a filter.
+    pub fn filtered_groups<'s>(&'s self, queue: &'s Queue) -> impl Iterator<Item = &'s Group> {
+        let from = self.filtered.range((queue.number, GroupNumber(NonZeroU32::MIN))..);
+        let own = from.take_while(|(of, _)| *of == queue.number);
+        own.filter_map(|(_, group)| queue.group_by_number(*group))
+    }
+
+    pub(crate) fn apply_filter(&mut self, set: &FilterSet) -> Result<(), String> {
+        let queue = self.queue(set.tenant, &set.queue).ok_or("the queue does not exist")?;
+        let group = queue.group(&set.group).filter(|group| group.subscription.is_some());
+        let key = (queue.number, group.ok_or("the group has no subscription")?.number);
+        self.replace_filter(key, Some(Arc::new(GroupFilter::of_versions(&set.versions)?)));
+        Ok(())
+    }
+
+    /// Returns the filter that the group had.
+    pub(crate) fn replace_filter(
+        &mut self,
+        (queue, group): (QueueNumber, GroupNumber),
+        filter: Option<Arc<GroupFilter>>,
+    ) -> Option<Arc<GroupFilter>> {
+        self.touch(&RowKey::Group(queue, group));
+        if filter.is_some() {
+            self.filtered.insert((queue, group));
+        } else {
+            self.filtered.remove(&(queue, group));
+        }
+        std::mem::replace(&mut self.queue_mut(queue)?.groups.get_mut(&group)?.filter, filter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_gets_the_filter_of_its_time() {
+        let filter = |n: i64| Filter::parse(&format!("data = {n}"), Limits::NONE).unwrap();
+        let mut all = GroupFilter::new(filter(0).into(), Micros(0));
+        for n in 1..10 {
+            all = all.changed(filter(n).into(), Micros(10 * n));
+        }
+        for (appended, expected) in [(-5, 2), (29, 2), (30, 3), (89, 8), (90, 9), (500, 9)] {
+            assert_eq!(all.at(Micros(appended)), &filter(expected), "{appended}");
+        }
+        assert_eq!(GroupFilter::of_versions(&all.versions()), Ok(all));
+    }
+}
