@@ -89,11 +89,20 @@ pub struct ConsumeRequest {
     pub holder: Option<Arc<str>>,
     /// `where`: the filter that the group must have. It is stored if the group is new.
     pub group_filter: Option<crate::WantedFilter>,
+    /// The most messages of one partition. Otherwise the first partition can fill the whole batch.
+    pub per_partition: Option<u32>,
 }
 
 impl From<PopRequest> for ConsumeRequest {
     fn from(pop: PopRequest) -> Self {
-        Self { pop, filter: None, is_default_start: false, holder: None, group_filter: None }
+        Self {
+            pop,
+            filter: None,
+            is_default_start: false,
+            holder: None,
+            group_filter: None,
+            per_partition: None,
+        }
     }
 }
 

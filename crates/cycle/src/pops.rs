@@ -81,6 +81,8 @@ pub struct ClaimData {
 /// A pop that is not answered yet.
 pub(super) struct PendingPop {
     request: PopRequest,
+    /// The most messages that it takes of one partition.
+    per_partition: u32,
     holder: Option<Arc<str>>,
     reply: Reply<PopGranted>,
     /// Its group on each queue that it may take from; one but for a pop by labels.
@@ -135,7 +137,13 @@ impl Cycle {
         reply: Reply<PopGranted>,
     ) {
         let ConsumeRequest {
-            pop: mut request, filter, is_default_start, holder, group_filter, ..
+            pop: mut request,
+            filter,
+            is_default_start,
+            holder,
+            group_filter,
+            per_partition,
+            ..
         } = request;
         if reply.is_closed() {
             return;
@@ -172,6 +180,7 @@ impl Cycle {
         let pop = PendingPop {
             filtered_since: self.filtered_since(state, &request),
             wanted: group_filter,
+            per_partition: per_partition.map_or(u32::MAX, |max| max.max(1)),
             passes_left: None,
             request,
             holder,

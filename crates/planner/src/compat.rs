@@ -91,6 +91,18 @@ fn group_acks<'d>(
 }
 
 impl Engine {
+    /// Reserves partitions of a queue for a pop.
+    #[deprecated(note = "use `claim_any`")]
+    pub fn claim(
+        &mut self,
+        state: &State,
+        overlay: &crate::overlay::Overlay,
+        group: EngineGroup,
+        request: &crate::consume::ClaimRequest,
+    ) -> Vec<crate::consume::Claim> {
+        self.claim_any(state, overlay, group, request, u32::MAX)
+    }
+
     /// Settles the items of one call for one partition and lease.
     #[deprecated(note = "use `acknowledge`")]
     pub fn ack(

@@ -118,9 +118,10 @@ pub(crate) async fn commit(
 
 pub(crate) async fn consume(
     api: &(impl Api + ?Sized),
-    ConsumeRequest { pop, filter, group_filter, .. }: ConsumeRequest,
+    ConsumeRequest { pop, filter, group_filter, per_partition, .. }: ConsumeRequest,
 ) -> Result<Consumed, CallError> {
     refuse_if(group_filter.is_some(), "filtered groups")?;
+    refuse_if(per_partition.is_some(), "perPartition")?;
     match filter {
         None => api.pop(pop).await.map(Into::into),
         Some(filter) => api.pop_within(pop, filter).await.map(Into::into),

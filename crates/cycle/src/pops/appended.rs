@@ -147,7 +147,7 @@ impl Cycle {
         // Out of the table while it is worked on; nothing below looks for it there.
         let Some(mut pop) = self.pops.remove(&token) else { return (0, 0) };
         let sizes = self.sizes(state, group, &mut pop);
-        let takes_frames = pop.request.frames;
+        let (takes_frames, per_partition) = (pop.request.frames, pop.per_partition);
         self.pops.insert(token, pop);
         let partitions_max = sizes.partitions as usize;
         let mut room = ClaimRoom::new(self.budgets.pop, appended.len().min(partitions_max));
@@ -158,7 +158,7 @@ impl Cycle {
             }
             let asked = ClaimRequest {
                 token,
-                messages_max: messages,
+                messages_max: messages.min(per_partition),
                 partitions_max: 1,
                 queue: view,
                 now: draft.now(),

@@ -209,11 +209,13 @@ impl Cycle {
             };
             let found = match &request.target {
                 PopTarget::Queue(_) | PopTarget::Labels { .. } => {
-                    self.engine.claim(state, &self.overlay, group, &asked)
+                    self.engine.claim_any(state, &self.overlay, group, &asked, pop.per_partition)
                 }
                 PopTarget::Partition { queue, partition } => {
                     let queue = state.queue(request.tenant, queue);
                     let id = queue.and_then(|queue| state.partition_named(queue, partition));
+                    let messages_max = asked.messages_max.min(pop.per_partition);
+                    let asked = ClaimRequest { messages_max, ..asked };
                     let claim = id.and_then(|id| {
                         self.engine.claim_pinned(state, &self.overlay, group, id, &asked)
                     });

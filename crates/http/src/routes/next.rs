@@ -41,6 +41,8 @@ struct NextParameters {
     batch: Option<i64>,
     /// Maximum number of partitions, 1 to 64. Default: 1
     partitions: Option<i64>,
+    /// Maximum number of messages of each partition, 1 to 10000. Default: `batch`
+    per_partition: Option<i64>,
     /// Lease duration in seconds. Default: the queue's `leaseTime`
     lease_seconds: Option<i64>,
     /// As for a pop. It applies only to a group that has no subscription and pops partitions by name
@@ -147,8 +149,9 @@ fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError>
         None => PopTarget::Queue(queue),
     };
     let request = pop::request(call, target).map_err(|error| ApiError::bad_pop(error.0))?;
-    // An invalid filter must refuse the write too.
+    // An invalid parameter must refuse the write too.
     pop::filter(call, &request)?;
+    pop::per_partition(&call.query)?;
     if request.commit_on_delivery {
         // A pop that completes its messages could not be taken back after a failed write.
         return Err(ApiError::bad_pop("commitOnDelivery and autoAck cannot be used on this route"));

@@ -33,6 +33,7 @@ const LONG_POLL: LongPoll =
     LongPoll { empty: |query| Ok(ended(query)), extra_wait: Duration::ZERO };
 
 parameters!(DeliveryParameters {
+    "perPartition": i64 = "Maximum number of messages of each partition, 1 to 10000. Default: `batch`",
     "commitOnDelivery": bool = "Complete messages on delivery, so that no ack is needed",
     "autoAck": bool = "Older name of `commitOnDelivery`",
     "subscriptionMode": String = "Start position for a new group: `new` or `latest`, `all` or `earliest`",
@@ -115,6 +116,12 @@ pub(super) fn filter<A>(
     source.map(|source| call.filters.parse(&source, &request.group)).transpose()
 }
 
+pub(super) fn per_partition(query: &Query<'_>) -> Result<Option<u32>, ApiError> {
+    let asked = query.integer("perPartition").map_err(|error| ApiError::bad_pop(error.0))?;
+    let clamped = asked.map(|value| warning::clamp("perPartition", value, 1, BATCH_MAX.into()));
+    Ok(clamped.map(|value| u32::try_from(value).unwrap_or(BATCH_MAX)))
+}
+
 /// The response to a long poll that this node ends itself. A client that sent `where` stops if the response lacks `filtered`.
 /// It has `scanning`, because it does not prove that the group has nothing left.
 fn ended(query: &Query<'_>) -> Answer {
@@ -134,14 +141,14 @@ pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, request: PopRequest) -> 
         PopTarget::Labels { .. } => String::new(),
     };
     let (group, asked) = (request.group.clone(), request.conflation);
-    let wanted = filter(call, &request)?;
+    let (wanted, per_partition) = (filter(call, &request)?, per_partition(&call.query)?);
     call.some_room().await?;
     let queues = &call.options.stats.queues;
     let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
     let mut request = ConsumeRequest::from(request);
     request.is_default_start = request.pop.subscribe == Subscribe::New && !names_start(&call.query);
     request.holder = holder::describe(call);
-    request.group_filter = wanted;
+    (request.group_filter, request.per_partition) = (wanted, per_partition);
     let answer = call.api()?.consume(request).await;
     let answer = answer.map_err(|error| group_filter::refused(error, ApiError::of_pop))?;
     let receipt = answer.lease.and_then(|lease| call.receipt(1, move |api| api.give_back(lease)));

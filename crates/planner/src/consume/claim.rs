@@ -152,13 +152,14 @@ pub(super) enum Readiness {
 }
 
 impl Engine {
-    /// Reserves partitions of a queue for a pop, those that waited longest first.
-    pub fn claim(
+    /// Reserves partitions of a queue for a pop, those that waited longest first, with up to `per_partition` messages of each.
+    pub fn claim_any(
         &mut self,
         state: &State,
         overlay: &Overlay,
         group: EngineGroup,
         request: &ClaimRequest,
+        per_partition: u32,
     ) -> Vec<Claim> {
         self.load_group(state, overlay, group);
         let mut claims = Vec::new();
@@ -170,7 +171,8 @@ impl Engine {
             && claims.len() < request.partitions_max as usize
             && let Some(partition) = self.take_ready(state, group, &mut sorted)
         {
-            let claim = self.reserve(state, overlay, (partition, group), request, left);
+            let claim =
+                self.reserve(state, overlay, (partition, group), request, left.min(per_partition));
             let Some(claim) = claim else { continue };
             if self.is_isolated(state, (partition, group)) {
                 if claims.is_empty() {

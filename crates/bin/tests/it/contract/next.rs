@@ -143,3 +143,33 @@ fn a_rollback_returns_the_lease_without_charging_an_attempt() {
         assert_eq!(again[0]["deliveryAttempt"], 1, "{reason}");
     }
 }
+
+#[test]
+fn per_partition_spreads_a_batch_in_every_way_to_pop() {
+    let mut rig = Rig::new();
+    for (partition, ids) in [("a", 0..5), ("b", 10..15), ("c", 20..25)] {
+        rig.push("q", partition, ids);
+    }
+    let query = "consumerGroup=g&subscriptionMode=all&batch=4&partitions=3&perPartition=2";
+    let batch = rig.pop("q", query);
+    assert_eq!(numbers(&batch), [0, 1, 10, 11]);
+    let acks = json!({"consumerGroup": "g", "acknowledgments": batch}).to_string();
+    let path = "/api/v1/ack/pop/q?consumerGroup=g&partitions=3&perPartition=";
+    assert_eq!(rig.client.send("POST", &format!("{path}x"), &acks).0, 400);
+    let next = rig.client.send("POST", &format!("{path}1"), &acks).1["next"]["messages"].take();
+    let mut ids = numbers(next.as_array().unwrap());
+    ids.sort_unstable();
+    assert_eq!(ids, [2, 12, 20]);
+    assert_eq!(numbers(&rig.pop("q/partition/a", "perPartition=3&autoAck=true")), [0, 1, 2]);
+
+    // A waiting pop gets its messages with the entry that stores them.
+    rig.push("w", "a", 0..1);
+    rig.pop("w", "autoAck=true");
+    let mut client = rig.another();
+    let waiter = std::thread::spawn(move || {
+        super::pop(&mut client, "w", "perPartition=2&wait=true&timeout=60000")
+    });
+    crate::cluster::trio::eventually(|| rig.node.metric("queen_parked_long_polls") == Some(1.0));
+    rig.push("w", "a", 1..6);
+    assert_eq!(numbers(&waiter.join().unwrap()), [1, 2]);
+}

@@ -156,7 +156,7 @@ impl World {
             conflates: known.is_some_and(|known| known.conflation) && !pop.commits,
         };
         let Some(partition) = &pop.partition else {
-            return self.engine.claim(&self.state, &self.overlay, group, &request);
+            return self.engine.claim_any(&self.state, &self.overlay, group, &request, u32::MAX);
         };
         let id = self.live(&format!("{}/{partition}", pop.queue)).map(|(id, _)| id);
         let claim = id.and_then(|id| {
