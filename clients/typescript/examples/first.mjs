@@ -1,0 +1,13 @@
+import { Client } from "queen-client";
+
+const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
+await client.configure("orders", { preset: "recommended" }); // Retry failures with backoff.
+await client.push("orders", { id: 1 }, { partition: "customer-42" });
+
+const worker = client.worker("orders", "billing", async (job) => {
+  if (job.attempt === 1) throw new Error("the bank is down");
+  console.log(`billed ${JSON.stringify(job.data)} on attempt ${job.attempt}`);
+  worker.stop(); // A service would do this on SIGTERM.
+});
+await worker.run();
+await client.close();

@@ -1,0 +1,98 @@
+// Validates and encodes arguments, so that a bad one fails its own call before anything is sent.
+
+import { describe, InvalidError } from "./errors.js";
+import { withTraceContext } from "./tracing.js";
+
+export type MessageHeaders = Record<string, string>;
+export type Query = Record<string, string | number | boolean | Date | undefined>;
+
+export interface PushOptions {
+  /** Messages of one partition are delivered in order. Default: `Default`. */
+  partition?: string;
+  /** The partition stores one message for each ID within the queue's `dedupWindowSeconds`. Default: a random UUID. */
+  transactionId?: string;
+  headers?: MessageHeaders;
+}
+
+export function text(name: string, value: unknown): string {
+  if (typeof value === "string" && value !== "" && value.isWellFormed()) return value;
+  throw new InvalidError(`invalid ${name} ${JSON.stringify(describe(value))}: use a non-empty, well-formed string`);
+}
+
+export function integer(name: string, value: number, min: number, max = Number.MAX_SAFE_INTEGER): number {
+  if (Number.isInteger(value) && value >= min && value <= max) return value;
+  throw new InvalidError(`invalid ${name} ${value}: use an integer from ${min} to ${max}`);
+}
+
+/** One percent-encoded segment of a path. */
+export function segment(name: string, value: string): string {
+  // `fetch` resolves these two, even if they are percent-encoded.
+  if (value === "." || value === "..") throw new InvalidError(`invalid ${name} "${value}": it cannot be part of a URL`);
+  return encodeURIComponent(text(name, value));
+}
+
+export function withQuery(path: string, query: Query): string {
+  const pairs = Object.entries(query).flatMap(([name, value]) => {
+    if (value === undefined) return [];
+    const shown = value instanceof Date ? time(name, value) : String(value);
+    return `${encodeURIComponent(name)}=${shown && encodeURIComponent(text(name, shown))}`;
+  });
+  return pairs.length === 0 ? path : `${path}${path.includes("?") ? "&" : "?"}${pairs.join("&")}`;
+}
+
+export function time(name: string, value: Date): string {
+  if (value instanceof Date && !Number.isNaN(value.getTime())) return value.toISOString();
+  throw new InvalidError(`invalid ${name} ${String(value)}: use a valid Date`);
+}
+
+export function json(name: string, value: unknown): string {
+  let encoded: string | undefined;
+  try {
+    encoded = JSON.stringify(value);
+  } catch (cause) {
+    throw new InvalidError(`${name} cannot be encoded as JSON: ${describe(cause)}`, { cause });
+  }
+  if (encoded === undefined) throw new InvalidError(`${name} cannot be encoded as JSON: its type is ${typeof value}`);
+  return encoded;
+}
+
+/** Encodes an object that has `fields` and one more field with a value of the caller. */
+export function objectWith(fields: object, name: string, value: unknown): string {
+  return `${json("an option", fields).slice(0, -1)},"${name}":${json(name, value)}}`;
+}
+
+/** The caller's headers and the current trace context. */
+export function messageHeaders(headers: MessageHeaders | undefined, tracing: boolean): MessageHeaders | undefined {
+  if (headers !== undefined && (typeof headers !== "object" || headers === null || Symbol.iterator in headers)) {
+    throw new InvalidError("invalid headers: use a plain object with string values");
+  }
+  for (const [name, value] of Object.entries(headers ?? {})) {
+    if (!/^(?!queen-)[a-z0-9._-]{1,64}$/.test(name)) {
+      const rule = 'use 1 to 64 of a-z, 0-9, ".", "_" and "-", without the prefix "queen-"';
+      throw new InvalidError(`invalid header name ${JSON.stringify(name)}: ${rule}`);
+    }
+    if (value !== "") text(`value of the header "${name}"`, value);
+  }
+  return tracing ? withTraceContext(headers) : headers;
+}
+
+/** An item of a push request. */
+export interface Item {
+  queue: string;
+  partition: string;
+  transactionId: string;
+  hasGeneratedId: boolean;
+  json: string;
+}
+
+export function pushItem(queue: string, data: unknown, options: PushOptions, tracing: boolean): Item {
+  if (typeof options !== "object") throw new InvalidError("invalid options: use an object, such as { partition }");
+  const { partition = "Default", transactionId = crypto.randomUUID() } = options;
+  const names = {
+    queue: text("queue", queue),
+    partition: text("partition", partition),
+    transactionId: text("transactionId", transactionId),
+  };
+  const encoded = objectWith({ ...names, headers: messageHeaders(options.headers, tracing) }, "payload", data);
+  return { ...names, hasGeneratedId: options.transactionId === undefined, json: encoded };
+}

@@ -1,0 +1,98 @@
+// Keys with JSON values.
+
+import { InvalidError } from "./errors.js";
+import { integer, json, objectWith, segment, text } from "./input.js";
+import type { Lock } from "./locks.js";
+import { commit } from "./transaction.js";
+import { having, type Transport } from "./transport.js";
+
+/** Every write says how long its key lives. */
+export type Expiry = { ttlSeconds: number; forever?: undefined } | { forever: true; ttlSeconds?: undefined };
+
+export interface Guarded {
+  /** The write is committed only while this lock is held. */
+  guard?: Lock;
+}
+
+export interface DeleteOptions extends Guarded {
+  /** The version that the key must have, or 0 if it must not exist. */
+  expect?: number;
+}
+
+export type PutOptions = Expiry & DeleteOptions;
+export type IncrOptions = Expiry & Guarded & { min?: number; max?: number };
+
+export interface KeyValue<T = unknown> {
+  key: string;
+  value: T;
+  version: number;
+  expiresAt: string | null;
+  updatedAt: string;
+}
+
+/** The result of a write. If it was not applied, `value` and `version` are the key's current ones. */
+export interface Written<T = unknown> {
+  applied: boolean;
+  reason?: "exists" | "absent" | "version" | "limit" | "type";
+  value: T;
+  version: number;
+}
+
+/** Encodes a write, preceded by its guard. If a `required` write cannot be applied, its transaction is rolled back. */
+export function keyWrite(
+  op: "put" | "incr" | "delete",
+  namespace: string,
+  key: string,
+  value: unknown,
+  options: Partial<PutOptions & IncrOptions> = {},
+  required = false,
+): string[] {
+  const { ttlSeconds, forever, expect, min, max, guard } = options;
+  if (op !== "delete" && (ttlSeconds === undefined) !== (forever === true)) {
+    throw new InvalidError("a write of a key needs either ttlSeconds or forever: true");
+  }
+  if (expect !== undefined) integer("expect", expect, 0);
+  // JSON would turn NaN into null, which means "not set".
+  for (const [name, number] of Object.entries({ ttlSeconds, min, max, delta: op === "incr" ? value : undefined })) {
+    if (number !== undefined && !Number.isFinite(number)) throw new InvalidError(`invalid ${name}: use a finite number`);
+  }
+  const names = { op, ns: text("namespace", namespace), key: text("key", key) };
+  const fields = { ...names, ttlSeconds, forever, expect, min, max, required: required || undefined };
+  const write = op === "delete" ? JSON.stringify(fields) : objectWith(fields, op === "put" ? "value" : "delta", value);
+  return guard ? [json("guard", guard.condition), write] : [write];
+}
+
+export class Kv {
+  readonly #transport: Transport;
+
+  /** @internal */
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  /** Resolves to `undefined` if the key does not exist. */
+  async get<T = unknown>(namespace: string, key: string): Promise<KeyValue<T> | undefined> {
+    const path = `/api/v1/kv/${segment("namespace", namespace)}/${segment("key", key)}`;
+    const { body } = await this.#transport.send<KeyValue<T> & { found: boolean }>({ method: "GET", path, accepts: having("found") });
+    const { found, value, version, expiresAt, updatedAt } = body;
+    return found ? { key, value, version, expiresAt, updatedAt } : undefined;
+  }
+
+  async put<T>(namespace: string, key: string, value: T, options: PutOptions): Promise<Written<T>> {
+    return this.#write(keyWrite("put", namespace, key, value, options));
+  }
+
+  /** Adds to a counter that starts at 0. A result outside `min` and `max` is not applied. */
+  async incr(namespace: string, key: string, delta: number, options: IncrOptions): Promise<Written<number>> {
+    return this.#write(keyWrite("incr", namespace, key, delta, options));
+  }
+
+  async delete(namespace: string, key: string, options: DeleteOptions = {}): Promise<Written> {
+    return this.#write(keyWrite("delete", namespace, key, undefined, options));
+  }
+
+  async #write<T>(operations: string[]): Promise<Written<T>> {
+    const { applied, reason, value, version } = await commit<Written<T>>(this.#transport, "kv", operations);
+    return { applied, value, version, ...(reason && { reason }) };
+  }
+}

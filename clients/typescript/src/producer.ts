@@ -1,0 +1,188 @@
+// The push buffer. Concurrent calls share requests, and each partition is in at most one request at a time.
+
+import { copy, ForbiddenError, InvalidError, type QueenError, UnavailableError } from "./errors.js";
+import type { Item } from "./input.js";
+import { coalesced, now } from "./time.js";
+import { detached } from "./tracing.js";
+import { listOf, type Transport } from "./transport.js";
+
+const REQUEST_BYTES_MAX = 1 << 20;
+
+/** How many batches may be in flight. */
+export function requestsMax(batchSize: number): number {
+  return batchSize === 1 ? Infinity : 2;
+}
+
+export interface Pushed {
+  messageId: string;
+  transactionId: string;
+  /** The position of the message in its partition. */
+  offset: number;
+  /** Whether the partition already had a message with the caller's `transactionId`. The other fields are that message's. */
+  duplicate: boolean;
+}
+
+interface Entry {
+  item: Item;
+  /** Identifies the queue and the partition. */
+  key: string;
+  bytes: number;
+  deadline: number;
+  mayBeStored: boolean;
+  isSettled: boolean;
+  resolve(pushed: Pushed): void;
+  reject(error: QueenError): void;
+}
+
+interface ItemResult {
+  status: string;
+  message_id: string;
+  offset: number;
+  error?: string;
+  code?: string;
+}
+
+export class Producer {
+  readonly #transport: Transport;
+  /** Entries that are in no request, in call order. Those beyond the buffer's capacity wait for room. */
+  readonly #queue = new Set<Entry>();
+  /** The batch that holds each partition. */
+  readonly #holders = new Map<string, Entry[]>();
+  readonly #dispatchSoon = coalesced(() => detached(() => this.#dispatch()));
+  /** Each returns true if its condition holds and it has resolved its promise. */
+  #watchers: (() => boolean)[] = [];
+  #requests = 0;
+  readonly #sending = { count: 0, bytes: 0 };
+  #queuedBytes = 0;
+
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  push(item: Item): Promise<Pushed> {
+    return new Promise((resolve, reject) => {
+      const key = `${item.queue.length}:${item.queue}${item.partition}`;
+      const bytes = Buffer.byteLength(item.json) + 1;
+      const deadline = now() + this.#transport.settings.timeoutMs;
+      this.#queue.add({ item, key, bytes, deadline, mayBeStored: false, isSettled: false, resolve, reject });
+      this.#queuedBytes += bytes;
+      this.#dispatchSoon();
+    });
+  }
+
+  ready(): Promise<void> {
+    const { bufferSize, bufferBytes } = this.#transport.settings;
+    const sending = this.#sending;
+    return this.#when(() => sending.count + this.#queue.size < bufferSize && sending.bytes + this.#queuedBytes < bufferBytes);
+  }
+
+  drained(): Promise<void> {
+    return this.#when(() => this.#requests === 0 && this.#queue.size === 0);
+  }
+
+  #when(condition: () => boolean): Promise<void> {
+    return new Promise((resolve) => {
+      const check = () => condition() && (resolve(), true);
+      if (!check()) this.#watchers.push(check);
+    });
+  }
+
+  #dispatch(): void {
+    const { batchSize, bufferSize, bufferBytes } = this.#transport.settings;
+    let { count, bytes } = this.#sending;
+    let [batch, batchBytes]: [Entry[], number] = [[], 0];
+    for (const entry of this.#queue) {
+      [count, bytes] = [count + 1, bytes + entry.bytes];
+      // A message that is larger than the buffer is sent alone.
+      if (count > 1 && (count > bufferSize || bytes > bufferBytes)) break;
+      if (batch.length === batchSize || (batch.length > 0 && batchBytes + entry.bytes > REQUEST_BYTES_MAX)) {
+        void this.#run(batch, batchBytes);
+        [batch, batchBytes] = [[], 0];
+      }
+      if (this.#requests >= requestsMax(batchSize)) break;
+      if ((this.#holders.get(entry.key) ?? batch) !== batch) continue;
+      this.#holders.set(entry.key, batch);
+      this.#dequeue(entry);
+      batch.push(entry);
+      batchBytes += entry.bytes;
+    }
+    if (batch.length > 0) void this.#run(batch, batchBytes);
+    this.#watchers = this.#watchers.filter((check) => !check());
+  }
+
+  #dequeue(entry: Entry): void {
+    if (this.#queue.delete(entry)) this.#queuedBytes -= entry.bytes;
+  }
+
+  async #run(batch: Entry[], bytes: number): Promise<void> {
+    this.#requests += 1;
+    this.#sending.count += batch.length;
+    this.#sending.bytes += bytes;
+    await this.#store(batch);
+    for (const entry of batch) this.#holders.delete(entry.key);
+    this.#requests -= 1;
+    this.#sending.count -= batch.length;
+    this.#sending.bytes -= bytes;
+    this.#dispatchSoon();
+  }
+
+  /** Settles every entry, with as many requests as that takes. */
+  async #store(candidates: Entry[]): Promise<void> {
+    const entries = candidates.filter((entry) => !entry.isSettled);
+    if (entries.length === 0) return;
+    // Calls whose deadlines are close give up together, so that an outage does not cause one request for each.
+    const deadline = Math.min(entries.at(-1)!.deadline, entries[0]!.deadline + this.#transport.settings.timeoutMs / 20);
+    let results: ItemResult[];
+    try {
+      const body = `{"items":[${entries.map((entry) => entry.item.json).join(",")}]}`;
+      const accepts = listOf(entries.length, "status");
+      const reply = await this.#transport.send<ItemResult[]>({ path: "/api/v1/push", body, accepts, deadline: () => deadline });
+      for (const entry of entries) entry.mayBeStored ||= reply.isRepeated;
+      results = reply.body;
+    } catch (thrown) {
+      const error = thrown as QueenError;
+      for (const entry of entries) entry.mayBeStored ||= error.mayHaveTakenEffect;
+      if (error instanceof InvalidError || error instanceof ForbiddenError) return this.#isolate(entries, error);
+      this.#fail(error instanceof UnavailableError ? entries.filter((entry) => entry.deadline <= deadline) : entries, error);
+      return this.#store(entries);
+    }
+    const refused = new Map<string, { entries: Entry[]; error: QueenError }>();
+    entries.forEach((entry, index) => {
+      const { status, message_id: messageId, offset, error = status, code } = results[index]!;
+      if (status === "queued" || status === "duplicate") {
+        const { transactionId, hasGeneratedId } = entry.item;
+        entry.isSettled = true;
+        entry.resolve({ messageId, transactionId, offset, duplicate: status === "duplicate" && !hasGeneratedId });
+      } else {
+        if (!refused.has(entry.key)) refused.set(entry.key, { entries: [], error: new InvalidError(error, { code }) });
+        refused.get(entry.key)!.entries.push(entry);
+      }
+    });
+    for (const partition of refused.values()) await this.#isolate(partition.entries, partition.error);
+  }
+
+  /** Sends the halves of a refused list in order, until the messages that caused the refusal are alone. */
+  async #isolate(entries: Entry[], error: QueenError): Promise<void> {
+    if (entries.length === 1) return this.#fail(entries, error);
+    await this.#store(entries.slice(0, entries.length >> 1));
+    await this.#store(entries.slice(entries.length >> 1));
+  }
+
+  /** If a failed message may still be stored, those behind it in its partition fail too, because they could overtake it. */
+  #fail(entries: Entry[], error: QueenError): void {
+    for (const entry of entries) this.#reject(entry, error);
+    const keys = new Set(entries.filter((entry) => entry.mayBeStored).map((entry) => entry.key));
+    if (keys.size === 0) return;
+    const behind = new UnavailableError("an earlier push to this partition has an unknown outcome", { cause: error });
+    for (const entry of [...this.#holders.get(entries[0]!.key)!, ...this.#queue]) {
+      if (keys.has(entry.key)) this.#reject(entry, behind);
+    }
+  }
+
+  #reject(entry: Entry, error: QueenError): void {
+    if (entry.isSettled) return;
+    entry.isSettled = true;
+    this.#dequeue(entry);
+    entry.reject(copy(error, entry.mayBeStored));
+  }
+}

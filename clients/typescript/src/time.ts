@@ -1,0 +1,42 @@
+// The monotonic clock, and waits that a signal can end.
+
+/** The longest delay that `setTimeout` accepts. */
+export const TIMER_MAX_MS = 2 ** 31 - 1;
+
+export function now(): number {
+  return performance.now();
+}
+
+/** Resolves at the given time of `now`, or as soon as the signal is aborted. */
+export async function sleepUntil(time: number, signal?: AbortSignal): Promise<void> {
+  // A timer can fire a fraction of a millisecond early.
+  while (now() < time && !signal?.aborted) {
+    let timer: NodeJS.Timeout | undefined;
+    const delay = Math.min(Math.ceil(time - now()), TIMER_MAX_MS);
+    await untilAborted(new Promise((resolve) => (timer = setTimeout(resolve, delay))), signal);
+    clearTimeout(timer);
+  }
+}
+
+/** Settles as the promise does, or with `undefined` as soon as the signal is aborted. */
+export function untilAborted<T>(promise: Promise<T>, signal?: AbortSignal): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const abort = () => resolve(undefined);
+    if (signal?.aborted) abort();
+    signal?.addEventListener("abort", abort);
+    promise.finally(() => signal?.removeEventListener("abort", abort)).then(resolve, reject);
+  });
+}
+
+/** Returns a function that runs `work` once the current synchronous code has finished, however often it is called until then. */
+export function coalesced(work: () => void): () => void {
+  let isScheduled = false;
+  return () => {
+    if (isScheduled) return;
+    isScheduled = true;
+    queueMicrotask(() => {
+      isScheduled = false;
+      work();
+    });
+  };
+}

@@ -1,0 +1,68 @@
+// Carries an OpenTelemetry context in message headers, if the application has installed `@opentelemetry/api`.
+
+import { createRequire } from "node:module";
+import type * as OpenTelemetry from "@opentelemetry/api";
+import { describe, Retry } from "./errors.js";
+
+/** Loaded synchronously, because a push takes its place in the buffer before it returns. */
+function load(): typeof OpenTelemetry | undefined {
+  try {
+    return createRequire(import.meta.url)("@opentelemetry/api") as typeof OpenTelemetry;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "MODULE_NOT_FOUND") return undefined;
+    throw error;
+  }
+}
+
+const api = load();
+
+/** Adds the current context to headers. Headers of the caller take precedence. */
+export function withTraceContext(headers: Record<string, string> | undefined): Record<string, string> | undefined {
+  if (!api) return headers;
+  const context: Record<string, string> = {};
+  api.propagation.inject(api.context.active(), context, {
+    set: (carrier: typeof context, name, value) => (carrier[name.toLowerCase()] = value),
+  });
+  return Object.keys(context).length === 0 ? headers : { ...context, ...headers };
+}
+
+interface Delivery {
+  queue: string;
+  group: string;
+  partition: string;
+  transactionId: string;
+  headers: Readonly<Record<string, string>>;
+}
+
+/** Runs a handler in a consumer span whose parent is the context in the message's headers. */
+export function inConsumerSpan(job: Delivery, handle: () => Promise<void>): Promise<void> {
+  if (!api) return handle();
+  const attributes = {
+    "messaging.system": "queen",
+    "messaging.operation.type": "process",
+    "messaging.destination.name": job.queue,
+    "messaging.destination.partition.id": job.partition,
+    "messaging.consumer.group.name": job.group,
+    "messaging.message.id": job.transactionId,
+  };
+  const parent = api.propagation.extract(api.ROOT_CONTEXT, job.headers);
+  const options = { kind: api.SpanKind.CONSUMER, attributes };
+  return api.trace.getTracer("queen-client").startActiveSpan(`process ${job.queue}`, options, parent, async (span) => {
+    try {
+      await handle();
+    } catch (error) {
+      if (!(error instanceof Retry)) {
+        span.recordException(error instanceof Error ? error : describe(error));
+        span.setStatus({ code: api.SpanStatusCode.ERROR, message: describe(error) });
+      }
+      throw error;
+    } finally {
+      span.end();
+    }
+  });
+}
+
+/** Runs work that many calls share outside the context of the call that happens to start it. */
+export function detached<T>(work: () => T): T {
+  return api ? api.context.with(api.ROOT_CONTEXT, work) : work();
+}

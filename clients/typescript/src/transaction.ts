@@ -1,0 +1,26 @@
+// Commits writes of keys and timers under an idempotency key, so that a repetition changes nothing.
+
+import { ConflictError, InvalidError, NotFoundError, type QueenError } from "./errors.js";
+import { isObject, type Transport } from "./transport.js";
+
+export interface TransactionResult<T = unknown> {
+  success: boolean;
+  results: T[];
+  reason?: string;
+  error?: string;
+}
+
+export function isTransactionResult(body: unknown): boolean {
+  return isObject(body) && typeof body.success === "boolean" && Array.isArray(body.results);
+}
+
+const ROLLBACKS: Record<string, typeof QueenError> = { kv_precondition: ConflictError, queue_not_found: NotFoundError };
+
+/** Returns the result of the last of the encoded operations. */
+export async function commit<T>(transport: Transport, list: "kv" | "timers", operations: string[]): Promise<T> {
+  const body = `{"idempotencyKey":"${crypto.randomUUID()}","${list}":[${operations.join(",")}]}`;
+  const reply = await transport.send<TransactionResult<T>>({ path: "/api/v1/transaction", body, accepts: isTransactionResult });
+  const { success, results, reason: code = "", error = code } = reply.body;
+  if (!success) throw new (ROLLBACKS[code] ?? InvalidError)(error, { code });
+  return results.at(-1)!;
+}
