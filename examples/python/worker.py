@@ -5,6 +5,7 @@ import os
 import uuid
 from typing import Any
 
+import httpx
 from queen import Queen
 
 QUEUE = "example-orders"
@@ -12,6 +13,18 @@ QUEUE = "example-orders"
 
 async def handle(message: dict[str, Any]) -> None:
     print(f"{message['partition']}: order {message['data']['id']}")
+
+
+async def keep_consuming(worker: Any) -> None:
+    while True:
+        try:
+            await worker.consume(handle)
+            return
+        except (httpx.TransportError, httpx.HTTPStatusError) as error:
+            if isinstance(error, httpx.HTTPStatusError) and error.response.is_client_error:
+                raise
+            print(f"consume() failed and starts again: {error!r}")
+            await asyncio.sleep(1)
 
 
 async def main() -> None:
@@ -25,7 +38,8 @@ async def main() -> None:
 
         worker = queen.queue(QUEUE).group("billing").batch(10).each().renew_lease(True, 60_000)
         # Without limit(), the worker runs until it is stopped.
-        await worker.limit(3).consume(handle)
+        await keep_consuming(worker.limit(3))
 
 
-asyncio.run(main())
+if __name__ == "__main__":
+    asyncio.run(main())
