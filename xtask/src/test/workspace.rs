@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use queen_testkit::rng::Rng;
 use serde_json::Value;
 
 use super::{Lane, Parts, Tally};
@@ -76,7 +77,11 @@ impl Executable {
             let threads = threads * std::thread::available_parallelism()?.get();
             let mut command = Command::new(self.path);
             command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
-            command.envs(is_slow.then_some(("QUEEN_TEST_SLOW", "1")));
+            if is_slow {
+                let seed = Rng::fresh_seed().to_string();
+                println!("{}: PROPTEST_RNG_SEED={seed}", command.get_program().display());
+                command.env("QUEEN_TEST_SLOW", "1").env("PROPTEST_RNG_SEED", seed);
+            }
             run(command.arg("--quiet").arg(format!("--test-threads={threads}")))
         });
     }

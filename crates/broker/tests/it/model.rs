@@ -68,7 +68,8 @@ fn op() -> impl Strategy<Value = Op> {
 struct Cursor {
     committed: i64,
     lease: Option<(Uuid, i64, i64)>,
-    retries: u32,
+    /// The `failed` acks of each message, by offset.
+    failures: BTreeMap<i64, u32>,
 }
 
 #[derive(Default)]
@@ -226,9 +227,7 @@ fn check_pop(model: &mut Model, group: usize, batch: u32, answer: &Consumed) -> 
                 let id = claim.partition_id;
                 held.push(Held { group, partition: name, id, lease, first, ids });
             }
-            None => {
-                (cursor.committed, cursor.lease, cursor.retries) = (last, None, 0);
-            }
+            None => (cursor.committed, cursor.lease) = (last, None),
         }
     }
     held
@@ -266,20 +265,29 @@ async fn check_ack(
     let done_to = position(upto) - 1;
     let failed = then.filter(|_| upto < claim.ids.len() && position(upto) > cursor.committed);
     cursor.committed = cursor.committed.max(done_to);
+    let failures = cursor.failures.entry(position(upto)).or_default();
     match failed {
-        None if cursor.committed == end => (cursor.lease, cursor.retries) = (None, 0),
+        None if cursor.committed == end => cursor.lease = None,
         None | Some(AckStatus::Completed) => {}
         Some(AckStatus::Retry) => cursor.lease = None,
-        Some(AckStatus::Failed) if cursor.retries < RETRY_LIMIT => {
+        Some(AckStatus::Failed) if *failures < RETRY_LIMIT => {
             cursor.lease = None;
-            cursor.retries += 1;
+            *failures += 1;
         }
         Some(AckStatus::Failed | AckStatus::DeadLetter) => {
             cursor.committed = position(upto);
-            (cursor.lease, cursor.retries) = (None, 0);
+            cursor.lease = None;
             model.dead.push(claim.ids[upto].clone());
         }
     }
+}
+
+#[tokio::test]
+async fn the_failures_of_one_message_do_not_count_for_the_next() {
+    let pop = Op::Pop { group: 0, batch: 2, partitions: 1, commit: false };
+    let fail = |held, upto| Op::Ack { held, upto, then: Some(AckStatus::Failed) };
+    let push = Op::Push { partition: 0, ids: vec![0, 1] };
+    run(vec![push, pop.clone(), fail(0, 0), pop.clone(), fail(1, 1), pop, fail(2, 0)]).await;
 }
 
 proptest! {
