@@ -1,0 +1,15 @@
+import os
+
+from queen_client import Client, Job, Retry
+
+
+def bill(job: Job) -> None:
+    if job.attempt == 1:
+        raise Retry(delay=0.5)  # Any other exception follows the queue's retry policy.
+    print(f"{job.partition}: billed order {job.data['id']} in attempt {job.attempt}")
+    worker.stop()  # Without this, the worker runs until Ctrl-C.
+
+with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+    client.push("orders", {"id": 1}, partition="customer-42")
+    worker = client.worker("orders", "billing", bill, concurrency=8)
+    worker.run()

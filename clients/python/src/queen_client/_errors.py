@@ -1,0 +1,61 @@
+"""Error types. The status and the code of a response choose the type; its text never does."""
+
+
+class QueenError(Exception):
+    """A call failed.
+
+    `may_have_taken_effect` is true if an attempt reached the broker, or may have, and its outcome is unknown.
+    """
+
+    def __init__(
+        self, message: str, *, status: int | None = None, code: str | None = None, may_have_taken_effect: bool = False
+    ) -> None:
+        super().__init__(message)
+        self.status = status
+        self.code = code
+        self.may_have_taken_effect = may_have_taken_effect
+
+
+class Unauthorized(QueenError):
+    """401: the token is missing or invalid, even after a new call of the token callback."""
+
+
+class Forbidden(QueenError):
+    """403: the token does not allow the request."""
+
+
+class Invalid(QueenError, ValueError):
+    """400 or 413, or an argument that the library cannot send."""
+
+
+class NotFound(QueenError):
+    """404: the queue, dead letter or route does not exist."""
+
+
+class Conflict(QueenError):
+    """409, or a transaction that was rolled back because of what is stored."""
+
+
+class Unavailable(QueenError):
+    """No node carried out the call before its deadline."""
+
+
+class Closed(QueenError):
+    """The client is closed."""
+
+
+_BY_STATUS = {400: Invalid, 401: Unauthorized, 403: Forbidden, 404: NotFound, 409: Conflict, 413: Invalid}
+_BY_ROLLBACK = {
+    "kv_precondition": Conflict,
+    "duplicate": Conflict,
+    "rejected_ack": Conflict,
+    "queue_not_found": NotFound,
+}
+
+
+def refusal(status: int, code: str | None, message: str) -> QueenError:
+    return _BY_STATUS.get(status, QueenError)(message, status=status, code=code)
+
+
+def rollback(reason: str, message: str) -> QueenError:
+    return _BY_ROLLBACK.get(reason, Invalid)(message, code=reason)

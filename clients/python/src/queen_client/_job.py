@@ -1,0 +1,56 @@
+"""What a handler receives, and the exceptions with which it chooses an outcome."""
+
+import threading
+from typing import Any
+
+from ._encoding import milliseconds
+from ._transaction import Transaction
+
+
+class Retry(Exception):
+    """Delivers the message again after `delay` seconds. It does not count towards the queue's `retryLimit`.
+
+    With `whole_key`, every partition that has the message's key waits.
+    """
+
+    def __init__(self, delay: float, *, whole_key: bool = False) -> None:
+        milliseconds("delay", delay)
+        super().__init__(delay)
+        self.delay = delay
+        self.whole_key = whole_key
+
+
+class DeadLetter(Exception):
+    """Makes the message a dead letter at once."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
+
+
+class Cancelled(Exception):
+    """The job's lease is about to end, or has ended."""
+
+
+class Job(Transaction):
+    """A delivered message. The writes that are added to it are committed with its ack, if the handler returns."""
+
+    def __init__(self, queue: str, message: Any) -> None:
+        super().__init__()
+        self.queue = queue
+        self.data: Any = message["data"]
+        self.partition: str = message["partition"]
+        self.transaction_id: str = message["transactionId"]
+        self.offset: int = message["offset"]
+        self.attempt: int = message["deliveryAttempt"]
+        self.headers: dict[str, str] = message.get("headers") or {}
+        # Set when another consumer may soon receive the partition. An async handler's task is cancelled as well.
+        self.cancelled = threading.Event()
+
+    def raise_if_cancelled(self) -> None:
+        """Ends a cancelled handler. Returning instead would report the message as completed."""
+        if self.cancelled.is_set():
+            raise Cancelled(f"the lease of {self} is ending")
+
+    def __repr__(self) -> str:
+        return f"<Job {self.transaction_id!r} of {self.queue!r}, partition {self.partition!r}, attempt {self.attempt}>"

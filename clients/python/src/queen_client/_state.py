@@ -1,0 +1,243 @@
+"""Keys, locks, timers and dead letters."""
+
+import asyncio
+import random
+import uuid
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from time import monotonic
+from typing import Any, Self
+
+from . import _transaction
+from ._encoding import DEFAULT_PARTITION, count, encode, name, present, route, seconds, with_query
+from ._errors import NotFound, QueenError
+from ._transaction import Transaction
+from ._transport import Request, Response, Transport
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    key: str
+    value: Any
+    version: int
+
+
+@dataclass(frozen=True, slots=True)
+class FailedMessage:
+    """A dead letter."""
+
+    id: str
+    partition: str
+    group: str
+    transaction_id: str
+    data: Any
+    headers: dict[str, str]
+    error: str
+    failed_at: datetime
+
+
+async def commit(transport: Transport, writes: Transaction, idempotency_key: str | None = None) -> list[dict[str, Any]]:
+    body = _transaction.body(writes, idempotency_key)
+    result = await transport.call(Request("POST", route("transaction"), body, _transaction.parse))
+    if isinstance(result, QueenError):
+        raise result
+    return result
+
+
+async def _operate(transport: Transport, path: str, **fields: object) -> Response[dict[str, Any]]:
+    body = encode([present(**fields)])
+    return await transport.send(Request("POST", route(path), body, lambda body: dict(body["results"][0])))
+
+
+class AsyncKv:
+    """The key-value store. Writes are transactions, because only those have an idempotency key."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    async def get(self, namespace: str, key: str) -> Entry | None:
+        row = (await _operate(self._transport, "kv", op="get", ns=namespace, key=key)).value
+        return Entry(key, row["value"], row["version"]) if row["found"] else None
+
+    async def scan(self, namespace: str, prefix: str) -> list[Entry]:
+        """Returns the keys that start with `prefix`, in byte order."""
+        entries: list[Entry] = []
+        after = None
+        while True:
+            page = (
+                await _operate(self._transport, "kv", op="getPrefix", ns=namespace, prefix=prefix, after=after)
+            ).value
+            entries += [Entry(row["key"], row["value"], row["version"]) for row in page["rows"]]
+            if (after := page["nextAfter"]) is None:
+                return entries
+
+    async def put(self, namespace: str, key: str, value: object, *, ttl: int | None, expect: int | None = None) -> int:
+        """Sets a key for `ttl` seconds, or forever if that is None, and returns its new version.
+
+        Raises `Conflict` if `expect` is not the key's version. 0 means that the key does not exist.
+        """
+        writes = Transaction()
+        writes.put(namespace, key, value, ttl=ttl, expect=expect)
+        return int((await commit(self._transport, writes))[0]["version"])
+
+    async def incr(self, namespace: str, key: str, delta: float = 1, *, ttl: int | None) -> float:
+        """Adds to a counter, and returns its new value."""
+        writes = Transaction()
+        writes.incr(namespace, key, delta, ttl=ttl)
+        value: float = (await commit(self._transport, writes))[0]["value"]
+        return value
+
+    async def delete(self, namespace: str, key: str, *, expect: int | None = None) -> bool:
+        """Returns whether the key existed."""
+        writes = Transaction()
+        writes.delete(namespace, key, expect=expect)
+        return bool((await commit(self._transport, writes))[0]["applied"])
+
+
+class AsyncLock:
+    """A held lock. It expires after its TTL unless it is renewed."""
+
+    def __init__(self, transport: Transport, name: str, owner: str, ttl: int, grant: dict[str, Any]) -> None:
+        self._transport = transport
+        self._name = name
+        self._owner = owner
+        self._ttl = ttl
+        self._grant = grant
+
+    @property
+    def token(self) -> int:
+        """The fencing token, which increases with every grant and renewal."""
+        return int(self._grant["token"])
+
+    @property
+    def guard(self) -> Mapping[str, object]:
+        """The condition that `Transaction.guard` adds."""
+        return dict(self._grant["guard"])
+
+    async def renew(self) -> bool:
+        """Starts the TTL again. Returns false if the lock is lost."""
+        result = (await self._operate("renew", owner=self._owner, ttlSeconds=self._ttl)).value
+        if result["renewed"]:
+            self._grant = result
+        return bool(result["renewed"])
+
+    async def release(self) -> None:
+        """Releases the lock, if it is still held."""
+        await self._operate("release")
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.release()
+
+    async def _operate(self, op: str, **fields: object) -> Response[dict[str, Any]]:
+        slot = self._grant["slot"]
+        return await _operate(self._transport, "locks", op=op, name=self._name, slot=slot, token=self.token, **fields)
+
+
+class AsyncLocks:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    async def acquire(self, name: str, *, ttl: int = 30, wait: float = 0, limit: int = 1) -> AsyncLock | None:
+        """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds."""
+        # With the same owner, a repetition gets the permit of the first attempt.
+        owner = uuid.uuid4().hex
+        fields = {"name": name, "owner": owner, "ttlSeconds": count("ttl", ttl), "limit": count("limit", limit)}
+        end = monotonic() + seconds("wait", wait, allow_zero=True)
+        while True:
+            result = (await _operate(self._transport, "locks", op="acquire", **fields)).value
+            if result["acquired"]:
+                return AsyncLock(self._transport, name, owner, ttl, result)
+            if monotonic() >= end:
+                return None
+            await asyncio.sleep(min(random.uniform(0.05, 0.25), end - monotonic()))
+
+
+class AsyncTimers:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    async def schedule(
+        self,
+        queue: str,
+        key: str,
+        data: object,
+        *,
+        delay: float | None = None,
+        at: datetime | None = None,
+        cron: str | None = None,
+        timezone: str | None = None,
+        partition: str = DEFAULT_PARTITION,
+        headers: Mapping[str, str] | None = None,
+    ) -> datetime:
+        """Sets or replaces a timer, like `Transaction.schedule`, and returns when it is due."""
+        writes = Transaction()
+        writes.schedule(
+            queue, key, data, delay=delay, at=at, cron=cron, timezone=timezone, partition=partition, headers=headers
+        )
+        return datetime.fromisoformat((await commit(self._transport, writes))[0]["deliverAt"])
+
+    async def cancel(self, queue: str, key: str) -> bool:
+        """Returns whether the timer was pending."""
+        writes = Transaction()
+        writes.cancel_timer(queue, key)
+        return bool((await commit(self._transport, writes))[0]["status"] == "cancelled")
+
+
+class AsyncDeadLetters:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    async def list(
+        self, queue: str, *, group: str | None = None, limit: int = 100, offset: int = 0
+    ) -> list[FailedMessage]:
+        """Returns one page of dead letters, the most recent first."""
+        path = with_query(route("dlq"), {**_selection(queue, group), "limit": limit, "offset": offset})
+        return await self._transport.call(Request("GET", path, None, _parse_dead_letters))
+
+    async def replay(self, dead_letter_id: str) -> None:
+        """Appends the message to its partition again, and deletes the dead letter."""
+        path = route("dlq", name("dead_letter_id", dead_letter_id), "replay")
+        try:
+            await self._transport.call(Request("POST", path, b"", lambda body: body["replayedAs"]))
+        except NotFound as error:
+            # An attempt whose response was lost has replayed it.
+            if not error.may_have_taken_effect:
+                raise
+
+    async def replay_all(self, queue: str, *, group: str | None = None) -> int:
+        """Replays the dead letters that exist now, and returns their number."""
+
+        async def send(**query: str | bool) -> tuple[int, int, str]:
+            path = with_query(route("dlq", "replay"), {**_selection(queue, group), **query})
+            request = Request("POST", path, b"", lambda body: (body["matched"], body["remaining"], body["to"]))
+            return await self._transport.call(request)
+
+        # With a fixed end, a repetition does not replay the messages that have failed again meanwhile.
+        matched, remaining, end = await send(dryRun=True)
+        while remaining:
+            _, remaining, _ = await send(to=end)
+        return matched
+
+
+def _selection(queue: str, group: str | None) -> dict[str, str]:
+    return present(queue=name("queue", queue), consumerGroup=None if group is None else name("group", group))
+
+
+def _parse_dead_letters(body: Any) -> list[FailedMessage]:
+    return [
+        FailedMessage(
+            id=row["id"],
+            partition=row["partition"],
+            group=row["consumerGroup"],
+            transaction_id=row["transactionId"],
+            data=row["data"],
+            headers=row.get("headers") or {},
+            error=row["errorMessage"],
+            failed_at=datetime.fromisoformat(row["failedAt"]),
+        )
+        for row in body["messages"]
+    ]

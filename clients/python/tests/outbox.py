@@ -1,0 +1,255 @@
+"""The outbox example against PostgreSQL. The slow tier starts the server, and names this file to pytest."""
+
+import asyncio
+import os
+import random
+import signal
+import subprocess
+import sys
+from collections import defaultdict
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import psycopg
+import pytest
+from conftest import PATIENCE, Gate, until
+from psycopg.conninfo import make_conninfo
+from psycopg.types.json import Jsonb
+
+pytestmark = pytest.mark.anyio
+
+ROOT = Path(__file__).parents[1]
+EXAMPLE = ROOT / "examples/outbox"
+
+
+class Rig:
+    def __init__(self, dsn, client, queue):
+        self.dsn, self.client, self.queue = dsn, client, queue
+        self.database = psycopg.connect(dsn, autocommit=True)
+        self.database.execute((EXAMPLE / "schema.sql").read_text())
+        self.relays = []
+
+    def insert(self, connection, key, payload):
+        query = "INSERT INTO outbox (queue, key, payload) VALUES (%s, %s, %s)"
+        connection.execute(query, [self.queue, key, Jsonb(payload)])
+
+    def value(self, query):
+        return self.database.execute(query).fetchone()[0]
+
+    def start(self, url):
+        environment = {**os.environ, "DATABASE_URL": self.dsn, "QUEEN_URL": url, "PYTHONPATH": str(ROOT / "src")}
+        environment.pop("QUEEN_TOKEN", None)
+        self.relays.append(subprocess.Popen([sys.executable, EXAMPLE / "relay.py"], env=environment))
+        return self.relays[-1]
+
+    async def drained(self):
+        await until(lambda: self.value("SELECT count(*) FROM outbox") == 0)
+
+    async def arrived(self):
+        """The payloads of each key, in the order of its partition."""
+        keys, offset = defaultdict(list), 0
+        while page := (
+            await self.client.request("GET", "/api/v1/messages", query={"queue": self.queue, "offset": offset})
+        )["messages"]:
+            offset += len(page)
+            for message in page:
+                keys[message["partition"]].append((message["offset"], message["data"]))
+        return {key: [data for _, data in sorted(messages)] for key, messages in keys.items()}
+
+
+def kill(relay):
+    assert relay.poll() is None, "the relay has ended by itself"
+    relay.kill()
+    relay.wait()
+
+
+@pytest.fixture
+async def rig(client, queue):
+    name = queue.replace("-", "_")
+    with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as server:
+        server.execute(f"CREATE DATABASE {name}")
+    # Any outage is longer than this window.
+    await client.configure(queue, {"dedupWindowSeconds": 0})
+    rig = Rig(make_conninfo(os.environ["DATABASE_URL"], dbname=name), client, queue)
+    yield rig
+    for relay in rig.relays:
+        relay.kill()
+        relay.wait()
+    rig.database.close()
+
+
+@asynccontextmanager
+async def blocked_commit(rig, connection):
+    """Commits in a thread, and enters when the commit waits for a key's lock."""
+    commit = asyncio.create_task(asyncio.to_thread(connection.commit))
+    await until(lambda: rig.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
+    yield
+    await commit
+
+
+@pytest.mark.parametrize("is_relay_running", [True, False])
+async def test_rows_that_commit_out_of_id_order(rig, url, is_relay_running):
+    if is_relay_running:
+        rig.start(url)
+    with psycopg.connect(rig.dsn) as slow, psycopg.connect(rig.dsn) as aborted:
+        rig.insert(slow, "a", "first id")
+        rig.insert(slow, "a", "second id")
+        rig.insert(aborted, "a", "a gap")
+        aborted.rollback()
+        rig.insert(rig.database, "a", "last id")
+        if is_relay_running:
+            await rig.drained()
+            assert await rig.arrived() == {"a": ["last id"]}
+    if not is_relay_running:
+        rig.start(url)
+    await rig.drained()
+    assert await rig.arrived() == {"a": ["last id", "first id", "second id"]}
+
+
+async def test_a_commit_waits_for_one_that_has_numbered_its_key(rig, url):
+    rig.start(url)
+    with psycopg.connect(rig.dsn) as second, psycopg.connect(rig.dsn) as first:
+        rig.insert(second, "a", 2)
+        rig.insert(first, "a", 1)
+        first.execute("SET CONSTRAINTS ALL IMMEDIATE")
+        async with blocked_commit(rig, second):
+            rig.insert(rig.database, "b", 3)
+            await rig.drained()
+            assert await rig.arrived() == {"b": [3]}
+            first.commit()
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2], "b": [3]}
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+async def test_a_relay_that_is_killed_in_a_commit(rig, proxy, url, is_stored):
+    reached = asyncio.Event()
+
+    async def hang(seen, forward):
+        if is_stored:
+            await forward()
+        reached.set()
+        await asyncio.Event().wait()
+
+    proxy.once("transaction", hang)
+    with psycopg.connect(rig.dsn) as slow:
+        rig.insert(slow, "a", 2)
+        rig.insert(rig.database, "a", 1)
+        relay = rig.start(proxy.url)
+        await until(reached.is_set)
+        kill(relay)
+    rig.start(url)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2]}
+
+
+async def test_a_stalled_relay_neither_blocks_nor_repeats(rig, proxy, url):
+    proxy.once("transaction", gate := Gate())
+    rig.insert(rig.database, "a", 1)
+    rig.start(proxy.url)
+    await until(gate.reached.is_set)
+    other = rig.start(url)
+    await rig.drained()
+    rig.insert(rig.database, "a", 2)
+    await rig.drained()
+    kill(other)
+    gate.open.set()
+    rig.insert(rig.database, "a", 3)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2, 3]}
+
+
+async def test_two_relays_that_are_killed_paused_and_disconnected_under_load(rig, url):
+    keys, expected, is_writing = ["a", "b", "c", "d"], defaultdict(list), True
+    committing = asyncio.Lock()
+
+    async def write(writer):
+        with psycopg.connect(rig.dsn) as connection:
+            number = 0
+            while is_writing:
+                number += 1
+                rows = [(key, f"{writer}-{number}") for key in random.sample(keys, 2)]
+                for key, payload in rows:
+                    rig.insert(connection, key, payload)
+                await asyncio.sleep(random.uniform(0, 0.1))
+                if number % 7 == 0:
+                    connection.rollback()
+                    continue
+                # One commit at a time, so that the test knows their order.
+                async with committing:
+                    await asyncio.to_thread(connection.commit)
+                    for key, payload in rows:
+                        expected[key].append(payload)
+
+    writers = asyncio.gather(*(write(writer) for writer in range(4)))
+    relays = [rig.start(url), rig.start(url)]
+    try:
+        for fault in range(18):
+            batch = rig.value("SELECT batch FROM outbox_state")
+            await until(lambda batch=batch: rig.value("SELECT batch FROM outbox_state") > batch + 3)
+            await asyncio.sleep(random.uniform(0, 0.05))
+            relays.reverse()
+            if fault % 3 == 0:
+                kill(relays[0])
+                relays[0] = rig.start(url)
+            elif fault % 3 == 1:
+                relays[0].send_signal(signal.SIGSTOP)
+                await until(lambda batch=batch: rig.value("SELECT batch FROM outbox_state") > batch + 8)
+                relays[0].send_signal(signal.SIGCONT)
+            else:
+                sessions = "pg_stat_activity WHERE application_name = 'outbox relay'"
+                rig.database.execute(f"SELECT pg_terminate_backend(pid) FROM {sessions}")
+    finally:
+        is_writing = False
+        await writers
+    await rig.drained()
+    assert await rig.arrived() == expected
+    assert [relay.poll() for relay in relays] == [None, None]
+
+
+async def test_a_backlog_is_sent_in_bounded_batches(rig, url):
+    with psycopg.connect(rig.dsn) as connection:
+        for n in range(1100):
+            rig.insert(connection, f"k{n % 300}", n)
+        for n in range(3):
+            rig.insert(connection, "large", str(n) * 1_048_000)
+    rig.start(url)
+    await rig.drained()
+    expected = {f"k{key}": list(range(key, 1100, 300)) for key in range(300)}
+    assert await rig.arrived() == expected | {"large": [str(n) * 1_048_000 for n in range(3)]}
+    assert rig.value("SELECT batch FROM outbox_state") >= 4
+
+
+@pytest.mark.parametrize("lost_by", ["database", "broker"])
+async def test_lost_writes_stop_the_relay_until_the_outbox_is_reset(rig, client, url, lost_by):
+    relay = rig.start(url)
+    rig.insert(rig.database, "a", 1)
+    await rig.drained()
+    kill(relay)
+    if lost_by == "database":
+        rig.database.execute("UPDATE outbox_state SET batch = 0, token = ''")
+    else:
+        await client.kv.delete("outbox", rig.value("SELECT name FROM outbox_state"))
+    rig.insert(rig.database, "a", 2)
+    assert await asyncio.to_thread(rig.start(url).wait, PATIENCE) == 1
+    assert await rig.arrived() == {"a": [1]}
+
+    guide = (ROOT / "../../docs/outbox.md").read_text()
+    rig.database.execute(guide.split("## After a restore")[1].split("```sql")[1].split("```")[0])
+    rig.start(url)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2]}
+
+
+async def test_the_table_refuses_what_the_broker_would(rig, url):
+    def nested(depth):
+        return [nested(depth - 1)] if depth else 1
+
+    for key, payload in [("", 1), ("k" * 400, 1), ("a", "x" * (1 << 20)), ("a", nested(100))]:
+        with pytest.raises(psycopg.errors.CheckViolation):
+            rig.insert(rig.database, key, payload)
+    longest = "k" * (400 - len(rig.queue))
+    rig.insert(rig.database, longest, nested(99))
+    rig.start(url)
+    await rig.drained()
+    assert await rig.arrived() == {longest: [nested(99)]}

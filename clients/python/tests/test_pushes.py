@@ -1,0 +1,147 @@
+"""Rules P1 to P6."""
+
+import asyncio
+
+import httpx
+import pytest
+from conftest import PATIENCE, Gate, drop_response, stored
+
+from queen_client import AsyncClient, Closed, Forbidden, Invalid, Unavailable
+
+pytestmark = pytest.mark.anyio
+
+
+def payloads(proxy):
+    return [[item["payload"] for item in seen.json["items"]] for seen in proxy.requests("push")]
+
+
+async def test_concurrent_pushes_share_a_request(client, proxy, queue):
+    pushed = await asyncio.gather(*(client.push(queue, n, partition=f"p{n % 2}") for n in range(100)))
+    assert len(payloads(proxy)) == 1
+    assert [it.offset for it in pushed] == [n // 2 for n in range(100)]
+    assert await stored(client, queue) == {"p0": list(range(0, 100, 2)), "p1": list(range(1, 100, 2))}
+
+
+async def test_batch_size_and_bytes_limit_a_request(proxy, queue):
+    async with AsyncClient(proxy.url, batch_size=3, timeout=PATIENCE) as client:
+        await asyncio.gather(*(client.push(queue, n) for n in range(7)))
+        assert payloads(proxy) == [[0, 1, 2], [3, 4, 5], [6]]
+        proxy.seen.clear()
+        await asyncio.gather(*(client.push(queue, "x" * 600_000) for _ in range(2)))
+        assert [len(batch) for batch in payloads(proxy)] == [1, 1]
+
+
+async def test_a_partition_is_in_one_request_at_a_time(client, proxy, queue):
+    proxy.once("push", gate := Gate())
+    first = await client.submit(queue, 1, partition="a")
+    await gate.reached.wait()
+    second = await client.submit(queue, 2, partition="a")
+    await client.push(queue, 3, partition="b")
+    assert payloads(proxy) == [[1], [3]] and not first.done()
+    gate.open.set()
+    assert [(await first).offset, (await second).offset] == [0, 1]
+
+
+async def test_a_lost_response_stores_nothing_twice(client, proxy, queue):
+    proxy.once("push", drop_response)
+    assert not (await client.push(queue, 1)).duplicate
+    first, second = proxy.requests("push")
+    assert first.body == second.body
+    results = [await client.push(queue, n, transaction_id="mine") for n in (2, 3)]
+    assert [(it.offset, it.duplicate) for it in results] == [(1, False), (1, True)]
+    assert await stored(client, queue) == {"Default": [1, 2]}
+
+
+async def test_a_bad_message_fails_alone(client, queue):
+    bad = {2: {"headers": {"Not Valid": "x"}}, 5: {"partition": "x" * 1000}}
+    calls = [client.push(queue, n, **bad.get(n, {})) for n in range(8)]
+    results = await asyncio.gather(*calls, return_exceptions=True)
+    assert [(n, it.status) for n, it in enumerate(results) if isinstance(it, Invalid)] == [(2, 400), (5, 413)]
+    assert await stored(client, queue) == {"Default": [0, 1, 3, 4, 6, 7]}
+
+
+async def test_items_that_are_refused_together_are_split(client, proxy, queue):
+    async def refuse(seen, forward):
+        items = seen.json["items"]
+        if any(item["payload"] == 1 for item in items):
+            return httpx.Response(201, json=[{"status": "error", "error": "no", "code": "too_large"}] * len(items))
+        if any(item["payload"] == 3 for item in items):
+            return httpx.Response(403, json={"error": "no", "code": "forbidden"})
+        return await forward()
+
+    default, proxy.hook = proxy.hook, refuse
+    results = await asyncio.gather(*(client.push(queue, n) for n in range(5)), return_exceptions=True)
+    proxy.hook = default
+    assert isinstance(results[1], Invalid) and results[1].code == "too_large" and isinstance(results[3], Forbidden)
+    assert await stored(client, queue) == {"Default": [0, 2, 4]}
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [{"data": float("nan")}, {"data": b"bytes"}, {"data": "\ud800"}, {"partition": ""}, {"transaction_id": ""}],
+)
+async def test_invalid_arguments_send_nothing(client, proxy, queue, arguments):
+    with pytest.raises(Invalid):
+        await client.push(queue, **{"data": 1} | arguments)
+    assert proxy.seen == []
+
+
+async def test_a_full_buffer_makes_callers_wait_in_order(proxy, queue):
+    proxy.once("push", gate := Gate())
+    async with AsyncClient(proxy.url, buffer_size=2, timeout=PATIENCE) as client:
+        calls = [asyncio.create_task(client.submit(queue, n)) for n in range(6)]
+        await gate.reached.wait()
+        assert [call.done() for call in calls] == [True] * 2 + [False] * 4
+        calls[3].cancel()
+        gate.open.set()
+    with pytest.raises(Closed):
+        await client.push(queue, 6)
+    assert payloads(proxy) == [[0, 1], [2, 4], [5]]
+
+
+async def test_an_unknown_outcome_fails_the_pushes_behind_it(client, proxy, queue, clock):
+    behind = []
+
+    async def bad_gateway(seen, forward):
+        # The second push is younger, so only the first one's deadline passes.
+        clock.advance(40)
+        behind.append(await client.submit(queue, 2))
+        clock.advance(21)
+        return httpx.Response(502, text="Bad Gateway")
+
+    proxy.once("push", bad_gateway)
+    with pytest.raises(Unavailable) as first:
+        await client.push(queue, 1)
+    with pytest.raises(Unavailable) as second:
+        await behind[0]
+    assert first.value.may_have_taken_effect and not second.value.may_have_taken_effect
+    assert payloads(proxy) == [[1]]
+
+
+async def test_each_push_has_its_own_deadline(proxy, queue, clock):
+    async def overloaded(seen, forward):
+        clock.advance(21)
+        return httpx.Response(429, json={"error": "overloaded"})
+
+    proxy.once("push", overloaded)
+    async with AsyncClient(proxy.url, timeout=PATIENCE) as client:
+        old = await client.submit(queue, 1)
+        clock.advance(40)
+        young = await client.submit(queue, 2)
+        with pytest.raises(Unavailable) as failed:
+            await old
+        assert not failed.value.may_have_taken_effect and (await young).offset == 0
+    assert payloads(proxy) == [[1, 2], [2]]
+
+
+async def test_the_deadline_includes_the_wait_for_room(proxy, queue, clock):
+    proxy.once("push", gate := Gate())
+    async with AsyncClient(proxy.url, buffer_size=1, timeout=PATIENCE) as client:
+        first = await client.submit(queue, 1)
+        waiting = asyncio.create_task(client.push(queue, 2))
+        await gate.reached.wait()
+        clock.advance(61)
+        with pytest.raises(Unavailable) as failed:
+            await waiting
+        gate.open.set()
+        assert not failed.value.may_have_taken_effect and (await first).offset == 0

@@ -1,0 +1,233 @@
+"""Rules W1 to W10. The scenarios of `cargo xtask libraries` cover outages."""
+
+import asyncio
+
+import httpx
+import pytest
+from conftest import PATIENCE, answer, drop_response, run, stored
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+
+from queen_client import Conflict, DeadLetter, Forbidden, Invalid, Retry
+
+pytestmark = pytest.mark.anyio
+
+
+async def collect(client, queue, total, act=None, **options):
+    """Runs a worker until `total` handlers have started, and returns their jobs."""
+    jobs = []
+
+    async def handle(job):
+        jobs.append(job)
+        if len(jobs) == total:
+            worker.stop()
+        return act and await act(job)
+
+    worker = client.worker(queue, "g", handle, **{"lease": 600} | options)
+    await run(worker)
+    return jobs
+
+
+async def test_concurrent_handlers_share_acks_and_pops(client, proxy, queue):
+    await asyncio.gather(*(client.push(queue, n, partition=f"p{n % 8}") for n in range(24)))
+    jobs = await collect(client, queue, 24, concurrency=8)
+    assert [[job.data for job in jobs if job.partition == f"p{n}"] for n in range(8)] == [
+        [n, n + 8, n + 16] for n in range(8)
+    ]
+    assert [len(seen.json["acknowledgments"]) for seen in proxy.requests("ack")] == [8, 8, 8]
+    assert len(proxy.requests("pop")) == 1
+
+
+async def test_each_outcome(client, proxy, queue):
+    async def act(job):
+        if job.data == "fail" and job.attempt == 1:
+            raise ValueError("no \ud800")
+        if job.data == "retry" and job.attempt == 1:
+            return Retry(0.05, whole_key=True)
+        if job.data == "dead":
+            raise DeadLetter("card declined")
+
+    await asyncio.gather(*(client.push(queue, data) for data in ("fail", "retry", "dead", "last")))
+    jobs = await collect(client, queue, 6, act, prefetch=1)
+    assert [job.data for job in jobs] == ["fail", "fail", "retry", "retry", "dead", "last"]
+    acks = [seen.json["acknowledgments"][0] for seen in proxy.requests("ack")]
+    assert acks[0]["error"] == "ValueError: no ?"
+    assert (acks[2]["status"], acks[2]["delayMs"], acks[2]["delayKey"]) == ("retry", 50, True)
+    [letter] = await client.dead_letters.list(queue)
+    assert (letter.data, letter.error, letter.group) == ("dead", "card declined", "g")
+
+    proxy.once("dlq", drop_response)
+    await client.dead_letters.replay(letter.id)
+    assert [job.data for job in await collect(client, queue, 1, act)] == ["dead"]
+    assert await client.dead_letters.replay_all(queue) == 1
+    assert await client.dead_letters.list(queue) == []
+
+
+async def test_a_failure_drops_the_prefetched_messages(client, queue):
+    failures = [ValueError()]
+
+    async def act(job):
+        if job.data == 1 and failures:
+            raise failures.pop()
+
+    await asyncio.gather(*(client.push(queue, n) for n in range(3)))
+    assert [job.data for job in await collect(client, queue, 4, act, prefetch=3)] == [0, 1, 1, 2]
+
+
+async def test_prefetched_messages_with_one_id_are_all_handled(client, queue):
+    await client.configure(queue, {"dedupWindowSeconds": 0})
+    for n in range(3):
+        await client.push(queue, n, transaction_id="same")
+    await client.push(queue, 3)
+    jobs = await collect(client, queue, 1, prefetch=4)
+    while jobs[-1].data != 3:
+        jobs += await collect(client, queue, 1, prefetch=1)
+    assert sorted({job.data for job in jobs}) == [0, 1, 2, 3]
+
+
+async def test_a_stop_releases_what_has_not_begun(client, queue):
+    await asyncio.gather(*(client.push(queue, n) for n in range(3)))
+    await collect(client, queue, 1, prefetch=3)
+    assert [(job.data, job.attempt) for job in await collect(client, queue, 2)] == [(1, 1), (2, 1)]
+
+
+async def test_cancelling_run_lets_the_handler_finish(client, queue):
+    async def handle(job):
+        running.cancel()
+        await asyncio.sleep(0.01)
+        job.push(f"{queue}-out", job.data)
+
+    await client.push(queue, 1)
+    running = asyncio.create_task(client.worker(queue, "g", handle, lease=600).run())
+    await asyncio.wait([running], timeout=PATIENCE)
+    assert running.cancelled() and await stored(client, f"{queue}-out") == {"Default": [1]}
+
+
+async def test_writes_commit_once_with_the_ack_or_fail_the_message(client, proxy, queue):
+    async def act(job):
+        job.push(f"{queue}-out", job.data)
+        job.incr("test", queue, ttl=600)
+        if job.data == "raises":
+            raise ValueError
+        if job.data == "conflicts":
+            job.put("test", f"{queue}-absent", 1, ttl=600, expect=7)
+
+    await client.configure(queue, {"retryLimit": 0})
+    await asyncio.gather(*(client.push(queue, data) for data in ("raises", "conflicts", "commits")))
+    proxy.hook = lambda seen, forward: (
+        drop_response(seen, forward) if b"commits" in seen.body and not is_repeated(seen) else forward()
+    )
+
+    def is_repeated(seen):
+        return sum(other.body == seen.body for other in proxy.seen) > 1
+
+    await collect(client, queue, 3, act)
+    assert await stored(client, f"{queue}-out") == {"Default": ["commits"]}
+    assert (await client.kv.get("test", queue)).value == 1
+    errors = {letter.data: letter.error for letter in await client.dead_letters.list(queue)}
+    assert errors.keys() == {"raises", "conflicts"} and errors["conflicts"].startswith("Conflict: ")
+
+
+async def test_only_the_first_attempt_of_an_ack_pops(client, proxy, queue):
+    await asyncio.gather(*(client.push(queue, n) for n in range(2)))
+    proxy.once("ack", answer(502, "Bad Gateway"))
+    assert [job.data for job in await collect(client, queue, 2)] == [0, 1]
+    assert [seen.path.split("/")[4] for seen in proxy.requests("ack")] == ["pop", "batch", "batch"]
+
+
+async def test_a_lease_that_is_due_is_renewed_before_the_handler(client, proxy, queue, clock):
+    async def slow(seen, forward):
+        clock.advance(590)
+        return await forward()
+
+    async def act(job):
+        assert len(proxy.requests("lease")) == 1
+
+    await client.push(queue, 1)
+    proxy.once("pop", slow)
+    await collect(client, queue, 1, act)
+    assert proxy.requests("ack")[0].json["acknowledgments"][0]["status"] == "completed"
+
+
+async def test_a_handler_is_cancelled_when_renewals_fail(client, proxy, queue):
+    started = asyncio.Event()
+
+    async def hook(seen, forward):
+        is_refused = started.is_set() and seen.path.endswith("/extend")
+        return httpx.Response(502, text="Bad Gateway") if is_refused else await forward()
+
+    async def act(job):
+        started.set()
+        await asyncio.Event().wait()
+
+    await client.push(queue, 1)
+    proxy.hook = hook
+    [job] = await collect(client, queue, 1, act, lease=1)
+    assert job.cancelled.is_set() and proxy.requests("ack") == []
+
+
+async def test_a_partition_waits_for_its_cancelled_handler(client, queue):
+    events = []
+
+    async def act(job):
+        events.append("start")
+        if len(events) == 1:
+            try:
+                await client.request("POST", f"/api/v1/consumer-groups/g/queues/{queue}/seek", json={"to": "earliest"})
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(0.05)
+                events.append("end")
+
+    await client.push(queue, 1)
+    first, _ = await collect(client, queue, 2, act, concurrency=2)
+    assert events == ["start", "end", "start"] and first.cancelled.is_set()
+
+
+async def test_filters_and_headers(client, queue):
+    for kind in ("payment", "refund"):
+        await client.push(queue, kind, headers={"type": kind})
+    [job] = await collect(client, queue, 1, where="headers.type = 'refund'")
+    assert (job.data, job.headers) == ("refund", {"type": "refund"})
+
+
+async def test_messages_that_were_not_filtered_are_released(client, proxy, queue):
+    async def ignore_filter(seen, forward):
+        body = (await forward()).json()
+        del body["filtered"]
+        return httpx.Response(200, json=body)
+
+    await client.push(queue, 1)
+    proxy.hook = lambda seen, forward: ignore_filter(seen, forward) if "/pop/" in seen.path else forward()
+    with pytest.raises(Conflict):
+        await collect(client, queue, 1, where="data = 1")
+    assert proxy.seen[-1].path.endswith("/release") and proxy.requests("ack") == []
+
+
+async def test_a_refusal_ends_the_worker(client, proxy, queue):
+    proxy.hook = answer(403, {"error": "no grant for order-timeouts", "code": "forbidden"})
+    with pytest.raises(Forbidden):
+        await collect(client, queue, 1)
+    for options in ({"concurrency": 0}, {"lease": 0.5}, {"start": "first"}, {"where": ""}):
+        with pytest.raises(Invalid):
+            await collect(client, queue, 1, **options)
+
+
+async def test_names_are_escaped(client, queue):
+    for name in ("..", f"{queue}/a b?c#d%é"):
+        await client.push(name, name)
+        assert [job.data for job in await collect(client, name, 1)] == [name]
+
+
+async def test_a_trace_continues_in_the_handler(client, queue):
+    spans = []
+
+    async def act(job):
+        spans.append(trace.get_current_span())
+
+    trace.set_tracer_provider(TracerProvider())
+    with trace.get_tracer("test").start_as_current_span("checkout") as producer:
+        await client.push(queue, 1)
+    await collect(client, queue, 1, act)
+    assert spans[0].kind == trace.SpanKind.CONSUMER and spans[0].end_time
+    assert (spans[0].context.trace_id, spans[0].parent.span_id) == (producer.context.trace_id, producer.context.span_id)
