@@ -76,7 +76,9 @@ export class Client {
   /** Calls any route that responds with JSON, such as `/api/v1/resources/queues`. A 204 resolves to `undefined`. */
   async request<T = unknown>(method: "GET" | "POST" | "PUT" | "DELETE", path: string, options: RequestOptions = {}): Promise<T> {
     const { query = {}, idempotent = method === "GET" } = options;
-    if (!["GET", "POST", "PUT", "DELETE"].includes(method)) throw new InvalidError(`invalid method ${method}: use GET, POST, PUT or DELETE`);
+    if (!["GET", "POST", "PUT", "DELETE"].includes(method)) {
+      throw new InvalidError(`invalid method ${method}: use GET, POST, PUT or DELETE`);
+    }
     if (!text("path", path).startsWith("/")) throw new InvalidError(`invalid path ${JSON.stringify(path)}: start it with "/"`);
     if (method === "GET" && options.body !== undefined) throw new InvalidError("a GET request cannot have a body");
     const body = options.body === undefined ? undefined : json("body", options.body);

@@ -60,7 +60,7 @@ export function copy(error: QueenError, mayHaveTakenEffect: boolean): QueenError
 export function describe(error: unknown): string {
   try {
     if (error instanceof Error) return String(error.message || error.name);
-    return typeof error === "object" ? JSON.stringify(error) : String(error as string);
+    return typeof error === "string" ? error : String(JSON.stringify(error));
   } catch {
     return "a value that cannot be converted to text";
   }

@@ -28,6 +28,9 @@ export interface Call {
   repeat?: "always" | "unsent" | "never";
   attemptTimeoutMs?: number;
   pauseMaxMs?: number;
+  /** Ends the repetitions, but lets a running attempt finish. Default: `signal`. */
+  stop?: AbortSignal;
+  /** Aborts a running attempt. */
   signal?: AbortSignal;
   onFailure?: (reason: string) => void;
 }
@@ -94,7 +97,7 @@ export class Transport {
   }
 
   async send<T>(call: Call): Promise<Reply<T>> {
-    const { signal, repeat = "always", pauseMaxMs = PAUSE_MAX_MS } = call;
+    const { stop = call.signal, repeat = "always", pauseMaxMs = PAUSE_MAX_MS } = call;
     const end = now() + this.settings.timeoutMs;
     const deadline = call.deadline ?? (() => end);
     let failure: Failure = { reason: "it was not sent before its deadline", isUnknown: false };
@@ -104,11 +107,11 @@ export class Transport {
     for (;;) {
       const index = this.#choose(failure.status === 429);
       const endpoint = this.#endpoints[index]!;
-      if (!signal?.aborted && now() < deadline() && now() < Math.max(resumeAt, endpoint.notBefore)) {
-        await sleepUntil(Math.min(Math.max(resumeAt, endpoint.notBefore), deadline()), signal);
+      if (!stop?.aborted && now() < deadline() && now() < Math.max(resumeAt, endpoint.notBefore)) {
+        await sleepUntil(Math.min(Math.max(resumeAt, endpoint.notBefore), deadline()), stop);
         continue;
       }
-      if (signal?.aborted || now() >= deadline()) break;
+      if (stop?.aborted || now() >= deadline()) break;
       const [token, sentAt] = [this.#currentToken(), now()];
       const timeoutMs = Math.min(call.attemptTimeoutMs ?? this.settings.attemptTimeoutMs, deadline() - sentAt);
       const outcome = await this.#attempt(call, endpoint, token, timeoutMs);
@@ -120,7 +123,7 @@ export class Transport {
         if (failure.status === 401 && token && token.number <= staleTokens) continue;
         throw refusal(failure.status!, failure.reason, { code: failure.code, mayHaveTakenEffect });
       }
-      if (signal?.aborted) break;
+      if (stop?.aborted) break;
       call.onFailure?.(failure.reason);
       // A token can expire during an outage.
       staleTokens = this.#tokensFetched;

@@ -75,11 +75,11 @@ export class Worker<T = unknown> {
   readonly #partitions = new Map<string, { lane: Lane; free: Promise<unknown> }>();
   /** One for each lease that the worker holds. */
   readonly #tasks = new Set<Promise<void>>();
+  readonly #stop = new AbortController();
   readonly #abandonPoll = new AbortController();
   #graceTimer: NodeJS.Timeout | undefined;
   #wake: (() => void) | undefined;
   #finished: Promise<void> | undefined;
-  #isStopping = false;
   #expectsFilter: boolean;
   #error: Error | undefined;
   #outageLoggedAt = -Infinity;
@@ -134,10 +134,14 @@ export class Worker<T = unknown> {
   /** Lets running handlers finish, and releases the messages that have not begun. Await `run` for the end. */
   stop(): void {
     if (this.#isStopping) return;
-    this.#isStopping = true;
+    this.#stop.abort();
     this.#graceTimer = setTimeout(() => this.#abandonPoll.abort(), POLL_GRACE_MS).unref();
     for (const lane of this.#lanes) lane.halt();
     this.#wake?.();
+  }
+
+  get #isStopping(): boolean {
+    return this.#stop.signal.aborted;
   }
 
   async #run(): Promise<void> {
@@ -178,7 +182,8 @@ export class Worker<T = unknown> {
         path: `/api/v1/pop/queue/${this.#target(slots, { wait: true, timeout: POLL_MS })}`,
         accepts: (body) => body === undefined || isPopped(body),
         attemptTimeoutMs: POLL_MS + this.#transport.settings.attemptTimeoutMs,
-        deadline: () => (this.#isStopping ? 0 : Infinity),
+        deadline: () => Infinity,
+        stop: this.#stop.signal,
         signal: this.#abandonPoll.signal,
         onFailure: this.#reportOutage,
       });

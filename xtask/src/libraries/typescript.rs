@@ -1,0 +1,157 @@
+//! Builds, checks and tests `clients/typescript` in a copy below the target directory.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::node::{Node, NodeOptions};
+use crate::shell::{self, Scratch, capture, must, tail};
+use crate::test::Tally;
+
+const LIMIT: Duration = Duration::from_mins(10);
+const DIRECTORIES: [&str; 3] = ["src", "tests", "examples"];
+/// Each example, and a line that it prints.
+const EXAMPLES: [(&str, &str); 2] =
+    [("first.mjs", "billed {\"id\":1} on attempt 2\n"), ("tour.mjs", "revenue: 120\n")];
+
+fn source() -> PathBuf {
+    shell::root().join("clients/typescript")
+}
+
+/// Copies the package and installs its tools, once per run.
+fn installed() -> Result<PathBuf> {
+    static IS_DONE: Mutex<bool> = Mutex::new(false);
+    let mut is_done = IS_DONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let place = shell::target()?.join("client-typescript");
+    if *is_done {
+        return Ok(place);
+    }
+    shell::need(&[("node", "nodejs"), ("npm", "npm")])?;
+    copy_files(&source(), &place)?;
+    for name in DIRECTORIES {
+        remove(&place.join(name))?;
+        copy_files(&source().join(name), &place.join(name))?;
+    }
+    let wanted = fs::read_to_string(place.join("package-lock.json"))?;
+    let stamp = place.join("packages.done");
+    if !fs::read_to_string(&stamp).is_ok_and(|text| text == wanted) {
+        must(&mut npm(&place, &["ci"]), LIMIT)?;
+        fs::write(&stamp, &wanted)?;
+    }
+    *is_done = true;
+    Ok(place)
+}
+
+/// Compiles the package and packs it, once per run. Returns its directory and the archive.
+fn built() -> Result<(PathBuf, PathBuf)> {
+    static ARCHIVE: Mutex<Option<PathBuf>> = Mutex::new(None);
+    let mut archive = ARCHIVE.lock().unwrap_or_else(PoisonError::into_inner);
+    let place = installed()?;
+    if let Some(archive) = &*archive {
+        return Ok((place, archive.clone()));
+    }
+    remove(&place.join("dist"))?;
+    let output = must(&mut npm(&place, &["pack"]), LIMIT)?;
+    let name = output.lines().rfind(|line| line.starts_with("queen-client-"));
+    let path = place.join(name.with_context(|| format!("npm pack named no archive:\n{output}"))?);
+    Ok((place, archive.insert(path).clone()))
+}
+
+fn copy_files(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            fs::copy(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
+fn remove(directory: &Path) -> Result<()> {
+    if directory.exists() {
+        fs::remove_dir_all(directory)?;
+    }
+    Ok(())
+}
+
+fn npm(directory: &Path, arguments: &[&str]) -> Command {
+    let mut npm = Command::new("npm");
+    npm.args(arguments).args(["--no-audit", "--no-fund"]).current_dir(directory);
+    npm
+}
+
+pub(super) fn driver() -> Result<Vec<(&'static str, Command)>> {
+    let mut node = Command::new("node");
+    node.arg(built()?.0.join("tests/driver.mjs"));
+    Ok(vec![("typescript", node)])
+}
+
+/// Runs the library's own tests against one node.
+pub(super) fn tests(binary: &Path) -> Result<Tally> {
+    let (place, _) = built()?;
+    let scratch = Scratch::new("typescript")?;
+    let options = NodeOptions::below(scratch.path(), binary)?;
+    let node = Node::start(&options)?;
+    let mut command = Command::new("node");
+    command.args(["--test", "--test-reporter=tap"]).env("QUEEN_URL", options.url());
+    for entry in fs::read_dir(place.join("tests"))? {
+        command.args(Some(entry?.path()).filter(|it| it.to_string_lossy().ends_with(".test.mjs")));
+    }
+    let done = capture(command.current_dir(&place), LIMIT)?;
+    node.stop()?;
+    let count = |label: &str| -> Result<u64> {
+        let count = done.text.lines().rev().find_map(|line| line.strip_prefix(label)?.parse().ok());
+        count.with_context(|| format!("the tests left no summary:\n{}", tail(&done.text, 60)))
+    };
+    let passed = count("# pass ")?;
+    let failed = count("# tests ")?.saturating_sub(passed);
+    if failed > 0 {
+        println!("{}", done.text);
+    }
+    ensure!(failed > 0 || (done.status.success() && passed > 0), "{}", tail(&done.text, 60));
+    Ok(Tally { passed, failed })
+}
+
+/// Installs the archive in an empty project, which has no OpenTelemetry, and runs the examples that the README quotes.
+pub(super) fn package(binary: &Path) -> Result<Tally> {
+    let (_, archive) = built()?;
+    let scratch = Scratch::new("typescript-package")?;
+    let project = scratch.path().join("project");
+    copy_files(&source().join("examples"), &project)?;
+    fs::write(project.join("package.json"), "{}")?;
+    must(npm(&project, &["install"]).arg(archive), LIMIT)?;
+    let options = NodeOptions::below(scratch.path(), binary)?;
+    let node = Node::start(&options)?;
+    let (mut tally, mut examples) = (Tally::default(), String::new());
+    for (name, line) in EXAMPLES {
+        let mut command = Command::new("node");
+        command.arg(name).current_dir(&project).env("QUEEN_URL", options.url());
+        let output = must(&mut command, Duration::from_mins(2))?;
+        ensure!(output.contains(line), "{name} did not print {line:?}:\n{output}");
+        examples.push_str(&fs::read_to_string(project.join(name))?);
+        tally.add(Tally::one(true));
+    }
+    node.stop()?;
+    let readme = fs::read_to_string(source().join("README.md"))?;
+    let blocks: Vec<&str> =
+        readme.split("```js\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let first = fs::read_to_string(project.join("first.mjs"))?;
+    ensure!(blocks.first() == Some(&&*first), "the README does not start with examples/first.mjs");
+    ensure!(first.lines().count() <= 15, "examples/first.mjs has more than 15 lines");
+    for block in blocks {
+        ensure!(examples.contains(block), "the README has code that no example has:\n{block}");
+    }
+    tally.add(Tally::one(true));
+    Ok(tally)
+}
+
+/// Type-checks the source and the examples, and lints every file.
+pub(super) fn check() -> Result<()> {
+    must(&mut npm(&installed()?, &["run", "check"]), LIMIT)?;
+    Ok(())
+}
