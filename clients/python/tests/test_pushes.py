@@ -60,6 +60,18 @@ async def test_a_bad_message_fails_alone(client, queue):
     assert await stored(client, queue) == {"Default": [0, 1, 3, 4, 6, 7]}
 
 
+async def test_a_bad_message_fails_alone_after_a_lost_response(client, proxy, queue):
+    behind = []
+
+    async def lose(seen, forward):
+        behind.append(await client.submit(queue, 2))
+
+    proxy.once("push", lose)
+    with pytest.raises(Invalid) as failed:
+        await client.push(queue, 1, headers={"Not Valid": "x"})
+    assert not failed.value.may_have_taken_effect and (await behind[0]).offset == 0
+
+
 async def test_items_that_are_refused_together_are_split(client, proxy, queue):
     async def refuse(seen, forward):
         items = seen.json["items"]

@@ -4,7 +4,7 @@ import asyncio
 
 import httpx
 import pytest
-from conftest import PATIENCE, answer, drop_response, run, stored
+from conftest import PATIENCE, answer, drop_response, run, stored, until
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 
@@ -149,6 +149,26 @@ async def test_a_lease_that_is_due_is_renewed_before_the_handler(client, proxy, 
     assert proxy.requests("ack")[0].json["acknowledgments"][0]["status"] == "completed"
 
 
+async def test_a_renewal_covers_the_partitions_that_are_left(client, queue):
+    async def act(job):
+        if job.data == 0:
+            # No renewal is due for minutes, so the test starts one.
+            await until(lambda: len(worker._claims) == 2)
+            [lease] = {claim.lease for claim, _ in worker._claims.values()}
+            await lease._renew()
+            renewed.set()
+        if job.data < 2:
+            await renewed.wait()
+            job.incr("test", queue, ttl=600)
+            worker.stop()
+
+    renewed = asyncio.Event()
+    await asyncio.gather(*(client.push(queue, n, partition=f"p{n}") for n in range(3)))
+    worker = client.worker(queue, "g", act, concurrency=3, lease=600)
+    await run(worker)
+    assert (await client.kv.get("test", queue)).value == 2
+
+
 async def test_a_handler_is_cancelled_when_renewals_fail(client, proxy, queue):
     started = asyncio.Event()
 
@@ -173,7 +193,9 @@ async def test_a_partition_waits_for_its_cancelled_handler(client, queue):
         events.append("start")
         if len(events) == 1:
             try:
-                await client.request("POST", f"/api/v1/consumer-groups/g/queues/{queue}/seek", json={"to": "earliest"})
+                await client.request(
+                    "POST", f"/api/v1/consumer-groups/g/queues/{queue}/seek", json={"timestamp": "earliest"}
+                )
                 await asyncio.Event().wait()
             finally:
                 await asyncio.sleep(0.05)

@@ -232,8 +232,10 @@ class Pushes:
         self._wake()
 
     def _fail(self, message: _Message, error: QueenError) -> None:
+        # Every attempt of an invalid message is refused, also one whose response was lost.
+        message.is_uncertain &= not isinstance(error, Invalid)
         self._finish(message, error)
-        if message.is_uncertain:
+        if message.is_uncertain and not isinstance(error, Forbidden):
             # The broker may still store it, and the messages behind it must not get there first.
             behind = Unavailable("an earlier push to the partition has an unknown outcome")
             messages = self._buffered.pop(message.key, deque())
