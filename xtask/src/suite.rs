@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::node::{Node, NodeOptions};
 use crate::python::Python;
-use crate::shell::{Scratch, capture, tail};
+use crate::shell::{Scratch, capture, root, tail};
 use crate::test::{Lane, Parts, Tally};
 
 /// How long one file may take; the longest sleeps for most of a minute by itself.
@@ -120,6 +120,9 @@ impl<'a> Suite<'a> {
         parts.add(Lane::Waiting, "client test_auth, tokens", move || {
             self.alone(&Run::with_tokens())
         });
+        parts.add(Lane::Waiting, "client test_consume_errors", move || {
+            self.alone(&Run { secret: Some(SECRET), ..Run::of("test_consume_errors") })
+        });
     }
 
     /// Adds the runs with binary formats, restarts, tokens and TLS.
@@ -220,6 +223,8 @@ impl<'a> Suite<'a> {
             .current_dir(self.tests)
             .env("QUEEN_SERVER_URL", options.url())
             .env("QUEEN_URL", options.url())
+            .env("QUEEN_BINARY", self.binary)
+            .env("QUEEN_EXAMPLES", root().join("examples/python"))
             .env("QUEEN_TEST_FORMS", if run.forms { "1" } else { "" })
             .env("JWT_SECRET", run.secret.unwrap_or_default())
             .args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--junitxml"])

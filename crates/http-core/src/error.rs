@@ -2,6 +2,7 @@
 
 mod access;
 mod ephemeral;
+mod pop;
 
 use bytes::Bytes;
 use hyper::header::{
@@ -65,6 +66,8 @@ pub struct ApiError {
     unplaced: bool,
     /// Nobody here knows whether it was done.
     unknown: bool,
+    /// `error` is a fixed summary, and the text is in `detail`.
+    is_summarized: bool,
     /// How the timers of the call can be taken back all the same.
     hint: Option<&'static str>,
     /// The methods that the path has instead.
@@ -81,6 +84,7 @@ impl ApiError {
             close: false,
             unplaced: false,
             unknown: false,
+            is_summarized: false,
             hint: None,
             allow: String::new(),
         }
@@ -424,13 +428,14 @@ impl ApiError {
 
     fn body(&self) -> Bytes {
         let mut json = Json::with_capacity(self.text.len() + 64);
+        let (error, detail) = self.error_and_detail();
         json.raw("{");
         match &self.shape {
             Shape::Plain => return Bytes::from(self.text.clone()),
-            Shape::Bare => json.field("error").string(&self.text),
-            Shape::Coded(code) => json.field("error").string(&self.text).field("code").string(code),
+            Shape::Bare => json.field("error").string(error),
+            Shape::Coded(code) => json.field("error").string(error).field("code").string(code),
             Shape::Pop => {
-                json.field("success").bool(false).field("error").string(&self.text);
+                json.field("success").bool(false).field("error").string(error);
                 json.field("messages").raw("[]")
             }
             Shape::Unsuccessful => {
@@ -456,6 +461,9 @@ impl ApiError {
                 json.field("path").string(path)
             }
         };
+        if let Some(detail) = detail {
+            json.field("detail").string(detail);
+        }
         json.raw("}");
         json.bytes()
     }

@@ -69,6 +69,9 @@ pub(crate) fn refusal<A>(
         ErrorFormat::Kv => error.into_kv(),
         ErrorFormat::Timers => error.into_timers(),
         ErrorFormat::Ephemeral => error.into_ephemeral(),
+        ErrorFormat::Standard if route.is_some_and(|it| it.path.starts_with("/api/v1/pop")) => {
+            error.for_pop_clients()
+        }
         ErrorFormat::Standard => error,
     };
     error.into_answer().into_response()
