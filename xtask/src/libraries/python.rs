@@ -1,0 +1,129 @@
+//! The Python library in `clients/python`: its drivers, tests, package and lints.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::node::{Node, NodeOptions};
+use crate::python::Python;
+use crate::shell::{self, Scratch};
+use crate::suite::junit_tally;
+use crate::test::Tally;
+
+const LIMIT: Duration = Duration::from_mins(10);
+const FIRST_EXAMPLE_LINES_MAX: usize = 15;
+/// Each example and its output. The README starts with the first.
+const EXAMPLES: [(&str, &str); 2] = [
+    ("orders.py", "customer-42: billed order 1 in attempt 2\n"),
+    ("tour.py", "the cart has changed\npayment-0: nothing to charge\nreports exists: True\n"),
+];
+
+fn directory() -> PathBuf {
+    shell::root().join("clients/python")
+}
+
+/// The environment for one of the lists in the library's `tests`.
+pub(crate) fn environment(list: &str, place: &str) -> Result<Python> {
+    Python::from_list(&directory().join("tests").join(list).to_string_lossy(), place)
+}
+
+fn test_environment() -> Result<Python> {
+    environment("requirements.txt", "library-venv")
+}
+
+pub(super) fn driver() -> Result<Vec<(&'static str, Command)>> {
+    let python = test_environment()?;
+    let driver = |name, mode| {
+        let mut command = python.command();
+        command.current_dir(directory().join("src"));
+        // Unlike a script, `-c` puts the current directory on the path.
+        command.args(["-c", "import runpy; runpy.run_path('../tests/driver.py')", mode]);
+        (name, command)
+    };
+    Ok(vec![driver("python-async", "async"), driver("python-sync", "sync")])
+}
+
+pub(super) fn tests(binary: &Path) -> Result<Tally> {
+    pytest(&mut test_environment()?.command(), "tests", binary)
+}
+
+/// Runs the tests at `path`, relative to the library, against a new node.
+pub(crate) fn pytest(python: &mut Command, path: &str, binary: &Path) -> Result<Tally> {
+    let scratch = Scratch::new("python-tests")?;
+    let options = NodeOptions::below(scratch.path(), binary)?;
+    let node = Node::start(&options)?;
+    let report = scratch.path().join("report.xml");
+    python.current_dir(directory()).env("QUEEN_URL", options.url());
+    python.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", path, "--junitxml"]);
+    let done = shell::capture(python.arg(&report), LIMIT)?;
+    let output = shell::tail(&done.text, 120);
+    let report = fs::read_to_string(&report);
+    let tally = junit_tally(&report.with_context(|| format!("pytest left no report\n{output}"))?)?;
+    if !done.status.success() {
+        println!("{output}\n--- the node's log\n{}", options.log_tail());
+    }
+    ensure!(done.status.success() || tally.failed > 0, "pytest ended with {}", done.status);
+    node.stop()?;
+    Ok(tally)
+}
+
+pub(super) fn package(binary: &Path) -> Result<Tally> {
+    let scratch = Scratch::new("python-package")?;
+    let (project, packages) = (scratch.path().join("project"), scratch.path().join("packages"));
+    fs::create_dir(&project)?;
+    let python = test_environment()?;
+    let mut pip = python.command();
+    pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
+    shell::must(pip.arg("--target").arg(&packages).arg(directory()), LIMIT)?;
+    ensure!(packages.join("queen_client/py.typed").is_file(), "the package has no py.typed");
+
+    let options = NodeOptions::below(scratch.path(), binary)?;
+    let node = Node::start(&options)?;
+    let mut sources = Vec::new();
+    for (name, expected) in EXAMPLES {
+        let source = fs::read_to_string(directory().join("examples").join(name))?;
+        fs::write(project.join(name), &source)?;
+        sources.push(source);
+        let mut example = python.command();
+        // With `-S`, it finds only the package and its dependencies, so OpenTelemetry is absent.
+        example.args(["-S", name]).current_dir(&project).env("PYTHONPATH", &packages);
+        example.env("QUEEN_URL", options.url()).env_remove("QUEEN_TOKEN");
+        let output = shell::must(&mut example, LIMIT)?;
+        ensure!(output.contains(expected), "{name} printed:\n{output}");
+    }
+    node.stop()?;
+    check_readme(&sources)?;
+    Ok(Tally::one(true))
+}
+
+fn check_readme(sources: &[String]) -> Result<()> {
+    let unindented = |text: &str| -> String {
+        text.lines().flat_map(|line| [line.trim_start(), "\n"]).collect()
+    };
+    let readme = fs::read_to_string(directory().join("README.md"))?;
+    let blocks = readme.split("```python\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let blocks: Vec<&str> = blocks.collect();
+    let first = blocks.first().copied().context("the README has no example")?;
+    ensure!(sources.first().is_some_and(|it| it == first), "the README must start with orders.py");
+    ensure!(first.lines().count() <= FIRST_EXAMPLE_LINES_MAX, "orders.py is too long");
+    let sources = unindented(&sources.concat());
+    for block in blocks {
+        ensure!(sources.contains(&unindented(block)), "the README quotes no example in:\n{block}");
+    }
+    Ok(())
+}
+
+pub(super) fn check() -> Result<()> {
+    let python = Python::from_list("lint-requirements.txt", "lint-venv")?;
+    let mut ruff = python.command();
+    ruff.args(["-m", "ruff", "check", "--no-cache", "."]);
+    shell::must(ruff.current_dir(directory()), LIMIT)?;
+    let mut mypy = python.command();
+    mypy.args(["-m", "mypy", "--strict", "src", "examples", "--cache-dir"]);
+    mypy.arg(shell::target()?.join("mypy-library"));
+    shell::must(mypy.current_dir(directory()), LIMIT)?;
+    Ok(())
+}
