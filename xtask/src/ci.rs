@@ -30,6 +30,7 @@ pub(crate) fn ci(args: &Args) -> anyhow::Result<()> {
     step("documents", || {
         let mut command = shell::cargo();
         command.env("RUSTDOCFLAGS", "-D warnings");
+        command.env("RUSTDOC", shell::root().join("xtask/rustdoc-for-checks.sh"));
         must(command.args(["doc", "--workspace", "--no-deps", "--quiet"]))
     })?;
     if !args.no_test {
