@@ -49,7 +49,7 @@ pub(crate) fn run(binary: &Path, is_slow: bool) -> anyhow::Result<Tally> {
 }
 
 /// The machine's Go, or conda-forge's. Debian's is too old for franz-go.
-fn go() -> anyhow::Result<PathBuf> {
+pub(crate) fn go() -> anyhow::Result<PathBuf> {
     let found = capture(Command::new("go").arg("version"), Duration::from_mins(1));
     if found.is_ok_and(|done| done.status.success()) {
         return Ok("go".into());

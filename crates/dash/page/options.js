@@ -24,7 +24,7 @@ export async function loadOptions(signal) {
       label: schema.title,
       section: schema["x-section"],
       kind: schema["x-unit"] === SECONDS ? SECONDS : KINDS[schema.type[0]],
-      usual: schema.default ?? null,
+      usual: schema["x-default"] ?? null,
       names: schema.enum?.filter(Boolean),
       hint: [
         schema.description.replaceAll("`", ""),

@@ -2,6 +2,7 @@
 
 mod examples;
 mod page;
+mod portable;
 mod subjects;
 mod types;
 
@@ -45,7 +46,8 @@ const FAILURES: &[(u16, &str)] = &[
     (507, "The disk is full, so writes that need more storage are rejected"),
 ];
 
-static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| Bytes::from(document().to_string()));
+static DOCUMENT: LazyLock<Bytes> =
+    LazyLock::new(|| Bytes::from(portable::rewrite(document()).to_string()));
 
 /// The OpenAPI document as text.
 pub(crate) fn text() -> Bytes {
@@ -55,7 +57,7 @@ pub(crate) fn text() -> Bytes {
 /// The OpenAPI document for people, with line breaks.
 #[must_use]
 pub fn document_text() -> String {
-    format!("{:#}\n", document())
+    format!("{:#}\n", portable::rewrite(document()))
 }
 
 /// The document without any route.
@@ -69,6 +71,7 @@ pub(crate) fn base() -> utoipa::openapi::OpenApi {
     Base::openapi()
 }
 
+/// The exact document, from which the reference and the published document are made.
 fn document() -> Value {
     let mut document = TABLE.router.get_openapi().clone();
     for route in &TABLE.routes {

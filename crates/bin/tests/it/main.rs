@@ -22,6 +22,7 @@ mod host;
 mod key_rotation;
 mod locks;
 mod logs;
+mod openapi;
 mod program;
 mod reads;
 mod relayout;

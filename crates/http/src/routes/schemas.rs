@@ -3,7 +3,8 @@
 
 use queen_http_core::item::PushRequestItem;
 use queen_http_core::wire::{Digits, Id, TimeMicros};
-use queen_http_state::kv::show::KvPrecondition;
+use queen_http_state::kv::show::{KvOperationResult, KvPrecondition};
+use queen_http_state::timers::TimerOperationResult;
 use utoipa::ToSchema;
 
 use crate::routes::ack::Acknowledgment;
@@ -139,6 +140,10 @@ pub(crate) struct OperationResult {
     error: Option<String>,
     dlq: Option<bool>,
     op_index: Option<u64>,
+    #[serde(flatten)]
+    kv: Option<KvOperationResult<'static>>,
+    #[serde(flatten)]
+    timer: Option<TimerOperationResult<'static>>,
 }
 
 #[derive(ToSchema)]
@@ -148,7 +153,7 @@ pub(crate) struct RolledBack<'a> {
     success: bool,
     reason: String,
     error: String,
-    results: Vec<serde_json::Value>,
+    results: Vec<OperationResult>,
     #[serde(flatten)]
     kv_precondition: Option<KvPrecondition<'a>>,
 }

@@ -64,7 +64,8 @@ fn parameters(document: &Value, route: &str) -> Vec<Parameter> {
             &Value::Null,
         ));
     }
-    for listed in operation["parameters"].as_array().into_iter().flatten() {
+    let lists = ["parameters", "x-binary-parameters"].map(|key| operation[key].as_array());
+    for listed in lists.into_iter().flatten().flatten() {
         let location = match listed["in"].as_str().unwrap() {
             "path" => continue,
             "query" => Location::Query,
