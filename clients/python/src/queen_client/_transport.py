@@ -3,10 +3,8 @@
 import asyncio
 import inspect
 import logging
-import os
 import random
 import re
-import socket
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -17,6 +15,7 @@ from typing import Any, Generic, TypeVar
 
 import httpx
 
+from ._connections import Connections
 from ._errors import Closed, Invalid, QueenError, Unauthorized, Unavailable, refusal
 
 T = TypeVar("T")
@@ -119,17 +118,10 @@ class Transport:
         self._current = 0
         self._tokens = None if token is None else _Tokens(token)
         self._warnings: dict[str, None] = {}
-        host = re.sub(r"[^!-~]", "_", socket.gethostname())[:112]
-        self._http = httpx.AsyncClient(
-            headers={"content-type": "application/json", "x-queen-consumer": f"{host}:{os.getpid()}"},
-            # A renewal must never wait for a connection behind long polls.
-            limits=httpx.Limits(max_connections=None, max_keepalive_connections=None),
-            verify=tls or True,
-            follow_redirects=False,
-        )
+        self._http = Connections(tls)
 
     async def close(self) -> None:
-        await self._http.aclose()
+        await self._http.close()
 
     async def call(self, request: Request[T]) -> T:
         return (await self.send(request)).value
@@ -229,9 +221,7 @@ class Transport:
         limits = httpx.Timeout(timeout, connect=min(timeout, self.timeout) * 0.9)
         try:
             async with asyncio.timeout(timeout):
-                return await self._http.request(
-                    request.method, node.url + request.path, content=request.body, headers=headers, timeout=limits
-                )
+                return await self._http.request(request.method, node.url + request.path, request.body, headers, limits)
         except httpx.InvalidURL as error:
             raise Invalid(f"invalid request: {error}") from error
         except (httpx.RequestError, OSError) as error:
