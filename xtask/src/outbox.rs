@@ -1,4 +1,4 @@
-//! Runs the tests of the transactional outbox example against a PostgreSQL server that has only a private socket.
+//! Runs the tests of the transactional outbox example against a Postgres server that has only a private socket.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -17,7 +17,7 @@ use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_mins(2);
 const PROGRAMS: [&str; 3] = ["initdb", "postgres", "pg_isready"];
-/// The user and group `nobody`. PostgreSQL refuses to run as root.
+/// The user and group `nobody`. Postgres refuses to run as root.
 const NOBODY: u32 = 65_534;
 
 /// Starts the server, runs `clients/python/tests/outbox.py`, and stops the server.

@@ -66,8 +66,7 @@ pub struct ApiError {
     unplaced: bool,
     /// Nobody here knows whether it was done.
     unknown: bool,
-    /// `error` is a fixed summary, and the text is in `detail`.
-    is_summarized: bool,
+    text_field: pop::TextField,
     /// How the timers of the call can be taken back all the same.
     hint: Option<&'static str>,
     /// The methods that the path has instead.
@@ -84,7 +83,7 @@ impl ApiError {
             close: false,
             unplaced: false,
             unknown: false,
-            is_summarized: false,
+            text_field: pop::TextField::Error,
             hint: None,
             allow: String::new(),
         }

@@ -10,6 +10,14 @@ use super::{ApiError, Shape};
 /// The words that they search for, in lower case.
 const RETRIED: [&str; 5] = ["timeout", "timed out", "connection", "fetch failed", "econnrefused"];
 
+/// The field of the body that has the message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TextField {
+    Error,
+    /// `error` has a fixed summary.
+    Detail,
+}
+
 impl ApiError {
     /// Moves a pop's message to `detail` if a client would mistake it for a transient failure. A missing grant always moves,
     /// because it always has names.
@@ -17,14 +25,16 @@ impl ApiError {
         let is_transient = matches!(self.status.as_u16(), 408 | 429 | 503);
         let text = self.text.to_lowercase();
         let is_mistaken = !is_transient && RETRIED.iter().any(|word| text.contains(word));
-        self.is_summarized = matches!(self.shape, Shape::Bare | Shape::Coded(_) | Shape::Pop)
-            && (is_mistaken || self.shape == Shape::Coded("forbidden"));
+        let has_no_detail = matches!(self.shape, Shape::Bare | Shape::Coded(_) | Shape::Pop);
+        if has_no_detail && (is_mistaken || self.shape == Shape::Coded("forbidden")) {
+            self.text_field = TextField::Detail;
+        }
         self
     }
 
     /// The fields `error` and `detail`. Clients show them as `error: detail`.
     pub(super) fn error_and_detail(&self) -> (&str, Option<&str>) {
-        if !self.is_summarized {
+        if self.text_field == TextField::Error {
             return (&self.text, None);
         }
         let summary = match self.status {
