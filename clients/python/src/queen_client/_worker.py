@@ -266,7 +266,9 @@ class AsyncWorker:
             except (Invalid, Forbidden, NotFound, Conflict) as error:
                 outcome = error
         if is_accepted is None:
-            if outcome is not None and not isinstance(outcome, Retry):
+            if isinstance(outcome, DeadLetter):
+                log.warning("%r becomes a dead letter: %s", job, outcome.reason)
+            elif outcome is not None and not isinstance(outcome, Retry):
                 log.warning("%r failed", job, exc_info=outcome)
             future = asyncio.get_running_loop().create_future()
             self._acks.append(_Ack(fields | _status(outcome), claim.lease, is_last or outcome is not None, future))
