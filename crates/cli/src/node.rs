@@ -23,6 +23,7 @@ use ureq::{Agent, Body};
 use super::failure::Failure;
 pub(super) use error::CallError;
 use tls::TlsFiles;
+pub(super) use transport::NodeTransport;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node answers within a minute, by its own deadlines; the rest is for the way.

@@ -1,11 +1,13 @@
-//! `queen work`: runs a program for each message, and acknowledges the message according to the exit code.
+//! `queen work`: runs a program for each message, and acknowledges the message according to the exit code. With
+//! `--post`, it sends the message to an HTTP endpoint instead.
 //!
-//! The loop is `queen_client::Worker`. Each of its threads runs programs through a supervisor process:
+//! The loop is `queen_client::Worker`. Each running job has a thread, which runs the program through a supervisor process:
 //!
 //! ```text
 //!   queen work -- socket -- job-supervisor -- the program -- its descendants
 //! ```
 
+mod post;
 mod program;
 mod protocol;
 mod signals;
@@ -15,28 +17,34 @@ mod supervisor;
 mod tree;
 
 use std::ffi::OsString;
-use std::num::{NonZeroU16, NonZeroU32};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use queen_client::{Control, Start, Worker, WorkerOptions};
+use queen_client::{Client, ClientOptions, Control, Handler, Moment, Start, Worker};
 
 use crate::failure::Failure;
-use crate::node::{Connection, Node};
+use crate::node::{Connection, Node, NodeTransport};
 use crate::subscription::Source;
 use crate::time::{self, Position};
-use crate::{names, note, queue};
+use crate::{names, note, queue, retry};
+use post::Endpoint;
 use program::Program;
-use supervision::Supervisors;
 
-/// The longest lease that the API grants.
-const LEASE_SECONDS_MAX: u32 = i32::MAX.cast_unsigned();
+/// The time for a response is the lease's length, within these limits.
+const TIMEOUT_MIN: Duration = Duration::from_secs(10);
+const TIMEOUT_MAX: Duration = Duration::from_secs(90);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// At the highest concurrency, enough for a job, a renewal, an ack and a blocked write to standard error each.
+const THREADS_MAX: usize = 1100;
+const TICK: Duration = Duration::from_millis(10);
 
 /// The arguments of `queen work`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = r#"Examples:
   queen work orders --group billing --from start -- ./charge.py
   queen work orders --group mail --concurrency 8 -- sh -c 'jq -r .email | ./send-receipt'
+  queen work orders --group shop --post https://shop.example.com/hooks --secret-file hook.secret
 
 The command gets the payload as JSON on standard input, and these variables: QUEEN_MESSAGE_QUEUE, _GROUP, _PARTITION,
 _OFFSET, _TRANSACTION_ID, _ATTEMPT, _CREATED_AT and _HEADERS (a JSON object).
@@ -48,7 +56,10 @@ the attempt, and `queen work` exits with 1.
 A job includes all processes that the command starts. Those that remain two seconds after it exits are ended. If the
 lease cannot be renewed, all of them are ended before it expires.
 
-SIGINT or SIGTERM lets running commands finish. A second signal ends them and releases their messages."#)]
+SIGINT or SIGTERM lets running commands finish. A second signal ends them and releases their messages.
+
+With --post, each payload is the body of a request that is signed by the Standard Webhooks scheme. A 2xx response
+completes the message. 429 and 503 with Retry-After postpone it. Anything else fails it, including a redirect."#)]
 pub struct Args {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -72,7 +83,7 @@ pub struct Args {
     /// Length of the lease, which is renewed while the command runs.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = time::positive_seconds)]
     lease: u64,
-    /// End a command after this time, and fail its message.
+    /// End a command after this time, and fail its message. With --post, the default is 30s.
     #[arg(long, value_name = "DURATION", value_parser = time::positive_seconds)]
     timeout: Option<u64>,
     /// Exit when the backlog is processed, including messages that wait for a retry or a delay.
@@ -81,8 +92,10 @@ pub struct Args {
     /// Pass a payload that is a JSON string as plain text.
     #[arg(long)]
     text: bool,
+    #[command(flatten)]
+    endpoint: post::Flags,
     /// The program and its arguments. No shell interprets them.
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    #[arg(last = true, required_unless_present = "post", value_name = "COMMAND")]
     command: Vec<OsString>,
     #[command(flatten)]
     connection: Connection,
@@ -99,58 +112,91 @@ impl Args {
         }
     }
 
-    fn options(&self) -> WorkerOptions {
-        let mut options = WorkerOptions::new(&self.queue, &self.group);
-        options.partition.clone_from(&self.partition);
-        options.filter.clone_from(&self.filter);
-        options.start = self.from.as_ref().map(|from| match from {
-            Position::Start => Start::Oldest,
-            Position::End => Start::End,
-            Position::Time(time) => Start::Time(time.to_string()),
-        });
-        // The parser has rejected zero for both.
-        options.concurrency = NonZeroU16::new(self.concurrency).unwrap_or(NonZeroU16::MIN);
-        let lease = u32::try_from(self.lease).unwrap_or(u32::MAX).min(LEASE_SECONDS_MAX);
-        options.lease_seconds = NonZeroU32::new(lease).unwrap_or(NonZeroU32::MIN);
-        options.drain = self.drain;
-        options
+    fn worker(&self, node: &Arc<Node>, handler: impl Handler) -> Result<Worker, Failure> {
+        let lease = Duration::from_secs(self.lease);
+        // Without batching, each message has a lease of its own, so a release or a seek affects no other job.
+        let options = ClientOptions::default()
+            .batch_size(1)
+            .timeout(lease.clamp(TIMEOUT_MIN, TIMEOUT_MAX))
+            .max_pause(RETRY_PAUSE_MAX);
+        let client = Client::with_transport([node.url()], options, NodeTransport(Arc::clone(node)))
+            .map_err(|error| Failure::said(error.to_string()))?;
+        let mut worker = client
+            .worker(&self.queue, &self.group, handler)
+            .concurrency(self.concurrency)
+            .lease(lease)
+            .start(match &self.from {
+                None => Start::BrokerDefault,
+                Some(Position::Start) => Start::Oldest,
+                Some(Position::End) => Start::End,
+                Some(Position::Time(time)) => Start::Time(time.to_string()),
+            })
+            // Standard error can be a full pipe, and other leases must still be renewed.
+            .on_event(|event| tokio::task::block_in_place(|| note(&event.to_string())));
+        if let Some(partition) = &self.partition {
+            worker = worker.partition(partition);
+        }
+        if let Some(filter) = &self.filter {
+            worker = worker.filter(filter);
+        }
+        Ok(if self.drain { worker.drain() } else { worker })
     }
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    if let Some(endpoint) = Endpoint::new(args)? {
+        return work(args, &Arc::new(Node::new(&args.connection)?), endpoint);
+    }
     let (name, arguments) =
         args.command.split_first().ok_or_else(|| Failure::said("give a command after --"))?;
+    let cannot_supervise = |error| Failure::said(format!("cannot supervise jobs: {error}"));
     if std::env::var_os(supervisor::VARIABLE).is_some() {
-        return supervisor::run(name, arguments, args.timeout.map(Duration::from_secs))
-            .map_err(|error| Failure::said(format!("cannot supervise jobs: {error}")));
+        let timeout = args.timeout.map(Duration::from_secs);
+        return supervisor::run(name, arguments, timeout).map_err(cannot_supervise);
     }
     program::check(name)?;
-    let node = Node::new(&args.connection)?;
-    let worker = Worker::new(&node, args.options()).on_event(|event| note(&event.to_string()));
+    let node = Arc::new(Node::new(&args.connection)?);
+    work(args, &node, Program::new(args, name).map_err(cannot_supervise)?)
+}
+
+fn work(args: &Args, node: &Arc<Node>, handler: impl Handler) -> Result<(), Failure> {
+    let worker = args.worker(node, handler)?;
     let control = worker.control();
-    let supervisors = Supervisors::new()
-        .map_err(|error| Failure::said(format!("cannot supervise jobs: {error}")))?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .max_blocking_threads(THREADS_MAX)
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::said(format!("cannot start the worker: {error}")))?;
     let signals = signals::handle(control.clone())
         .map_err(|error| Failure::said(format!("cannot handle signals: {error}")))?;
-    let result = check(args, &node).and_then(|()| {
-        let result = worker.run(|| match supervisors.start() {
-            Ok(it) => Ok(Program { args, name, control: control.clone(), supervisor: Some(it) }),
-            Err(error) => Err(format!("cannot start a job supervisor: {error}")),
-        });
+    let result = check(args, node).and_then(|()| {
+        let result = runtime.block_on(worker.run());
         // Standard output belongs to the commands.
         note(&summary(&control));
         result.map_err(|error| Failure::said(error.to_string()))
     });
+    // A renewal that is no longer needed can still be waiting for the network.
+    runtime.shutdown_background();
     signals.close();
     result
 }
 
 fn summary(control: &Control) -> String {
-    let counts = format!("completed {}, failed {}", control.completed(), control.failed());
-    match control.released() {
-        0 => counts,
-        released => format!("{counts}, released {released}"),
+    let mut parts = vec![format!("completed {}, failed {}", control.completed(), control.failed())];
+    for (name, count) in [("postponed", control.postponed()), ("released", control.released())] {
+        parts.extend((count > 0).then(|| format!("{name} {count}")));
     }
+    parts.join(", ")
+}
+
+/// Blocks this thread until the condition holds. Returns `false` after the timeout.
+fn wait_until(timeout: Duration, is_met: impl Fn() -> bool) -> bool {
+    let until = Moment::now().plus(timeout);
+    while !is_met() && !until.has_passed() {
+        retry::pause(TICK);
+    }
+    is_met()
 }
 
 /// Fails for a wrong address, certificate or token, and warns about names and flags. A node that is only unavailable is

@@ -49,3 +49,12 @@ impl Moment {
         self.remaining().is_zero()
     }
 }
+
+/// The API counts TTLs and leases in whole seconds. This rounds up.
+pub(crate) fn seconds(duration: Duration) -> u64 {
+    duration.as_secs().saturating_add((duration.subsec_nanos() > 0).into())
+}
+
+pub(crate) fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
+}

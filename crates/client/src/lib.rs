@@ -1,22 +1,66 @@
-//! A library for programs that consume from a Queen broker. `queen work` is built on it.
+//! An async client for the Queen message broker. The crate's `README.md` is its manual.
 //!
 //! ```text
-//!   Worker     pops, renews leases, acknowledges and retries
-//!     Handler    the caller's code, run for each message
-//!     Transport  the caller's HTTP client
-//!     Control    stops the worker from another thread
+//!   Client        pushes in batches; keys, locks, timers, transactions and dead letters
+//!   Worker        pops, renews leases, runs a handler for each Job, and acknowledges
+//!     Connection  failover, backoff and tokens
+//!       Transport   one HTTP exchange: reqwest, or the caller's own
 //! ```
 //!
-//! The crate uses only the public HTTP API, and depends on no other crate of the broker.
+//! The crate uses only the public HTTP API, and depends on no other crate of the broker. `queen work` is built on it.
 #![forbid(unsafe_code)]
+#![allow(clippy::missing_errors_doc, reason = "`ErrorKind` describes the errors of all calls")]
 
+mod client;
 mod clock;
+mod connection;
+mod dead_letters;
+mod error;
+#[cfg(feature = "reqwest")]
+mod http;
+mod kv;
+mod locks;
+mod producer;
+mod push;
+mod timers;
+mod token;
+#[cfg(feature = "opentelemetry")]
+mod trace;
+mod transaction;
 mod transport;
 mod worker;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use client::{Client, ClientOptions};
 pub use clock::Moment;
-pub use transport::{CONSUMER_HEADER, Request, RequestError, Transport, consumer_name};
+pub use dead_letters::{DeadLetter, DeadLetters};
+pub use error::{Error, ErrorKind};
+#[cfg(feature = "reqwest")]
+pub use http::HttpTransport;
+pub use kv::{Entry, Expiry, Kv, Written};
+pub use locks::{Lock, Locks};
+pub use producer::{Pushed, Receipt};
+pub use push::Push;
+pub use timers::{Timers, When};
+#[cfg(feature = "reqwest")]
+pub use tokio_rustls::rustls;
+pub use transaction::Transaction;
+pub use transport::{
+    Attempt, BoxFuture, CONSUMER_HEADER, Request, Transport, consumer_name, parse_retry_after,
+};
 pub use worker::control::Control;
 pub use worker::event::Event;
-pub use worker::job::{Handler, Job, Message, Outcome};
-pub use worker::{Start, Worker, WorkerError, WorkerOptions};
+pub use worker::handler::{Handler, JobError};
+pub use worker::job::{Job, Message};
+pub use worker::{Start, Worker};
+
+/// No code of the caller runs under the crate's locks, so a panic cannot leave their data half changed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A unique ID for a message, a transaction or the owner of a lock.
+fn new_id() -> String {
+    uuid::Uuid::now_v7().to_string()
+}

@@ -1,28 +1,46 @@
-//! The boundary to an HTTP client: requests, and their failures.
+//! The boundary to an HTTP client.
 
 use std::fmt::Display;
-use std::time::Duration;
+use std::pin::Pin;
+use std::time::{Duration, SystemTime};
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use crate::error::Error;
 
 /// The header that names the holder of a lease.
 pub const CONSUMER_HEADER: &str = "x-queen-consumer";
 /// Leaves room for the process ID in the header's 128 bytes.
 const HOST_BYTES_MAX: usize = 112;
 
-/// Sends requests to a broker. The worker calls it from several threads at once.
-pub trait Transport: Sync {
-    /// Sends a request once, and returns the body of a 2xx response. It must return within the request's timeout.
-    ///
-    /// # Errors
-    /// There is no response, or it has another status.
-    fn send(&self, request: &Request) -> Result<Vec<u8>, RequestError>;
+/// The future that the methods of [`Transport`] and [`Handler`](crate::Handler) return.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// Sends requests to a broker.
+pub trait Transport: Send + Sync + 'static {
+    /// Sends a request once, and returns the body of a 2xx response. It follows no redirect, and logs the response's
+    /// warnings.
+    fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
 }
 
-/// An HTTP request. The transport adds the base URL and the credentials.
+/// One attempt to send a request.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Attempt<'a> {
+    /// One of the client's URLs, without a trailing slash.
+    pub url: &'a str,
+    /// The bearer token.
+    pub token: Option<&'a str>,
+    /// The request.
+    pub request: &'a Request,
+    /// The limit for the whole exchange, which the transport must enforce.
+    pub timeout: Duration,
+}
+
+/// A request to the HTTP API.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[must_use]
 pub struct Request {
     /// The HTTP method, in upper case.
     pub method: &'static str,
@@ -34,26 +52,45 @@ pub struct Request {
     pub headers: Vec<(&'static str, String)>,
     /// A JSON body.
     pub body: Option<Vec<u8>>,
-    /// The limit for the whole exchange, from connecting to the end of the response.
-    pub timeout: Duration,
+    pub(crate) is_repeatable: bool,
 }
 
 impl Request {
-    /// `path` is the part below `/api/v1`.
-    pub(crate) fn get(path: &[&str], timeout: Duration) -> Self {
+    /// `path` has the segments below `/api/v1`.
+    pub fn new(method: &'static str, path: &[&str]) -> Self {
         let path = ["api", "v1"].iter().chain(path).map(|&segment| segment.to_owned()).collect();
-        Self { method: "GET", path, query: Vec::new(), headers: Vec::new(), body: None, timeout }
-    }
-
-    pub(crate) fn post(path: &[&str], body: Option<&Value>, timeout: Duration) -> Self {
         // An empty body gets a `Content-Length`, which some proxies require of a POST.
-        let body = Some(body.map(|body| body.to_string().into_bytes()).unwrap_or_default());
-        Self { method: "POST", body, ..Self::get(path, timeout) }
+        let body = (method == "POST").then(Vec::new);
+        let (query, headers) = (Vec::new(), Vec::new());
+        Self { method, path, query, headers, body, is_repeatable: false }
     }
 
-    pub(crate) fn with(mut self, name: &'static str, value: impl Display) -> Self {
+    /// Adds a query parameter.
+    pub fn with(mut self, name: &'static str, value: impl Display) -> Self {
         self.query.push((name, value.to_string()));
         self
+    }
+
+    /// Sets the body.
+    pub fn json(self, body: &Value) -> Self {
+        self.text(body.to_string())
+    }
+
+    /// Declares that carrying out the request twice does no harm, so that it is repeated after an unknown outcome too.
+    pub fn repeatable(self) -> Self {
+        Self { is_repeatable: true, ..self }
+    }
+
+    pub(crate) fn get(path: &[&str]) -> Self {
+        Self::new("GET", path).repeatable()
+    }
+
+    pub(crate) fn post(path: &[&str]) -> Self {
+        Self::new("POST", path).repeatable()
+    }
+
+    pub(crate) fn text(self, body: String) -> Self {
+        Self { body: Some(body.into_bytes()), ..self }
     }
 
     pub(crate) fn with_some(self, name: &'static str, value: Option<impl Display>) -> Self {
@@ -64,62 +101,14 @@ impl Request {
     }
 }
 
-/// A failed request.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{message}")]
-#[non_exhaustive]
-pub struct RequestError {
-    /// The cause, for a person.
-    pub message: String,
-    /// The HTTP status, or `None` if there was no response.
-    pub status: Option<u16>,
-    /// The `code` field of the response.
-    pub code: Option<String>,
-    /// Whether the response has the broker's error format. Otherwise a proxy has probably sent it.
-    pub is_from_broker: bool,
-    /// Whether the request cannot be sent at all, for example because its URL is too long.
-    pub is_invalid: bool,
-    /// The `Retry-After` header.
-    pub retry_after: Option<Duration>,
-}
-
-impl RequestError {
-    /// A failure without a response. If there was one, set the other fields afterwards.
-    pub fn new(message: impl Into<String>) -> Self {
-        let message = message.into();
-        Self {
-            message,
-            status: None,
-            code: None,
-            is_from_broker: false,
-            is_invalid: false,
-            retry_after: None,
-        }
+/// Parses a `Retry-After` header, which has seconds or an HTTP date. A date in the past gives zero.
+pub fn parse_retry_after(value: &str) -> Option<Duration> {
+    let value = value.trim();
+    if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Some(Duration::from_secs(value.parse().unwrap_or(u64::MAX)));
     }
-
-    /// Whether the request may succeed later. Only the broker can refuse it for good: a proxy without a backend sends
-    /// anything from 200 to 404.
-    pub fn is_transient(&self) -> bool {
-        !self.is_invalid && (!self.is_from_broker || matches!(self.status, Some(408 | 429 | 500..)))
-    }
-
-    /// Whether the broker may have carried out the request.
-    pub(crate) fn is_outcome_unknown(&self) -> bool {
-        !self.is_from_broker || matches!(self.status, Some(500..))
-    }
-
-    /// Whether the broker may be too old to have the route.
-    pub(crate) fn is_unknown_route(&self) -> bool {
-        matches!(self.status, Some(404 | 405))
-    }
-}
-
-/// Parses the body of a successful response.
-pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, RequestError> {
-    serde_json::from_slice(body).map_err(|error| RequestError {
-        status: Some(200),
-        ..RequestError::new(format!("unexpected response, which may be from a proxy: {error}"))
-    })
+    let date = httpdate::parse_http_date(value).ok()?;
+    Some(date.duration_since(SystemTime::now()).unwrap_or_default())
 }
 
 /// `HOSTNAME:PID` in printable ASCII, for [`CONSUMER_HEADER`].

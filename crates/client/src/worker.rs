@@ -1,37 +1,42 @@
 //! The worker: pops messages, runs a handler for each, and acknowledges them.
 //!
-//! Each unit of concurrency is a thread that holds one message at a time. The broker leases a partition to one of them,
-//! which keeps its order, provided that the handler stops by [`Job::deadline`](job::Job::deadline).
+//! ```text
+//!   poll     one task: long-polls for the free slots
+//!   lease    a task for each pop: renews its lease, and releases what is left
+//!   lane     a task for each leased partition: holds a slot, and runs its messages in order
+//!   settle   sends the lanes' acks in batches, which also pop for the slots that they free
+//! ```
 
 pub(crate) mod control;
 mod drain;
 pub(crate) mod event;
+pub(crate) mod handler;
 pub(crate) mod job;
+mod lane;
 mod lease;
+mod poll;
 mod settle;
-mod slot;
 
-use std::num::{NonZeroU16, NonZeroU32};
-use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread;
+use std::pin::pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use tokio::sync::{Semaphore, watch};
 
-use crate::clock::Moment;
-use crate::transport::{self, CONSUMER_HEADER, Request, RequestError, Transport};
+use crate::client::Client;
+use crate::clock::{self, Moment};
+use crate::connection::Connection;
+use crate::error::{Error, ErrorKind};
+use crate::lock;
+use crate::transport::{self, Request};
 use control::Control;
 use event::{Event, Outages};
-use job::Handler;
-use lease::Partitions;
+use handler::Handler;
 
-/// The pause before a request is repeated, if the response names none.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
-const LEASE_SECONDS_DEFAULT: NonZeroU32 = NonZeroU32::new(30).unwrap();
+/// The longest lease that the API grants.
+const LEASE_MAX: Duration = Duration::from_secs(i32::MAX as u64);
 
 /// The start position of a new consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,131 +48,115 @@ pub enum Start {
     End,
     /// The first message at or after an RFC 3339 time.
     Time(String),
+    /// The broker decides.
+    BrokerDefault,
 }
 
-/// What a [`Worker`] consumes, and how.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct WorkerOptions {
-    /// The queue.
-    pub queue: String,
-    /// The consumer group.
-    pub group: String,
-    /// Consume only this partition.
-    pub partition: Option<String>,
-    /// Where the group starts if it is new. By default the broker decides.
-    pub start: Option<Start>,
-    /// The filter that the group must have, as text or as a JSON list. It is stored if the group is new.
-    pub filter: Option<String>,
-    /// The maximum number of jobs at a time, each for a different partition. The default is 1.
-    pub concurrency: NonZeroU16,
-    /// The length of a lease, which is renewed while its job runs. The default is 30.
-    pub lease_seconds: NonZeroU32,
-    /// Return when the backlog is processed, except for partitions that other consumers have leased.
-    pub drain: bool,
-    /// The name that the broker shows as the holder of a lease: up to 128 bytes of printable ASCII. The default is
-    /// `HOSTNAME:PID`.
-    pub consumer_name: String,
+struct Options {
+    queue: String,
+    group: String,
+    partition: Option<String>,
+    start: Start,
+    filter: Option<String>,
+    concurrency: u16,
+    prefetch: u16,
+    lease: Duration,
+    drain: bool,
+    consumer_name: String,
 }
 
-impl WorkerOptions {
-    /// The defaults for a queue and a group.
-    pub fn new(queue: impl Into<String>, group: impl Into<String>) -> Self {
-        Self {
-            queue: queue.into(),
-            group: group.into(),
-            partition: None,
-            start: None,
-            filter: None,
-            concurrency: NonZeroU16::MIN,
-            lease_seconds: LEASE_SECONDS_DEFAULT,
-            drain: false,
-            consumer_name: transport::consumer_name(),
-        }
-    }
+type OnEvent = Box<dyn Fn(&Event<'_>) + Send + Sync>;
 
-    fn lease(&self) -> Duration {
-        Duration::from_secs(self.lease_seconds.get().into())
-    }
-
-    /// Adds the parameters of a pop. It takes one message, so that a release or a failure affects no other.
-    fn popping(&self, mut request: Request) -> Request {
-        request.headers.push((CONSUMER_HEADER, self.consumer_name.clone()));
-        let request = request.with("consumerGroup", &self.group).with("batch", 1);
-        let mut request = request.with("leaseSeconds", self.lease_seconds);
-        if let Some(filter) = &self.filter {
-            request = request.with("where", filter);
-        }
-        match &self.start {
-            None => request,
-            Some(Start::Oldest) => request.with("subscriptionMode", "all"),
-            Some(Start::End) => request.with("subscriptionMode", "new"),
-            Some(Start::Time(time)) => request.with("subscriptionFrom", time),
-        }
-    }
-}
-
-/// Why a worker stopped without being asked to, or could not stop cleanly.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum WorkerError {
-    /// The broker refused a request for good, for example because the token has expired.
-    #[error(transparent)]
-    Refused(RequestError),
-    /// A message was neither acknowledged nor released.
-    #[error("{cause}: {message} may be redelivered")]
-    #[non_exhaustive]
-    Unsettled {
-        /// Identifies the message.
-        message: String,
-        /// The last failure.
-        cause: RequestError,
-    },
-    /// The worker cannot run jobs, for a reason that is no message's fault.
-    #[error("{0}")]
-    Fault(String),
-}
-
-/// Consumes a queue until it is stopped. It retries transient failures without a limit.
-pub struct Worker<'a> {
-    options: WorkerOptions,
-    transport: &'a dyn Transport,
+/// Consumes a queue for a group. It retries transient failures without a limit.
+#[must_use = "a worker does nothing until it is run"]
+pub struct Worker {
+    options: Options,
+    connection: Arc<Connection>,
+    handler: Box<dyn Handler>,
     control: Control,
-    on_event: Box<dyn Fn(&Event<'_>) + Sync + 'a>,
-    outages: Outages,
-    partitions: Partitions,
-    /// The slots that hold a message.
-    busy: AtomicU64,
-    /// The broker lacks the route that acknowledges and pops in one request.
-    is_ack_separate: AtomicBool,
-    has_reported_backlog: AtomicBool,
-    /// The options have a filter, or the broker has said that the group has one.
-    expects_filter: AtomicBool,
-    /// Until then, a lease may belong to a response that never arrived.
-    lost_lease_until: Mutex<Moment>,
+    on_event: OnEvent,
 }
 
-impl<'a> Worker<'a> {
-    /// A worker that has sent no request yet.
-    pub fn new(transport: &'a dyn Transport, options: WorkerOptions) -> Self {
-        Self {
-            expects_filter: AtomicBool::new(options.filter.is_some()),
-            options,
-            transport,
+impl Client {
+    /// A worker that calls `handler` for each message. The handler is usually a closure: `async |job: Job| Ok(())`.
+    pub fn worker(
+        &self,
+        queue: impl Into<String>,
+        group: impl Into<String>,
+        handler: impl Handler,
+    ) -> Worker {
+        Worker {
+            options: Options {
+                queue: queue.into(),
+                group: group.into(),
+                partition: None,
+                start: Start::Oldest,
+                filter: None,
+                concurrency: 1,
+                prefetch: 1,
+                lease: Duration::from_secs(30),
+                drain: false,
+                consumer_name: transport::consumer_name(),
+            },
+            connection: Arc::clone(&self.connection),
+            handler: Box::new(handler),
             control: Control::default(),
-            on_event: Box::new(|_| {}),
-            outages: Outages::default(),
-            partitions: Partitions::default(),
-            busy: AtomicU64::new(0),
-            is_ack_separate: AtomicBool::new(false),
-            has_reported_backlog: AtomicBool::new(false),
-            lost_lease_until: Mutex::new(Moment::PAST),
+            on_event: Box::new(event::log),
         }
     }
+}
 
-    /// Calls `on_event` for everything that is worth logging.
-    #[must_use]
-    pub fn on_event(self, on_event: impl Fn(&Event<'_>) + Sync + 'a) -> Self {
+impl Worker {
+    /// The maximum number of jobs at a time, each for a different partition. The default is 1.
+    pub fn concurrency(mut self, concurrency: u16) -> Self {
+        self.options.concurrency = concurrency;
+        self
+    }
+
+    /// How many messages of a partition one pop takes. The default is 1.
+    pub fn prefetch(mut self, prefetch: u16) -> Self {
+        self.options.prefetch = prefetch;
+        self
+    }
+
+    /// The length of a lease, rounded up to seconds. It is renewed while its jobs run. The default is 30 seconds.
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.options.lease = Duration::from_secs(clock::seconds(lease)).min(LEASE_MAX);
+        self
+    }
+
+    /// Consumes only this partition.
+    pub fn partition(mut self, partition: impl Into<String>) -> Self {
+        self.options.partition = Some(partition.into());
+        self
+    }
+
+    /// Where the group starts if it is new. The default is [`Start::Oldest`].
+    pub fn start(mut self, start: Start) -> Self {
+        self.options.start = start;
+        self
+    }
+
+    /// The filter that the group must have, as text or as a JSON list. It is stored if the group is new.
+    pub fn filter(mut self, filter: impl Into<String>) -> Self {
+        self.options.filter = Some(filter.into());
+        self
+    }
+
+    /// Returns when the backlog is processed, except for partitions that other consumers have leased.
+    pub fn drain(mut self) -> Self {
+        self.options.drain = true;
+        self
+    }
+
+    /// The name that the broker shows as the holder of a lease. The default is `HOSTNAME:PID`.
+    pub fn consumer_name(mut self, name: impl Into<String>) -> Self {
+        self.options.consumer_name = name.into();
+        self
+    }
+
+    /// Calls `on_event` instead of logging with `tracing`. It must not block.
+    pub fn on_event(self, on_event: impl Fn(&Event<'_>) + Send + Sync + 'static) -> Self {
         Self { on_event: Box::new(on_event), ..self }
     }
 
@@ -176,84 +165,143 @@ impl<'a> Worker<'a> {
         self.control.clone()
     }
 
-    /// Runs until the worker is stopped or has drained the backlog. Each of its threads calls `new_handler` once.
+    /// Runs until the worker is stopped or has drained the backlog. After an error, running jobs finish first.
     ///
-    /// # Errors
-    /// The first error of a thread. The other threads finish their jobs first.
-    pub fn run<H: Handler>(
-        &self,
-        new_handler: impl Fn() -> Result<H, String> + Sync,
-    ) -> Result<(), WorkerError> {
-        let first_error = Mutex::new(None);
-        let fail = |error| {
-            lock(&first_error).get_or_insert(error);
-            self.control.stop();
-        };
-        let slot = || {
-            let _stop = StopOnPanic(&self.control);
-            let handler = new_handler().map_err(WorkerError::Fault);
-            handler.and_then(|mut handler| slot::run(self, &mut handler)).unwrap_or_else(fail);
-        };
-        thread::scope(|scope| {
-            for _ in 0..self.options.concurrency.get() {
-                if let Err(error) = thread::Builder::new().spawn_scoped(scope, slot) {
-                    fail(WorkerError::Fault(format!("cannot start a thread: {error}")));
-                    break;
-                }
-            }
-        });
-        lock(&first_error).take().map_or(Ok(()), Err)
+    /// If the future is dropped, the worker stops gracefully in the background.
+    pub async fn run(self) -> Result<(), Error> {
+        let options = &self.options;
+        if options.concurrency == 0 || options.prefetch == 0 || options.lease.is_zero() {
+            return Err(Error::invalid("concurrency, prefetch and lease must be above 0"));
+        }
+        if options.queue.is_empty() || options.group.is_empty() {
+            return Err(Error::invalid("the queue and the group must not be empty"));
+        }
+        let _stop = StopOnDrop(self.control());
+        let worker = Arc::new(Running::new(self));
+        if let Err(error) = tokio::spawn(poll::run(Arc::clone(&worker))).await {
+            worker.fail(Error::new(ErrorKind::Other, error.to_string()));
+        }
+        wait_for(&worker.leases, |&count| count == 0).await;
+        lock(&worker.error).take().map_or(Ok(()), Err)
+    }
+
+    /// As [`Worker::run`], and stops gracefully when `stop` resolves, for example `tokio::signal::ctrl_c()`.
+    pub async fn run_until(self, stop: impl Future) -> Result<(), Error> {
+        let control = self.control();
+        let mut run = pin!(self.run());
+        tokio::select! {
+            result = &mut run => return result,
+            _ = stop => control.stop(),
+        }
+        run.await
+    }
+}
+
+struct StopOnDrop(Control);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
+/// What the tasks of a worker share.
+struct Running {
+    options: Options,
+    connection: Arc<Connection>,
+    handler: Box<dyn Handler>,
+    control: Control,
+    on_event: OnEvent,
+    outages: Outages,
+    /// One permit for each unit of concurrency.
+    slots: Arc<Semaphore>,
+    /// The number of leases that have a task.
+    leases: watch::Sender<usize>,
+    partitions: lane::Partitions,
+    acks: Mutex<settle::Acks>,
+    has_reported_backlog: AtomicBool,
+    /// The options have a filter, or the broker has said that the group has one.
+    expects_filter: AtomicBool,
+    /// Until then, a lease may belong to a response that never arrived.
+    lost_lease_until: Mutex<Moment>,
+    /// Until then, acks do not pop, because the broker seems to lack that route.
+    plain_acks_until: Mutex<Moment>,
+    error: Mutex<Option<Error>>,
+}
+
+impl Running {
+    fn new(Worker { options, connection, handler, control, on_event }: Worker) -> Self {
+        Self {
+            slots: Arc::new(Semaphore::new(options.concurrency.into())),
+            expects_filter: AtomicBool::new(options.filter.is_some()),
+            options,
+            connection,
+            handler,
+            control,
+            on_event,
+            outages: Outages::default(),
+            leases: watch::Sender::new(0),
+            partitions: lane::Partitions::default(),
+            acks: Mutex::default(),
+            has_reported_backlog: AtomicBool::new(false),
+            lost_lease_until: Mutex::new(Moment::PAST),
+            plain_acks_until: Mutex::new(Moment::PAST),
+            error: Mutex::default(),
+        }
+    }
+
+    /// Stops the worker. The first error is its result.
+    fn fail(&self, error: Error) {
+        lock(&self.error).get_or_insert(error);
+        self.control.stop();
     }
 
     fn emit(&self, event: &Event<'_>) {
         (self.on_event)(event);
     }
 
-    fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, RequestError> {
-        let response = transport::parse(&self.transport.send(request)?)?;
-        self.report_success();
-        Ok(response)
+    async fn attempt<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<T, Error> {
+        self.attempt_expecting(request, timeout, |_| true).await
     }
 
-    fn report_success(&self) {
+    async fn attempt_expecting<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+        timeout: Duration,
+        is_expected: impl Fn(&T) -> bool,
+    ) -> Result<T, Error> {
+        let response = self.connection.attempt(request, timeout, is_expected).await?;
         if self.outages.end() {
             self.emit(&Event::Recovered);
         }
+        Ok(response)
     }
 
-    /// Reports a failure that will be retried, and returns the pause before the retry.
-    fn report_failure(&self, error: &RequestError) -> Duration {
+    /// Reports a failure that will be retried.
+    fn report_failure(&self, error: &Error) {
         if self.outages.is_new(error) {
             self.emit(&Event::Retrying { error });
         }
-        error.retry_after.unwrap_or(RETRY_PAUSE).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX)
     }
 
-    /// Records that a failed request may have leased a message.
-    fn note_failed_pop(&self, error: &RequestError) {
-        if error.is_outcome_unknown() {
+    /// Records that a failed request may have leased messages.
+    fn note_failed_pop(&self, error: &Error) {
+        if error.may_have_taken_effect {
             // Twice the length, because a queued request can start its lease after the connection has failed.
-            *lock(&self.lost_lease_until) = Moment::now().plus(self.options.lease() * 2);
+            *lock(&self.lost_lease_until) = Moment::now().plus(self.options.lease * 2);
         }
     }
 
     fn is_idle(&self) -> bool {
-        self.busy.load(SeqCst) == 0
+        *self.leases.borrow() == 0
     }
 }
 
-/// Stops the other threads if a handler panics, so that the panic reaches the caller of [`Worker::run`].
-struct StopOnPanic<'a>(&'a Control);
-
-impl Drop for StopOnPanic<'_> {
-    fn drop(&mut self) {
-        if thread::panicking() {
-            self.0.stop();
-        }
-    }
-}
-
-/// No handler runs under these locks, so a panic cannot leave their data half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+async fn wait_for<T>(value: &watch::Sender<T>, is_met: impl FnMut(&T) -> bool) {
+    // It fails only if the sender is gone.
+    drop(value.subscribe().wait_for(is_met).await);
 }

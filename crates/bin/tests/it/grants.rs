@@ -16,7 +16,7 @@ use crate::cluster::trio::{Trio, wait_or};
 use crate::program::Program;
 
 const SECRET: &str = "a secret of the tests, 32 bytes long or more";
-const AUTH: [(&str, &str); 2] = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
+pub(crate) const AUTH: [(&str, &str); 2] = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
 
 /// A client with a token.
 struct Caller {

@@ -20,6 +20,7 @@ mod grants;
 mod groups;
 mod host;
 mod key_rotation;
+mod library;
 mod locks;
 mod logs;
 mod openapi;

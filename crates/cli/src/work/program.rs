@@ -1,17 +1,18 @@
 //! The handler of `queen work`: runs the program for a message, and decides whose fault a failure is.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{env, io};
 
-use queen_client::{Control, Handler, Job, Outcome};
+use queen_client::{BoxFuture, Control, Handler, Job, JobError};
 use rustix::fs::{Access, access};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::protocol::{End, Limits, Order, Report};
-use super::supervision::Supervisor;
-use super::{Args, streams};
+use super::supervision::{Supervisor, Supervisors};
+use super::{Args, streams, wait_until};
 use crate::failure::Failure;
 use crate::note;
 use crate::time::span;
@@ -41,45 +42,74 @@ pub(super) fn check(program: &OsStr) -> Result<(), Failure> {
     })
 }
 
-pub(super) struct Program<'a> {
-    pub(super) args: &'a Args,
-    pub(super) name: &'a OsStr,
-    pub(super) control: Control,
-    /// `None` after it has failed.
-    pub(super) supervisor: Option<Supervisor<'a>>,
+#[derive(Clone)]
+pub(super) struct Program {
+    name: OsString,
+    queue: String,
+    group: String,
+    timeout: Option<u64>,
+    is_text: bool,
+    supervisors: Arc<Supervisors>,
+    /// The supervisors without a job. More are started when they are needed.
+    idle: Arc<Mutex<Vec<Supervisor>>>,
 }
 
-impl Handler for Program<'_> {
-    fn check(&mut self) -> Result<(), String> {
+impl Handler for Program {
+    fn check(&self) -> Result<(), String> {
         streams::check_open()
     }
 
-    fn handle(&mut self, job: &Job<'_>) -> Outcome {
+    fn handle(&self, job: Job) -> BoxFuture<'_, Result<(), JobError>> {
+        let program = self.clone();
+        let thread = tokio::task::spawn_blocking(move || program.process(&job));
+        Box::pin(async { thread.await.map_err(|error| JobError::Fault(error.to_string()))? })
+    }
+}
+
+impl Program {
+    pub(super) fn new(args: &Args, name: &OsStr) -> io::Result<Self> {
+        Ok(Self {
+            name: name.to_owned(),
+            queue: args.queue.clone(),
+            group: args.group.clone(),
+            timeout: args.timeout,
+            is_text: args.text,
+            supervisors: Arc::new(Supervisors::new()?),
+            idle: Arc::default(),
+        })
+    }
+
+    fn process(&self, job: &Job) -> Result<(), JobError> {
         let message = job.message();
         if message.partition.contains('\0') || message.transaction_id.contains('\0') {
             let reason =
                 "its partition or transactionId contains NUL, which the environment cannot hold";
-            return Outcome::Failed(reason.to_owned());
+            return Err(JobError::Failed(reason.to_owned()));
         }
-        match self.run(job) {
-            Ok((end, is_signalled)) => self.outcome(end, is_signalled),
-            Err(error) => Outcome::Fault(format!("the job supervisor failed: {error}")),
+        let idle = self.idle().pop();
+        let supervisor = idle
+            .map_or_else(|| self.supervisors.start(), Ok)
+            .map_err(|error| JobError::Fault(format!("cannot start a job supervisor: {error}")))?;
+        match self.run(supervisor, job) {
+            Ok((end, is_signalled)) => self.outcome(job.control(), end, is_signalled),
+            Err(error) => Err(JobError::Fault(format!("the job supervisor failed: {error}"))),
         }
     }
-}
 
-impl Program<'_> {
-    /// Passes the job and the changes of its lease to the supervisor. No process of the job is left afterwards.
-    fn run(&mut self, job: &Job<'_>) -> io::Result<(End, bool)> {
-        // After an error it is dropped, which kills the job.
-        let mut supervisor = self.supervisor.take().ok_or(io::ErrorKind::NotConnected)?;
+    fn idle(&self) -> MutexGuard<'_, Vec<Supervisor>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Passes the job and the changes of its lease to the supervisor. No process of the job is left afterwards: after an
+    /// error the supervisor is dropped, which kills them.
+    fn run(&self, mut supervisor: Supervisor, job: &Job) -> io::Result<(End, bool)> {
         let current = || Limits { terminate_at: job.cancel_at(), kill_at: job.deadline() };
         let (mut limits, mut is_interrupted) = (current(), false);
         supervisor.send(&self.start(job, limits))?;
         loop {
             match supervisor.receive()? {
                 Some(Report::Finished { end, is_signalled }) => {
-                    self.supervisor = Some(supervisor);
+                    self.idle().push(supervisor);
                     return Ok((end, is_signalled));
                 }
                 Some(Report::Warning(text)) => note(&format!("warning: {}: {text}", job.message())),
@@ -89,17 +119,17 @@ impl Program<'_> {
                 limits = current();
                 supervisor.send(&Order::Limit(limits))?;
             }
-            if self.control.is_aborted() && !std::mem::replace(&mut is_interrupted, true) {
+            if job.control().is_aborted() && !std::mem::replace(&mut is_interrupted, true) {
                 supervisor.send(&Order::Interrupt)?;
             }
         }
     }
 
-    fn start(&self, job: &Job<'_>, limits: Limits) -> Order {
+    fn start(&self, job: &Job, limits: Limits) -> Order {
         let message = job.message();
         let variables = [
-            ("QUEUE", self.args.queue.clone()),
-            ("GROUP", self.args.group.clone()),
+            ("QUEUE", self.queue.clone()),
+            ("GROUP", self.group.clone()),
             ("PARTITION", message.partition.clone()),
             ("OFFSET", message.offset.to_string()),
             ("TRANSACTION_ID", message.transaction_id.clone()),
@@ -109,29 +139,31 @@ impl Program<'_> {
         ];
         let variables = variables.map(|(name, value)| (format!("QUEEN_MESSAGE_{name}"), value));
         let json = message.data.get();
-        let text = self.args.text.then(|| serde_json::from_str::<String>(json).ok()).flatten();
+        let text = self.is_text.then(|| serde_json::from_str::<String>(json).ok()).flatten();
         let input = format!("{}\n", text.as_deref().unwrap_or(json));
         Order::Start { variables: variables.into(), input, limits }
     }
 
-    fn outcome(&self, end: End, is_signalled: bool) -> Outcome {
+    fn outcome(&self, control: &Control, end: End, is_signalled: bool) -> Result<(), JobError> {
         if is_signalled {
-            self.control.stop();
+            control.stop();
         }
-        let cannot_start =
-            |reason| Outcome::Fault(format!("cannot start {}: {reason}", self.name.display()));
-        let is_stop =
-            |signal| STOP_SIGNALS.contains(&signal) && self.control.wait_for_stop(SIGNAL_DELAY_MAX);
+        let cannot_start = |reason| {
+            Err(JobError::Fault(format!("cannot start {}: {reason}", self.name.display())))
+        };
+        let is_stop = |signal| {
+            STOP_SIGNALS.contains(&signal) && wait_until(SIGNAL_DELAY_MAX, || control.is_stopping())
+        };
         // Before the checks for a stop, because a broken stream must show in the exit code.
         if matches!(end, End::Exited(1..) | End::Killed(_) | End::TimedOut)
             && let Err(reason) = streams::check_writable()
         {
-            return Outcome::Fault(reason);
+            return Err(JobError::Fault(reason));
         }
         let error = match end {
-            End::Exited(0) => return Outcome::Completed,
-            End::Cancelled => return Outcome::Cancelled,
-            End::Unfit(reason) => return Outcome::Failed(reason),
+            End::Exited(0) => return Ok(()),
+            End::Cancelled => return Err(JobError::Cancelled),
+            End::Unfit(reason) => return Err(JobError::Failed(reason)),
             End::NotStarted(reason) => return cannot_start(reason),
             End::Exited(code) if NOT_STARTED.contains(&code) => {
                 return cannot_start(format!(
@@ -140,20 +172,17 @@ impl Program<'_> {
             }
             // A program that handles the signal of a service stop can exit with any code.
             End::Exited(code) if is_signalled || is_stop(code - SIGNAL_CODE_BASE) => {
-                return Outcome::Released;
+                return Err(JobError::Released);
             }
-            End::Killed(signal) if self.control.is_stopping() || is_stop(signal) => {
-                return Outcome::Released;
+            End::Killed(signal) if control.is_stopping() || is_stop(signal) => {
+                return Err(JobError::Released);
             }
             End::Exited(code) => format!("the command exited with code {code}"),
             End::Killed(signal) => format!("the command was killed by signal {signal}"),
             End::TimedOut => {
-                format!(
-                    "the command timed out after {}",
-                    span(self.args.timeout.unwrap_or_default())
-                )
+                format!("the command timed out after {}", span(self.timeout.unwrap_or_default()))
             }
         };
-        Outcome::Failed(error)
+        Err(JobError::Failed(error))
     }
 }

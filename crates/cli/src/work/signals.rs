@@ -47,7 +47,7 @@ fn abort(control: Control, handle: Handle) {
 }
 
 fn exit_unless_done(control: &Control, handle: &Handle) {
-    control.wait_for_jobs(KILL_AFTER + Duration::from_secs(1));
+    super::wait_until(KILL_AFTER + Duration::from_secs(1), || control.running() == 0);
     retry::pause(RELEASE_TIME);
     if !handle.is_closed() {
         try_note(

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -32,7 +32,7 @@ impl Supervisors {
     }
 
     /// Starts a supervisor in its own process group, where Ctrl-C and Ctrl-Z on the terminal do not reach it.
-    pub(super) fn start(&self) -> io::Result<Supervisor<'_>> {
+    pub(super) fn start(self: &Arc<Self>) -> io::Result<Supervisor> {
         let (socket, other_end) = UnixStream::pair()?;
         socket.set_read_timeout(Some(TICK))?;
         let mut known = self.lock();
@@ -46,8 +46,8 @@ impl Supervisors {
             .spawn()?;
         known.insert(Pid::from_child(&child).as_raw_pid());
         drop(known);
-        let mut supervisor =
-            Supervisor { all: self, child, socket: BufReader::new(socket), line: Vec::new() };
+        let (all, socket) = (Arc::clone(self), BufReader::new(socket));
+        let mut supervisor = Supervisor { all, child, socket, line: Vec::new() };
         while supervisor.receive()?.is_none() {}
         Ok(supervisor)
     }
@@ -81,15 +81,15 @@ impl Supervisors {
 }
 
 /// A running supervisor. Dropping it ends the supervisor and whatever remains of its job.
-pub(super) struct Supervisor<'a> {
-    all: &'a Supervisors,
+pub(super) struct Supervisor {
+    all: Arc<Supervisors>,
     child: Child,
     socket: BufReader<UnixStream>,
     /// The start of a report that has not arrived completely.
     line: Vec<u8>,
 }
 
-impl Supervisor<'_> {
+impl Supervisor {
     pub(super) fn send(&self, order: &Order) -> io::Result<()> {
         protocol::send(self.socket.get_ref(), order)
     }
@@ -105,7 +105,7 @@ impl Supervisor<'_> {
     }
 }
 
-impl Drop for Supervisor<'_> {
+impl Drop for Supervisor {
     fn drop(&mut self) {
         let result = self.child.kill().and_then(|()| self.child.wait()).and_then(|_| {
             self.all.lock().remove(&Pid::from_child(&self.child).as_raw_pid());

@@ -1,85 +1,86 @@
-//! Stops a worker from another thread, and counts its results.
+//! Stops a worker from another task or thread, and counts its results.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 
-use super::lock;
+use tokio::sync::watch;
+
+use super::wait_for;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    #[default]
+    Working,
+    Stopping,
+    Aborted,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    is_stopping: bool,
-    is_aborted: bool,
-    pub(super) running: u64,
-    pub(super) completed: u64,
-    pub(super) failed: u64,
-    pub(super) released: u64,
+    phase: watch::Sender<Phase>,
+    pub(super) running: AtomicU64,
+    pub(super) completed: AtomicU64,
+    pub(super) failed: AtomicU64,
+    pub(super) postponed: AtomicU64,
+    pub(super) released: AtomicU64,
 }
 
 /// A handle to a worker. Clones control the same worker.
 #[derive(Clone, Debug, Default)]
-pub struct Control(Arc<(Mutex<State>, Condvar)>);
+pub struct Control(pub(super) Arc<State>);
 
 impl Control {
-    /// Lets running jobs finish, starts no others, and releases the messages that arrive meanwhile.
+    /// Lets running jobs finish, starts no others, and releases their messages.
     pub fn stop(&self) {
-        self.update(|state| state.is_stopping = true);
+        self.0.phase.send_modify(|phase| *phase = Phase::Stopping.max(*phase));
     }
 
     /// Stops, cancels the running jobs, and repeats no more failed requests.
     pub fn abort(&self) {
-        self.update(|state| (state.is_stopping, state.is_aborted) = (true, true));
+        self.0.phase.send_replace(Phase::Aborted);
     }
 
-    /// Whether the worker was stopped or aborted, or has failed.
+    /// Whether the worker was stopped or aborted, or has ended.
     pub fn is_stopping(&self) -> bool {
-        lock(&self.0.0).is_stopping
+        *self.0.phase.borrow() >= Phase::Stopping
     }
 
     /// Whether [`Control::abort`] was called.
     pub fn is_aborted(&self) -> bool {
-        lock(&self.0.0).is_aborted
+        *self.0.phase.borrow() == Phase::Aborted
     }
 
-    /// Waits until the worker is stopping. Returns `false` after the timeout.
-    pub fn wait_for_stop(&self, timeout: Duration) -> bool {
-        self.wait(timeout, |state| state.is_stopping)
-    }
-
-    /// Waits until no handler is running. Returns `false` after the timeout.
-    pub fn wait_for_jobs(&self, timeout: Duration) -> bool {
-        self.wait(timeout, |state| state.running == 0)
+    /// The number of handlers that are running.
+    pub fn running(&self) -> u64 {
+        self.0.running.load(SeqCst)
     }
 
     /// The number of messages that the broker has confirmed as completed.
     pub fn completed(&self) -> u64 {
-        lock(&self.0.0).completed
+        self.0.completed.load(SeqCst)
     }
 
-    /// The number of failures that the broker has confirmed.
+    /// The number of failures that the broker has confirmed, including dead letters.
     pub fn failed(&self) -> u64 {
-        lock(&self.0.0).failed
+        self.0.failed.load(SeqCst)
     }
 
-    /// The number of releases that the broker has confirmed.
+    /// The number of retries that handlers have asked for and the broker has confirmed.
+    pub fn postponed(&self) -> u64 {
+        self.0.postponed.load(SeqCst)
+    }
+
+    /// The number of partitions whose release the broker has confirmed.
     pub fn released(&self) -> u64 {
-        lock(&self.0.0).released
+        self.0.released.load(SeqCst)
     }
 
-    pub(super) fn wait_for_abort(&self, timeout: Duration) -> bool {
-        self.wait(timeout, |state| state.is_aborted)
+    pub(super) async fn stopping(&self) {
+        wait_for(&self.0.phase, |&phase| phase >= Phase::Stopping).await;
     }
 
-    pub(super) fn update(&self, change: impl FnOnce(&mut State)) {
-        let mut state = lock(&self.0.0);
-        change(&mut state);
-        // Every wait is for a stop or for the end of all jobs, so a busy worker wakes nobody.
-        if state.is_stopping || state.running == 0 {
-            self.0.1.notify_all();
-        }
-    }
-
-    fn wait(&self, timeout: Duration, is_met: impl Fn(&State) -> bool) -> bool {
-        let waited = self.0.1.wait_timeout_while(lock(&self.0.0), timeout, |state| !is_met(state));
-        is_met(&waited.unwrap_or_else(PoisonError::into_inner).0)
+    pub(super) async fn aborted(&self) {
+        wait_for(&self.0.phase, |&phase| phase == Phase::Aborted).await;
     }
 }

@@ -6,9 +6,11 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::Running;
 use super::event::Event;
-use super::{Worker, lock};
-use crate::transport::{Request, RequestError};
+use crate::error::Error;
+use crate::lock;
+use crate::transport::Request;
 
 /// Rows of one request: more than a group has leases in practice.
 const ROWS: u32 = 1000;
@@ -22,13 +24,13 @@ pub(super) enum Backlog {
 }
 
 /// The backlog is empty if no job is running, and other consumers have leased whatever remains.
-pub(super) fn check(worker: &Worker<'_>) -> Result<Backlog, RequestError> {
+pub(super) async fn check(worker: &Running) -> Result<Backlog, Error> {
     if !worker.is_idle() {
         return Ok(Backlog::CheckAgainAfter(Duration::ZERO));
     }
-    let (remaining, pause) = match first_lagging(worker) {
+    let (remaining, pause) = match first_lagging(worker).await {
         Err(pressure) if pressure.code.as_deref() == Some("memory_pressure") => {
-            match first_behind(worker) {
+            match first_behind(worker).await {
                 // The token may not list partitions, so only the end of the pressure helps.
                 Err(error) if error.status == Some(403) => return Err(pressure),
                 found => (found?, PRESSURE_PAUSE),
@@ -47,7 +49,7 @@ pub(super) fn check(worker: &Worker<'_>) -> Result<Backlog, RequestError> {
 }
 
 /// Describes a partition with a backlog that no other consumer is processing.
-fn first_lagging(worker: &Worker<'_>) -> Result<Option<String>, RequestError> {
+async fn first_lagging(worker: &Running) -> Result<Option<String>, Error> {
     #[derive(Deserialize)]
     struct Response {
         partitions: Vec<Row>,
@@ -59,12 +61,12 @@ fn first_lagging(worker: &Worker<'_>) -> Result<Option<String>, RequestError> {
         explanation: String,
     }
     let options = &worker.options;
-    let request = Request::get(&["resources", "partition-lag"], TIMEOUT)
+    let request = Request::get(&["resources", "partition-lag"])
         .with("queue", &options.queue)
         .with("consumerGroup", &options.group)
         .with_some("partition", options.partition.as_ref())
         .with("limit", ROWS);
-    let Response { partitions } = worker.call(&request)?;
+    let Response { partitions } = worker.attempt(&request, TIMEOUT).await?;
     // A lease from a lost response looks like another consumer's, but nobody processes its message.
     let with_leased = !lock(&worker.lost_lease_until).has_passed();
     let row = partitions.into_iter().find(|row| with_leased || row.reason != "leased");
@@ -73,7 +75,7 @@ fn first_lagging(worker: &Worker<'_>) -> Result<Option<String>, RequestError> {
 
 /// Compares the group's offsets with the ends of the partitions, by routes that the broker serves under memory pressure.
 /// They do not show leases or start positions, so this can find a backlog where [`first_lagging`] finds none.
-fn first_behind(worker: &Worker<'_>) -> Result<Option<String>, RequestError> {
+async fn first_behind(worker: &Running) -> Result<Option<String>, Error> {
     #[derive(Deserialize)]
     struct Entries<T> {
         entries: T,
@@ -99,16 +101,16 @@ fn first_behind(worker: &Worker<'_>) -> Result<Option<String>, RequestError> {
     let mut after = None;
     loop {
         let body = json!({"entries": [{"queue": options.queue, "limit": ROWS, "after": after}]});
-        let request = Request::post(&["partitions", "changed"], Some(&body), TIMEOUT);
+        let request = Request::post(&["partitions", "changed"]).json(&body);
         let Entries::<[Page; 1]> { entries: [Page { mut partitions, next }] } =
-            worker.call(&request)?;
+            worker.attempt(&request, TIMEOUT).await?;
         partitions.retain(|row| options.partition.as_ref().is_none_or(|name| *name == row.name));
         if !partitions.is_empty() {
             let entry = |row: &Partition| json!({"queue": options.queue, "partition": row.name});
             let entries: Vec<_> = partitions.iter().map(entry).collect();
             let body = json!({"consumerGroup": options.group, "entries": entries});
-            let request = Request::post(&["consumer-groups", "positions"], Some(&body), TIMEOUT);
-            let Entries::<Vec<Position>> { entries } = worker.call(&request)?;
+            let request = Request::post(&["consumer-groups", "positions"]).json(&body);
+            let Entries::<Vec<Position>> { entries } = worker.attempt(&request, TIMEOUT).await?;
             for (row, position) in partitions.iter().zip(entries) {
                 if position.offset.unwrap_or(0).max(row.log_start) <= row.last_offset {
                     return Ok(Some(format!(

@@ -6,9 +6,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::job::Message;
-use super::lock;
 use crate::clock::Moment;
-use crate::transport::RequestError;
+use crate::error::Error;
+use crate::lock;
 
 /// How often a cause that persists is reported.
 const REPEAT_AFTER: Duration = Duration::from_mins(1);
@@ -22,19 +22,22 @@ const CAUSES_MAX: usize = 64;
 pub enum Event<'a> {
     /// A request failed and will be repeated. Each cause is reported at most once a minute.
     #[non_exhaustive]
-    Retrying { error: &'a RequestError },
+    Retrying { error: &'a Error },
     /// A request succeeded after [`Event::Retrying`].
     Recovered,
     /// The broker has recorded a failure.
     #[non_exhaustive]
     Failed { message: &'a Message, error: &'a str, is_dead_letter: bool },
+    /// The broker has recorded a retry that the handler asked for.
+    #[non_exhaustive]
+    Postponed { message: &'a Message, delay: Duration },
     /// A job was cancelled or not started, because its lease could not be renewed.
     #[non_exhaustive]
     LeaseLost { message: &'a Message },
     /// An ack or a release was rejected, or did not get through.
     #[non_exhaustive]
     Unsettled { message: &'a Message, reason: &'a str },
-    /// A broker without the release route counted a release, and the message reached its delivery limit.
+    /// A retry, or a release on a broker without that route, was counted, and the message reached its delivery limit.
     #[non_exhaustive]
     DeliveryLimitReached { message: &'a Message },
     /// A draining worker waits for messages that cannot be delivered yet. It is reported once.
@@ -50,6 +53,9 @@ impl fmt::Display for Event<'_> {
             Self::Failed { message, error, is_dead_letter } => {
                 let result = if *is_dead_letter { " and is now a dead letter" } else { "" };
                 write!(f, "{message} failed{result}: {error}")
+            }
+            Self::Postponed { message, delay } => {
+                write!(f, "{message} is postponed for {:.1}s", delay.as_secs_f64())
             }
             Self::LeaseLost { message } => {
                 write!(f, "warning: the lease of {message} was lost, so its job was cancelled")
@@ -70,6 +76,14 @@ impl fmt::Display for Event<'_> {
     }
 }
 
+pub(super) fn log(event: &Event<'_>) {
+    match event {
+        Event::Postponed { .. } => tracing::debug!("{event}"),
+        Event::Recovered | Event::WaitingForBacklog { .. } => tracing::info!("{event}"),
+        _ => tracing::warn!("{event}"),
+    }
+}
+
 /// Limits the reports of failed requests by cause, so that an earlier cause never hides a later one.
 #[derive(Debug, Default)]
 pub(super) struct Outages(Mutex<Reported>);
@@ -82,7 +96,7 @@ struct Reported {
 }
 
 impl Outages {
-    pub(super) fn is_new(&self, error: &RequestError) -> bool {
+    pub(super) fn is_new(&self, error: &Error) -> bool {
         // A proxy's page can contain a request ID, and a certificate error contains the current time.
         let cause = match error.status {
             Some(status) => format!("{status} {:?}", error.code),

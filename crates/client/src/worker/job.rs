@@ -1,20 +1,30 @@
-//! What a handler receives and returns.
+//! What a handler receives.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::control::Control;
 use super::lease::Lease;
 use crate::clock::Moment;
+use crate::error::Error;
+use crate::kv::Expiry;
+use crate::lock;
+use crate::push::Push;
+use crate::transaction::Transaction;
 
 /// A delivered message. Its `Display` identifies it without showing the payload.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Message {
+    /// The ID that the broker gave it. The copy of a replayed dead letter has another.
+    pub id: String,
     /// The ID that the producer chose.
     pub transaction_id: String,
     /// The name of the partition.
@@ -42,64 +52,123 @@ impl fmt::Display for Message {
 }
 
 /// A message under a lease that the worker renews.
+#[derive(Clone, Debug)]
+pub struct Job(Arc<Inner>);
+
 #[derive(Debug)]
-pub struct Job<'a> {
-    pub(super) message: &'a Message,
-    pub(super) lease: &'a Lease,
-    pub(super) control: &'a Control,
+struct Inner {
+    message: Message,
+    lease: Arc<Lease>,
+    control: Control,
+    /// A late renewal must not undo a cancellation that the handler has seen.
+    is_cancelled: AtomicBool,
+    writes: Mutex<Transaction>,
 }
 
-impl Job<'_> {
-    /// The message.
+impl Job {
+    pub(super) fn new(message: Message, lease: Arc<Lease>, control: Control) -> Self {
+        let (is_cancelled, writes) = Default::default();
+        Self(Arc::new(Inner { message, lease, control, is_cancelled, writes }))
+    }
+
+    /// The whole message.
     pub fn message(&self) -> &Message {
-        self.message
+        &self.0.message
+    }
+
+    /// Parses the payload.
+    pub fn data<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
+        serde_json::from_str(self.message().data.get())
+            .map_err(|error| Error::invalid(format!("invalid payload: {error}")))
+    }
+
+    /// The name of the partition.
+    pub fn partition(&self) -> &str {
+        &self.message().partition
+    }
+
+    /// The number of this delivery, from 1.
+    pub fn attempt(&self) -> u64 {
+        self.message().delivery_attempt
+    }
+
+    /// The message's headers.
+    pub fn headers(&self) -> &BTreeMap<String, String> {
+        &self.message().headers
+    }
+
+    /// The handle of the worker that runs this job.
+    pub fn control(&self) -> &Control {
+        &self.0.control
     }
 
     /// The time by which all work on the message must have stopped, because another consumer may then receive it.
     ///
     /// Each renewal moves it later. It moves into the past if the broker has ended the lease.
     pub fn deadline(&self) -> Moment {
-        self.lease.deadline()
+        self.0.lease.deadline(self.partition())
     }
 
     /// The time at which to begin stopping, shortly before [`Job::deadline`].
     pub fn cancel_at(&self) -> Moment {
-        self.lease.cancel_at()
+        self.0.lease.cancel_at(self.partition())
     }
 
-    /// Whether the handler should stop and return [`Outcome::Cancelled`].
+    /// Whether the handler should stop: [`Job::cancel_at`] has passed, or the worker was aborted.
     pub fn is_cancelled(&self) -> bool {
-        self.control.is_aborted() || self.cancel_at().has_passed()
-    }
-}
-
-/// The result of a job.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Outcome {
-    /// The message is done.
-    Completed,
-    /// The message failed with this error, and the queue's retry policy applies.
-    Failed(String),
-    /// Redeliver the message, without counting this delivery.
-    Released,
-    /// The handler stopped because the job was cancelled. The message is released.
-    Cancelled,
-    /// The handler cannot work, through no fault of the message. The message is released, and the worker stops with
-    /// this error.
-    Fault(String),
-}
-
-/// Processes messages, one at a time.
-pub trait Handler {
-    /// Checks that the handler can work. It is called before each poll and each job.
-    ///
-    /// # Errors
-    /// The worker stops with this text, as after [`Outcome::Fault`].
-    fn check(&mut self) -> Result<(), String> {
-        Ok(())
+        let is_now = self.control().is_aborted() || self.cancel_at().has_passed();
+        self.0.is_cancelled.fetch_or(is_now, SeqCst) || is_now
     }
 
-    /// Processes a message. The worker cannot interrupt this call: long work must watch [`Job::is_cancelled`].
-    fn handle(&mut self, job: &Job<'_>) -> Outcome;
+    /// Resolves when the handler should stop.
+    pub async fn cancelled(&self) {
+        while !self.is_cancelled() {
+            tokio::select! {
+                () = self.0.lease.wait_until(|| self.cancel_at()) => {}
+                () = self.control().aborted() => {}
+            }
+        }
+    }
+
+    /// Pushes a message together with the ack, if the handler succeeds.
+    pub fn push(&self, message: Push) {
+        self.with_ack(|writes| writes.push(message));
+    }
+
+    /// Sets a key together with the ack.
+    pub fn put(&self, namespace: &str, key: &str, value: &impl Serialize, expiry: Expiry) {
+        self.with_ack(|writes| writes.put(namespace, key, value, expiry));
+    }
+
+    /// Adds to a counter together with the ack.
+    pub fn incr(&self, namespace: &str, key: &str, delta: i64, expiry: Expiry) {
+        self.with_ack(|writes| writes.incr(namespace, key, delta, expiry));
+    }
+
+    /// Deletes a key together with the ack.
+    pub fn delete(&self, namespace: &str, key: &str) {
+        self.with_ack(|writes| writes.delete(namespace, key));
+    }
+
+    /// Adds other operations, such as timers and conditions, to the ack's transaction.
+    pub fn with_ack(&self, add: impl FnOnce(Transaction) -> Transaction) {
+        let added = add(Transaction::new());
+        lock(&self.0.writes).append(added);
+    }
+
+    pub(super) fn take_writes(&self) -> Transaction {
+        std::mem::take(&mut lock(&self.0.writes))
+    }
+
+    pub(super) fn lease(&self) -> &Arc<Lease> {
+        &self.0.lease
+    }
+
+    /// Resolves at the deadline, or when the worker is aborted.
+    pub(super) async fn expired(&self) {
+        tokio::select! {
+            () = self.0.lease.wait_until(|| self.deadline()) => {}
+            () = self.control().aborted() => {}
+        }
+    }
 }

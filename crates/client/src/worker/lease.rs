@@ -1,4 +1,4 @@
-//! A lease as the worker knows it, and its renewal.
+//! A lease as the worker knows it, and its renewal. One lease covers all partitions of a pop.
 //!
 //! The broker starts a lease at some time between a request and its response. The worker therefore counts from before it
 //! sent the request, and compares no times with the broker. For a lease of 30 seconds:
@@ -8,15 +8,16 @@
 //!   request sent   renewal starts          cancel_at   deadline   earliest expiry
 //! ```
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
+use tokio::sync::watch;
 
-use super::{Worker, lock};
+use super::{Running, wait_for};
 use crate::clock::Moment;
+use crate::connection::{Backoff, RETRY_AFTER_MIN};
 use crate::transport::Request;
 
 /// From the deadline to the expiry, for scheduling delays and the different rates of two clocks.
@@ -24,138 +25,139 @@ const MARGIN_MAX: Duration = Duration::from_secs(1);
 /// From `cancel_at` to the deadline.
 const GRACE_MAX: Duration = Duration::from_secs(5);
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
-const TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// Tokio's timers stand still during a suspend, so the clock is read at least this often.
+const TICK: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(super) struct Lease {
-    id: String,
+    pub(super) id: String,
     length: Duration,
-    state: Mutex<State>,
-    finished: Condvar,
+    /// The group should have a filter, but the broker has applied none.
+    pub(super) lacks_filter: bool,
+    state: watch::Sender<State>,
 }
 
 #[derive(Debug)]
 struct State {
     /// When the request was sent that granted or last renewed the lease.
     requested: Moment,
-    is_lost: bool,
-    is_job_finished: bool,
+    /// The number of renewals that have succeeded or failed.
+    attempts: u64,
+    /// The partitions that still need the lease.
+    held: BTreeSet<String>,
+    /// The partitions that the broker may have taken away.
+    lost: BTreeSet<String>,
+    /// A partition waits for the release, so the others start no more jobs.
+    is_closing: bool,
 }
 
 impl Lease {
-    pub(super) fn new(id: &str, length: Duration, requested: Moment) -> Self {
-        let state = Mutex::new(State { requested, is_lost: false, is_job_finished: false });
-        Self { id: id.to_owned(), length, state, finished: Condvar::new() }
+    pub(super) fn new(
+        id: String,
+        (requested, length): (Moment, Duration),
+        held: BTreeSet<String>,
+        lacks_filter: bool,
+    ) -> Self {
+        let state =
+            State { requested, attempts: 0, held, lost: BTreeSet::new(), is_closing: false };
+        Self { id, length, lacks_filter, state: watch::Sender::new(state) }
     }
 
-    /// The earliest time at which the broker can give the partition to another consumer.
+    /// The earliest time at which the broker can let the lease expire.
     pub(super) fn expiry(&self) -> Moment {
-        let state = lock(&self.state);
-        if state.is_lost { Moment::PAST } else { state.requested.plus(self.length) }
+        self.state.borrow().requested.plus(self.length)
     }
 
-    pub(super) fn deadline(&self) -> Moment {
+    pub(super) fn deadline(&self, partition: &str) -> Moment {
+        if self.state.borrow().lost.contains(partition) {
+            return Moment::PAST;
+        }
         self.expiry().minus((self.length / 10).min(MARGIN_MAX))
     }
 
-    pub(super) fn cancel_at(&self) -> Moment {
-        self.deadline().minus((self.length / 6).min(GRACE_MAX))
+    pub(super) fn cancel_at(&self, partition: &str) -> Moment {
+        self.deadline(partition).minus((self.length / 6).min(GRACE_MAX))
     }
 
-    fn until_renewal(&self) -> Duration {
-        lock(&self.state).requested.plus(self.length / 3).remaining()
+    fn renew_at(&self) -> Moment {
+        self.state.borrow().requested.plus(self.length / 3)
     }
 
-    /// Returns whether a job may start. A long poll or a slow response can use up much of a lease, so it is renewed first
-    /// if that is due.
-    pub(super) fn confirm(&self, worker: &Worker<'_>) -> bool {
-        if self.until_renewal().is_zero() {
-            self.renew(worker);
+    /// Called before the ack that ends the partition's part of the lease is sent.
+    pub(super) fn leave(&self, partition: &str) {
+        self.state.send_if_modified(|state| state.held.remove(partition));
+    }
+
+    /// Cancels the partition's job, if it has one.
+    pub(super) fn lose(&self, partition: &str) {
+        self.state.send_if_modified(|state| {
+            state.held.remove(partition) && state.lost.insert(partition.to_owned())
+        });
+    }
+
+    pub(super) fn close(&self) {
+        self.state.send_modify(|state| state.is_closing = true);
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.state.borrow().is_closing
+    }
+
+    /// Waits for a time that depends on the lease's state.
+    pub(super) async fn wait_until(&self, time: impl Fn() -> Moment) {
+        let mut changes = self.state.subscribe();
+        while !time().has_passed() {
+            drop(tokio::time::timeout(time().remaining().min(TICK), changes.changed()).await);
         }
-        !self.cancel_at().has_passed()
     }
 
-    /// Renews the lease until the job has finished or the broker reports that the lease has ended.
-    pub(super) fn keep(&self, worker: &Worker<'_>) {
-        let mut pause = self.until_renewal();
-        while !self.wait_for_job(pause) && !lock(&self.state).is_lost {
-            pause = self.renew(worker);
+    /// Waits for the renewal if one is due. A long poll or a slow response can use up much of a lease.
+    pub(super) async fn confirm(&self, partition: &str) {
+        let attempts = self.state.borrow().attempts;
+        if self.renew_at().has_passed() {
+            wait_for(&self.state, |now| now.attempts > attempts || !now.held.contains(partition))
+                .await;
         }
     }
 
-    /// Returns the pause before the next renewal.
-    fn renew(&self, worker: &Worker<'_>) -> Duration {
+    /// Renews the lease until no partition needs it. It does not wait long for a `Retry-After`, which would cancel jobs.
+    pub(super) async fn keep(&self, worker: &Running) {
         #[derive(Deserialize)]
         struct Response {
             success: bool,
+            renewed: usize,
         }
         // Short enough for a second attempt on a new connection.
-        let timeout = (self.length / 5).clamp(TIMEOUT_MIN, TIMEOUT_MAX);
-        let body = json!({"seconds": self.length.as_secs()});
-        let request = Request::post(&["lease", &self.id, "extend"], Some(&body), timeout);
-        let requested = Moment::now();
-        match worker.call(&request) {
-            Ok(Response { success: true }) => lock(&self.state).requested = requested,
-            Ok(Response { success: false }) => lock(&self.state).is_lost = true,
-            Err(error) => return worker.report_failure(&error).min(self.length / 10),
-        }
-        self.until_renewal()
-    }
-
-    /// Returns whether the job has finished.
-    fn wait_for_job(&self, timeout: Duration) -> bool {
-        let is_running = |state: &mut State| !state.is_job_finished;
-        let waited = self.finished.wait_timeout_while(lock(&self.state), timeout, is_running);
-        waited.unwrap_or_else(PoisonError::into_inner).0.is_job_finished
-    }
-}
-
-/// The partitions that have a running job in this worker.
-///
-/// A seek ends a lease early, and its holder finds out only at the next renewal. Meanwhile another thread of the same
-/// worker can receive the partition.
-#[derive(Debug, Default)]
-pub(super) struct Partitions(Mutex<BTreeMap<String, Arc<Lease>>>);
-
-impl Partitions {
-    /// Cancels the partition's previous job, if there is one, and waits for it. Returns `None` if `lease` ends first.
-    pub(super) fn claim<'a>(
-        &'a self,
-        partition: &'a str,
-        lease: &'a Arc<Lease>,
-    ) -> Option<Claim<'a>> {
-        while !lease.cancel_at().has_passed() {
-            let holder = Arc::clone(
-                lock(&self.0).entry(partition.to_owned()).or_insert_with(|| Arc::clone(lease)),
-            );
-            if Arc::ptr_eq(&holder, lease) {
-                return Some(Claim { partitions: self, partition });
+        let timeout = (self.length / 5).max(TIMEOUT_MIN).min(worker.connection.options.timeout);
+        let mut backoff = Backoff::default();
+        loop {
+            self.wait_until(|| self.renew_at()).await;
+            if self.state.borrow().held.is_empty() {
+                return;
             }
-            lock(&holder.state).is_lost = true;
-            holder.wait_for_job(lease.cancel_at().remaining());
+            let body = json!({"seconds": self.length.as_secs()});
+            let request = Request::post(&["lease", &self.id, "extend"]).json(&body);
+            let requested = Moment::now();
+            let result = worker.attempt::<Response>(&request, timeout).await;
+            self.state.send_modify(|state| {
+                state.attempts += 1;
+                match &result {
+                    Ok(it) if it.success && it.renewed >= state.held.len() => {
+                        state.requested = requested
+                    }
+                    // After a seek, the response does not say which of the partitions are gone.
+                    Ok(_) => state.lost.append(&mut state.held),
+                    Err(_) => {}
+                }
+            });
+            if let Err(error) = result {
+                worker.report_failure(&error);
+                let asked = error.retry_after.map(|wait| wait.max(RETRY_AFTER_MIN));
+                let pause = asked.unwrap_or_else(|| backoff.pause(&worker.connection, &error));
+                tokio::time::sleep(pause.min(self.length / 10)).await;
+            } else {
+                backoff = Backoff::default();
+            }
         }
-        None
-    }
-}
-
-/// Frees the partition when it is dropped.
-pub(super) struct Claim<'a> {
-    partitions: &'a Partitions,
-    partition: &'a str,
-}
-
-impl Drop for Claim<'_> {
-    fn drop(&mut self) {
-        lock(&self.partitions.0).remove(self.partition);
-    }
-}
-
-/// Ends the renewal of a lease when it is dropped, also after a panic.
-pub(super) struct Renewal<'a>(pub(super) &'a Lease);
-
-impl Drop for Renewal<'_> {
-    fn drop(&mut self) {
-        lock(&self.0.state).is_job_finished = true;
-        self.0.finished.notify_all();
     }
 }

@@ -1,158 +1,381 @@
 //! Acknowledges and releases messages. Both name the lease, so they are safe to repeat.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
 use super::event::Event;
-use super::slot::{Delivery, Popped};
-use super::{Worker, WorkerError};
-use crate::clock::Moment;
-use crate::transport::{Request, RequestError};
+use super::handler::JobError;
+use super::job::Job;
+use super::poll::{self, Popped, Slot};
+use super::{Running, lane};
+use crate::clock::{self, Moment};
+use crate::connection::Backoff;
+use crate::error::{Error, ErrorKind};
+use crate::lock;
+use crate::transaction::{self, Transaction, set};
+use crate::transport::Request;
 
 /// How long an ack is repeated, even if its lease seems to have expired. The job's work is lost without it.
 const ACK_PATIENCE: Duration = Duration::from_mins(2);
 /// One attempt may take half of the lease's length, within these limits.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(45);
+/// How long a broker without the ack-and-pop route is not asked again.
+const PLAIN_ACKS_TIME: Duration = Duration::from_mins(5);
+/// The broker keeps this much of an error.
+const ERROR_BYTES_MAX: usize = 8192;
+
+/// The state of a partition after an ack.
+pub(super) enum Settled {
+    /// Its next message may start.
+    Completed,
+    LeaseEnded,
+    /// Its other messages must be released.
+    StillLeased,
+}
 
 #[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct AckResult {
     success: bool,
     error: Option<String>,
     dlq: bool,
+    lease_released: bool,
 }
 
-/// Completes a message, or fails it with `error`. Returns the next message, if the same request popped one.
-pub(super) fn ack(
-    worker: &Worker<'_>,
-    delivery: &Delivery,
-    error: Option<&str>,
-) -> Result<Option<Delivery>, WorkerError> {
-    let status = if error.is_some() { "failed" } else { "completed" };
-    let body = ack_body(worker, delivery, status, error);
-    // Only the first attempt pops, because each repeated pop could lease another message.
-    let mut may_pop = !worker.control.is_stopping() && !worker.is_ack_separate.load(SeqCst);
-    let acked = repeat(worker, delivery, ACK_PATIENCE, || {
-        if std::mem::take(&mut may_pop) {
-            match ack_and_pop(worker, &body) {
-                Err(error) if error.is_unknown_route() => {
-                    worker.is_ack_separate.store(true, SeqCst);
-                }
-                result => return result.inspect_err(|error| worker.note_failed_pop(error)),
-            }
-        }
-        Ok((ack_alone(worker, &body)?, None))
-    })?;
-    let Some((result, next)) = acked else { return Ok(None) };
-    let message = &delivery.message;
-    if !result.success {
-        worker.emit(&Event::Unsettled { message, reason: &result.error.unwrap_or_default() });
-    } else if let Some(error) = error {
-        worker.control.update(|state| state.failed += 1);
-        worker.emit(&Event::Failed { message, error, is_dead_letter: result.dlq });
-    } else {
-        worker.control.update(|state| state.completed += 1);
+/// Acknowledges a job. If that ends its lane, the request can pop for the lane's slot, and takes it.
+pub(super) async fn settle(
+    worker: &Arc<Running>,
+    job: &Job,
+    mut result: Result<(), JobError>,
+    is_last: bool,
+    slot: &mut Option<Slot>,
+) -> Result<Settled, Error> {
+    let (message, counts, writes) = (job.message(), &worker.control.0, job.take_writes());
+    if is_last {
+        job.lease().leave(job.partition());
     }
-    Ok(next)
+    if result.is_ok() && !writes.is_empty() {
+        match commit(worker, job, writes).await? {
+            Ok(settled) => return Ok(settled),
+            Err(error) => result = Err(JobError::Failed(error.message)),
+        }
+    }
+    if result.is_err() {
+        job.lease().leave(job.partition());
+    }
+    let (ack, mut retries) = (ack(job, &result), Retries::new(worker, job, ACK_PATIENCE));
+    // Only the first attempt pops, because each repetition could lease more.
+    let mut may_pop = is_last || result.is_err();
+    let acked = loop {
+        retries.ready().await;
+        let offered = if std::mem::take(&mut may_pop) { slot.take() } else { None };
+        let (response, returned) = submit(worker, ack.clone(), offered).await;
+        *slot = slot.take().or(returned);
+        match response {
+            Ok(acked) => break acked,
+            Err(error) if retries.again(&error).await? => {}
+            Err(_) => return Ok(Settled::LeaseEnded),
+        }
+    };
+    match &result {
+        _ if !acked.success => {
+            worker.emit(&Event::Unsettled { message, reason: &acked.error.unwrap_or_default() });
+            return Ok(Settled::LeaseEnded);
+        }
+        Err(JobError::Failed(error) | JobError::DeadLetter(error)) => {
+            counts.failed.fetch_add(1, SeqCst);
+            worker.emit(&Event::Failed { message, error, is_dead_letter: acked.dlq });
+        }
+        Err(JobError::Retry { delay, .. }) if !acked.dlq => {
+            counts.postponed.fetch_add(1, SeqCst);
+            worker.emit(&Event::Postponed { message, delay: *delay });
+        }
+        Err(_) => {
+            counts.failed.fetch_add(1, SeqCst);
+            worker.emit(&Event::DeliveryLimitReached { message });
+        }
+        Ok(()) => {
+            counts.completed.fetch_add(1, SeqCst);
+            return Ok(Settled::Completed);
+        }
+    }
+    Ok(if acked.lease_released { Settled::LeaseEnded } else { Settled::StillLeased })
 }
 
-/// Ends the lease without counting the delivery. Returns whether the broker has confirmed that.
-pub(super) fn release(worker: &Worker<'_>, delivery: &Delivery) -> Result<bool, WorkerError> {
+/// Completes a job in one transaction with its writes. The inner error fails the message, and the outer one the worker.
+async fn commit(
+    worker: &Running,
+    job: &Job,
+    writes: Transaction,
+) -> Result<Result<Settled, Error>, Error> {
+    let request = match writes.ack(ack(job, &Ok(())), &worker.options.group).into_request() {
+        Ok(request) => request,
+        Err(error) => return Ok(Err(error)),
+    };
+    let mut retries = Retries::new(worker, job, ACK_PATIENCE);
+    let response: transaction::Response<IgnoredAny> = loop {
+        retries.ready().await;
+        match worker.attempt(&request, attempt_timeout(worker)).await {
+            Ok(response) => break response,
+            Err(error) if error.is_about_content() => return Ok(Err(error)),
+            Err(error) if retries.again(&error).await? => {}
+            Err(_) => return Ok(Ok(Settled::LeaseEnded)),
+        }
+    };
+    Ok(match response.into_results() {
+        Ok(_) => {
+            worker.control.0.completed.fetch_add(1, SeqCst);
+            Ok(Settled::Completed)
+        }
+        Err(error) if error.code.as_deref() == Some("rejected_ack") => {
+            worker.emit(&Event::Unsettled { message: job.message(), reason: &error.message });
+            Ok(Settled::LeaseEnded)
+        }
+        Err(error) => Err(error),
+    })
+}
+
+/// Ends the lease of these jobs without counting their delivery. Returns whether the broker has confirmed that.
+pub(super) async fn release(worker: &Running, jobs: &[&Job]) -> Result<bool, Error> {
+    let Some(first) = jobs.first() else { return Ok(false) };
+    let mut retries = Retries::new(worker, first, Duration::ZERO);
+    loop {
+        retries.ready().await;
+        match release_once(worker, &first.lease().id, jobs).await {
+            Ok(released) => {
+                worker.control.0.released.fetch_add(released, SeqCst);
+                return Ok(released > 0);
+            }
+            Err(error) if retries.again(&error).await? => {}
+            Err(_) => return Ok(false),
+        }
+    }
+}
+
+async fn release_once(worker: &Running, lease: &str, jobs: &[&Job]) -> Result<u64, Error> {
     #[derive(Deserialize)]
     struct Response {
         released: u64,
     }
-    let message = &delivery.message;
-    let request = Request::post(&["lease", &message.lease_id, "release"], None, timeout(worker));
-    let is_released = repeat(worker, delivery, Duration::ZERO, || match worker.call(&request) {
-        Ok(Response { released }) => Ok(released > 0),
-        // A `retry` ack counts no failure, but it counts the delivery.
-        Err(error) if is_release_unsupported(&error) => {
-            let result = ack_alone(worker, &ack_body(worker, delivery, "retry", None))?;
-            if result.dlq {
-                worker.emit(&Event::DeliveryLimitReached { message });
-            }
-            Ok(result.success && !result.dlq)
+    let request = Request::post(&["lease", lease, "release"]);
+    match worker.attempt(&request, attempt_timeout(worker)).await {
+        Ok(Response { released }) => return Ok(released),
+        // A node responds 503 if its leader is too old for a release. After any other 503, the ack normally fails too,
+        // and the next attempt is a release again.
+        Err(it) if it.is_unknown_route() || (it.is_from_broker && it.status == Some(503)) => {}
+        Err(error) => return Err(error),
+    }
+    // A `retry` ack counts no failure, but it counts the delivery.
+    let acks: Vec<Value> = jobs.iter().map(|job| ack(job, &Err(JobError::Released))).collect();
+    let mut released = 0;
+    for (job, result) in jobs.iter().zip(ack_alone(worker, &acks).await?) {
+        if result.dlq {
+            worker.emit(&Event::DeliveryLimitReached { message: job.message() });
         }
-        Err(error) => Err(error),
-    })? == Some(true);
-    worker.control.update(|state| state.released += u64::from(is_released));
-    Ok(is_released)
+        released += u64::from(result.success && !result.dlq);
+    }
+    Ok(released)
 }
 
-/// A node responds 503 if its leader is too old for a release. After any other 503, the ack normally fails too, and the
-/// next attempt is a release again.
-fn is_release_unsupported(error: &RequestError) -> bool {
-    error.is_unknown_route() || (error.is_from_broker && error.status == Some(503))
-}
-
-/// Repeats `attempt` after transient failures while the lease may be live, and for at least `patience` unless the worker
-/// is stopping. Returns `None` if it gave up and the worker can continue.
-fn repeat<T>(
-    worker: &Worker<'_>,
-    Delivery { message, lease, .. }: &Delivery,
+/// Decides how long the ack or release of a job is repeated: while the lease may be live, and for at least `patience`
+/// unless the worker is stopping.
+struct Retries<'a> {
+    worker: &'a Running,
+    job: &'a Job,
+    began: Moment,
     patience: Duration,
-    mut attempt: impl FnMut() -> Result<T, RequestError>,
-) -> Result<Option<T>, WorkerError> {
-    let patient_until = Moment::now().plus(patience);
-    loop {
-        let cause = match attempt() {
-            Ok(result) => return Ok(Some(result)),
-            Err(error) => error,
-        };
-        let (control, is_expired) = (&worker.control, lease.expiry().has_passed());
-        if !cause.is_transient() || control.is_aborted() || (is_expired && control.is_stopping()) {
-            return Err(WorkerError::Unsettled { message: message.to_string(), cause });
+    backoff: Backoff,
+}
+
+impl<'a> Retries<'a> {
+    fn new(worker: &'a Running, job: &'a Job, patience: Duration) -> Self {
+        Self { worker, job, began: Moment::now(), patience, backoff: Backoff::default() }
+    }
+
+    /// Waits for a `Retry-After`, but not so long that the lease expires.
+    async fn ready(&self) {
+        tokio::select! {
+            biased;
+            () = self.worker.connection.ready() => {}
+            () = self.worker.control.aborted() => {}
+            () = sleep(self.worker.options.lease / 4) => {}
         }
-        if is_expired && patient_until.has_passed() {
-            worker.emit(&Event::Unsettled { message, reason: &cause.message });
-            return Ok(None);
+    }
+
+    /// Pauses after a failure. Returns `false` if it gives up and the worker can continue.
+    async fn again(&mut self, error: &Error) -> Result<bool, Error> {
+        let (worker, message) = (self.worker, self.job.message());
+        let (control, length) = (&worker.control, worker.options.lease);
+        // Other partitions can keep the lease alive, and must not delay a stop without a limit.
+        let is_stop_due = control.is_stopping() && self.began.plus(length).has_passed();
+        let is_expired = self.job.lease().expiry().has_passed() || is_stop_due;
+        if !error.is_transient() || control.is_aborted() || (is_expired && control.is_stopping()) {
+            return Err(Error {
+                message: format!("{error}: {message} may be redelivered"),
+                ..error.clone()
+            });
         }
-        control.wait_for_abort(worker.report_failure(&cause).min(worker.options.lease() / 4));
+        if is_expired && self.began.plus(self.patience).has_passed() {
+            worker.emit(&Event::Unsettled { message, reason: &error.message });
+            return Ok(false);
+        }
+        worker.report_failure(error);
+        let pause = self.backoff.pause(&worker.connection, error).min(length / 4);
+        drop(timeout(pause, control.aborted()).await);
+        Ok(true)
     }
 }
 
-fn timeout(worker: &Worker<'_>) -> Duration {
-    (worker.options.lease() / 2).clamp(TIMEOUT_MIN, TIMEOUT_MAX)
+fn attempt_timeout(worker: &Running) -> Duration {
+    (worker.options.lease / 2)
+        .clamp(TIMEOUT_MIN, TIMEOUT_MAX)
+        .min(worker.connection.options.timeout)
 }
 
-fn ack_body(worker: &Worker<'_>, delivery: &Delivery, status: &str, error: Option<&str>) -> Value {
-    let message = &delivery.message;
+fn ack(job: &Job, result: &Result<(), JobError>) -> Value {
+    let message = job.message();
     let mut ack = json!({
         "transactionId": message.transaction_id,
         "partitionId": message.partition_id,
         "leaseId": message.lease_id,
-        "status": status,
     });
-    if let (Some(fields), Some(error)) = (ack.as_object_mut(), error) {
-        fields.insert("error".to_owned(), error.into());
+    let status = match result {
+        Ok(()) => "completed",
+        Err(JobError::Failed(_)) => "failed",
+        Err(JobError::DeadLetter(_)) => "dlq",
+        Err(_) => "retry",
+    };
+    set(&mut ack, "status", status);
+    if let Err(JobError::Failed(error) | JobError::DeadLetter(error)) = result {
+        set(&mut ack, "error", error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX)).0);
     }
-    json!({"acknowledgments": [ack], "consumerGroup": worker.options.group})
+    if let Err(JobError::Retry { delay, whole_key }) = result {
+        set(&mut ack, "delayMs", clock::millis(*delay));
+        if *whole_key {
+            set(&mut ack, "delayKey", true);
+        }
+    }
+    ack
 }
 
-fn ack_alone(worker: &Worker<'_>, body: &Value) -> Result<AckResult, RequestError> {
-    let [result]: [AckResult; 1] =
-        worker.call(&Request::post(&["ack", "batch"], Some(body), timeout(worker)))?;
-    Ok(result)
+/// The acks that wait for a request.
+#[derive(Default)]
+pub(super) struct Acks {
+    waiting: VecDeque<Waiting>,
+    senders: usize,
 }
 
-fn ack_and_pop(
-    worker: &Worker<'_>,
-    body: &Value,
-) -> Result<(AckResult, Option<Delivery>), RequestError> {
+/// The result of one attempt, and the slot if no new lane has taken it.
+type Reply = (Result<AckResult, Error>, Option<Slot>);
+
+struct Waiting {
+    ack: Value,
+    slot: Option<Slot>,
+    reply: oneshot::Sender<Reply>,
+}
+
+/// Sends an ack once, in the next request.
+async fn submit(worker: &Arc<Running>, ack: Value, slot: Option<Slot>) -> Reply {
+    let (reply, response) = oneshot::channel();
+    add(worker, Waiting { ack, slot, reply });
+    let ended = || Error::new(ErrorKind::Other, "the task that sends acks has ended");
+    response.await.unwrap_or_else(|_| (Err(ended()), None))
+}
+
+fn add(worker: &Arc<Running>, ack: Waiting) {
+    let mut acks = lock(&worker.acks);
+    acks.waiting.push_back(ack);
+    if acks.senders < worker.connection.options.requests_max() {
+        acks.senders += 1;
+        let worker = Arc::clone(worker);
+        tokio::spawn(async move {
+            while let Some(batch) = next_batch(&worker) {
+                send(&worker, batch).await;
+            }
+        });
+    }
+}
+
+fn next_batch(worker: &Running) -> Option<Vec<Waiting>> {
+    let mut acks = lock(&worker.acks);
+    let count = acks.waiting.len().min(worker.connection.options.batch_size);
+    acks.senders -= usize::from(count == 0);
+    (count > 0).then(|| acks.waiting.drain(..count).collect())
+}
+
+async fn send(worker: &Arc<Running>, mut batch: Vec<Waiting>) {
+    let acks: Vec<Value> = batch.iter_mut().map(|waiting| waiting.ack.take()).collect();
+    let has_route = lock(&worker.plain_acks_until).has_passed();
+    let pops =
+        has_route && !worker.control.is_stopping() && batch.iter().any(|it| it.slot.is_some());
+    let mut response = if pops {
+        ack_and_pop(worker, &acks, &mut batch).await
+    } else {
+        ack_alone(worker, &acks).await
+    };
+    if pops && response.as_ref().is_err_and(Error::is_unknown_route) {
+        *lock(&worker.plain_acks_until) = Moment::now().plus(PLAIN_ACKS_TIME);
+        response = ack_alone(worker, &acks).await;
+    }
+    let mut results = Vec::new();
+    match response {
+        Ok(all) => results.extend(all.into_iter().map(Ok)),
+        // The pop or one of the acks is at fault, and the others must not be lost with it.
+        Err(error) if error.is_about_content() && (pops || acks.len() > 1) => {
+            for ack in acks {
+                results.push(ack_alone(worker, &[ack]).await.map(|mut one| one.remove(0)));
+            }
+        }
+        Err(error) => results.resize_with(acks.len(), || Err(error.clone())),
+    }
+    for (Waiting { slot, reply, .. }, result) in batch.into_iter().zip(results) {
+        // The lane is gone only if the runtime shuts down.
+        drop(reply.send((result, slot)));
+    }
+}
+
+fn body(worker: &Running, acks: &[Value]) -> Value {
+    json!({"acknowledgments": acks, "consumerGroup": worker.options.group})
+}
+
+/// Returns one result for each ack.
+async fn ack_alone(worker: &Running, acks: &[Value]) -> Result<Vec<AckResult>, Error> {
+    let request = Request::post(&["ack", "batch"]).json(&body(worker, acks));
+    let is_complete = |results: &Vec<AckResult>| results.len() == acks.len();
+    worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await
+}
+
+async fn ack_and_pop(
+    worker: &Arc<Running>,
+    acks: &[Value],
+    batch: &mut [Waiting],
+) -> Result<Vec<AckResult>, Error> {
     /// `nextError` is not read: without a next message the worker sends a plain pop, which reports an error that persists.
     #[derive(Deserialize)]
     struct Response {
-        result: [AckResult; 1],
+        result: Vec<AckResult>,
         next: Option<Popped>,
     }
     let options = &worker.options;
-    let request = Request::post(&["ack", "pop", &options.queue], Some(body), timeout(worker));
-    let request = options.popping(request.with_some("partition", options.partition.as_ref()));
+    let request = Request::post(&["ack", "pop", &options.queue]).json(&body(worker, acks));
+    let request = request.with_some("partition", options.partition.as_ref());
+    let request =
+        poll::popping(worker, request, batch.iter().filter(|it| it.slot.is_some()).count());
     let requested = Moment::now();
-    let Response { result: [result], next } = worker.call(&request)?;
-    Ok((result, next.and_then(|popped| popped.into_delivery(worker, requested))))
+    let is_complete = |response: &Response| response.result.len() == acks.len();
+    let response = worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await;
+    let Response { result, next } = response.inspect_err(|error| worker.note_failed_pop(error))?;
+    if let Some(popped) = next {
+        lane::start(worker, popped, requested, batch.iter_mut().filter_map(|it| it.slot.take()));
+    }
+    Ok(result)
 }

@@ -1,6 +1,7 @@
 //! `queen work`.
 
 mod outages;
+mod post;
 mod processes;
 mod releases;
 

@@ -1,0 +1,134 @@
+//! `queen work --post`.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, KeyInit, Mac};
+
+use super::super::{Done, Fresh, Running, run_with};
+use super::remark_with;
+
+const KEYS: [[u8; 32]; 2] = [[1; 32], [2; 32]];
+const WORK: [&str; 6] = ["work", "q", "--group", "g", "--from", "start"];
+
+fn secrets() -> String {
+    KEYS.map(|key| format!("whsec_{}", STANDARD.encode(key))).join("\n")
+}
+
+/// The headers and the body of a request.
+type Received = (BTreeMap<String, String>, String);
+
+/// Sends these statuses, each with its headers, and then 204. It closes the connection for an empty one.
+fn endpoint(responses: &'static [&str]) -> (String, Receiver<Received>) {
+    let (listener, (sender, received)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
+    let url = format!("http://{}/hook?key=hidden", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for response in responses.iter().chain(std::iter::repeat(&"204 X")) {
+            let mut stream = BufReader::new(listener.accept().unwrap().0);
+            let lines = stream.by_ref().lines().skip(1).map(Result::unwrap);
+            let headers: BTreeMap<String, String> = lines
+                .map_while(|line| {
+                    line.split_once(": ").map(|(name, value)| (name.into(), value.into()))
+                })
+                .collect();
+            let mut body = vec![0; headers["content-length"].parse().unwrap()];
+            stream.read_exact(&mut body).unwrap();
+            sender.send((headers, String::from_utf8(body).unwrap())).unwrap();
+            if !response.is_empty() {
+                write!(stream.get_mut(), "HTTP/1.1 {response}\r\nConnection: close\r\n\r\n")
+                    .unwrap();
+            }
+        }
+    });
+    (url, received)
+}
+
+fn drain(fresh: &Fresh, secret: &str, flags: &[&str]) -> Done {
+    let variables =
+        [("QUEEN_URL", &*fresh.url()), ("QUEEN_WEBHOOK_SECRET", secret), ("QUEEN_TOKEN", "t")];
+    run_with(&variables, &[&WORK[..], &["--drain", "--post"], flags].concat(), b"")
+}
+
+#[test]
+fn requests_are_signed_and_retried_in_order_under_one_id() {
+    let fresh = Fresh::new(&[]);
+    fresh.cli("queue create q --retry-limit 3").printed();
+    fresh.push("q", "é\n", &[r#"{"a":1}"#, "2"]);
+    let (url, received) = endpoint(&[
+        "429 X\r\nRetry-After: 0",
+        "503 X\r\nRetry-After: Wed, 21 Oct 2015 07:28:00 GMT",
+        "307 X\r\nLocation: /elsewhere",
+        "503 X",
+        "",
+    ]);
+    let done = drain(&fresh, &secrets(), &[&url, "--concurrency", "2"]);
+    done.warned("completed 2, failed 3, postponed 2");
+    assert!(!done.said.contains("hidden"), "{done:?}");
+    let requests: Vec<Received> = received.try_iter().collect();
+    assert_eq!(requests.len(), 7);
+    for (index, (headers, body)) in requests.iter().enumerate() {
+        let (id, time) = (&headers["webhook-id"], &headers["webhook-timestamp"]);
+        assert_eq!(*id == requests[0].0["webhook-id"], index < 6);
+        assert_eq!(body, if index < 6 { r#"{"a":1}"# } else { "2" });
+        let signatures = KEYS.map(|key| {
+            let mac = Hmac::<sha2::Sha256>::new_from_slice(&key).unwrap();
+            let mac = mac.chain_update(format!("{id}.{time}.{body}")).finalize();
+            format!("v1,{}", STANDARD.encode(mac.into_bytes()))
+        });
+        assert_eq!(headers["webhook-signature"], signatures.join(" "));
+        assert_eq!(headers["queen-partition"], "%C3%A9%0A");
+        assert!(!headers.contains_key("authorization"));
+    }
+}
+
+#[test]
+fn retry_after_delays_only_its_partition() {
+    let (fresh, secret) = (Fresh::new(&[]), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&secret, secrets()).unwrap();
+    fresh.push("q", "a", &["1"]);
+    let (url, received) = endpoint(&["429 X\r\nRetry-After: 3600"]);
+    let flags = ["--post", &url, "--secret-file", secret.path().to_str().unwrap()];
+    let work = Running::start(&fresh.url(), &[&WORK[..], &flags].concat());
+    remark_with(&work, "postponed for 3600");
+    fresh.push("q", "b", &["2"]);
+    assert_eq!(received.iter().take(2).map(|(_, body)| body).collect::<String>(), "12");
+}
+
+#[test]
+fn a_silent_or_unreachable_endpoint_follows_the_retry_policy() {
+    let (fresh, silent) = (Fresh::new(&[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    fresh.cli("queue create q --retry-limit 0").printed();
+    // The local port of a connection is taken, and nothing listens on it.
+    let connection = std::net::TcpStream::connect(silent.local_addr().unwrap()).unwrap();
+    for (address, timeout, error) in [
+        (silent.local_addr(), "1s", "dead letter: the endpoint timed out"),
+        (connection.local_addr(), "1m", "dead letter: no response from the endpoint"),
+    ] {
+        fresh.push("q", "p", &["1"]);
+        let url = format!("http://{}", address.unwrap());
+        drain(&fresh, &secrets(), &[&url, "--timeout", timeout]).warned(error);
+    }
+}
+
+#[test]
+fn a_bad_url_or_secret_is_refused_at_the_start() {
+    let fresh = Fresh::new(&[]);
+    let (good, url) = (secrets(), fresh.url());
+    let with_user = url.replace("//", "//user:hidden@");
+    for (secret, url, error) in [
+        ("", &*url, "needs a signing secret"),
+        ("hidden", &url, "is not whsec_"),
+        ("whsec_aGlkZGVu", &url, "at least 24 bytes"),
+        (&good, fresh.node.address(), "http or https"),
+        (&good, &with_user, "without a user name"),
+    ] {
+        let done = drain(&fresh, secret, &[url]);
+        assert!(done.failed().contains(error) && !done.said.contains("hidden"), "{done:?}");
+    }
+    assert_eq!(drain(&fresh, &good, &[&url, "--", "cat"]).code, Some(2));
+    assert_eq!(fresh.run(&WORK).code, Some(2));
+}

@@ -1,0 +1,244 @@
+//! The Rust client library against a real node. The scenarios of `xtask` cover failover.
+
+mod manual;
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use queen_client::rustls::RootCertStore;
+use queen_client::{
+    Attempt, BoxFuture, Client, ClientOptions, Error, ErrorKind, Expiry, HttpTransport, Job,
+    JobError, Push, Transport,
+};
+use serde_json::json;
+use tokio::sync::{Barrier, mpsc};
+
+use crate::program::Program;
+
+/// Records the routes of the requests, and loses the first responses.
+struct Lossy {
+    http: HttpTransport,
+    routes: Routes,
+    losses: usize,
+}
+
+type Routes = Arc<Mutex<Vec<String>>>;
+
+impl Transport for Lossy {
+    fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        let mut routes = self.routes.lock().unwrap();
+        routes.push(attempt.request.path[2..].join("/"));
+        let is_lost = routes.len() <= self.losses;
+        Box::pin(async move {
+            let response = self.http.send(attempt).await;
+            if is_lost { Err(Error::no_response("lost")) } else { response }
+        })
+    }
+}
+
+fn lossy(node: &Program, options: ClientOptions, losses: usize) -> (Client, Routes) {
+    let (http, routes) =
+        (HttpTransport::with_roots(RootCertStore::empty()).unwrap(), Routes::default());
+    let transport = Lossy { http, routes: Arc::clone(&routes), losses };
+    let options = options.timeout(Duration::from_mins(1));
+    (Client::with_transport([node.url()], options, transport).unwrap(), routes)
+}
+
+#[tokio::test]
+async fn pushes_share_a_request_and_only_a_bad_one_fails() {
+    let node = Program::fresh(&[]);
+    let (client, routes) = lossy(&node, ClientOptions::default(), 1);
+    for (round, bad) in [(0, None), (1, Some(7))] {
+        let mut receipts = Vec::new();
+        for n in 0..20 {
+            let name = if bad == Some(n) { "Not Valid" } else { "valid" };
+            receipts.push(client.enqueue(Push::new("q", &n).header(name, "")).await.unwrap());
+        }
+        let mut offsets = Vec::new();
+        for (n, receipt) in (0..).zip(receipts) {
+            match receipt.await {
+                Ok(pushed) => offsets.push((pushed.offset, pushed.is_duplicate)),
+                Err(error) => assert_eq!((Some(n), error.kind), (bad, ErrorKind::Invalid)),
+            }
+        }
+        assert_eq!(offsets, (round * 20..20 + round * 19).map(|n| (n, false)).collect::<Vec<_>>());
+        assert!(bad.is_some() || routes.lock().unwrap().len() == 2);
+    }
+}
+
+#[tokio::test]
+async fn a_full_buffer_makes_callers_wait_and_closing_empties_it() {
+    let node = Program::fresh(&[]);
+    let (client, _) = lossy(&node, ClientOptions::default().buffer(1, 1000), 0);
+    let stored = || node.get("/api/v1/messages?queue=q")["total"].as_u64().unwrap();
+    for n in 0..2 {
+        drop(client.enqueue(Push::new("q", &n)).await.unwrap());
+    }
+    assert!(stored() >= 1);
+    let error = client.push(Push::new("q", &"x".repeat(1000))).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Invalid);
+    client.close().await;
+    assert_eq!(stored(), 2);
+    assert_eq!(client.push(Push::new("q", &3)).await.unwrap_err().kind, ErrorKind::Invalid);
+}
+
+#[tokio::test]
+async fn no_push_overtakes_one_with_an_unknown_outcome() {
+    let node = Program::fresh(&[]);
+    let options = ClientOptions::default().batch_size(1).deadline(Duration::from_secs(2));
+    let (client, _) = lossy(&node, options, usize::MAX);
+    let first = client.enqueue(Push::new("q", &1)).await.unwrap();
+    let second = client.enqueue(Push::new("q", &2)).await.unwrap();
+    let errors = [first.await, second.await].map(Result::unwrap_err);
+    assert_eq!(
+        errors.map(|error| (error.kind, error.may_have_taken_effect)),
+        [(ErrorKind::Unavailable, true), (ErrorKind::Unavailable, false)]
+    );
+}
+
+#[tokio::test]
+async fn a_write_whose_response_is_lost_happens_once() {
+    let node = Program::fresh(&[]);
+    let client = || lossy(&node, ClientOptions::default(), 2).0;
+    assert_eq!(client().kv("n").incr("k", 1, Expiry::Never).await.unwrap().value, 1);
+    assert!(client().locks().acquire("l", Duration::from_hours(1)).await.unwrap().is_some());
+    assert!(client().locks().acquire("l", Duration::from_hours(1)).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_fresh_token_that_is_rejected_is_final_and_not_used_again() {
+    let node = Program::fresh(&crate::grants::AUTH);
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&calls);
+    let options = ClientOptions::default().token(move || {
+        std::future::ready(Ok::<_, Error>(counter.fetch_add(1, SeqCst).to_string()))
+    });
+    let client = Client::with_options([node.url()], options).unwrap();
+    for expected in [1, 2] {
+        assert_eq!(
+            client.push(Push::new("q", &1)).await.unwrap_err().kind,
+            ErrorKind::Unauthorized
+        );
+        assert_eq!(calls.load(SeqCst), expected);
+    }
+}
+
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<Vec<u8>>>);
+
+impl std::io::Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_warning_is_logged_once() {
+    let (node, log) = (Program::fresh(&[]), Log::default());
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
+    // With a single subscriber, a thread of another test could disable the event for all.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let _default = tracing::subscriber::set_default(subscriber);
+    let client = Client::new([node.url()]).unwrap();
+    for _ in 0..2 {
+        client.configure("q", &json!({"leasetime": 5})).await.unwrap();
+    }
+    assert_eq!(crate::text(&log.0.lock().unwrap()).matches("did you mean leaseTime").count(), 1);
+}
+
+#[tokio::test]
+async fn partitions_run_side_by_side_and_keep_their_order_through_every_result() {
+    let node = Program::fresh(&[]);
+    let (client, routes) = lossy(&node, ClientOptions::default(), 0);
+    client.configure("q", &json!({"retryLimit": 1})).await.unwrap();
+    for partition in ["dead", "fail", "panic", "retry", "rollback"] {
+        for n in 0..3 {
+            client.push(Push::new("q", &n).partition(partition)).await.unwrap();
+        }
+    }
+    let (seen, barrier) = (Routes::default(), Arc::new(Barrier::new(5)));
+    let log = Arc::clone(&seen);
+    let handler = move |job: Job| {
+        let (log, barrier) = (Arc::clone(&log), Arc::clone(&barrier));
+        async move {
+            let n: u8 = job.data()?;
+            let entry = format!("{}{n}", job.partition());
+            let is_first = !log.lock().unwrap().contains(&entry);
+            log.lock().unwrap().push(entry);
+            if n == 0 && is_first {
+                barrier.wait().await;
+            }
+            match job.partition() {
+                _ if n != 1 || !is_first => {}
+                "dead" => return Err(JobError::DeadLetter("dead".into())),
+                "fail" => return Err("failed".into()),
+                "panic" => panic!("as planned"),
+                "retry" => return Err(JobError::retry(Duration::from_millis(10))),
+                _ => job.incr("Not Valid", "k", 1, Expiry::Never),
+            }
+            Ok(())
+        }
+    };
+    let worker = client.worker("q", "g", handler).concurrency(5).prefetch(3).drain();
+    let control = worker.control();
+    worker.run().await.unwrap();
+    for partition in ["dead", "fail", "panic", "retry", "rollback"] {
+        let seen = seen.lock().unwrap();
+        let order: String = seen.iter().filter_map(|it| it.strip_prefix(partition)).collect();
+        assert_eq!(order, if partition == "dead" { "012" } else { "0112" }, "{partition}");
+    }
+    assert_eq!((control.completed(), control.failed(), control.postponed()), (14, 4, 1));
+    assert!(routes.lock().unwrap().iter().any(|route| route == "ack/pop/q"));
+}
+
+#[tokio::test]
+async fn a_stop_releases_the_prefetched_messages() {
+    let node = Program::fresh(&[]);
+    let client = Client::new([node.url()]).unwrap();
+    for n in 0..2 {
+        client.push(Push::new("q", &n)).await.unwrap();
+    }
+    let handler = async |job: Job| {
+        job.control().stop();
+        Ok(())
+    };
+    client.worker("q", "g", handler).prefetch(2).run().await.unwrap();
+    let next = &node.get("/api/v1/pop/queue/q?consumerGroup=g")["messages"][0];
+    assert_eq!((&next["data"], &next["deliveryAttempt"]), (&json!(1), &json!(1)));
+}
+
+#[tokio::test]
+async fn a_handler_is_dropped_when_one_partition_of_its_lease_is_taken_away() {
+    let node = Program::fresh(&[]);
+    let client = Client::new([node.url()]).unwrap();
+    for partition in ["a", "b"] {
+        client.push(Push::new("q", &1).partition(partition)).await.unwrap();
+    }
+    let (started, mut starts) = mpsc::unbounded_channel();
+    let handler = move |_: Job| {
+        let (alive, dropped) = tokio::sync::oneshot::channel::<()>();
+        started.send(dropped).unwrap();
+        async move {
+            let _alive = alive;
+            std::future::pending().await
+        }
+    };
+    let worker = client.worker("q", "g", handler).concurrency(2).lease(Duration::from_secs(3));
+    let (control, running) = (worker.control(), tokio::spawn(worker.run()));
+    let jobs = [starts.recv().await.unwrap(), starts.recv().await.unwrap()];
+    let seek = ["group", "seek", "g", "q", "--partition", "a", "--to", "end", "--yes"];
+    crate::commands::run(&node.url(), &seek, b"").warned("");
+    for dropped in jobs {
+        tokio::time::timeout(Duration::from_mins(1), dropped).await.unwrap().unwrap_err();
+    }
+    control.abort();
+    running.await.unwrap().unwrap();
+    assert_eq!(control.failed(), 0);
+}

@@ -1,0 +1,18 @@
+//! The first example of the README.
+#![allow(clippy::print_stdout, reason = "an example shows its result")]
+
+use queen_client::{Client, Error, Job, JobError, Push};
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    let client = Client::from_env()?;
+    client.push(Push::new("orders", &17).partition("customer-42")).await?;
+    let charge = async |job: Job| {
+        if job.attempt() == 1 {
+            return Err(JobError::retry(std::time::Duration::from_millis(100)));
+        }
+        println!("charged order {} on attempt {}", job.data::<u64>()?, job.attempt());
+        Ok(())
+    };
+    client.worker("orders", "billing", charge).concurrency(8).drain().run().await
+}

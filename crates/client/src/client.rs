@@ -1,0 +1,155 @@
+//! The client and its options.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use crate::connection::Connection;
+use crate::error::Error;
+use crate::producer::{Producer, Pushed, Receipt};
+use crate::push::Push;
+use crate::token::Callback;
+use crate::transport::{Request, Transport};
+
+/// The options of a [`Client`].
+#[derive(Clone)]
+#[must_use]
+pub struct ClientOptions {
+    pub(crate) token: Option<Callback>,
+    pub(crate) timeout: Duration,
+    pub(crate) deadline: Duration,
+    pub(crate) max_pause: Duration,
+    pub(crate) batch_size: usize,
+    pub(crate) buffer_messages: u32,
+    pub(crate) buffer_bytes: u32,
+}
+
+impl Default for ClientOptions {
+    fn default() -> Self {
+        Self {
+            token: None,
+            timeout: Duration::from_secs(10),
+            deadline: Duration::from_mins(1),
+            max_pause: Duration::from_secs(5),
+            batch_size: 1000,
+            buffer_messages: 10_000,
+            buffer_bytes: 16 << 20,
+        }
+    }
+}
+
+impl ClientOptions {
+    /// The callback that supplies the bearer token: for the first request, and again after a 401.
+    pub fn token<F, E>(self, callback: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        let token: Callback = Arc::new(move || {
+            let token = callback();
+            Box::pin(async { token.await.map_err(|error| error.to_string()) })
+        });
+        Self { token: Some(token), ..self }
+    }
+
+    /// The limit for one attempt. The default is 10 seconds.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// How long a call is repeated, including its time in the buffer. The default is 60 seconds.
+    pub fn deadline(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
+    }
+
+    /// The longest pause after all URLs have failed. The default is 5 seconds.
+    pub fn max_pause(self, max_pause: Duration) -> Self {
+        Self { max_pause, ..self }
+    }
+
+    /// The most pushes or acks in one request. The default is 1,000. With 1, every push, ack and lease is separate.
+    pub fn batch_size(self, batch_size: usize) -> Self {
+        Self { batch_size, ..self }
+    }
+
+    /// The limits for pushes that are not yet durable. The default is 10,000 messages and 16 MiB.
+    pub fn buffer(self, messages: u32, bytes: u32) -> Self {
+        Self { buffer_messages: messages, buffer_bytes: bytes, ..self }
+    }
+
+    /// The limit for concurrent push requests, and for a worker's ack requests.
+    pub(crate) fn requests_max(&self) -> usize {
+        if self.batch_size == 1 { usize::MAX } else { 2 }
+    }
+}
+
+/// A client of one broker or cluster. Clones share its connections and its buffer. Its calls need a Tokio runtime.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) connection: Arc<Connection>,
+    producer: Arc<Producer>,
+}
+
+impl Client {
+    /// A client that sends its requests through `transport`.
+    pub fn with_transport(
+        urls: impl IntoIterator<Item = impl Into<String>>,
+        options: ClientOptions,
+        transport: impl Transport,
+    ) -> Result<Self, Error> {
+        let ClientOptions { timeout, deadline, batch_size, buffer_messages, buffer_bytes, .. } =
+            options;
+        if timeout.min(deadline).is_zero()
+            || batch_size == 0
+            || buffer_messages.min(buffer_bytes) == 0
+        {
+            return Err(Error::invalid("timeout, deadline, batch_size and buffer must be above 0"));
+        }
+        let urls = urls.into_iter().map(Into::into).collect();
+        let connection = Arc::new(Connection::new(urls, options, Box::new(transport))?);
+        Ok(Self { producer: Arc::new(Producer::new(Arc::clone(&connection))), connection })
+    }
+
+    /// Stores a message, and returns when it is durable. Concurrent calls share requests.
+    ///
+    /// Dropping the future does not withdraw a message that has entered the buffer.
+    pub async fn push(&self, message: Push) -> Result<Pushed, Error> {
+        self.enqueue(message).await?.await
+    }
+
+    /// The first half of [`Client::push`]: waits only for room in the buffer. The receipt resolves when the message is
+    /// durable.
+    pub async fn enqueue(&self, message: Push) -> Result<Receipt, Error> {
+        self.producer.enqueue(message).await
+    }
+
+    /// Waits for the buffered pushes. Later pushes fail, also on clones.
+    pub async fn close(&self) {
+        self.producer.close().await;
+    }
+
+    /// Creates a queue, or changes the given options of an existing one. They have the names of the HTTP API.
+    pub async fn configure(&self, queue: &str, options: &Value) -> Result<(), Error> {
+        #[derive(serde::Deserialize)]
+        struct Response {
+            #[serde(rename = "configured")]
+            _configured: IgnoredAny,
+        }
+        let body = json!({"queue": queue, "options": options});
+        self.connection.call::<Response>(&Request::post(&["configure"]).json(&body)).await.map(drop)
+    }
+
+    /// Calls any route that responds with JSON. After an unknown outcome, only a [`Request::repeatable`] is repeated.
+    pub async fn request(&self, request: &Request) -> Result<Value, Error> {
+        self.connection.call(request).await
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}

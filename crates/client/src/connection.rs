@@ -1,0 +1,201 @@
+//! Chooses the URL of each attempt, and repeats requests after transient failures.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
+
+use crate::client::ClientOptions;
+use crate::clock::Moment;
+use crate::error::{Error, ErrorKind};
+use crate::lock;
+use crate::token::Tokens;
+use crate::transport::{Attempt, Request, Transport};
+
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The limits for a `Retry-After`, which may come from any proxy.
+pub(crate) const RETRY_AFTER_MIN: Duration = Duration::from_millis(100);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
+/// The timeout of an attempt that starts just before its call's deadline. With less, a healthy node would seem to fail.
+const LAST_ATTEMPT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Connection {
+    pub(crate) options: ClientOptions,
+    urls: Vec<String>,
+    transport: Box<dyn Transport>,
+    tokens: Tokens,
+    route: Mutex<Route>,
+}
+
+struct Route {
+    /// The index of the URL in use.
+    current: usize,
+    /// When the `Retry-After` of each URL ends.
+    open_at: Vec<Moment>,
+}
+
+impl Route {
+    fn wait_for(&self, index: usize) -> Duration {
+        self.open_at.get(index).map(|time| time.remaining()).unwrap_or_default()
+    }
+
+    fn record_failure(&mut self, index: usize, error: &Error) {
+        if let (Some(time), Some(wait)) = (self.open_at.get_mut(index), error.retry_after) {
+            *time = Moment::now().plus(wait.clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX)).max(*time);
+        }
+        // Requests that fail together move on by one URL, not by one each.
+        if index == self.current && error.status != Some(429) {
+            let count = self.open_at.len();
+            let following = (1..=count).map(|step| (index + step) % count);
+            self.current = following.min_by_key(|&other| self.wait_for(other)).unwrap_or(index);
+        }
+    }
+}
+
+impl Connection {
+    pub(crate) fn new(
+        mut urls: Vec<String>,
+        options: ClientOptions,
+        transport: Box<dyn Transport>,
+    ) -> Result<Self, Error> {
+        if urls.is_empty() || !urls.iter().all(|url| is_base_url(url)) {
+            return Err(Error::invalid(
+                "give at least one http or https URL, each without a user name or a query",
+            ));
+        }
+        for url in &mut urls {
+            url.truncate(url.trim_end_matches('/').len());
+        }
+        let route = Mutex::new(Route { current: 0, open_at: vec![Moment::PAST; urls.len()] });
+        Ok(Self { options, urls, transport, tokens: Tokens::default(), route })
+    }
+
+    /// The deadline of a call that begins now.
+    pub(crate) fn deadline(&self) -> Moment {
+        Moment::now().plus(self.options.deadline)
+    }
+
+    /// Waits for the end of the current URL's `Retry-After`.
+    pub(crate) async fn ready(&self) {
+        loop {
+            let wait = {
+                let route = lock(&self.route);
+                route.wait_for(route.current)
+            };
+            if wait.is_zero() {
+                return;
+            }
+            sleep(wait).await;
+        }
+    }
+
+    pub(crate) async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
+        self.call_until(self.deadline(), request, |_| true).await
+    }
+
+    /// Repeats a request until it succeeds, is refused for good, or the deadline has passed.
+    pub(crate) async fn call_until<T: DeserializeOwned>(
+        &self,
+        deadline: Moment,
+        request: &Request,
+        is_expected: impl Fn(&T) -> bool,
+    ) -> Result<T, Error> {
+        let mut backoff = Backoff::default();
+        let mut last = not_sent();
+        while timeout(deadline.remaining(), self.ready()).await.is_ok() && !deadline.has_passed() {
+            let limit = self.options.timeout.min(deadline.remaining().max(LAST_ATTEMPT));
+            let error = match self.attempt(request, limit, &is_expected).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            let may_have_taken_effect = error.may_have_taken_effect || last.may_have_taken_effect;
+            last = Error { may_have_taken_effect, ..error };
+            if !last.is_transient() || (may_have_taken_effect && !request.is_repeatable) {
+                break;
+            }
+            tracing::debug!("{last}; retrying");
+            sleep(backoff.pause(self, &last).min(deadline.remaining())).await;
+        }
+        Err(last)
+    }
+
+    /// Sends a request to the current URL: once, or again with a new token. An empty body is read as `null`.
+    pub(crate) async fn attempt<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+        timeout: Duration,
+        is_expected: impl Fn(&T) -> bool,
+    ) -> Result<T, Error> {
+        let calls_before = self.tokens.calls();
+        loop {
+            let token = match &self.options.token {
+                Some(callback) => Some(self.tokens.get(callback, timeout).await?),
+                None => None,
+            };
+            let index = lock(&self.route).current;
+            let url = self.urls.get(index).map_or("", String::as_str);
+            let text = token.as_ref().map(|token| &*token.text);
+            let body = self.transport.send(Attempt { url, token: text, request, timeout }).await;
+            let error = match body.and_then(|body| parse(&body, &is_expected)) {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            if let Some(token) = token.filter(|_| error.status == Some(401)) {
+                self.tokens.reject(&token);
+                if token.number <= calls_before && error.is_from_broker {
+                    continue;
+                }
+            }
+            if error.is_transient() {
+                lock(&self.route).record_failure(index, &error);
+            }
+            return Err(error);
+        }
+    }
+}
+
+/// The pauses between the attempts of one call.
+#[derive(Default)]
+pub(crate) struct Backoff {
+    failures: usize,
+    pause: Duration,
+}
+
+impl Backoff {
+    /// Zero if another URL is left to try, or if [`Connection::ready`] does the waiting.
+    pub(crate) fn pause(&mut self, connection: &Connection, error: &Error) -> Duration {
+        if error.retry_after.is_some() {
+            return Duration::ZERO;
+        }
+        self.failures += 1;
+        if error.status != Some(429) && !self.failures.is_multiple_of(connection.urls.len()) {
+            return Duration::ZERO;
+        }
+        self.pause = self.pause.saturating_mul(2).min(connection.options.max_pause).max(PAUSE_MIN);
+        // The last byte of the ID is random.
+        let [.., random] = uuid::Uuid::now_v7().into_bytes();
+        self.pause.mul_f64(1.0 - f64::from(random) / 512.0)
+    }
+}
+
+pub(crate) fn not_sent() -> Error {
+    Error::new(ErrorKind::Unavailable, "not sent: the call's deadline passed while it waited")
+}
+
+fn is_base_url(url: &str) -> bool {
+    let Some((scheme, rest)) = url.split_once("://") else { return false };
+    let host = rest.split('/').next().unwrap_or_default();
+    matches!(&*scheme.to_ascii_lowercase(), "http" | "https")
+        && !(host.is_empty() || host.contains('@') || rest.contains(['?', '#']))
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8], is_expected: impl Fn(&T) -> bool) -> Result<T, Error> {
+    let reason = match serde_json::from_slice(if body.is_empty() { b"null" } else { body }) {
+        Ok(response) if is_expected(&response) => return Ok(response),
+        Ok(_) => "it does not match the request".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let message = format!("unexpected response, which may be from a proxy: {reason}");
+    Err(Error::from_status(200, None, false, message))
+}

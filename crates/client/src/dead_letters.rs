@@ -1,0 +1,108 @@
+//! Lists and replays dead letters. A replay deletes its dead letter, so a repetition pushes nothing twice.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::client::Client;
+use crate::error::{Error, ErrorKind};
+use crate::transport::Request;
+
+/// A message that a group has given up on.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct DeadLetter {
+    /// The ID for [`DeadLetters::replay`].
+    pub id: String,
+    /// The message's transaction ID.
+    pub transaction_id: String,
+    /// The message's partition.
+    pub partition: String,
+    /// The group in which it failed.
+    pub consumer_group: String,
+    /// The last error.
+    pub error_message: String,
+    /// The time of the last failure, in RFC 3339.
+    pub failed_at: String,
+    /// The payload.
+    pub data: Box<RawValue>,
+    /// The headers by name.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+}
+
+/// The dead letters of one queue and group.
+#[derive(Clone, Copy, Debug)]
+pub struct DeadLetters<'a> {
+    client: &'a Client,
+    queue: &'a str,
+    group: &'a str,
+}
+
+impl Client {
+    /// The dead letters of a group.
+    pub fn dead_letters<'a>(&'a self, queue: &'a str, group: &'a str) -> DeadLetters<'a> {
+        DeadLetters { client: self, queue, group }
+    }
+}
+
+impl DeadLetters<'_> {
+    /// A page of up to 100 dead letters, newest first, after skipping `offset` of them.
+    pub async fn list(self, offset: usize) -> Result<Vec<DeadLetter>, Error> {
+        #[derive(Deserialize)]
+        struct Response {
+            messages: Vec<DeadLetter>,
+        }
+        let request = self.select(Request::get(&["dlq"])).with("offset", offset);
+        Ok(self.client.connection.call::<Response>(&request).await?.messages)
+    }
+
+    /// Appends a dead letter to its partition again, for the group that failed it.
+    pub async fn replay(self, id: &str) -> Result<(), Error> {
+        #[derive(Deserialize)]
+        struct Response {
+            success: bool,
+        }
+        let request =
+            Request::post(&["dlq", id, "replay"]).text(r#"{"failedGroupOnly":true}"#.into());
+        let connection = &self.client.connection;
+        match connection
+            .call_until(connection.deadline(), &request, |it: &Response| it.success)
+            .await
+        {
+            // An attempt whose response was lost has replayed it.
+            Err(error) if error.kind == ErrorKind::NotFound && error.may_have_taken_effect => {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    }
+
+    /// Replays all that exist now. Returns their number, which omits those of an attempt whose response was lost.
+    pub async fn replay_all(self) -> Result<u64, Error> {
+        #[derive(Deserialize)]
+        struct Response {
+            replayed: u64,
+            remaining: u64,
+            to: String,
+        }
+        let connection = &self.client.connection;
+        let request = self.select(Request::post(&["dlq", "replay"])).with("failedGroupOnly", true);
+        // The end time is fixed first, so that a repetition does not replay a message that has failed again.
+        let Response { to, .. } = connection.call(&request.clone().with("dryRun", true)).await?;
+        let (request, mut total) = (request.with("to", to), 0);
+        loop {
+            let Response { replayed, remaining, .. } = connection.call(&request).await?;
+            total += replayed;
+            if remaining == 0 {
+                return Ok(total);
+            }
+        }
+    }
+
+    fn select(self, request: Request) -> Request {
+        request.with("queue", self.queue).with("consumerGroup", self.group)
+    }
+}

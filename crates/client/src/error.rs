@@ -1,0 +1,116 @@
+//! The error of every call. Its kind depends on the status and the code, never on a text.
+
+use std::time::Duration;
+
+/// What went wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The token is missing or invalid, and the token callback had no better one.
+    Unauthorized,
+    /// The token lacks a role or a grant, or the feature is disabled.
+    Forbidden,
+    /// An argument is invalid or too large.
+    Invalid,
+    /// The object does not exist.
+    NotFound,
+    /// The request contradicts what is stored, or a transaction was rolled back.
+    Conflict,
+    /// No node carried out the call before its deadline. See [`Error::may_have_taken_effect`].
+    Unavailable,
+    /// A worker cannot continue, for a reason that is not a response of the broker.
+    Other,
+}
+
+/// A failed call.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct Error {
+    /// What went wrong.
+    pub kind: ErrorKind,
+    /// The cause, for a person.
+    pub message: String,
+    /// The HTTP status, or `None` if there was no response.
+    pub status: Option<u16>,
+    /// The broker's error code, or the reason of a rollback.
+    pub code: Option<String>,
+    /// Whether the response has the broker's error format. Otherwise a proxy has probably sent it.
+    pub is_from_broker: bool,
+    /// Whether the broker may have carried out one of the call's attempts.
+    pub may_have_taken_effect: bool,
+    /// The `Retry-After` header.
+    pub retry_after: Option<Duration>,
+}
+
+impl Error {
+    /// A failure of a request that the broker has not received.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+            status: None,
+            code: None,
+            is_from_broker: false,
+            may_have_taken_effect: false,
+            retry_after: None,
+        }
+    }
+
+    /// A request that was sent, or may have been, and has no response.
+    pub fn no_response(message: impl Into<String>) -> Self {
+        Self { may_have_taken_effect: true, ..Self::new(ErrorKind::Unavailable, message) }
+    }
+
+    /// A response that is not a success. Only the broker can refuse a request for good: a proxy without a backend sends
+    /// anything from 200 to 404.
+    pub fn from_status(
+        status: u16,
+        code: Option<String>,
+        is_from_broker: bool,
+        message: impl Into<String>,
+    ) -> Self {
+        let kind = match status {
+            _ if !is_from_broker => ErrorKind::Unavailable,
+            401 => ErrorKind::Unauthorized,
+            403 => ErrorKind::Forbidden,
+            404 => ErrorKind::NotFound,
+            409 => ErrorKind::Conflict,
+            408 | 429 | 500.. => ErrorKind::Unavailable,
+            _ => ErrorKind::Invalid,
+        };
+        let may_have_taken_effect =
+            !is_from_broker || (status >= 500 && code.as_deref() != Some("standby"));
+        let status = Some(status);
+        Self { status, code, is_from_broker, may_have_taken_effect, ..Self::new(kind, message) }
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Invalid, message)
+    }
+
+    /// A refusal inside a successful response.
+    pub(crate) fn refusal(kind: ErrorKind, code: Option<String>, message: Option<String>) -> Self {
+        Self { code, is_from_broker: true, ..Self::new(kind, message.unwrap_or_default()) }
+    }
+
+    pub(crate) fn is_transient(&self) -> bool {
+        self.kind == ErrorKind::Unavailable
+    }
+
+    /// Whether one item of the request can have caused the refusal.
+    pub(crate) fn is_about_content(&self) -> bool {
+        matches!(self.kind, ErrorKind::Invalid | ErrorKind::Forbidden)
+    }
+
+    /// Whether the broker may be too old to have the route.
+    pub(crate) fn is_unknown_route(&self) -> bool {
+        matches!(self.status, Some(404 | 405))
+    }
+}
+
+/// Joins the texts of an error and its sources.
+pub(crate) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

@@ -1,0 +1,181 @@
+//! The default transport, on reqwest and rustls.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
+use reqwest::redirect::Policy;
+use serde::Deserialize;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use crate::client::{Client, ClientOptions};
+use crate::error::{Error, describe};
+use crate::lock;
+use crate::transport::{Attempt, BoxFuture, Request, Transport, parse_retry_after};
+
+const DEFAULT_URL: &str = "http://127.0.0.1:6632";
+const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+const WARNINGS_MAX: usize = 256;
+/// How much of a proxy's page an error shows.
+const SHOWN_CHARS_MAX: usize = 200;
+
+impl Client {
+    /// A client with the default options. It connects at its first call.
+    pub fn new(urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
+        Self::with_options(urls, ClientOptions::default())
+    }
+
+    /// A client for the comma-separated URLs in `QUEEN_URL`, with the token in `QUEEN_TOKEN`. Both are optional.
+    pub fn from_env() -> Result<Self, Error> {
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let mut options = ClientOptions::default();
+        if let Some(token) = variable("QUEEN_TOKEN") {
+            options = options.token(move || std::future::ready(Ok::<_, Error>(token.clone())));
+        }
+        let urls = variable("QUEEN_URL").unwrap_or_else(|| DEFAULT_URL.to_owned());
+        Self::with_options(urls.split(',').map(str::trim), options)
+    }
+
+    /// For https it trusts the system's root certificates, or those in `SSL_CERT_FILE`.
+    pub fn with_options(
+        urls: impl IntoIterator<Item = impl Into<String>>,
+        options: ClientOptions,
+    ) -> Result<Self, Error> {
+        let urls: Vec<String> = urls.into_iter().map(Into::into).collect();
+        let mut needs_roots = false;
+        for url in &urls {
+            let url = reqwest::Url::parse(url).map_err(|error| {
+                Error::invalid(format!("invalid URL ({error}): use one such as {DEFAULT_URL}"))
+            })?;
+            needs_roots |= url.scheme() == "https";
+        }
+        let mut roots = RootCertStore::empty();
+        if needs_roots {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            if roots.is_empty() {
+                return Err(Error::invalid("no root certificates found: set SSL_CERT_FILE"));
+            }
+        }
+        Self::with_transport(urls, options, HttpTransport::with_roots(roots)?)
+    }
+}
+
+/// The default [`Transport`]. It logs each distinct warning once, and ignores `HTTP_PROXY`.
+#[derive(Debug)]
+pub struct HttpTransport {
+    http: reqwest::Client,
+    /// The latest warnings that were logged.
+    warnings: Mutex<VecDeque<String>>,
+}
+
+impl HttpTransport {
+    /// A transport that trusts only these CAs.
+    pub fn with_roots(roots: RootCertStore) -> Result<Self, Error> {
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Error::invalid(format!("cannot set up TLS: {error}")))?;
+        Self::with_tls(builder.with_root_certificates(roots).with_no_client_auth())
+    }
+
+    /// A transport with the caller's TLS settings, such as a client certificate.
+    pub fn with_tls(tls: ClientConfig) -> Result<Self, Error> {
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .redirect(Policy::none())
+            .no_proxy()
+            .user_agent(concat!("queen-client-rust/", env!("CARGO_PKG_VERSION")))
+            .build()
+            .map_err(|error| Error::invalid(format!("cannot set up HTTP: {}", describe(&error))))?;
+        Ok(Self { http, warnings: Mutex::default() })
+    }
+
+    async fn exchange(&self, attempt: Attempt<'_>) -> Result<Vec<u8>, Error> {
+        let Attempt { url, token, request, timeout } = attempt;
+        let method = request.method.parse().map_err(|_| Error::invalid("invalid HTTP method"))?;
+        let mut builder = self.http.request(method, address(url, request)?).timeout(timeout);
+        for (name, value) in &request.headers {
+            builder = builder.header(*name, value);
+        }
+        if let Some(token) = token {
+            builder = builder.bearer_auth(token);
+        }
+        if let Some(body) = &request.body {
+            builder = builder.header(CONTENT_TYPE, "application/json").body(body.clone());
+        }
+        let response = builder.send().await.map_err(|error| no_response(url, error))?;
+        self.log_warnings(response.headers());
+        let status = response.status();
+        let retry_after = response.headers().get(RETRY_AFTER);
+        let retry_after = retry_after.and_then(|value| parse_retry_after(value.to_str().ok()?));
+        let body = response.bytes().await.map_err(|error| no_response(url, error))?;
+        if status.is_success() {
+            return Ok(body.into());
+        }
+        Err(Error { retry_after, ..refusal(url, status.as_u16(), &body) })
+    }
+
+    fn log_warnings(&self, headers: &HeaderMap) {
+        for value in headers.get_all("queen-warning") {
+            let warning = String::from_utf8_lossy(value.as_bytes()).into_owned();
+            let mut logged = lock(&self.warnings);
+            if !logged.contains(&warning) {
+                logged.truncate(WARNINGS_MAX - 1);
+                logged.push_front(warning.clone());
+                drop(logged);
+                tracing::warn!("the broker warns: {warning}");
+            }
+        }
+    }
+}
+
+impl Transport for HttpTransport {
+    fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        Box::pin(self.exchange(attempt))
+    }
+}
+
+fn address(url: &str, request: &Request) -> Result<String, Error> {
+    let mut address = url.to_owned();
+    for segment in &request.path {
+        // A URL parser resolves the dots, even if they are encoded, and the request would reach another route.
+        if matches!(segment.as_str(), "" | "." | "..") {
+            return Err(Error::invalid(format!("the name {segment:?} cannot be part of a URL")));
+        }
+        address.push('/');
+        address.extend(utf8_percent_encode(segment, NAME));
+    }
+    for (index, (name, value)) in request.query.iter().enumerate() {
+        address.extend([if index == 0 { "?" } else { "&" }, name, "="]);
+        address.extend(utf8_percent_encode(value, NAME));
+    }
+    Ok(address)
+}
+
+fn no_response(url: &str, error: reqwest::Error) -> Error {
+    let error = error.without_url();
+    if error.is_builder() {
+        return Error::invalid(format!("cannot send the request: {}", describe(&error)));
+    }
+    let message = format!("no response from {url}: {}", describe(&error));
+    Error { may_have_taken_effect: !error.is_connect(), ..Error::no_response(message) }
+}
+
+fn refusal(url: &str, status: u16, body: &[u8]) -> Error {
+    #[derive(Deserialize)]
+    struct Body {
+        error: String,
+        code: Option<String>,
+        reason: Option<String>,
+        detail: Option<String>,
+    }
+    let Ok(Body { error, code, reason, detail }) = serde_json::from_slice(body) else {
+        let page: String = String::from_utf8_lossy(body).chars().take(SHOWN_CHARS_MAX).collect();
+        let message = format!("{url} responded {status}: {page:?}");
+        // The broker refuses an oversized body in plain text.
+        return Error::from_status(status, None, status == 413, message);
+    };
+    let message = format!("{url} responded {status}: {}", detail.unwrap_or(error));
+    Error::from_status(status, code.or(reason), true, message)
+}

@@ -1,0 +1,79 @@
+//! The caller's code for a message, and its results.
+
+use std::time::Duration;
+
+use super::job::Job;
+use crate::error::describe;
+use crate::transport::BoxFuture;
+
+/// Why a handler has not completed its message. `?` turns any error into [`JobError::Failed`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobError {
+    /// The message failed with this error, and the queue's retry policy applies.
+    Failed(String),
+    /// Redeliver the message later. It counts towards `maxDeliveries`, but not towards `retryLimit`.
+    Retry {
+        /// The time until then.
+        delay: Duration,
+        /// Whether all partitions of the message's key wait too.
+        whole_key: bool,
+    },
+    /// The message becomes a dead letter now, with this reason.
+    DeadLetter(String),
+    /// Redeliver the message, without counting this delivery.
+    Released,
+    /// The handler stopped because the job was cancelled. The message is released.
+    Cancelled,
+    /// The handler cannot work, through no fault of the message. The message is released, and the worker stops with
+    /// this error.
+    Fault(String),
+}
+
+impl JobError {
+    /// A [`JobError::Retry`] that delays only the message's partition.
+    pub fn retry(delay: Duration) -> Self {
+        Self::Retry { delay, whole_key: false }
+    }
+}
+
+impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for JobError {
+    fn from(error: E) -> Self {
+        Self::Failed(describe(&*error.into()))
+    }
+}
+
+/// Processes messages. Every async function from a [`Job`] to `Result<(), JobError>` is a handler.
+///
+/// Such a function's future is dropped at [`Job::deadline`], and its failure after a cancellation is not acknowledged.
+/// A type that implements this trait must see to both itself.
+pub trait Handler: Send + Sync + 'static {
+    /// Checks that the handler can work, before each poll and each job. An error acts like [`JobError::Fault`].
+    fn check(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Processes a message. A panic fails it.
+    fn handle(&self, job: Job) -> BoxFuture<'_, Result<(), JobError>>;
+}
+
+impl<F, R> Handler for F
+where
+    F: Fn(Job) -> R + Send + Sync + 'static,
+    R: Future<Output = Result<(), JobError>> + Send + 'static,
+{
+    fn handle(&self, job: Job) -> BoxFuture<'_, Result<(), JobError>> {
+        Box::pin(async move {
+            tokio::select! {
+                // A handler that waits for the cancellation sees it before it is dropped.
+                biased;
+                result = self(job.clone()) => match result {
+                    Err(JobError::Fault(reason)) => Err(JobError::Fault(reason)),
+                    Err(_) if job.is_cancelled() => Err(JobError::Cancelled),
+                    result => result,
+                },
+                () = job.expired() => Err(JobError::Cancelled),
+            }
+        })
+    }
+}

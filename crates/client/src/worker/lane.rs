@@ -1,0 +1,222 @@
+//! Runs the messages of a pop: its partitions side by side, each in order.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
+use futures_util::FutureExt;
+use tokio::sync::watch;
+
+use super::event::Event;
+use super::handler::JobError;
+use super::job::{Job, Message};
+use super::lease::Lease;
+use super::poll::{Popped, Slot};
+use super::settle::{self, Settled};
+use super::{Running, wait_for};
+use crate::clock::Moment;
+use crate::error::{Error, ErrorKind};
+
+/// The first message of a partition that is still leased when its lane ends.
+struct Leftover {
+    job: Job,
+    /// The reason for which the worker ends.
+    fault: Option<String>,
+}
+
+/// Starts the tasks for a pop's response. Each partition takes one of the slots.
+pub(super) fn start(
+    worker: &Arc<Running>,
+    popped: Popped,
+    requested: Moment,
+    mut slots: impl Iterator<Item = Slot>,
+) {
+    let lacks_filter = worker.expects_filter.fetch_or(popped.filtered, SeqCst) && !popped.filtered;
+    let Some(id) = popped.messages.first().map(|first| first.lease_id.clone()) else { return };
+    let mut partitions = BTreeMap::<String, Vec<Message>>::new();
+    for message in popped.messages {
+        partitions.entry(message.partition.clone()).or_default().push(message);
+    }
+    let names = partitions.keys().cloned().collect();
+    let lease = Arc::new(Lease::new(id, (requested, worker.options.lease), names, lacks_filter));
+    let lanes = partitions.into_iter().map(|lane| (lane, slots.next())).collect();
+    worker.leases.send_modify(|count| *count += 1);
+    let worker = Arc::clone(worker);
+    tokio::spawn(async move {
+        // Only `Worker::on_event` and `Handler::check` can panic here.
+        if AssertUnwindSafe(run_lease(&worker, &lease, lanes)).catch_unwind().await.is_err() {
+            worker.fail(Error::new(ErrorKind::Other, "a task of the worker panicked"));
+            worker.control.abort();
+        }
+        worker.leases.send_modify(|count| *count -= 1);
+    });
+}
+
+type Lane = ((String, Vec<Message>), Option<Slot>);
+
+async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) {
+    let mut tasks = tokio::task::JoinSet::new();
+    for ((partition, messages), slot) in lanes {
+        let (worker, lease) = (Arc::clone(worker), Arc::clone(lease));
+        tasks.spawn(async move {
+            let leftover = run_lane(&worker, &lease, messages, slot).await;
+            lease.leave(&partition);
+            leftover.inspect(|_| lease.close())
+        });
+    }
+    let mut finished = pin!(tasks.join_all());
+    let leftovers = tokio::select! {
+        leftovers = &mut finished => leftovers,
+        () = lease.keep(worker) => finished.await,
+    };
+    let leftovers: Vec<Leftover> = leftovers.into_iter().flatten().collect();
+    let jobs: Vec<&Job> = leftovers.iter().map(|leftover| &leftover.job).collect();
+    let released = settle::release(worker, &jobs).await;
+    let fault = leftovers.iter().find_map(|it| Some((it.fault.as_ref()?, it.job.message())));
+    if let Some((reason, message)) = fault {
+        let result = match released {
+            Ok(true) => format!("{message} was released"),
+            Ok(false) => format!("{message} will be redelivered"),
+            Err(error) => error.message,
+        };
+        worker.fail(Error::new(ErrorKind::Other, format!("{reason}; {result}")));
+    } else if let Err(error) = released {
+        worker.fail(error);
+    }
+}
+
+async fn run_lane(
+    worker: &Arc<Running>,
+    lease: &Arc<Lease>,
+    messages: Vec<Message>,
+    mut slot: Option<Slot>,
+) -> Option<Leftover> {
+    let new_job = |message| Job::new(message, Arc::clone(lease), worker.control.clone());
+    let (mut messages, mut claim) = (messages.into_iter(), None);
+    while let Some(job) = messages.next().map(new_job) {
+        let result = match process(worker, &job, &mut claim).await {
+            Err(JobError::Released) => return Some(Leftover { job, fault: None }),
+            Err(JobError::Cancelled) => {
+                if !worker.control.is_aborted() {
+                    worker.emit(&Event::LeaseLost { message: job.message() });
+                }
+                return Some(Leftover { job, fault: None });
+            }
+            Err(JobError::Fault(reason)) => {
+                // Before the release, so that no other lane starts on this message.
+                worker.control.stop();
+                return Some(Leftover { job, fault: Some(reason) });
+            }
+            result => result,
+        };
+        match settle::settle(worker, &job, result, messages.len() == 0, &mut slot).await {
+            Ok(Settled::Completed) => {}
+            Ok(Settled::LeaseEnded) => break,
+            Ok(Settled::StillLeased) => {
+                return messages.next().map(|next| Leftover { job: new_job(next), fault: None });
+            }
+            Err(error) => {
+                worker.fail(error);
+                break;
+            }
+        }
+    }
+    None
+}
+
+/// Runs the handler, if the job may start.
+async fn process<'a>(
+    worker: &'a Running,
+    job: &Job,
+    claim: &mut Option<Claim<'a>>,
+) -> Result<(), JobError> {
+    let (lease, control) = (job.lease(), &worker.control);
+    if control.is_stopping() || lease.is_closing() {
+        return Err(JobError::Released);
+    }
+    if lease.lacks_filter {
+        let reason = "the group has no filter, because it was deleted or the broker is too old: \
+                      delete the group, and create it with its filter";
+        return Err(JobError::Fault(reason.to_owned()));
+    }
+    worker.handler.check().map_err(JobError::Fault)?;
+    lease.confirm(job.partition()).await;
+    if claim.is_none() && !job.is_cancelled() {
+        *claim = worker.partitions.claim(job).await;
+    }
+    // The renewal and the claim can have taken a while.
+    if job.is_cancelled() {
+        return Err(JobError::Cancelled);
+    }
+    if control.is_stopping() {
+        return Err(JobError::Released);
+    }
+    let handler = async {
+        let handler = AssertUnwindSafe(async { worker.handler.handle(job.clone()).await });
+        handler.catch_unwind().await.unwrap_or_else(|panic| {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+            Err(JobError::Failed(format!("the handler panicked: {text}")))
+        })
+    };
+    #[cfg(feature = "opentelemetry")]
+    let handler = crate::trace::in_span(
+        (&worker.options.queue, &worker.options.group),
+        job.message(),
+        handler,
+    );
+    control.0.running.fetch_add(1, SeqCst);
+    let result = handler.await;
+    control.0.running.fetch_sub(1, SeqCst);
+    result
+}
+
+/// The partitions that have a lane in this worker, with their leases.
+///
+/// A seek ends a lease early, and its holder finds out only at the next renewal. Meanwhile the same worker can receive
+/// the partition again.
+#[derive(Default)]
+pub(super) struct Partitions(watch::Sender<BTreeMap<String, Arc<Lease>>>);
+
+impl Partitions {
+    /// Cancels the partition's previous job, if there is one, and waits for its lane. Returns `None` if this job is
+    /// cancelled or the worker stops first.
+    async fn claim(&self, job: &Job) -> Option<Claim<'_>> {
+        let partition = job.partition();
+        loop {
+            let mut is_claimed = false;
+            // Nobody waits for an insertion.
+            self.0.send_if_modified(|holders| {
+                let holder =
+                    holders.entry(partition.to_owned()).or_insert_with(|| Arc::clone(job.lease()));
+                is_claimed = Arc::ptr_eq(holder, job.lease());
+                if !is_claimed {
+                    holder.lose(partition);
+                }
+                false
+            });
+            if is_claimed {
+                return Some(Claim { partitions: self, partition: partition.to_owned() });
+            }
+            tokio::select! {
+                () = wait_for(&self.0, |holders| !holders.contains_key(partition)) => {}
+                () = job.cancelled() => return None,
+                () = job.control().stopping() => return None,
+            }
+        }
+    }
+}
+
+/// Frees the partition when it is dropped.
+struct Claim<'a> {
+    partitions: &'a Partitions,
+    partition: String,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.partitions.0.send_modify(|holders| drop(holders.remove(&self.partition)));
+    }
+}

@@ -1,0 +1,130 @@
+//! The long poll, and the parameters and response of every pop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use super::job::Message;
+use super::{Running, Start, drain, lane};
+use crate::clock::Moment;
+use crate::connection::Backoff;
+use crate::error::{Error, ErrorKind};
+use crate::transport::{CONSUMER_HEADER, Request};
+
+/// The length of a long poll, and so the time that an idle worker needs to stop. A poll is never abandoned, because its
+/// response may have a lease to release.
+const POLL: Duration = Duration::from_secs(1);
+/// For a draining worker, an empty poll may be the last. Empty polls are never more frequent than this.
+const POLL_MIN: Duration = Duration::from_millis(100);
+/// The API's limits for one pop.
+const PARTITIONS_MAX: usize = 64;
+const MESSAGES_MAX: usize = 10_000;
+
+/// One unit of the worker's concurrency.
+pub(super) type Slot = OwnedSemaphorePermit;
+
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Popped {
+    pub(super) messages: Vec<Message>,
+    #[serde(default)]
+    pub(super) filtered: bool,
+    /// The group's filter has not seen every message, so its lag may be incomplete.
+    #[serde(default)]
+    scanning: bool,
+}
+
+/// Polls until the worker is stopping or has drained the backlog.
+pub(super) async fn run(worker: Arc<Running>) {
+    let mut backoff = Backoff::default();
+    loop {
+        let slots = tokio::select! {
+            biased;
+            () = worker.control.stopping() => return,
+            slots = free_slots(&worker) => slots,
+        };
+        if let Err(reason) = worker.handler.check() {
+            return worker.fail(Error::new(ErrorKind::Other, reason));
+        }
+        let pause = match poll(&worker, slots).await {
+            Ok(None) => return,
+            Ok(Some(pause)) => {
+                backoff = Backoff::default();
+                pause
+            }
+            Err(error) if error.is_transient() => {
+                worker.report_failure(&error);
+                backoff.pause(&worker.connection, &error)
+            }
+            Err(error) => return worker.fail(error),
+        };
+        if !pause.is_zero() && timeout(pause, worker.control.stopping()).await.is_ok() {
+            return;
+        }
+    }
+}
+
+async fn free_slots(worker: &Running) -> Vec<Slot> {
+    // The semaphore is never closed.
+    let first = Arc::clone(&worker.slots).acquire_owned().await.ok();
+    worker.connection.ready().await;
+    let others = std::iter::from_fn(|| Arc::clone(&worker.slots).try_acquire_owned().ok());
+    first.into_iter().chain(others).take(partitions_max(worker)).collect()
+}
+
+/// Returns the pause before the next poll, or `None` if the backlog is drained.
+async fn poll(worker: &Arc<Running>, slots: Vec<Slot>) -> Result<Option<Duration>, Error> {
+    let options = &worker.options;
+    let mut path = vec!["pop", "queue", &options.queue];
+    path.extend(options.partition.iter().flat_map(|name| ["partition", name.as_str()]));
+    let wait = if options.drain { POLL_MIN } else { POLL };
+    let request = popping(worker, Request::get(&path), slots.len());
+    let request = request.with("wait", true).with("timeout", wait.as_millis());
+    let requested = Moment::now();
+    let limit = wait.saturating_add(worker.connection.options.timeout);
+    let popped = worker.attempt::<Option<Popped>>(&request, limit).await;
+    let popped = popped.inspect_err(|error| worker.note_failed_pop(error))?.unwrap_or_default();
+    let (is_empty, is_scanning) = (popped.messages.is_empty(), popped.scanning);
+    lane::start(worker, popped, requested, slots.into_iter());
+    if !is_empty {
+        return Ok(Some(Duration::ZERO));
+    }
+    let mut pause = Duration::ZERO;
+    if options.drain && !is_scanning {
+        match drain::check(worker).await? {
+            drain::Backlog::Empty => return Ok(None),
+            drain::Backlog::CheckAgainAfter(time) => pause = time,
+        }
+    }
+    Ok(Some(pause.max(requested.plus(POLL_MIN).remaining())))
+}
+
+fn partitions_max(worker: &Running) -> usize {
+    match worker.options.partition {
+        Some(_) => 1,
+        None => worker.connection.options.batch_size.min(PARTITIONS_MAX),
+    }
+}
+
+/// Adds the parameters of a pop for this many slots.
+pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> Request {
+    let (options, partitions) = (&worker.options, slots.min(partitions_max(worker)));
+    request.headers.push((CONSUMER_HEADER, options.consumer_name.clone()));
+    let mut request = request
+        .with("consumerGroup", &options.group)
+        .with("batch", (partitions * usize::from(options.prefetch)).min(MESSAGES_MAX))
+        .with("leaseSeconds", options.lease.as_secs())
+        .with_some("where", options.filter.as_ref());
+    if partitions > 1 {
+        request = request.with("partitions", partitions);
+        request = request.with("perPartition", usize::from(options.prefetch).min(MESSAGES_MAX));
+    }
+    match &options.start {
+        Start::Oldest => request.with("subscriptionMode", "all"),
+        Start::End => request.with("subscriptionMode", "new"),
+        Start::Time(time) => request.with("subscriptionFrom", time),
+        Start::BrokerDefault => request,
+    }
+}
