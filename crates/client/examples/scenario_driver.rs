@@ -126,7 +126,7 @@ async fn obey(client: Client, default_queue: String) -> Result<(), Failure> {
                 });
             }
             Command::Bench { callers, seconds } => {
-                bench(&client, &default_queue, callers, seconds).await?
+                bench(&client, &default_queue, callers, seconds).await?;
             }
         }
     }

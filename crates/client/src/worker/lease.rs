@@ -143,7 +143,7 @@ impl Lease {
                 state.attempts += 1;
                 match &result {
                     Ok(it) if it.success && it.renewed >= state.held.len() => {
-                        state.requested = requested
+                        state.requested = requested;
                     }
                     // After a seek, the response does not say which of the partitions are gone.
                     Ok(_) => state.lost.append(&mut state.held),
