@@ -18,13 +18,16 @@ mod examples;
 mod fixtures;
 mod flush;
 mod fuzz;
+mod generated;
 mod json;
 mod kafka;
+mod libraries;
 mod monitoring;
 mod network;
 mod node;
 mod npm;
 mod operator;
+mod outbox;
 mod panics;
 mod pgo;
 mod procedures;
@@ -69,6 +72,7 @@ enum Command {
     Upgrade(chaos::upgrade::Args),
     Fixtures(fixtures::Args),
     Clients(clients::ClientsOptions),
+    Libraries(libraries::Args),
     Restart(restart::Args),
     Operator(operator::Args),
     Schema(schema::Args),
@@ -129,6 +133,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Upgrade(args) => chaos::upgrade::upgrade(args),
         Command::Fixtures(args) => fixtures::fixtures(args),
         Command::Clients(args) => clients::clients(&args),
+        Command::Libraries(args) => libraries::libraries(args),
         Command::Restart(args) => restart::restart(args),
         Command::Operator(args) => operator::operator(args),
         Command::Schema(args) => schema::schema(&args),

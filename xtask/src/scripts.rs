@@ -9,11 +9,11 @@ use std::time::Duration;
 use anyhow::ensure;
 
 use crate::python::Python;
-use crate::{npm, shell, tidy};
+use crate::{libraries, npm, shell, tidy};
 
 const LIMIT: Duration = Duration::from_mins(10);
 
-/// Checks every file that `tests/lint/exempt.txt` does not list.
+/// Checks every file that `tests/lint/exempt.txt` does not list. The client libraries have checks of their own.
 pub(crate) fn check() -> anyhow::Result<()> {
     let exempt = fs::read_to_string(shell::root().join("tests/lint/exempt.txt"))?;
     let exempt: BTreeSet<&str> = exempt.lines().collect();
@@ -21,10 +21,12 @@ pub(crate) fn check() -> anyhow::Result<()> {
     let named = |extensions: &[&str]| -> Vec<&str> {
         let found =
             files.iter().filter(|file| extensions.iter().any(|extension| file.is(extension)));
-        found.map(|file| &*file.name).filter(|name| !exempt.contains(name)).collect()
+        let names = found.map(|file| &*file.name).filter(|name| !name.starts_with("clients/"));
+        names.filter(|name| !exempt.contains(name)).collect()
     };
     python(&named(&["py"]))?;
-    javascript(&named(&["js", "mjs", "cjs"]), &exempt)
+    javascript(&named(&["js", "mjs", "cjs"]), &exempt)?;
+    libraries::check()
 }
 
 fn sources<'a>(files: &[&'a str]) -> Vec<&'a str> {
@@ -41,7 +43,9 @@ fn python(files: &[&str]) -> anyhow::Result<()> {
     }
     let python = Python::from_list("lint-requirements.txt", "lint-venv")?;
     let mut ruff = python.command();
-    ruff.args(["-m", "ruff", "check", "--no-cache", "--select", "E4,E7,E9,F,B,I,UP"]).args(files);
+    ruff.args(["-m", "ruff", "check", "--no-cache", "--select", "E4,E7,E9,F,B,I,UP"]);
+    // `tests/kafka/clients.py` would be mistaken for the directory `clients`.
+    ruff.args(["--config", "lint.isort.known-third-party=['clients']"]).args(files);
     shell::must(ruff.current_dir(shell::root()), LIMIT)?;
     let sources = sources(files);
     if !sources.is_empty() {

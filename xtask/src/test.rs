@@ -16,8 +16,8 @@ use crate::dashboard::Browser;
 use crate::python::Python;
 use crate::suite::Suite;
 use crate::{
-    baseline, decode, demo, device, examples, fixtures, flush, fuzz, kafka, monitoring, node,
-    operator, panics, procedures, readme, restart, schema, shell, sim, standby, tidy,
+    baseline, decode, demo, device, examples, fixtures, flush, fuzz, kafka, libraries, monitoring,
+    node, operator, panics, procedures, readme, restart, schema, shell, sim, standby, tidy,
 };
 use schedule::Schedule;
 pub(crate) use schedule::{Lane, Parts};
@@ -127,6 +127,7 @@ fn standard(schedule: &Schedule, binary: &Path, tools: &Tools, is_slow: bool) {
                 parts.add(Lane::Waiting, "clusters", move || sim::clusters(&program?));
             });
         }
+        libraries::parts(parts, binary);
         workspace::parts(parts, is_slow);
         parts.add(Lane::Background, "panics", move || {
             panics::run(if is_slow { "dist" } else { "dev" })
@@ -192,8 +193,11 @@ fn slow(schedule: &Schedule, binary: &Path, tools: &Tools) {
         if let Some(browser) = &tools.browser {
             browser.slow_parts(parts, binary);
         }
+        libraries::slow_parts(parts, binary);
         parts.add(Lane::Serial, "monitoring", || monitoring::run(binary));
         parts.add(Lane::Serial, "operator", || operator::run(binary, 1));
+        parts.add(Lane::Serial, "outbox", || crate::outbox::run(binary));
+        parts.add(Lane::Serial, "generated clients", || crate::generated::run(binary));
         parts.add(Lane::Serial, "generated calls", || schema::run(binary, 60));
         let options = ClientsOptions { seconds: 60, every: 15, seed: Rng::fresh_seed() };
         parts.add(Lane::Serial, "clients, killed leaders", move || {

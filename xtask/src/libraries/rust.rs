@@ -23,6 +23,12 @@ pub(super) fn driver() -> anyhow::Result<Vec<(&'static str, Command)>> {
     Ok(vec![("rust", Command::new(shell::target()?.join("debug/examples").join(DRIVER)))])
 }
 
+pub(super) fn optimized_driver() -> anyhow::Result<Vec<(&'static str, Command)>> {
+    let build = ["build", "--release", "--quiet", "-p", "queen-client", "--example", DRIVER];
+    must(shell::cargo().args(build), BUILD_LIMIT)?;
+    Ok(vec![("rust", Command::new(shell::target()?.join("release/examples").join(DRIVER)))])
+}
+
 /// Builds a new project from the README's first two blocks, and runs it. That compiles every dependency again.
 pub(super) fn package(binary: &Path) -> anyhow::Result<Tally> {
     let (root, scratch) = (shell::root(), Scratch::new("rust-package")?);
