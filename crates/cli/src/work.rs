@@ -125,6 +125,7 @@ impl Args {
             .worker(&self.queue, &self.group, handler)
             .concurrency(self.concurrency)
             .lease(lease)
+            .strict_stop()
             .start(match &self.from {
                 None => Start::BrokerDefault,
                 Some(Position::Start) => Start::Oldest,

@@ -62,6 +62,7 @@ struct Options {
     prefetch: u16,
     lease: Duration,
     drain: bool,
+    strict_stop: bool,
     consumer_name: String,
 }
 
@@ -96,6 +97,7 @@ impl Client {
                 prefetch: 1,
                 lease: Duration::from_secs(30),
                 drain: false,
+                strict_stop: false,
                 consumer_name: transport::consumer_name(),
             },
             connection: Arc::clone(&self.connection),
@@ -146,6 +148,13 @@ impl Worker {
     /// Returns when the backlog is processed, except for partitions that other consumers have leased.
     pub fn drain(mut self) -> Self {
         self.options.drain = true;
+        self
+    }
+
+    /// Ends with an error if an ack or a release does not get through during a stop. By default that is only an
+    /// [`Event::Unsettled`].
+    pub fn strict_stop(mut self) -> Self {
+        self.options.strict_stop = true;
         self
     }
 

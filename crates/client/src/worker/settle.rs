@@ -218,13 +218,14 @@ impl<'a> Retries<'a> {
         // Other partitions can keep the lease alive, and must not delay a stop without a limit.
         let is_stop_due = control.is_stopping() && self.began.plus(length).has_passed();
         let is_expired = self.job.lease().expiry().has_passed() || is_stop_due;
-        if !error.is_transient() || control.is_aborted() || (is_expired && control.is_stopping()) {
+        let must_stop = control.is_aborted() || (is_expired && control.is_stopping());
+        if !error.is_transient() || (must_stop && worker.options.strict_stop) {
             return Err(Error {
                 message: format!("{error}: {message} may be redelivered"),
                 ..error.clone()
             });
         }
-        if is_expired && self.began.plus(self.patience).has_passed() {
+        if must_stop || (is_expired && self.began.plus(self.patience).has_passed()) {
             worker.emit(&Event::Unsettled { message, reason: &error.message });
             return Ok(false);
         }
