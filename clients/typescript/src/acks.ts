@@ -99,6 +99,8 @@ export class Acks {
       return { success: result.success, error: result.error, leaseReleased: result.success && ack.freesSlot, isRepeated };
     } catch (error) {
       if (error instanceof UnavailableError || error instanceof UnauthorizedError) throw error;
+      // No message is at fault, so none may use up its retries.
+      if ((error as QueenError).code === "cluster_version") throw error;
       return failure(error);
     }
   }

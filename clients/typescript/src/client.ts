@@ -11,6 +11,9 @@ import { Timers } from "./timers.js";
 import { having, Transport } from "./transport.js";
 import { type Handler, Worker, type WorkerOptions } from "./worker.js";
 
+/** Longer than an idle worker needs to stop. */
+const CLOSE_HINT_MS = 5000;
+
 export interface RequestOptions {
   query?: Query;
   /** Encoded as JSON. */
@@ -91,7 +94,12 @@ export class Client {
     this.#isClosing = true;
     for (const worker of this.#workers.keys()) worker.stop();
     // Running handlers may still push.
-    if (this.#workers.size > 0) await Promise.all(this.#workers.values());
+    if (this.#workers.size > 0) {
+      const hint = "close() is waiting for handlers; a handler must call its worker's stop() instead of awaiting close()";
+      const timer = setTimeout(() => this.#transport.log(hint), CLOSE_HINT_MS);
+      await Promise.all(this.#workers.values());
+      clearTimeout(timer);
+    }
     this.#isClosed = true;
     await this.#producer.drained();
   }

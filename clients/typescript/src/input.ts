@@ -16,7 +16,8 @@ export interface PushOptions {
 
 export function text(name: string, value: unknown): string {
   if (typeof value === "string" && value !== "" && value.isWellFormed()) return value;
-  throw new InvalidError(`invalid ${name} ${JSON.stringify(describe(value))}: use a non-empty, well-formed string`);
+  const shown = typeof value === "string" ? JSON.stringify(value) : `of type ${typeof value}`;
+  throw new InvalidError(`invalid ${name} ${shown}: use a non-empty, well-formed string`);
 }
 
 export function integer(name: string, value: number, min: number, max = Number.MAX_SAFE_INTEGER): number {

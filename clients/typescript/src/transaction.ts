@@ -19,6 +19,7 @@ const ROLLBACKS: Record<string, typeof QueenError> = { kv_precondition: Conflict
 /** Returns the result of the last of the encoded operations. */
 export async function commit<T>(transport: Transport, list: "kv" | "timers", operations: string[]): Promise<T> {
   const body = `{"idempotencyKey":"${crypto.randomUUID()}","${list}":[${operations.join(",")}]}`;
+  await transport.requireIdempotency();
   const reply = await transport.send<TransactionResult<T>>({ path: "/api/v1/transaction", body, accepts: isTransactionResult });
   const { success, results, reason: code = "", error = code } = reply.body;
   if (!success) throw new (ROLLBACKS[code] ?? InvalidError)(error, { code });

@@ -1,13 +1,14 @@
 // Sends a request until it succeeds, is refused or reaches its deadline: failover, backoff, tokens and warnings.
 
 import { hostname } from "node:os";
-import { describe, InvalidError, refusal, UnavailableError } from "./errors.js";
+import { copy, describe, InvalidError, type QueenError, refusal, UnavailableError } from "./errors.js";
 import type { Settings } from "./options.js";
 import { now, sleepUntil, untilAborted } from "./time.js";
 
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 5000;
 const WARNINGS_MAX = 256;
+const IDEMPOTENCY_VERSION = 8;
 /** Failures that happen before a request is written. */
 const NOT_SENT = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 /** A request that is too large stays so, whoever refuses it. These responses need not be JSON. */
@@ -85,6 +86,7 @@ export class Transport {
   #current = 0;
   #token: Token | undefined;
   #tokensFetched = 0;
+  #hasIdempotency = false;
 
   constructor(urls: string | readonly string[], settings: Settings) {
     const list = typeof urls === "string" ? [urls] : urls;
@@ -136,6 +138,19 @@ export class Transport {
     }
     const { reason, status, code, cause } = failure;
     throw new UnavailableError(`the request failed: ${reason}`, { status, code, cause, mayHaveTakenEffect });
+  }
+
+  /** Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice. */
+  async requireIdempotency(): Promise<void> {
+    if (this.#hasIdempotency) return;
+    const accepts = (body: unknown) => isObject(body) && having("kinds")(body.raft);
+    const { body } = await this.send<{ raft: { kinds: number } }>({ method: "GET", path: "/health", accepts }).catch(
+      (error: QueenError) => Promise.reject(copy(error, false)),
+    );
+    if (body.raft.kinds < IDEMPOTENCY_VERSION) {
+      throw new InvalidError("this write needs cluster version 8: upgrade every node first", { code: "cluster_version" });
+    }
+    this.#hasIdempotency = true;
   }
 
   /** Keeps the current URL, unless it has asked for a pause and another is free sooner. A 429 is repeated where it came from. */

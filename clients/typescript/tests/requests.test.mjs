@@ -242,3 +242,24 @@ describe("pushes", limits, () => {
     await assert.rejects(client.push(queue, 5), InvalidError);
   });
 });
+
+describe("an earlier release", limits, () => {
+  it("gets no write whose idempotency key it would ignore", async (t) => {
+    const intercept = ({ path }) => (path === "/health" ? Response.json({ raft: { kinds: 7 } }) : undefined);
+    const { client, queue, to } = setup(t, { intercept });
+    await assert.rejects(client.kv.incr("test", queue, 1, { forever: true }), { code: "cluster_version" });
+    assert.deepEqual(to("transaction"), []);
+  });
+
+  it("ends a worker whose commit it refuses, and fails no message", async (t) => {
+    const old = () => refuse(400, { error: "upgrade", code: "cluster_version" });
+    const { client, queue, to } = setup(t, { intercept: ({ path }) => (path.startsWith("transaction") ? old() : undefined) });
+    await client.push(queue, 1);
+    const worker = client.worker(queue, "g", (job) => {
+      job.push(`${queue}-out`, 1);
+      if (job.attempt > 1) worker.stop();
+    });
+    await assert.rejects(worker.run(), { code: "cluster_version" });
+    assert.deepEqual(to("ack"), []);
+  });
+});

@@ -26,6 +26,8 @@ pub(crate) struct Connection {
     transport: Box<dyn Transport>,
     tokens: Tokens,
     route: Mutex<Route>,
+    /// Set once a node has shown that it knows idempotency keys.
+    pub(crate) has_idempotency: tokio::sync::OnceCell<()>,
 }
 
 struct Route {
@@ -68,7 +70,8 @@ impl Connection {
             url.truncate(url.trim_end_matches('/').len());
         }
         let route = Mutex::new(Route { current: 0, open_at: vec![Moment::PAST; urls.len()] });
-        Ok(Self { options, urls, transport, tokens: Tokens::default(), route })
+        let (tokens, has_idempotency) = Default::default();
+        Ok(Self { options, urls, transport, tokens, route, has_idempotency })
     }
 
     /// The deadline of a call that begins now.

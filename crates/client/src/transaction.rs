@@ -13,6 +13,9 @@ use crate::timers::When;
 use crate::transport::Request;
 use crate::{clock, new_id};
 
+/// The cluster version that added `idempotencyKey`.
+const IDEMPOTENCY_VERSION: u64 = 8;
+
 /// Pushes, key writes and timers that take effect together or not at all. An invalid argument fails the commit.
 #[derive(Clone, Debug, Default)]
 #[must_use]
@@ -143,27 +146,26 @@ impl Transaction {
         self.operations.len() + self.kv.len() + self.timers.len() == 0 && self.error.is_none()
     }
 
-    pub(crate) fn ack(mut self, mut ack: Value, group: &str) -> Self {
+    /// The request that commits it with an ack. That succeeds only once, so it needs no key, whose outcome the broker would
+    /// have to keep.
+    pub(crate) fn with_ack(mut self, mut ack: Value, group: &str) -> Result<Request, Error> {
         set(&mut ack, "type", "ack");
         set(&mut ack, "consumerGroup", group);
         self.operations.insert(0, ack.to_string());
-        self
+        self.into_request(None)
     }
 
     /// Every repetition sends these bytes, so the broker commits them once.
-    pub(crate) fn into_request(self) -> Result<Request, Error> {
+    fn into_request(self, key: Option<String>) -> Result<Request, Error> {
         if let Some(error) = self.error {
             return Err(error);
         }
-        let mut body = format!(r#"{{"idempotencyKey":"{}""#, new_id());
-        for (name, list) in
-            [("operations", self.operations), ("kv", self.kv), ("timers", self.timers)]
-        {
-            if !list.is_empty() {
-                body.extend([",\"", name, "\":[", &list.join(","), "]"]);
-            }
-        }
-        Ok(Request::post(&["transaction"]).text(body + "}"))
+        let lists = [("operations", self.operations), ("kv", self.kv), ("timers", self.timers)];
+        let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        let lists = lists.map(|(name, list)| format!(r#""{name}":[{}]"#, list.join(",")));
+        let key = key.map(|key| format!(r#""idempotencyKey":"{key}""#));
+        let fields: Vec<String> = key.into_iter().chain(lists).collect();
+        Ok(Request::post(&["transaction"]).text(format!("{{{}}}", fields.join(","))))
     }
 
     fn key_operation(mut self, operation: &Value) -> Self {
@@ -183,8 +185,7 @@ impl Client {
         if transaction.is_empty() {
             return Ok(());
         }
-        let response: Response<Value> = self.connection.call(&transaction.into_request()?).await?;
-        response.into_results().map(drop)
+        self.commit_keyed::<Value>(transaction).await.map(drop)
     }
 
     /// Commits a transaction of one operation, and returns that operation's result.
@@ -192,9 +193,29 @@ impl Client {
         &self,
         transaction: Transaction,
     ) -> Result<T, Error> {
-        let response: Response<T> = self.connection.call(&transaction.into_request()?).await?;
-        let result = response.into_results()?.pop();
+        let result = self.commit_keyed(transaction).await?.pop();
         result.ok_or_else(|| Error::no_response("the transaction's response has no result"))
+    }
+
+    async fn commit_keyed<T: DeserializeOwned>(
+        &self,
+        transaction: Transaction,
+    ) -> Result<Vec<T>, Error> {
+        let request = transaction.into_request(Some(new_id()))?;
+        self.connection.has_idempotency.get_or_try_init(|| self.require_idempotency()).await?;
+        self.connection.call::<Response<T>>(&request).await?.into_results()
+    }
+
+    /// Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice.
+    async fn require_idempotency(&self) -> Result<(), Error> {
+        let request = Request { path: vec!["health".to_owned()], ..Request::get(&[]) };
+        let health = self.connection.call::<Value>(&request).await;
+        let health = health.map_err(|error| Error { may_have_taken_effect: false, ..error })?;
+        if health.pointer("/raft/kinds").and_then(Value::as_u64) >= Some(IDEMPOTENCY_VERSION) {
+            return Ok(());
+        }
+        let text = "this write needs cluster version 8: upgrade every node first";
+        Err(Error { code: Some("cluster_version".to_owned()), ..Error::invalid(text) })
     }
 }
 

@@ -15,6 +15,8 @@ from ._transaction import Transaction
 from ._transport import Request, Token, Transport
 from ._worker import AsyncWorker, WorkerOptions
 
+CLOSE_IN_HANDLER = "a handler cannot close its client, which waits for the handler: call the worker's stop()"
+
 
 class ClientOptions(TypedDict, total=False):
     """Options of a client, with their defaults."""
@@ -126,6 +128,8 @@ class AsyncClient:
     async def close(self) -> None:
         """Stops the workers gracefully, waits for the buffered pushes, and closes the connections."""
         workers = list(self._workers)
+        if any(worker._is_in_handler() for worker in workers):
+            raise RuntimeError(CLOSE_IN_HANDLER)
         for worker in workers:
             worker.stop()
         for worker in workers:

@@ -4,7 +4,10 @@ import threading
 from typing import Any
 
 from ._encoding import milliseconds
+from ._errors import Invalid
 from ._transaction import Transaction
+
+_DELAY_MS_MAX = 2**32 - 1
 
 
 class Retry(Exception):
@@ -14,7 +17,8 @@ class Retry(Exception):
     """
 
     def __init__(self, delay: float, *, whole_key: bool = False) -> None:
-        milliseconds("delay", delay)
+        if milliseconds("delay", delay) > _DELAY_MS_MAX:
+            raise Invalid(f"delay must be at most {_DELAY_MS_MAX // 1000} seconds, not {delay!r}")
         super().__init__(delay)
         self.delay = delay
         self.whole_key = whole_key

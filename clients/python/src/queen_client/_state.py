@@ -39,6 +39,7 @@ class FailedMessage:
 
 async def commit(transport: Transport, writes: Transaction, idempotency_key: str | None = None) -> list[dict[str, Any]]:
     body = _transaction.body(writes, idempotency_key)
+    await transport.require_idempotency()
     result = await transport.call(Request("POST", route("transaction"), body, _transaction.parse))
     if isinstance(result, QueenError):
         raise result

@@ -7,15 +7,16 @@ import inspect
 import os
 import threading
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import Future, wait
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
 
-from ._client import AsyncClient, ClientOptions
+from ._client import CLOSE_IN_HANDLER, AsyncClient, ClientOptions
 from ._encoding import DEFAULT_PARTITION
 from ._errors import Closed, Invalid
 from ._job import Job
 from ._pushes import Pushed
 from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers
+from ._threads import Threads
 from ._worker import AsyncWorker, WorkerOptions
 
 A = TypeVar("A")
@@ -148,14 +149,14 @@ class Locks(_Blocking[AsyncLocks]):
 class Worker(_Blocking[AsyncWorker]):
     """Processes a queue for a consumer group, with a thread for each running handler. `Client.worker` creates it."""
 
-    def __init__(self, loop: _Loop, inner: AsyncWorker, threads: ThreadPoolExecutor) -> None:
+    def __init__(self, loop: _Loop, inner: AsyncWorker, threads: Threads) -> None:
         super().__init__(loop, inner)
         self._threads = threads
 
     def run(self) -> None:
         """Works until `stop` is called. Raises an error only if the broker refuses the worker for good.
 
-        Ctrl-C stops the worker gracefully. A second one cancels the jobs.
+        Ctrl-C stops the worker gracefully. A second one cancels the jobs, and does not wait for them.
         """
         running = self._loop.submit(self._run())
         try:
@@ -177,8 +178,14 @@ class Worker(_Blocking[AsyncWorker]):
             self._loop.submit(stop())
 
     async def _run(self) -> None:
-        await self._inner.run()
-        self._threads.shutdown(wait=False)
+        inner = asyncio.create_task(self._inner.run())
+        try:
+            await asyncio.shield(inner)
+        finally:
+            # Repeated, because a first cancellation can be taken for a graceful stop.
+            while inner.cancel():
+                await asyncio.wait([inner], timeout=0.05)
+            self._threads.close()
 
 
 class Client(_Blocking[AsyncClient]):
@@ -240,14 +247,16 @@ class Client(_Blocking[AsyncClient]):
 
         async def in_thread(job: Job) -> object:
             call = functools.partial(contextvars.copy_context().run, _call, handler, job)
-            return await asyncio.get_running_loop().run_in_executor(threads, call)
+            return await threads.run(call)
 
         inner = self._inner._worker(queue, group, in_thread, options, is_interruptible=False)
-        threads = ThreadPoolExecutor(options.get("concurrency", 1), "queen-handler")
+        threads = Threads(self)
         return Worker(self._loop, inner, threads)
 
     def close(self) -> None:
         """Stops the workers gracefully, waits for the buffered pushes, and closes the connections."""
+        if Threads.owner() is self:
+            raise RuntimeError(CLOSE_IN_HANDLER)
         if not self._loop.is_closed:
             self._loop.run(self._inner.close())
             self._loop.close()

@@ -102,11 +102,14 @@ def has_writes(transaction: Transaction) -> bool:
 def body(
     transaction: Transaction, idempotency_key: str | None = None, ack: Mapping[str, object] | None = None
 ) -> bytes:
-    key = uuid.uuid4().hex if idempotency_key is None else name("idempotency_key", idempotency_key)
     acks = [encode({"type": "ack", **ack})] if ack else []
     lists = {b"operations": acks + transaction._operations, b"kv": transaction._kv, b"timers": transaction._timers}
-    fields = [b',"%s":%s' % (field, array(items)) for field, items in lists.items() if items]
-    return b'{"idempotencyKey":%s%s}' % (encode(key), b"".join(fields))
+    fields = [b'"%s":%s' % (field, array(items)) for field, items in lists.items() if items]
+    # An ack succeeds only once, so it needs no key, whose outcome the broker would have to keep.
+    if not ack:
+        key = uuid.uuid4().hex if idempotency_key is None else name("idempotency_key", idempotency_key)
+        fields.append(b'"idempotencyKey":%s' % encode(key))
+    return b"{%s}" % b",".join(fields)
 
 
 def parse(result: Any) -> list[dict[str, Any]] | QueenError:

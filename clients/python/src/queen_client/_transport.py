@@ -28,6 +28,7 @@ _PAUSE_MAX = 5.0
 # An attempt that starts just before the deadline still gets a chance. Cutting it short would only hide its outcome.
 _ATTEMPT_MIN = 1.0
 _WARNINGS_MAX = 256
+_IDEMPOTENCY_VERSION = 8
 _REPORT_INTERVAL = 60.0
 # Codes of 5xx responses with which the broker says that it has changed nothing.
 _NOT_APPLIED = ("standby", "storage_full")
@@ -119,12 +120,26 @@ class Transport:
         self._tokens = None if token is None else _Tokens(token)
         self._warnings: dict[str, None] = {}
         self._http = Connections(tls)
+        self._has_idempotency = False
 
     async def close(self) -> None:
         await self._http.close()
 
     async def call(self, request: Request[T]) -> T:
         return (await self.send(request)).value
+
+    async def require_idempotency(self) -> None:
+        """Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice."""
+        if self._has_idempotency:
+            return
+        try:
+            version = await self.call(Request("GET", "/health", None, lambda body: int(body["raft"]["kinds"])))
+        except QueenError as error:
+            error.may_have_taken_effect = False
+            raise
+        if version < _IDEMPOTENCY_VERSION:
+            raise Invalid("this write needs cluster version 8: upgrade every node first", code="cluster_version")
+        self._has_idempotency = True
 
     async def send(
         self, request: Request[T], deadline: float | None = None, backoff: Backoff | None = None

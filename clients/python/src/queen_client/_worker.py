@@ -1,6 +1,7 @@
 """Pops messages, runs a handler for each, and acknowledges them (rules W1 to W10)."""
 
 import asyncio
+import inspect
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -144,6 +145,9 @@ class AsyncWorker:
         self._stopping.set()
         self._changed.set()
 
+    def _is_in_handler(self) -> bool:
+        return any(claim.handler is asyncio.current_task() for claim, _ in self._claims.values())
+
     def _fail(self, error: BaseException) -> None:
         self._error = self._error or error
         self.stop()
@@ -233,6 +237,8 @@ class AsyncWorker:
         try:
             await asyncio.wait([task])
         finally:
+            # It is still running only if the worker has been told to stop at once.
+            task.cancel()
             claim.running = claim.handler = None
         return asyncio.CancelledError() if task.cancelled() else task.result()
 
@@ -240,12 +246,17 @@ class AsyncWorker:
         try:
             with _tracing.consumer_span(self._queue, self._group, job.partition, job.transaction_id, job.headers):
                 try:
-                    result = await self._handler(job)
+                    pending = self._handler(job)
+                    if not inspect.isawaitable(pending):
+                        self._fail(Invalid("the handler must be an async function: a plain one needs Client"))
+                    result = await pending
                 except Retry as retry:
                     return retry
                 # Returning an outcome instead of raising it must not complete the message.
                 return result if isinstance(result, Retry | DeadLetter) else None
-        except Exception as error:
+        except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException as error:
             return error
 
     async def _settle(self, claim: Claim, outcome: BaseException | None) -> bool:
@@ -264,6 +275,11 @@ class AsyncWorker:
             try:
                 is_accepted = await self._commit(job, fields | _status(None), claim.lease, is_last)
             except (Invalid, Forbidden, NotFound, Conflict) as error:
+                if error.code == "cluster_version":
+                    # No message is at fault, so none may use up its retries.
+                    self._fail(error)
+                    claim.is_acking = False
+                    return False
                 outcome = error
         if is_accepted is None:
             if isinstance(outcome, DeadLetter):
@@ -375,6 +391,9 @@ def _status(outcome: BaseException | None) -> dict[str, object]:
         delay = milliseconds("delay", outcome.delay)
         return present(status="retry", delayMs=delay, delayKey=outcome.whole_key or None)
     is_dead = isinstance(outcome, DeadLetter)
-    text = str(outcome) if is_dead else f"{type(outcome).__name__}: {outcome}"
+    try:
+        text = str(outcome) if is_dead else f"{type(outcome).__name__}: {outcome}"
+    except Exception:
+        text = type(outcome).__name__
     text = text.encode(errors="replace")[:_ERROR_BYTES_MAX].decode(errors="ignore")
     return {"status": "dlq" if is_dead else "failed", "error": text}

@@ -28,6 +28,9 @@ type Routes = Arc<Mutex<Vec<String>>>;
 
 impl Transport for Lossy {
     fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        if attempt.request.path == ["health"] {
+            return self.http.send(attempt);
+        }
         let mut routes = self.routes.lock().unwrap();
         routes.push(attempt.request.path[2..].join("/"));
         let is_lost = routes.len() <= self.losses;
@@ -96,6 +99,20 @@ async fn no_push_overtakes_one_with_an_unknown_outcome() {
         errors.map(|error| (error.kind, error.may_have_taken_effect)),
         [(ErrorKind::Unavailable, true), (ErrorKind::Unavailable, false)]
     );
+}
+
+#[tokio::test]
+async fn a_node_that_would_ignore_an_idempotency_key_gets_no_such_write() {
+    struct Old;
+    impl Transport for Old {
+        fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+            assert_eq!(attempt.request.path, ["health"]);
+            Box::pin(async { Ok(br#"{"raft":{"kinds":7}}"#.to_vec()) })
+        }
+    }
+    let client = Client::with_transport(["http://old.invalid"], ClientOptions::default(), Old);
+    let error = client.unwrap().kv("n").incr("k", 1, Expiry::Never).await.unwrap_err();
+    assert_eq!(error.code.as_deref(), Some("cluster_version"));
 }
 
 #[tokio::test]

@@ -117,7 +117,7 @@ async fn commit(
     job: &Job,
     writes: Transaction,
 ) -> Result<Result<Settled, Error>, Error> {
-    let request = match writes.ack(ack(job, &Ok(())), &worker.options.group).into_request() {
+    let request = match writes.with_ack(ack(job, &Ok(())), &worker.options.group) {
         Ok(request) => request,
         Err(error) => return Ok(Err(error)),
     };
@@ -126,6 +126,8 @@ async fn commit(
         retries.ready().await;
         match worker.attempt(&request, attempt_timeout(worker)).await {
             Ok(response) => break response,
+            // No message is at fault, so none may use up its retries.
+            Err(error) if error.code.as_deref() == Some("cluster_version") => return Err(error),
             Err(error) if error.is_about_content() => return Ok(Err(error)),
             Err(error) if retries.again(&error).await? => {}
             Err(_) => return Ok(Ok(Settled::LeaseEnded)),
@@ -138,7 +140,8 @@ async fn commit(
         }
         Err(error) if error.code.as_deref() == Some("rejected_ack") => {
             worker.emit(&Event::Unsettled { message: job.message(), reason: &error.message });
-            Ok(Settled::LeaseEnded)
+            // An earlier attempt may have committed, and left the next messages leased.
+            Ok(Settled::StillLeased)
         }
         Err(error) => Err(error),
     })
