@@ -221,13 +221,12 @@ fn check_pop(model: &mut Model, group: usize, batch: u32, answer: &Consumed) -> 
         assert_eq!(ids, log[from..from + ids.len()], "in order, without a gap");
         assert_eq!(claim.messages[0].offset.0, from as u64);
         let last = first + i64::try_from(ids.len()).unwrap() - 1;
-        match answer.lease {
-            Some(lease) => {
-                cursor.lease = Some((lease, last, now + LEASE_S));
-                let id = claim.partition_id;
-                held.push(Held { group, partition: name, id, lease, first, ids });
-            }
-            None => (cursor.committed, cursor.lease) = (last, None),
+        if let Some(lease) = answer.lease {
+            cursor.lease = Some((lease, last, now + LEASE_S));
+            let id = claim.partition_id;
+            held.push(Held { group, partition: name, id, lease, first, ids });
+        } else {
+            (cursor.committed, cursor.lease) = (last, None);
         }
     }
     held
