@@ -26,8 +26,7 @@ pub fn load_letters(
     views: &Views,
     entries: &[LetterEntry],
 ) -> Result<Vec<LoadedLetter>, CallError> {
-    let loaded = load_rows(views, entries)?.into_iter();
-    loaded.map(|(found, _)| decrypt(views, found)).collect()
+    Ok(load_with_metadata(views, entries)?.into_iter().map(|(found, _)| found).collect())
 }
 
 /// The same with the metadata of each message. The entries must be ordered by partition and offset.
@@ -54,7 +53,7 @@ pub(crate) fn load_error(views: &Views, entry: &LetterEntry) -> Result<Option<St
 
 pub(crate) type WithMetadata = (LoadedLetter, Option<MessageMetadata>);
 
-/// Like [`load_letters`], with the metadata that is stored with each.
+/// Loads and decrypts dead letters in order, each with its stored metadata.
 pub(crate) fn load_with_metadata(
     views: &Views,
     entries: &[LetterEntry],
