@@ -1,7 +1,7 @@
-//! The core thread: plans, writes, syncs, applies and answers, one group after the other.
+//! The core thread: plans, proposes, applies and answers, one round after the other.
 //!
-//! The stages run inline on one thread. Handing each to a thread of its own was refused: on a small machine a thread
-//! that wakes costs more than the stage, and requests gather just as well while this thread waits for the disk.
+//! On a single node it also writes and syncs a round of small requests, or of one request: waking another thread would cost more
+//! than it saves. Larger rounds go to the log thread, and the next ones are planned meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use queen_cycle::Command;
 use queen_lookup::{FilterRead, Lookup};
 use queen_record::ids::Micros;
 
-use crate::machine::{Machine, MachineError};
+use crate::machine::{Machine, MachineError, Round};
 use crate::shared::Shared;
 
 /// What is under way when the node stops has this long to end; then its callers get no answer.
@@ -22,7 +22,13 @@ const FINISH_MAX: Duration = Duration::from_secs(20);
 /// An idle core wakes this often to notice a step of the clock.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 
-/// The sizes of so many logs are reported after every round.
+/// Entries that a single node has in flight at most.
+const PIPELINE_ENTRIES: usize = 8;
+
+/// A core that is never idle updates its gauges this often.
+const REPORT_EVERY: Duration = Duration::from_millis(10);
+
+/// The sizes of so many logs are part of every report.
 const FEW_LOGS: u64 = 16;
 
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +43,8 @@ enum RoundError {
 pub(crate) struct Core {
     pub(crate) shared: Arc<Shared>,
     pub(crate) machine: Machine,
+    /// `None` in a cluster, whose replicator decides about its pipeline.
+    pub(crate) overlap: Option<Overlap>,
     pub(crate) lookups: Sender<Lookup>,
     pub(crate) filter_reads: Sender<FilterRead>,
     pub(crate) entropy: Box<dyn FnMut() -> u64 + Send>,
@@ -48,12 +56,23 @@ pub(crate) struct Core {
     pub(crate) restored: Option<crate::restored::Mark>,
 }
 
+/// The use of a single node's log thread.
+#[derive(Default)]
+pub(crate) struct Overlap {
+    /// Whether the inputs that wait for their round include large work.
+    has_large: bool,
+    /// Since when entries have been in flight and none was applied, on the monotonic clock.
+    syncing_since_us: Option<i64>,
+}
+
 /// Counters as they were at the last report.
 #[derive(Default)]
 pub(crate) struct Seen {
     syncs: u64,
     appended: u64,
     checkpoint_at: u64,
+    /// The end of the first round since the last report.
+    unreported_since: Option<Instant>,
     /// Whether a round has run since the sizes of the logs were reported.
     are_sizes_stale: bool,
     sizes_due: Option<Instant>,
@@ -65,15 +84,19 @@ impl Core {
         self.shared.inbox.receive_here();
         let (mut inputs, mut is_limited) = (Vec::new(), false);
         loop {
+            let (is_syncing, has_news) = (self.is_syncing(), self.shared.inbox.take_notice());
             // While planning is held up, requests stay in the inbox, which has a limit.
-            if inputs.is_empty() || self.machine.plan_delay().is_zero() {
-                is_limited = self.shared.inbox.take(&mut inputs, self.machine.cycle().is_behind());
-                self.shared.metrics.limited_rounds.increment(is_limited.into());
+            if (inputs.is_empty() || self.machine.plan_delay().is_zero())
+                && (!is_syncing || self.shared.inbox.is_urgent())
+            {
+                is_limited = self.take(&mut inputs);
             }
             let due = self.machine.next_due();
             let now = self.read_clock();
-            let idle =
-                inputs.is_empty() && due.is_none_or(|due| due > now) && !self.machine.has_work();
+            let idle = inputs.is_empty()
+                && !(is_syncing && has_news)
+                && due.is_none_or(|due| due > now)
+                && !self.machine.has_work();
             if self.shared.lifecycle.failed.lock().is_some() {
                 return;
             }
@@ -82,17 +105,21 @@ impl Core {
                 return;
             }
             if idle {
-                self.report_sizes();
+                self.report();
                 let wait = due.map_or(SLEEP_MAX, |due| {
                     Duration::from_micros(u64::try_from(due.0 - now.0).unwrap_or(0).max(1))
                 });
-                self.shared.inbox.sleep(Some(wait.min(SLEEP_MAX)));
+                if is_syncing {
+                    self.shared.inbox.sleep_until_urgent(wait.min(SLEEP_MAX));
+                } else {
+                    self.shared.inbox.sleep(Some(wait.min(SLEEP_MAX)));
+                }
                 continue;
             }
             let started = Instant::now();
             match self.turn(&mut inputs) {
                 Ok(answered) => {
-                    if answered > 1 && !is_limited {
+                    if answered > 1 && !is_limited && !self.is_syncing() {
                         self.shared.inbox.gather(started.elapsed());
                     }
                 }
@@ -111,6 +138,50 @@ impl Core {
         }
     }
 
+    /// Whether the log thread of a single node has entries.
+    fn is_syncing(&self) -> bool {
+        self.overlap.is_some() && self.machine.in_flight() > 0
+    }
+
+    /// Takes the inputs of a round, and chooses who writes it. Returns whether requests wait for a quiet neighbor's sake.
+    fn take(&mut self, inputs: &mut Vec<Command>) -> bool {
+        let was_held = !inputs.is_empty();
+        let taken = self.shared.inbox.take(inputs, self.machine.cycle().is_behind());
+        if taken.is_limited {
+            self.shared.metrics.limited_rounds.increment(1);
+        }
+        if let Some(overlap) = self.overlap.as_mut().filter(|_| !inputs.is_empty()) {
+            overlap.has_large = taken.is_large || was_held && overlap.has_large;
+            let is_busy = inputs.len() > 1 || self.machine.in_flight() > 0;
+            self.machine.set_pipeline((overlap.has_large && is_busy).then_some(PIPELINE_ENTRIES));
+        }
+        taken.is_limited
+    }
+
+    /// Runs the machine, and keeps the time by which the health check detects a stalled disk.
+    fn timed_round(
+        &mut self,
+        now: Micros,
+        inputs: &mut Vec<Command>,
+    ) -> Result<Round, MachineError> {
+        let Shared { round: timer, clock, .. } = &*self.shared;
+        let since_us = self.overlap.as_ref().and_then(|overlap| overlap.syncing_since_us);
+        let since_us = since_us.unwrap_or_else(|| clock.monotonic_us());
+        timer.begin(since_us);
+        let round = self.machine.round_of(now, &mut *self.entropy, inputs);
+        let has_applied = round.as_ref().is_ok_and(|round| round.applied > 0);
+        let since_us = (self.is_syncing() && round.is_ok())
+            .then(|| if has_applied { clock.monotonic_us() } else { since_us });
+        match since_us {
+            Some(since_us) => timer.begin(since_us),
+            None => timer.end(),
+        }
+        if let Some(overlap) = &mut self.overlap {
+            overlap.syncing_since_us = since_us;
+        }
+        round
+    }
+
     /// Serves what is under way, takes nothing new, and returns once all of it is answered.
     fn finish(&mut self, inputs: &mut Vec<Command>) {
         inputs.push(Command::Stop);
@@ -118,6 +189,7 @@ impl Core {
         while Instant::now() < until
             && (!inputs.is_empty()
                 || self.shared.inbox.depth() > 0
+                || self.is_syncing()
                 || self.machine.cycle().is_busy())
         {
             self.shared.inbox.take(inputs, false);
@@ -138,15 +210,12 @@ impl Core {
         let retry_delay_ms = self.shared.default_retry_delay_ms.load(Ordering::Acquire);
         self.machine.set_queue_defaults((retry_delay_ms, *self.shared.default_preset.lock()));
         let now = self.read_clock();
-        let metrics = &self.shared.metrics;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
-        metrics.drain_commands.record(inputs.len() as f64);
+        self.shared.metrics.drain_commands.record(inputs.len() as f64);
         self.machine.set_budgets(self.shared.memory.budgets());
         self.machine.hold_growth(self.shared.disk_gate.is_closed());
-        self.shared.round.begin(self.shared.clock.monotonic_us());
-        let round = self.machine.round_of(now, &mut *self.entropy, inputs);
-        self.shared.round.end();
-        let round = round?;
+        let round = self.timed_round(now, inputs)?;
+        let metrics = &self.shared.metrics;
         metrics.plan_seconds.record(round.took.plan.as_secs_f64());
         if !round.took.write.is_zero() {
             metrics.write_seconds.record(round.took.write.as_secs_f64());
@@ -184,10 +253,34 @@ impl Core {
             );
             self.shared.metrics.retained(&round.retention);
         }
-        self.report();
-        self.seen.are_sizes_stale = true;
-        self.report_sizes();
+        if round.applied > 0 {
+            self.ask_for_checkpoint();
+        }
+        let ended = Instant::now();
+        if ended - *self.seen.unreported_since.get_or_insert(ended) >= REPORT_EVERY {
+            self.report();
+        }
         Ok(round.answered)
+    }
+
+    fn ask_for_checkpoint(&mut self) {
+        let appended = self.shared.reader.qlog().counters().appended_bytes;
+        let has_letters = self.shared.state.read().letter_bytes_to_unload()
+            >= self.shared.memory.checkpoint_letter_bytes()
+            && !self.shared.disk_gate.is_closed();
+        if has_letters || appended - self.seen.checkpoint_at >= self.checkpoint_bytes {
+            self.seen.checkpoint_at = appended;
+            // A full channel means that one is due already.
+            let _told = self.checkpoint_due.try_send(());
+        }
+    }
+
+    fn report(&mut self) {
+        if self.seen.unreported_since.take().is_some() {
+            self.report_counters();
+            self.seen.are_sizes_stale = true;
+        }
+        self.report_sizes();
     }
 
     fn read_clock(&mut self) -> Micros {
@@ -218,8 +311,11 @@ impl Core {
     /// This visits every log, so it gets at most a hundredth of the thread's time.
     #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
     fn report_sizes(&mut self) {
+        if !self.seen.are_sizes_stale {
+            return;
+        }
         let started = Instant::now();
-        if !self.seen.are_sizes_stale || self.seen.sizes_due.is_some_and(|due| started < due) {
+        if self.seen.sizes_due.is_some_and(|due| started < due) {
             return;
         }
         let stats = self.shared.reader.qlog().stats();
@@ -231,7 +327,7 @@ impl Core {
     }
 
     #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
-    fn report(&mut self) {
+    fn report_counters(&mut self) {
         let metrics = &self.shared.metrics;
         let stats = self.shared.reader.qlog().counters();
         metrics.syncs.increment(stats.syncs - self.seen.syncs);
@@ -263,13 +359,5 @@ impl Core {
         let parked = self.machine.cycle().parked() + self.shared.arrivals.waiting();
         metrics.parked.set(parked as f64);
         metrics.group_logs.set(stats.logs_touched as f64 / stats.groups.max(1) as f64);
-        let has_letters = self.shared.state.read().letter_bytes_to_unload()
-            >= self.shared.memory.checkpoint_letter_bytes()
-            && !self.shared.disk_gate.is_closed();
-        if has_letters || stats.appended_bytes - self.seen.checkpoint_at >= self.checkpoint_bytes {
-            self.seen.checkpoint_at = stats.appended_bytes;
-            // A full channel means that one is due already.
-            let _told = self.checkpoint_due.try_send(());
-        }
     }
 }

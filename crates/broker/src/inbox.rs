@@ -4,6 +4,9 @@
 //! thread has nothing else ready; under load requests gather while the disk is busy. After a round of answers the core
 //! gives the threads that were just woken the time to hand in what their clients send next, but no longer than its last
 //! round took: one larger group costs one sync, two smaller ones cost two.
+//!
+//! While the log thread of a single node syncs, the core wakes only for what is *urgent*: events, and work that is large enough
+//! for a round of its own. No request is urgent beside a quiet neighbor, which would wait behind every entry in flight.
 
 mod fair;
 mod load;
@@ -24,6 +27,8 @@ use load::Load;
 
 /// Requests that are handed over although the sender's thread is still busy.
 const GATHER_COUNT: usize = 512;
+/// So many small requests are as urgent as a large one.
+const MANY: usize = 256;
 /// The longest that a request waits for its sender's thread to run out of ready work.
 const GATHER_MAX: Duration = Duration::from_micros(300);
 
@@ -33,6 +38,11 @@ pub(crate) struct Inbox {
     len: AtomicUsize,
     core: OnceLock<Thread>,
     sleeping: AtomicBool,
+    is_urgent: AtomicBool,
+    /// Whether the core sleeps until something is urgent.
+    awaits_urgent: AtomicBool,
+    /// Whether the log thread has news.
+    is_notified: AtomicBool,
     /// How often a serving thread ran out of ready work; 0 for ever when none reports it.
     idles: AtomicU64,
 }
@@ -42,6 +52,7 @@ struct Queue {
     /// Results of lookups and the node's own commands. Every round takes all of them.
     events: Vec<Command>,
     oldest: Option<Instant>,
+    has_large: bool,
     /// Requests are refused: why. Answers from the logs still come in.
     refusing: Option<String>,
     closed: bool,
@@ -51,6 +62,15 @@ impl Queue {
     fn len(&self) -> usize {
         self.requests.len() + self.events.len()
     }
+}
+
+/// What a round took.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Taken {
+    /// Requests were left waiting for a quiet neighbor's sake.
+    pub(crate) is_limited: bool,
+    /// There is enough work to be planned during a sync.
+    pub(crate) is_large: bool,
 }
 
 /// Why a request is not taken.
@@ -69,12 +89,16 @@ impl Inbox {
                 requests: FairQueue::new(max, size),
                 events: Vec::new(),
                 oldest: None,
+                has_large: false,
                 refusing: None,
                 closed: false,
             }),
             len: AtomicUsize::new(0),
             core: OnceLock::new(),
             sleeping: AtomicBool::new(false),
+            is_urgent: AtomicBool::new(false),
+            awaits_urgent: AtomicBool::new(false),
+            is_notified: AtomicBool::new(false),
             idles: AtomicU64::new(0),
         }
     }
@@ -105,6 +129,7 @@ impl Inbox {
         // Pops that are given up must still be told: they only make room.
         let frees = matches!(input, Command::Abandon(_) | Command::GiveBack(_));
         let load = (request && !frees).then(|| Load::of(&input));
+        let is_large = load.unwrap_or_else(|| Load::of_event(&input)).is_large();
         let mut queue = self.queue.lock();
         if let Some(reason) = &queue.refusing
             && (request || queue.closed)
@@ -119,6 +144,10 @@ impl Inbox {
         }
         let oldest = *queue.oldest.get_or_insert(now);
         let len = queue.len();
+        queue.has_large |= (is_large || len >= MANY) && !queue.requests.is_contended(now);
+        if queue.has_large || load.is_none() {
+            self.is_urgent.store(true, Ordering::SeqCst);
+        }
         self.len.store(len, Ordering::SeqCst);
         Ok((len, now.duration_since(oldest)))
     }
@@ -132,7 +161,10 @@ impl Inbox {
         }
     }
 
-    pub(crate) fn wake(&self) {
+    fn wake(&self) {
+        if self.awaits_urgent.load(Ordering::SeqCst) && !self.is_urgent() {
+            return;
+        }
         if self.sleeping.swap(false, Ordering::SeqCst)
             && let Some(core) = self.core.get()
         {
@@ -140,19 +172,37 @@ impl Inbox {
         }
     }
 
+    /// The log thread has committed entries, or has failed.
+    pub(crate) fn notify(&self) {
+        self.is_notified.store(true, Ordering::SeqCst);
+        self.rouse();
+    }
+
+    /// Whether [`Inbox::notify`] was called since the last call.
+    pub(crate) fn take_notice(&self) -> bool {
+        self.is_notified.load(Ordering::SeqCst) && self.is_notified.swap(false, Ordering::SeqCst)
+    }
+
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.is_urgent.load(Ordering::SeqCst)
+    }
+
     /// Takes the requests of one round, and all events. The rest is as in [`FairQueue::take`].
-    pub(crate) fn take(&self, into: &mut Vec<Command>, is_behind: bool) -> bool {
+    pub(crate) fn take(&self, into: &mut Vec<Command>, is_behind: bool) -> Taken {
         if self.len.load(Ordering::Acquire) == 0 {
-            return false;
+            return Taken::default();
         }
-        let mut queue = self.queue.lock();
-        let is_limited = queue.requests.take(into, Instant::now(), is_behind);
+        let (mut queue, now) = (self.queue.lock(), Instant::now());
+        let is_limited = queue.requests.take(into, now, is_behind);
         // Last, so that a pop is not abandoned before it is planned.
         into.append(&mut queue.events);
         let len = queue.len();
         queue.oldest = queue.oldest.filter(|_| len > 0);
+        let is_large = queue.has_large && !queue.requests.is_contended(now);
+        queue.has_large = is_large && len > 0;
+        self.is_urgent.store(queue.has_large, Ordering::SeqCst);
         self.len.store(len, Ordering::Release);
-        is_limited
+        Taken { is_limited, is_large }
     }
 
     /// Reports the time from an entry's proposal to its commit.
@@ -171,6 +221,17 @@ impl Inbox {
             }
         }
         self.sleeping.store(false, Ordering::SeqCst);
+    }
+
+    /// Sleeps until something is urgent, the log thread has news, or `limit` is over.
+    pub(crate) fn sleep_until_urgent(&self, limit: Duration) {
+        self.awaits_urgent.store(true, Ordering::SeqCst);
+        self.sleeping.store(true, Ordering::SeqCst);
+        if !self.is_urgent() && !self.is_notified.load(Ordering::SeqCst) {
+            std::thread::park_timeout(limit);
+        }
+        self.sleeping.store(false, Ordering::SeqCst);
+        self.awaits_urgent.store(false, Ordering::SeqCst);
     }
 
     /// Lets the threads that were just answered hand in what comes next.
@@ -217,6 +278,7 @@ impl Inbox {
         queue.closed = true;
         queue.requests.clear();
         queue.events.clear();
+        self.is_urgent.store(false, Ordering::SeqCst);
         self.len.store(0, Ordering::Release);
         drop(queue);
         self.rouse();

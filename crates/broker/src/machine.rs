@@ -199,6 +199,10 @@ impl Machine {
         self.cycle.set_budgets(budgets);
     }
 
+    pub(crate) fn set_pipeline(&mut self, entries: Option<usize>) {
+        self.replicator.set_pipeline(entries);
+    }
+
     /// Whether this node is alone, or leads its cluster.
     pub fn is_leading(&self) -> bool {
         self.is_leading
@@ -232,7 +236,7 @@ impl Machine {
     /// One round over everything in `inputs`, which is emptied unless the round is held. What arrives at a node that does not
     /// plan is dropped: its callers see that nobody will answer.
     ///
-    /// On a single node the round's entry is applied when this returns. In a cluster it may still be in flight: this blocks
+    /// Without a pipeline, the round's entry is applied when this returns. With one it may still be in flight: this blocks
     /// only while no further entry may be planned.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ use rand::Rng;
 
 use crate::backup::{Backups, Snapshots, Stager};
 use crate::cluster::StateOwners;
-use crate::core::{Core, Seen};
+use crate::core::{Core, Overlap, Seen};
 use crate::damage::{DamageMet, DamageReporter};
 use crate::ephemeral::Ephemeral;
 use crate::inbox::{Inbox, RoundSize};
@@ -203,7 +203,11 @@ impl Node {
         let (checkpoint_due, due) = bounded(1);
         let (stop_background, background_stopped) = bounded::<()>(0);
         let replicator: Box<dyn Replicator> = match &options.cluster {
-            None => Box::new(LocalReplicator::new(opened.qlog.clone(), last)),
+            None => {
+                let (local, inbox) =
+                    (LocalReplicator::new(opened.qlog.clone(), last), shared.inbox.clone());
+                Box::new(local.with_log_thread(move || inbox.notify())?)
+            }
             Some(cluster) => {
                 let ends = Ends {
                     last: (opened.cut.last, opened.last_term),
@@ -228,6 +232,7 @@ impl Node {
         }
         let core = Core {
             shared: shared.clone(),
+            overlap: options.cluster.is_none().then(Overlap::default),
             machine,
             lookups,
             filter_reads,

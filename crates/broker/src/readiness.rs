@@ -43,10 +43,10 @@ impl Moved {
     }
 }
 
-/// A single node syncs on its core thread. A round that takes this long is waiting for the disk.
+/// On a single node, a round that takes this long to commit is waiting for the disk.
 const ROUND_MAX: Duration = Duration::from_secs(5);
 
-/// When the core's current round began, on the monotonic clock; `i64::MAX` between rounds.
+/// Since when the core has been in a round or has waited for a sync, on the monotonic clock; otherwise `i64::MAX`.
 pub(crate) struct RoundTimer(AtomicI64);
 
 impl Default for RoundTimer {

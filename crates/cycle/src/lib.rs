@@ -7,7 +7,7 @@
 //! C2. A claim is granted only after its messages were read and verified, or with the entry that stores them.
 //! C3. A granted claim whose caller is gone is revoked in the next plan.
 //!
-//! In a cluster, a plan may be made while earlier entries are in flight. `pipeline.rs` has the rules for that (C4 to C6).
+//! A plan may be made while earlier entries are in flight. `pipeline.rs` has the rules for that (C4 to C6).
 #![forbid(unsafe_code)]
 
 mod acks;

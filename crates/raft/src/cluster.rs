@@ -48,6 +48,7 @@ use queen_raft_net::{link, throttle, transport};
 pub use agree::{Compared, Digested};
 pub use alone::promote;
 pub use auth::{EmptyToken, SecurityOptions, Tokens};
+pub(crate) use cache::planned_size;
 pub use changes::{Change, NotChanged};
 pub use errands::{Errands, NotRun};
 pub use files::{DIR, FilesError, STATE, check_files};

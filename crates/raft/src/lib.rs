@@ -113,7 +113,7 @@ pub trait Replicator: Send {
     }
 
     /// With `Some`, up to that many entries may be in flight whatever the network is like. A standby uses it, because it
-    /// cannot make its entries larger.
+    /// cannot make its entries larger, and a single node while its requests are large.
     fn set_pipeline(&mut self, _entries: Option<usize>) {}
 
     /// Waits until something happens or `limit` has passed, and appends what happened. Entries may remain in flight.

@@ -1,30 +1,50 @@
 //! One node, one voter: committed means synced in the node's own logs.
+//!
+//! An entry is written and synced on the calling thread, unless [`Replicator::set_pipeline`] asks for a pipeline and the
+//! replicator has a log thread. The caller can then plan the next entries meanwhile. Only one of the two threads uses the
+//! logs at a time: an entry follows those in flight to the log thread.
 
-use queen_model::Effect;
-use queen_qlog::{EntryWrite, Fault, MessageWrite, Qlog};
-use queen_record::ids::{EntryIndex, LogId};
+mod thread;
+mod writer;
+
+use std::io;
+use std::time::Duration;
+
+use queen_qlog::{Fault, Qlog};
+use queen_record::ids::EntryIndex;
 use queen_record::layout::SYSTEM_LOG;
 
-use crate::payloads::{message, without_payloads};
-use crate::{Committed, Proposal, Replicator, Step};
-
-/// The term that committed entries carry on one node; records store 0.
-const TERM: u64 = 1;
+use crate::{Committed, Proposal, Replicator, Step, basis};
+use thread::LogThread;
+use writer::Writer;
 
 /// The replicator of a single node.
 pub struct LocalReplicator {
-    qlog: Qlog,
+    writer: Writer,
     last: EntryIndex,
-    proposed: Vec<Committed>,
-    touched: Vec<LogId>,
-    bytes: Vec<u8>,
+    thread: Option<LogThread>,
+    /// How many entries may be in flight; `None` without a pipeline.
+    pipeline: Option<usize>,
 }
 
 impl LocalReplicator {
     /// A replicator that continues after `last`, the highest entry in the logs.
     pub fn new(qlog: Qlog, last: EntryIndex) -> Self {
-        Self { qlog, last, proposed: Vec::new(), touched: Vec::new(), bytes: Vec::new() }
+        Self { writer: Writer::new(qlog), last, thread: None, pipeline: None }
     }
+
+    /// Starts the log thread, which calls `wake` after each sync and after a fault. It ends when the replicator is dropped.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn with_log_thread(self, wake: impl Fn() + Send + 'static) -> io::Result<Self> {
+        let thread = LogThread::start(Writer::new(self.writer.qlog().clone()), wake)?;
+        Ok(Self { thread: Some(thread), ..self })
+    }
+}
+
+fn hand_on(committed: Vec<Committed>, steps: &mut Vec<Step>) {
+    steps.extend(committed.into_iter().map(|committed| Step::Committed { committed, is_own: true }));
 }
 
 impl Replicator for LocalReplicator {
@@ -32,58 +52,68 @@ impl Replicator for LocalReplicator {
         true
     }
 
-    fn propose(&mut self, proposal: Proposal) -> Result<(), Fault> {
-        let Proposal { entry, logs } = proposal;
-        assert!(logs.len() == entry.effects.len(), "every effect has a log");
+    fn propose(&mut self, mut proposal: Proposal) -> Result<(), Fault> {
+        assert!(proposal.logs.len() == proposal.entry.effects.len(), "every effect has a log");
         let index = self.last.next();
-        self.bytes.clear();
-        entry.encode(&mut self.bytes);
-        let messages: Vec<MessageWrite<'_>> = entry
-            .effects
-            .iter()
-            .zip(&logs)
-            .filter_map(|(effect, log)| match effect {
-                Effect::Append(append) => Some(message(append, *log)),
-                _ => None,
-            })
-            .collect();
-        let mut touched = logs.clone();
-        touched.sort_unstable();
-        touched.dedup();
-        // An entry that touches no queue still needs a place.
-        if touched.is_empty() {
-            touched.push(SYSTEM_LOG);
+        let is_pipelined = self.pipeline.is_some() && self.writer.is_synced();
+        match &mut self.thread {
+            Some(thread) if is_pipelined || thread.in_flight() > 0 => {
+                if thread.in_flight() > 0 {
+                    let applied = EntryIndex(self.last.0 - thread.in_flight() as u64);
+                    basis::record(&mut proposal.entry, applied);
+                    proposal.logs.push(proposal.logs.first().copied().unwrap_or(SYSTEM_LOG));
+                }
+                thread.send(index, proposal)?;
+            }
+            _ => self.writer.write(index, proposal)?,
         }
-        let write = EntryWrite {
-            index,
-            term: 0,
-            now: entry.now,
-            bytes: &self.bytes,
-            logs: &touched,
-            messages: &messages,
-        };
-        let written = self.qlog.append(&[write])?;
-        self.touched.extend(written);
         self.last = index;
-        self.proposed.push(Committed { index, term: TERM, entry: without_payloads(entry) });
         Ok(())
     }
 
     fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        if self.proposed.is_empty() {
-            return Ok(());
+        while !self.try_commit(steps)? {
+            self.wait(steps, Duration::MAX)?;
         }
-        self.touched.sort_unstable();
-        self.touched.dedup();
-        self.qlog.sync(&self.touched)?;
-        self.touched.clear();
-        let own = |committed| Step::Committed { committed, is_own: true };
-        steps.extend(self.proposed.drain(..).map(own));
         Ok(())
     }
 
-    fn begin_round(&mut self, _: &mut Vec<Step>) -> Result<(), Fault> {
+    fn try_commit(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
+        self.wait(steps, Duration::ZERO)?;
+        Ok(self.thread.as_ref().is_none_or(|thread| thread.in_flight() == 0))
+    }
+
+    fn proposal_delay(&self) -> Duration {
+        let entries = self.pipeline.unwrap_or(1);
+        let is_full = self.thread.as_ref().is_some_and(|thread| thread.is_full(entries));
+        if is_full { Duration::MAX } else { Duration::ZERO }
+    }
+
+    fn set_pipeline(&mut self, entries: Option<usize>) {
+        self.pipeline = entries;
+    }
+
+    fn wait(&mut self, steps: &mut Vec<Step>, limit: Duration) -> Result<(), Fault> {
+        hand_on(self.writer.sync()?, steps);
+        if let Some(thread) = &mut self.thread {
+            hand_on(thread.committed(limit)?, steps);
+        }
         Ok(())
+    }
+
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+        self.try_begin_round(steps)?;
+        while !self.proposal_delay().is_zero() {
+            self.wait(steps, Duration::MAX)?;
+        }
+        Ok(())
+    }
+
+    fn try_begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
+        if let Some(thread) = &mut self.thread {
+            hand_on(thread.committed(Duration::ZERO)?, steps);
+        }
+        Ok(self.proposal_delay().is_zero())
     }
 
     fn end_round(&mut self) {}

@@ -112,10 +112,15 @@ impl<T> FairQueue<T> {
         }
     }
 
+    /// Whether a quiet tenant or queue is active beside a heavy one.
+    pub(super) fn is_contended(&self, now: Instant) -> bool {
+        self.contended_until.is_some_and(|until| now < until)
+    }
+
     /// Moves the requests of one round to `into`; at least one if any waits. With `is_behind`, the last plan did not take all of
     /// its requests. Returns whether requests were left waiting for a quiet neighbor's sake.
     pub(super) fn take(&mut self, into: &mut Vec<T>, now: Instant, is_behind: bool) -> bool {
-        let is_contended = self.contended_until.is_some_and(|until| now < until);
+        let is_contended = self.is_contended(now);
         let is_short = self.quiet > 0 && !self.was_short;
         let budget_ns = match (is_short, is_contended || is_behind) {
             (true, _) => self.commit_ns,

@@ -5,6 +5,7 @@ use std::hash::BuildHasher;
 use foldhash::fast::FixedState;
 use queen_api::{BATCH_DEFAULT, PopTarget};
 use queen_cycle::Command;
+use queen_lookup::{Answer, Found};
 use queen_planner::push::PushPart;
 use queen_record::ids::Tenant;
 
@@ -14,6 +15,8 @@ const REQUEST_NS: u64 = 3000;
 const ROW_NS: u64 = 2000;
 const MESSAGE_NS: u64 = 300;
 const BYTE_NS: u64 = 1;
+/// From this cost, about 16 KiB or 8 partitions, a request is worth a round of its own.
+const LARGE_NS: u64 = 20_000;
 
 /// What the scheduler knows of a request.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +62,20 @@ impl Load {
             Command::Timers(request, _) => rows(request.tenant, request.changes.len()),
             _ => Self::new(None, None, 1, 0),
         }
+    }
+
+    /// The cost of the result of a lookup.
+    pub(super) fn of_event(command: &Command) -> Self {
+        match command {
+            Command::Answer(Answer { found: Found::Claims { reads, .. }, .. }) => {
+                Self::new(None, None, reads.len(), 0)
+            }
+            _ => Self::new(None, None, 0, 0),
+        }
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.cost_ns >= LARGE_NS
     }
 
     fn of_parts(tenant: Option<Tenant>, parts: &[PushPart], other_rows: usize) -> Self {

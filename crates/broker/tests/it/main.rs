@@ -18,6 +18,7 @@ mod lead_again;
 mod letters;
 mod member;
 mod model;
+mod overlap;
 mod pipeline;
 mod read_limits;
 mod read_waits;

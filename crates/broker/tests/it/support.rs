@@ -255,7 +255,7 @@ pub(crate) fn dir() -> PathBuf {
     PathBuf::from("/data")
 }
 
-fn options(shards: Shards) -> NodeOptions {
+pub(crate) fn options(shards: Shards) -> NodeOptions {
     NodeOptions {
         reclaim: queen_reclaim::Options::new(64 << 20),
         dir: dir(),
