@@ -29,6 +29,7 @@ mod flags;
 mod idempotency;
 mod key_versions;
 mod kv;
+mod last;
 mod limits;
 mod open_transactions;
 mod outcome;

@@ -1,5 +1,7 @@
 //! The messages of claims: as many as are asked for, may be delivered, and have room in one answer.
 
+use std::collections::BTreeMap;
+
 use queen_api::{escaped_len, headers_json_len};
 use queen_planner::consume::{Claim, ClaimFrom, Delivered};
 use queen_qlog::{Damage, ReadError, ReadLimit, StoredRecord};
@@ -168,10 +170,60 @@ impl ClaimRead {
 }
 
 impl Reader {
+    /// Reads and opens the claims of a pop.
+    pub(super) fn claims(
+        &self,
+        claims: &[ClaimLookup],
+        mut room: ClaimRoom,
+    ) -> Vec<(usize, ClaimAnswer)> {
+        let read = claims.iter().zip(self.read_together(claims));
+        read.map(|(asked, records)| (asked.at, self.claim_of(asked, records, &mut room))).collect()
+    }
+
+    /// The records of each small claim, read with those of its neighbors. The list of any other claim is empty.
+    fn read_together(&self, claims: &[ClaimLookup]) -> Vec<Vec<StoredRecord>> {
+        let mut by_log: BTreeMap<LogId, (Vec<usize>, Vec<_>)> = BTreeMap::new();
+        for (at, ClaimLookup { claim, .. }) in claims.iter().enumerate() {
+            if let ClaimFrom::Offset(from) = claim.from {
+                let end = Offset(from.0.saturating_add(claim.messages_max.into()));
+                let (owners, wanted) =
+                    by_log.entry(self.log(claim.route, claim.partition)).or_default();
+                owners.push(at);
+                wanted.push((claim.partition, from..end));
+            }
+        }
+        let mut all = vec![Vec::new(); claims.len()];
+        for (log, (owners, wanted)) in by_log {
+            // After an error each claim is read alone, which reports it for the partition that it belongs to.
+            let read = self.qlog.read_together(log, &wanted).unwrap_or_default();
+            for (owner, records) in owners.into_iter().zip(read) {
+                if let Some(slot) = all.get_mut(owner) {
+                    *slot = records;
+                }
+            }
+        }
+        all
+    }
+
     /// Reads and opens one claim of several.
     pub(super) fn claim(&self, asked: &ClaimLookup, room: &mut ClaimRoom) -> ClaimAnswer {
-        let claim = &asked.claim;
-        let mut read = self.read_claim(claim, room.share()?, asked.weight);
+        self.claim_of(asked, Vec::new(), room)
+    }
+
+    /// The same from `records`, unless that is empty.
+    fn claim_of(
+        &self,
+        asked: &ClaimLookup,
+        records: Vec<StoredRecord>,
+        room: &mut ClaimRoom,
+    ) -> ClaimAnswer {
+        let (claim, share) = (&asked.claim, room.share()?);
+        let mut read = match claim.from {
+            ClaimFrom::Offset(from) if !records.is_empty() => {
+                select(Some(&self.unpacked), claim, from, records, (share, asked.weight))
+            }
+            _ => self.read_claim(claim, share, asked.weight),
+        };
         if let Ok(read) = &mut read
             && read.needs_json(asked.weight)
         {
@@ -332,14 +384,14 @@ fn select(
     unpacked: Option<&Unpacked>,
     claim: &Claim,
     from: Offset,
-    records: Vec<StoredRecord>,
+    mut records: Vec<StoredRecord>,
     (bytes_max, weight): (u64, Weight),
 ) -> Result<ClaimRead, LookupError> {
     let mut delivered = Delivered { first: from, hashes: Vec::new(), too_young: None };
-    let mut kept = Vec::with_capacity(records.len());
+    let mut kept = 0;
     let mut next = from;
     let mut bytes = 0;
-    for record in records {
+    for record in &records {
         if claim.deliver_until.is_some_and(|until| record.created > until) {
             delivered.too_young = Some(record.created);
             break;
@@ -355,7 +407,7 @@ fn select(
         let left = |max: u64| max.saturating_sub(bytes);
         let room = (left(bytes_max), left(UNSEEN_MAX.min(bytes_max / UNSEEN_PART)));
         let from = (unpacked, claim.partition);
-        let fitting = weight.fit(from, &record, (skip, most), room, before == 0);
+        let fitting = weight.fit(from, record, (skip, most), room, before == 0);
         let (fitting, cost) = fitting.ok_or_else(|| missing(claim.partition, next))?;
         if fitting == 0 {
             break;
@@ -371,12 +423,13 @@ fn select(
         let taken = (delivered.hashes.len() - before) as u64;
         bytes = bytes.saturating_add(cost);
         next = Offset(next.0 + taken);
-        kept.push(record);
+        kept += 1;
     }
+    records.truncate(kept);
     if delivered.hashes.is_empty() && delivered.too_young.is_none() {
         return Err(missing(claim.partition, from));
     }
-    Ok(ClaimRead { delivered, records: kept, bytes, damage: None })
+    Ok(ClaimRead { delivered, records, bytes, damage: None })
 }
 
 /// Bytes of a record's frames once decompressed; what states no size is refused when it is decompressed.

@@ -257,9 +257,8 @@ impl Reader {
                 let facts = self.originals(self.log(route, of.partition), of, &questions);
                 Found::Originals { push, of, facts }
             }
-            Lookup::Claims { pop, claims, mut room } => {
-                let read = |asked: ClaimLookup| (asked.at, self.claim(&asked, &mut room));
-                Found::Claims { pop, reads: claims.into_iter().map(read).collect() }
+            Lookup::Claims { pop, claims, room } => {
+                Found::Claims { pop, reads: self.claims(&claims, room) }
             }
             Lookup::Ack { ack, of, question: AckQuestion::Offsets { route, hashes, from, to } } => {
                 let log = self.log(route, of.partition);

@@ -60,6 +60,7 @@ mod split;
 mod staging;
 mod stats;
 mod terms;
+mod together;
 mod truncate;
 mod usage;
 pub mod walk;

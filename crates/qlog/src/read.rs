@@ -388,7 +388,7 @@ impl Shared {
     }
 
     /// Reads `records` of one file, those close together by one call, and verifies each.
-    fn read_records(
+    pub(crate) fn read_records(
         &self,
         file: &LogFile,
         records: &[QidxRecord],

@@ -34,3 +34,4 @@ mod support;
 mod timers;
 mod together;
 mod transactions;
+mod wide;

@@ -18,6 +18,7 @@ use queen_record::ids::Micros;
 use queen_state::State;
 
 use super::{ClaimData, PendingPop, PopGranted, refuse, start_of};
+use crate::last::LastOf;
 use crate::{Cycle, Ready};
 
 /// Partitions of one pop at most, where each gives one message.
@@ -28,6 +29,8 @@ const AUTOPILOT_PARTITIONS_MAX: usize = 64;
 const AUTOPILOT_BATCH: std::ops::RangeInclusive<u64> = 100..=1000;
 /// The autopilot gives a consumer work for a fifth of a second.
 const AUTOPILOT_PER_SECOND: u64 = 5;
+/// From this many partitions, a pop is read on a lookup thread even if its messages are in memory.
+const WIDE_CLAIMS: usize = 16;
 /// Rounds of claiming and reading for one pop in one plan.
 const ATTEMPTS_MAX: usize = 1024;
 /// Seconds of a lease by labels that names no length, unless the queue has the recommended preset.
@@ -118,8 +121,6 @@ impl Cycle {
         self.unpark(token);
         // Decryption, and finding out whether there is anything to decrypt, is no work for this thread.
         let has_key = reader.vault().has_key();
-        let is_sealed = |of: &EngineGroup| has_key || self.encrypts(state, *of);
-        let sealed: Vec<bool> = claims.iter().map(|(group, _)| is_sealed(group)).collect();
         // As `PopGranted::can_be_framed` will have it.
         let is_newest = |claim: &Claim| matches!(claim.from, ClaimFrom::Newest { .. });
         // The records of a filtered group hold other messages too, so its matches are always copied out of them.
@@ -131,12 +132,16 @@ impl Cycle {
             takes_frames && !is_filtered && !claims.iter().any(|(_, claim)| is_newest(claim));
         let mut room = ClaimRoom::new(self.budgets.pop, claims.len());
         let mut held = Vec::with_capacity(claims.len());
-        let mut later = Vec::new();
-        for (at, ((group, claim), sealed)) in claims.into_iter().zip(sealed).enumerate() {
-            let sealed = sealed || is_filtered;
-            let weight =
-                if is_framed { Weight::Stored } else { self.json_weight(state, group, &claim) };
-            let now = if sealed { None } else { reader.try_claim(&claim, weight, &mut room) };
+        let is_wide = claims.len() >= WIDE_CLAIMS;
+        let mut later = Vec::with_capacity(if is_wide { claims.len() } else { 0 });
+        let mut last = LastOf::default();
+        for (at, (group, claim)) in claims.into_iter().enumerate() {
+            let (encrypts, fields) =
+                last.get(group, || (self.encrypts(state, group), self.json_fields(group)));
+            let sealed = has_key || encrypts || is_filtered;
+            let weight = if is_framed { Weight::Stored } else { json_weight(state, fields, &claim) };
+            let now =
+                if sealed || is_wide { None } else { reader.try_claim(&claim, weight, &mut room) };
             let read = if let Some(read) = now {
                 Read::Done(read)
             } else {
@@ -163,10 +168,13 @@ impl Cycle {
 
     /// What a message of a claim counts in a JSON answer, which names group and partition with each.
     pub(super) fn json_weight(&self, state: &State, group: EngineGroup, claim: &Claim) -> Weight {
+        json_weight(state, self.json_fields(group), claim)
+    }
+
+    /// The part of that which is the same for all partitions.
+    fn json_fields(&self, group: EngineGroup) -> u64 {
         let (_, _, name) = self.engine.names(group);
-        let partition = state.partition(claim.partition);
-        let partition = partition.map_or(0, |row| escaped_len(state.partition_name(row)));
-        Weight::Json { fields: MESSAGE_JSON_MAX + escaped_len(&*name) + partition }
+        MESSAGE_JSON_MAX + escaped_len(&*name)
     }
 
     /// Reserves what a pop may take.
@@ -402,11 +410,13 @@ impl Cycle {
         let by_labels = matches!(pop.request.target, PopTarget::Labels { .. });
         let now = draft.now();
         granted.lease = (!commits).then(|| draft.mint());
+        granted.claims.reserve_exact(claims.len());
+        let mut last = LastOf::default();
         for PendingClaim { group, claim, sealed, read } in claims {
             let Read::Done(Some(Ok(ClaimRead { mut delivered, records, .. }))) = read else {
                 continue;
             };
-            let view = self.view_of(state, group);
+            let view = last.get(group, || self.view_of(state, group));
             if !commits {
                 delivered
                     .end_before_repeated_id(view.is_some_and(|view| view.dedup_window_us == 0));
@@ -441,6 +451,12 @@ impl Cycle {
         }
         granted
     }
+}
+
+fn json_weight(state: &State, fields: u64, claim: &Claim) -> Weight {
+    let partition = state.partition(claim.partition);
+    let partition = partition.map_or(0, |row| escaped_len(state.partition_name(row)));
+    Weight::Json { fields: fields + partition }
 }
 
 fn claim_data(

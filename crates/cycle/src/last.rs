@@ -1,0 +1,19 @@
+//! A cache of one result. The partitions of a request mostly share their queue and their group.
+
+pub(crate) struct LastOf<K, V>(Option<(K, V)>);
+
+impl<K, V> Default for LastOf<K, V> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<K: PartialEq, V: Copy> LastOf<K, V> {
+    /// The value of the last call if that had the same key, and otherwise the result of `find`.
+    pub(crate) fn get(&mut self, key: K, find: impl FnOnce() -> V) -> V {
+        match &self.0 {
+            Some((known, value)) if *known == key => *value,
+            _ => self.0.insert((key, find())).1,
+        }
+    }
+}
