@@ -57,7 +57,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_api::{CallError, QuietClaimed, Unblock, Unblocked};
 use queen_lookup::{Lookup, Reader};
-use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, Flags, TransactionEffect};
+use queen_model::{DeliveryEffect, EXTENSION_VERSION, Effect, Entry, ExtensionEffect, Flags, TransactionEffect};
 use queen_planner::consume::{Engine, EngineGroup, EngineStats};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::ephemeral::EphemeralOverlay;
@@ -359,9 +359,14 @@ impl Cycle {
         if self.confirming_plan > self.proposed && draft.is_empty() {
             draft.add(Effect::Noop, Route::Anywhere, 16);
         }
-        let entry = (!draft.is_empty()).then(|| draft.finish());
-        match &entry {
-            Some((entry, _)) => self.note_proposed(entry),
+        let mut entry = (!draft.is_empty()).then(|| draft.finish());
+        match &mut entry {
+            Some((entry, _)) => {
+                if self.cluster_version(state) >= EXTENSION_VERSION {
+                    entry.prefer_runs();
+                }
+                self.note_proposed(entry);
+            }
             // Nothing changed: what waits for this plan waits for the one before.
             None => {
                 if let Some((plan, _)) = self.after.back_mut() {

@@ -17,16 +17,20 @@ use crate::{DeliveryEffect, LinkEffect, QueueOptions, delivery, ephemeral, exten
 /// Bytes before an effect's body.
 pub(crate) const EFFECT_HEAD_LEN: usize = 8;
 /// First version number of layouts that are this implementation's own.
-const OWN: u16 = 0x8000;
+pub(crate) const OWN: u16 = 0x8000;
 
 /// Appends one effect in its payload-free form.
 pub(crate) fn encode(effect: &Effect, out: &mut Vec<u8>) {
-    let (kind, version) = kind_and_version(effect);
+    frame(kind_and_version(effect), out, |out| encode_body(effect, out));
+}
+
+/// Appends the head of an effect, and the body that `write` appends.
+pub(crate) fn frame((kind, version): (u16, u16), out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out.put_u16(kind);
     out.put_u16(version);
     let at = out.len();
     out.put_u32(0);
-    encode_body(effect, out);
+    write(out);
     let body = length(out.len() - at - 4);
     if let Some(slot) = out.get_mut(at..at + 4) {
         slot.copy_from_slice(&body.to_le_bytes());

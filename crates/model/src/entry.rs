@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::codec::{DecodeError, Put, Take, length};
 use crate::effect::Effect;
 use crate::effect_codec::{self, EFFECT_HEAD_LEN};
+use crate::runs;
 
 /// The entry format that this build writes.
 const FORMAT: u16 = 1;
@@ -28,6 +29,10 @@ const KINDS_WRITTEN: u32 = 3;
 const BODY_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The tag of a command whose outcome nobody else is asked for.
 const NO_OUTCOME: u16 = 0;
+/// The first request ID of an entry whose effects are stored in runs. No minted ID equals it: it is not a `UUIDv7`.
+const IN_RUNS: Uuid = Uuid(*b"effects in runs\0");
+/// Fewer effects gain too little from runs.
+const RUN_EFFECTS_MIN: usize = 8;
 /// Smallest command: id, two counts, an empty outcome.
 const COMMAND_LEN_MIN: usize = 16 + 8 + 8;
 
@@ -71,6 +76,16 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Has the effects stored in their compact form, if there are many. That needs cluster version 8.
+    ///
+    /// The choice is part of the entry, so every node stores the same bytes.
+    pub fn prefer_runs(&mut self) {
+        let first = self.commands.first_mut().filter(|command| command.outcome.is_none());
+        if let Some(command) = first.filter(|_| self.effects.len() >= RUN_EFFECTS_MIN) {
+            command.request = IN_RUNS;
+        }
+    }
+
     /// Appends the payload-free bytes to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
@@ -94,9 +109,13 @@ impl Entry {
             out.put_u16(version);
             out.put_blob(body);
         }
-        out.put_u32(length(self.effects.len()));
-        for effect in &self.effects {
-            effect_codec::encode(effect, out);
+        if self.commands.first().is_some_and(|command| command.request == IN_RUNS) {
+            runs::encode(&self.effects, self.now, out);
+        } else {
+            out.put_u32(length(self.effects.len()));
+            for effect in &self.effects {
+                effect_codec::encode(effect, out);
+            }
         }
         let body = out.get(start + 12..).unwrap_or_default();
         let (len, sum) = (length(body.len()), xxh3_64(body));
@@ -149,7 +168,8 @@ impl Entry {
             let outcome = (tag != NO_OUTCOME).then_some(Outcome { tag, version, body: bytes });
             Ok(CommandSpan { request, first_effect, effect_count, outcome })
         })?;
-        let effects = body.list("effects", EFFECT_HEAD_LEN, effect_codec::decode)?;
+        let mut effects = Vec::new();
+        body.list("effects", EFFECT_HEAD_LEN, |body| runs::decode(body, now, &mut effects))?;
         body.end("entry body")?;
         let entry = Self { now, pid_base, kv_version_base, commands, effects };
         entry.check().map_err(|detail| DecodeError::Invalid { what: "entry", at: 0, detail })?;

@@ -1,7 +1,7 @@
 //! What is replicated: commands' effects, refusals, and the versioned entry codec.
 //!
 //! M1. Encoding an entry and decoding the bytes gives the payload-free form of the same entry.
-//! M2. Decoding any bytes ends in an entry or an error and allocates at most what the bytes can fill.
+//! M2. Decoding any bytes ends in an entry or an error and allocates at most a fixed multiple of their length.
 #![forbid(unsafe_code)]
 
 mod cleanup;
@@ -25,6 +25,7 @@ mod open_transaction;
 mod options;
 mod refusal;
 mod retry;
+mod runs;
 mod timer;
 
 pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
