@@ -16,6 +16,7 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::State;
 
+use super::last::LastOf;
 use super::transaction_facts::TransactionFacts;
 use super::{Cycle, Ready, Reply, Table, outcome};
 
@@ -30,6 +31,9 @@ pub(super) struct AckGroup {
     /// Which input items it has, in order.
     pub(super) items: Vec<usize>,
 }
+
+/// The partition, the lease and the name of an [`AckGroup`].
+type GroupKey = (PartitionId, Option<Option<Uuid>>, Option<String>);
 
 struct Part {
     group: AckGroup,
@@ -311,23 +315,22 @@ pub(super) fn group_items(
     items: impl Iterator<Item = (Option<String>, Ack)>,
 ) -> (Vec<AckGroup>, Vec<usize>) {
     let (mut groups, mut strays) = (Vec::new(), Vec::new());
-    let mut known: Table<(PartitionId, Option<String>, Option<String>), usize> = Table::default();
-    // Neighbours mostly share theirs.
-    let mut last = None;
+    let mut known: Table<GroupKey, usize> = Table::default();
+    // Neighbours mostly share their lease, and often their partition.
+    let (mut last, mut parsed) = (None, LastOf::default());
     for (at, (name, item)) in items.enumerate() {
         let Some(partition) = item.partition_id else {
             strays.push(at);
             continue;
         };
-        let key = (partition, item.lease, name);
+        let lease = item.lease.map(|text| parsed.get_with(text, |text| Uuid::parse(text)));
+        let key = (partition, lease, name);
         let place = match &last {
             Some((same, place)) if *same == key => *place,
             _ => {
                 let place = *known.entry(key.clone()).or_insert_with(|| {
-                    let (_, lease, name) = key.clone();
-                    let lease = lease.as_deref().map(Uuid::parse);
                     let call = PartitionAcks::new(tenant, partition, lease, Vec::new());
-                    groups.push(AckGroup { name, call, items: Vec::new() });
+                    groups.push(AckGroup { name: key.2.clone(), call, items: Vec::new() });
                     groups.len() - 1
                 });
                 last = Some((key, place));

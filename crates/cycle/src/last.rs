@@ -11,9 +11,18 @@ impl<K, V> Default for LastOf<K, V> {
 impl<K: PartialEq, V: Copy> LastOf<K, V> {
     /// The value of the last call if that had the same key, and otherwise the result of `find`.
     pub(crate) fn get(&mut self, key: K, find: impl FnOnce() -> V) -> V {
+        self.get_with(key, |_| find())
+    }
+
+    /// The same for a `find` that needs the key.
+    pub(crate) fn get_with(&mut self, key: K, find: impl FnOnce(&K) -> V) -> V {
         match &self.0 {
             Some((known, value)) if *known == key => *value,
-            _ => self.0.insert((key, find())).1,
+            _ => {
+                let value = find(&key);
+                self.0 = Some((key, value));
+                value
+            }
         }
     }
 }

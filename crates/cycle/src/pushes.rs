@@ -11,6 +11,9 @@ use super::timers::Fired;
 use super::transaction_facts::TransactionFacts;
 use super::{Cycle, Ready, Reply};
 
+/// Parts whose rows are loaded together. With their buckets of the duplicate filter they fit the first-level cache.
+const WARMED_PARTS: usize = 32;
+
 /// The verdicts on one part's items, or why all of it was refused.
 pub type PartAnswer = Result<Vec<PushVerdict>, Refusal>;
 
@@ -80,7 +83,12 @@ impl Cycle {
         let open = parts.len();
         let ticket = self.ticket();
         let mut push = PendingPush { answers: vec![None; open], parts, open, failed: None, reply };
+        draft.reserve(open);
         for at in 0..open {
+            if at % WARMED_PARTS == 0 && open - at > 2 {
+                let ahead = push.parts.iter().skip(at).take(WARMED_PARTS).flatten();
+                self.push_context(state).warm(ahead.map(|part| &part.wanted));
+            }
             self.plan_part(state, draft, (ticket, at), &mut push);
         }
         self.keep_or_answer(draft, ticket, push);

@@ -123,8 +123,15 @@ pub(crate) fn decide_counted(
     skip: impl Fn(i64) -> i64,
 ) -> AckDecision {
     let mut by_offset: BTreeMap<i64, (Verdict, usize)> = BTreeMap::new();
+    // Without a failure only the highest offset matters, and the map stays empty.
+    let is_clean = items.iter().all(|(_, verdict)| *verdict == Verdict::Completed);
+    let mut highest = None;
     for (at, (place, verdict)) in items.iter().enumerate() {
         if let Place::InRange(offset) = place {
+            if is_clean {
+                highest = highest.max(Some(signed(*offset)));
+                continue;
+            }
             let slot = by_offset.entry(signed(*offset)).or_insert((*verdict, at));
             if *verdict > slot.0 {
                 *slot = (*verdict, at);
@@ -134,7 +141,7 @@ pub(crate) fn decide_counted(
     let head = by_offset.iter().find(|(_, (verdict, _))| *verdict != Verdict::Completed);
     let head = head.map(|(offset, (verdict, item))| (*offset, *verdict, *item));
     let below_head = head.map_or(i64::MAX, |(offset, ..)| offset);
-    let done = by_offset.range(..below_head).next_back().map(|(offset, _)| *offset);
+    let done = by_offset.range(..below_head).next_back().map(|(offset, _)| *offset).or(highest);
     let new = done.map_or(cursor.committed, &skip).max(cursor.committed);
     let earlier = |offset| {
         earlier_failures(counts, cursor.retries, new > cursor.committed, offset_of(offset))

@@ -48,6 +48,7 @@ use smallvec::SmallVec;
 
 use crate::draft::{Draft, Route};
 use crate::limits::Limits;
+use crate::names::{Name, Names};
 use crate::overlay::Overlay;
 
 #[expect(deprecated, reason = "released paths")]
@@ -176,11 +177,11 @@ impl Engine {
 
     /// The engine's number of a group, made on first use. The queue need not exist.
     pub fn group(&mut self, tenant: Tenant, queue: &str, name: &str) -> EngineGroup {
-        let key = (tenant, Arc::from(queue), Arc::from(name));
-        if let Some(group) = self.index.get(&key).copied() {
+        if let Some(group) = self.index.get(&Names(tenant, queue, name)).copied() {
             self.state_of_mut(group).used = true;
             return group;
         }
+        let key = (tenant, Arc::<str>::from(queue), Arc::<str>::from(name));
         let (_, queue, name) = key.clone();
         let made = GroupState::new(tenant, queue.clone(), name);
         let group = if let Some(group) = self.free.pop() {
@@ -263,7 +264,7 @@ impl Engine {
 
     /// The groups on a queue for which somebody waits.
     pub fn waiting_on(&self, tenant: Tenant, queue: &Arc<str>) -> &[EngineGroup] {
-        self.by_queue.get(&(tenant, queue.clone())).map_or(&[], |queue| &queue.waiting)
+        self.by_queue.get(&Name(tenant, queue)).map_or(&[], |queue| &queue.waiting)
     }
 
     fn state_of(&self, group: EngineGroup) -> &GroupState {
@@ -336,7 +337,7 @@ impl Engine {
     pub fn appended(&mut self, state: &State, partition: PartitionId) {
         let Some(row) = state.partition(partition) else { return };
         let Some(queue) = state.queue_by_number(row.queue) else { return };
-        let Some(known) = self.by_queue.get_mut(&(queue.tenant, queue.name.clone())) else {
+        let Some(known) = self.by_queue.get_mut(&Name(queue.tenant, &queue.name)) else {
             return;
         };
         known.arrivals.note(partition);
@@ -358,8 +359,7 @@ impl Engine {
     /// Puts into a group's ready list what arrived since it looked last.
     fn catch_up(&mut self, group: EngineGroup) {
         let Some(known) = self.groups.get_mut(group.0 as usize) else { return };
-        let name = (known.tenant, known.queue.clone());
-        let Some(queue) = self.by_queue.get_mut(&name) else { return };
+        let Some(queue) = self.by_queue.get_mut(&Name(known.tenant, &known.queue)) else { return };
         let end = queue.arrivals.end();
         let Some(from) = known.seen.filter(|seen| *seen < end) else { return };
         for partition in queue.arrivals.look(from) {
@@ -383,14 +383,18 @@ impl Engine {
             return;
         }
         let mut flushed = Vec::with_capacity(self.dirty.len());
-        for key in std::mem::take(&mut self.dirty) {
-            let name = self.state_of(key.1).name.clone();
-            let Some(part) = self.parts.get_mut(&key) else { continue };
+        draft.reserve(2 * self.dirty.len());
+        for key in self.dirty.drain(..) {
+            let (Some(GroupState { name, .. }), Some(part)) =
+                (self.groups.get(key.1.0 as usize), self.parts.get_mut(&key))
+            else {
+                continue;
+            };
             if !std::mem::take(&mut part.dirty) {
                 continue;
             }
             part.rows_in_flight += 1;
-            let set = part.row(key.0, &name);
+            let set = part.row(key.0, name);
             let route = Route::Partition(part.route, key.0);
             draft.add(Effect::CursorSet(set), route, 160 + name.len());
             if part.retry != RetryState::default() && self.cluster_version >= DELIVERY_VERSION {
@@ -403,13 +407,14 @@ impl Engine {
             }
             let passed = std::mem::take(&mut part.passed);
             if self.cluster_version >= EXTENSION_VERSION {
-                part.add_extensions(draft, key.0, &name);
+                part.add_extensions(draft, key.0, name);
                 for range in passed {
                     add_passed(draft, (part.route, key.0), name.clone(), range);
                 }
             }
             flushed.push(key);
         }
+        self.dirty.shrink_to(4096);
         if !flushed.is_empty() {
             self.in_flight.push_back((plan, flushed));
         }
@@ -463,7 +468,7 @@ impl Engine {
     }
 
     fn known_groups(&self, tenant: Tenant, queue: &str) -> Vec<EngineGroup> {
-        let queue = self.by_queue.get(&(tenant, Arc::from(queue)));
+        let queue = self.by_queue.get(&Name(tenant, queue));
         queue.map(|queue| queue.groups.clone()).unwrap_or_default()
     }
 

@@ -67,6 +67,12 @@ impl<'a> Draft<'a> {
         self.bytes += bytes;
     }
 
+    /// Makes room for so many more effects.
+    pub fn reserve(&mut self, effects: usize) {
+        self.effects.reserve(effects);
+        self.routes.reserve(effects);
+    }
+
     /// The effects so far.
     pub fn effects(&self) -> &[Effect] {
         &self.effects

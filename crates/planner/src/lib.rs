@@ -18,6 +18,7 @@ pub mod filter;
 pub mod kafka;
 pub mod kv;
 pub mod limits;
+mod names;
 pub mod overlay;
 pub mod push;
 pub mod retention;

@@ -8,9 +8,12 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use queen_model::{GroupUpsert, Preset, QueueOptions, RetryOptions, SubscriptionMode};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::{GroupFilter, State};
+
+use crate::names::{Name, Names};
 
 /// A map without iteration order.
 type Table<K, V> = HashMap<K, V, FixedState>;
@@ -166,7 +169,7 @@ impl Overlay {
     /// The queue of this name.
     pub fn queue(&self, state: &State, tenant: Tenant, name: &str) -> Option<QueueView> {
         if !self.queues.is_empty()
-            && let Some(tagged) = self.queues.get(&(tenant, Arc::from(name)))
+            && let Some(tagged) = self.queues.get(&Name(tenant, name))
         {
             let (view, _) = tagged.value.as_ref()?;
             // The entry that created the queue may be applied while a later change is still in flight.
@@ -179,7 +182,7 @@ impl Overlay {
 
     /// All options of the queue of this name.
     pub fn options(&self, state: &State, tenant: Tenant, name: &str) -> Option<QueueOptions> {
-        if let Some(tagged) = self.queues.get(&(tenant, Arc::from(name))) {
+        if let Some(tagged) = self.queues.get(&Name(tenant, name)) {
             return tagged.value.as_ref().map(|(_, options)| options.clone());
         }
         state.queue(tenant, name).map(|queue| queue.options.clone())
@@ -240,7 +243,7 @@ impl Overlay {
         partition: &str,
     ) -> Option<PartitionId> {
         if !self.partitions.is_empty()
-            && let Some(tagged) = self.partitions.get(&(queue.id, Arc::from(partition)))
+            && let Some(tagged) = self.partitions.get(&Name(queue.id, partition))
         {
             return tagged.value;
         }
@@ -315,7 +318,7 @@ impl Overlay {
         group: &str,
     ) -> Option<Registration> {
         if !self.groups.is_empty()
-            && let Some(tagged) = self.groups.get(&(tenant, Arc::from(queue), Arc::from(group)))
+            && let Some(tagged) = self.groups.get(&Names(tenant, queue, group))
         {
             return tagged.value;
         }
@@ -349,7 +352,7 @@ impl Overlay {
         group: &str,
     ) -> Option<Arc<GroupFilter>> {
         if !self.filters.is_empty()
-            && let Some(tagged) = self.filters.get(&(tenant, Arc::from(queue), Arc::from(group)))
+            && let Some(tagged) = self.filters.get(&Names(tenant, queue, group))
         {
             return tagged.value.clone();
         }
@@ -374,7 +377,7 @@ impl Overlay {
     /// Whether the applied state has an outdated filter or outdated matches for a group. Nothing may be claimed for it meanwhile.
     pub fn is_filter_changing(&self, (tenant, queue): (Tenant, &str), group: &str) -> bool {
         !self.filters.is_empty()
-            && self.filters.contains_key(&(tenant, Arc::from(queue), Arc::from(group)))
+            && self.filters.contains_key(&Names(tenant, queue, group))
     }
 
     pub(crate) fn put_filter(
@@ -395,7 +398,7 @@ impl Overlay {
     /// Whether a group's applied rows are deleted in flight.
     pub fn is_group_deleted(&self, tenant: Tenant, queue: &str, group: &str) -> bool {
         !self.deleted_groups.is_empty()
-            && self.deleted_groups.contains_key(&(tenant, Arc::from(queue), Arc::from(group)))
+            && self.deleted_groups.contains_key(&Names(tenant, queue, group))
     }
 
     /// Notes that this plan removes a dead letter.
@@ -470,9 +473,10 @@ impl Overlay {
             && let Some((plan, id, hash, created)) = self.appended.pop_front()
         {
             stored(plan, id, hash, created);
-            let latest = self.hashes.get(&(id, hash));
-            if latest.is_some_and(|latest| latest.created == created) {
-                self.hashes.remove(&(id, hash));
+            if let Entry::Occupied(latest) = self.hashes.entry((id, hash))
+                && latest.get().created == created
+            {
+                latest.remove();
             }
         }
         if self.hashes.capacity() > 16_384 && self.hashes.len() < self.hashes.capacity() / 8 {

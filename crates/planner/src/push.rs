@@ -3,6 +3,8 @@
 //! A request is split by (queue, partition) where it arrives; one part is one append or nothing. The whole decision
 //! is made here in one place and one order, so of racing pushes of one transactionId exactly one is stored.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -14,6 +16,7 @@ use queen_record::frame;
 use queen_record::hash::{checksum, queue_id, tx_hash};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, UUID_TEXT_LEN, Uuid};
 use queen_state::State;
+use smallvec::SmallVec;
 
 use crate::draft::{Draft, Route};
 use crate::filter::{Band, DuplicateFilter};
@@ -153,12 +156,13 @@ pub enum PushJudged {
 /// one of its partition is minted again, and one that is too far ahead: whoever leads next only knows when the last message
 /// was created, and goes on above every id that it may have.
 pub struct IdOrder {
-    last: HashMap<PartitionId, u64, FixedState>,
-    /// No partition that is absent from `last` has an id above this.
+    /// The highest tick of the partitions whose number has this remainder. Sharing a slot only makes a new id more likely.
+    last: Vec<u64>,
+    /// No partition had an id above this at the start.
     floor: u64,
 }
 
-const REMEMBERED_MAX: usize = 65_536;
+const SLOTS: u64 = 65_536;
 /// How far the time in an id that a node made may be ahead of its message's, ms: clocks of nodes differ.
 const AHEAD_MAX_MS: u64 = 1_000;
 const SUB_BITS: u32 = 12;
@@ -183,28 +187,39 @@ fn created_min(tick: u64) -> Micros {
 impl IdOrder {
     /// After a start, or a change of the leader: no message was created after `last`.
     pub fn new(last: Micros) -> Self {
-        Self { last: HashMap::with_hasher(FixedState::default()), floor: tick_max(last) }
+        Self { last: Vec::new(), floor: tick_max(last) }
     }
 
     fn last(&self, partition: PartitionId) -> u64 {
-        self.last.get(&partition).copied().unwrap_or(self.floor)
+        self.last.get(slot_of(partition)).copied().unwrap_or(self.floor)
     }
 
     fn note(&mut self, partition: PartitionId, tick: u64) {
-        if self.last.len() >= REMEMBERED_MAX && !self.last.contains_key(&partition) {
-            self.floor = self.last.drain().fold(self.floor, |floor, (_, tick)| floor.max(tick));
+        let slot = slot_of(partition);
+        if self.last.len() <= slot {
+            self.last.resize(slot + 1, self.floor);
         }
-        self.last.insert(partition, tick);
+        if let Some(last) = self.last.get_mut(slot) {
+            *last = tick.max(*last);
+        }
     }
+}
+
+fn slot_of(partition: PartitionId) -> usize {
+    usize::try_from(partition.0 % SLOTS).unwrap_or(0)
 }
 
 /// The ordered part of a `UUIDv7`: milliseconds and the twelve bits after the version.
 #[must_use]
 pub fn tick_of(id: Uuid) -> u64 {
-    let number = |bytes: &[u8]| bytes.iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
-    let (millis, rest) = id.0.split_at(6);
-    (number(millis) << 12) | (number(rest.first_chunk::<2>().map_or(&[], |sub| sub)) & 0xfff)
+    let high = u64::from_le_bytes(id.0.first_chunk().copied().unwrap_or_default()).swap_bytes();
+    (high >> 16 << SUB_BITS) | (high & 0xfff)
 }
+
+/// The queue and the partition of a part, as far as they exist.
+type Place = (Option<QueueView>, Option<PartitionId>);
+/// A list with an element for each message of a part, which mostly has one.
+type PerMessage<T> = SmallVec<[T; 1]>;
 
 /// What planning a push works on.
 pub struct PushContext<'a> {
@@ -225,19 +240,43 @@ pub struct PushContext<'a> {
 impl PushContext<'_> {
     /// Plans one part.
     pub fn plan(&mut self, draft: &mut Draft<'_>, part: &PushPart, facts: &PushFacts) -> PushPlan {
-        match self.judge(draft.now(), part, facts) {
+        let place = self.known_place(part);
+        match self.judge_in(place, draft.now(), part, facts) {
             PushJudged::Refused(refusal) => PushPlan::Refused(refusal),
             PushJudged::NeedLog(id, questions) => PushPlan::NeedLog(id, questions),
-            PushJudged::Decided(stored) => PushPlan::Done(self.carry_out(draft, part, &stored)),
+            PushJudged::Decided(stored) => {
+                PushPlan::Done(self.carry_out_in(place, draft, part, &stored))
+            }
+        }
+    }
+
+    /// Loads what planning these parts will read into the CPU's caches, for those in the queue of the first. Changes nothing.
+    pub fn warm<'p>(&self, parts: impl Iterator<Item = &'p PushPart> + Clone) {
+        let Some(first) = parts.clone().next() else { return };
+        let Some(queue) = self.state.queue(first.tenant, &first.queue) else { return };
+        let ids = self.state.warm_partitions(queue, parts.clone().map(|part| &*part.partition));
+        for (id, part) in ids.into_iter().zip(parts) {
+            if let Some(id) = id {
+                self.filter.warm(id, part.items.first().map(|item| item.hash).into_iter());
+            }
         }
     }
 
     /// Decides which items of a part are stored already; changes nothing.
     pub fn judge(&self, now: Micros, part: &PushPart, facts: &PushFacts) -> PushJudged {
+        self.judge_in(self.known_place(part), now, part, facts)
+    }
+
+    fn judge_in(
+        &self,
+        (queue, partition): Place,
+        now: Micros,
+        part: &PushPart,
+        facts: &PushFacts,
+    ) -> PushJudged {
         if let Err(refusal) = self.check(part) {
             return PushJudged::Refused(refusal);
         }
-        let (queue, partition) = self.known_place(part);
         let window_us = queue.map_or(0, |queue| queue.dedup_window_us);
         match partition {
             Some(id) if window_us > 0 => {
@@ -258,8 +297,18 @@ impl PushContext<'_> {
         part: &PushPart,
         stored: &[Option<Original>],
     ) -> Vec<PushVerdict> {
+        self.carry_out_in(self.known_place(part), draft, part, stored)
+    }
+
+    fn carry_out_in(
+        &mut self,
+        (queue, partition): Place,
+        draft: &mut Draft<'_>,
+        part: &PushPart,
+        stored: &[Option<Original>],
+    ) -> Vec<PushVerdict> {
         let is_new = |at: usize| stored.get(at).is_none_or(Option::is_none);
-        let survivors: Vec<usize> = part
+        let survivors: PerMessage<usize> = part
             .items
             .iter()
             .enumerate()
@@ -267,17 +316,15 @@ impl PushContext<'_> {
             .map(|(at, _)| at)
             .collect();
         let written = if survivors.is_empty() {
-            Vec::new()
+            PerMessage::new()
         } else {
-            let (queue, partition) = self.known_place(part);
             let (queue, id) = self.place(draft, part, queue, partition);
             self.append(draft, part, &queue, id, &survivors)
         };
         verdicts(part, stored, &survivors, &written)
     }
 
-    /// The queue and partition of a part, as far as they are there.
-    fn known_place(&self, part: &PushPart) -> (Option<QueueView>, Option<PartitionId>) {
+    fn known_place(&self, part: &PushPart) -> Place {
         let queue = self.overlay.queue(self.state, part.tenant, &part.queue);
         let partition = queue.as_ref().and_then(|queue| {
             self.overlay.partition(self.state, part.tenant, &part.queue, queue, &part.partition)
@@ -306,7 +353,7 @@ impl PushContext<'_> {
         let mut questions = Vec::new();
         let mut bands = Vec::new();
         for (at, item) in part.items.iter().enumerate() {
-            if at % FILTER_AHEAD == 0 {
+            if at % FILTER_AHEAD == 0 && part.items.len() > 1 {
                 let ahead = part.items.iter().skip(at).take(FILTER_AHEAD);
                 self.filter.warm(id, ahead.map(|item| item.hash));
             }
@@ -388,7 +435,7 @@ impl PushContext<'_> {
         queue: &QueueView,
         id: PartitionId,
         survivors: &[usize],
-    ) -> Vec<Original> {
+    ) -> PerMessage<Original> {
         let tip = self.overlay.tip(self.state, id);
         let tip = tip.unwrap_or(Tip { last_offset: -1, last_created: Micros(draft.now().0 - 1) });
         let first =
@@ -404,15 +451,15 @@ impl PushContext<'_> {
         {
             created = created.max(created_min(tick_of(last.id)));
         }
-        let written: Vec<Original> = (base.0..)
-            .zip(&items)
+        let written: PerMessage<Original> = (base.0..)
+            .zip(items.iter())
             .map(|(offset, item)| Original { offset: Offset(offset), created, id: item.id })
             .collect();
         let hashes: Vec<TxHash> = items.iter().map(|item| item.hash).collect();
         if let Some(last) = items.last()
             && part.ids != IdsOf::Caller
         {
-            self.order.note(id, tick_of(last.id).max(self.order.last(id)));
+            self.order.note(id, tick_of(last.id));
         }
         self.overlay.put_hashes(self.plan, id, hashes.iter().copied().zip(written.iter().copied()));
         let last_offset = tip.last_offset + i64::try_from(items.len()).unwrap_or(0);
@@ -428,13 +475,13 @@ impl PushContext<'_> {
     }
 
     /// The surviving items and their frames, with ids that follow the partition's last one.
-    fn payload(
+    fn payload<'p>(
         &self,
         draft: &Draft<'_>,
-        part: &PushPart,
+        part: &'p PushPart,
         partition: PartitionId,
         survivors: &[usize],
-    ) -> (Vec<PushPartItem>, AppendPayload) {
+    ) -> (Cow<'p, [PushPartItem]>, AppendPayload) {
         let last = self.order.last(partition);
         let first_tick =
             survivors.first().and_then(|at| part.items.get(*at)).map_or(0, |item| tick_of(item.id));
@@ -446,7 +493,7 @@ impl PushContext<'_> {
                 Some(packed) => (packed.clone(), true),
                 None => (part.frames.clone(), false),
             };
-            return (part.items.clone(), AppendPayload::Stored { bytes, compressed, raw_len });
+            return (Cow::Borrowed(&part.items), AppendPayload::Stored { bytes, compressed, raw_len });
         }
         let mut frames = Vec::with_capacity(part.frames.len());
         let mut items = Vec::with_capacity(survivors.len());
@@ -467,7 +514,7 @@ impl PushContext<'_> {
         }
         // Left uncompressed: compressing here would hold up every other request, and this is rare.
         let raw_len = u32::try_from(frames.len()).unwrap_or(u32::MAX);
-        (items, AppendPayload::Stored { bytes: frames.into(), compressed: false, raw_len })
+        (items.into(), AppendPayload::Stored { bytes: frames.into(), compressed: false, raw_len })
     }
 }
 

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_model::{Flag, OpenTransactionId};
 use queen_record::ids::{Offset, PartitionId, Uuid};
-use roaring::RoaringTreemap;
 
 use crate::cursor::GroupNumber;
 use crate::ephemeral::{self, EphemeralName};
 use crate::kv::{Keyed, KvName};
 use crate::partition::QueueNumber;
+use crate::partition_set::PartitionSet;
 use crate::{Keyspace, addressed, compaction, copies, flags, gaps, passed, rows, transactions};
 
 /// One stored row by its identity.
@@ -74,39 +74,37 @@ impl RowKey {
 /// Rows by identity: partitions, of which there are millions, as a bitmap.
 #[derive(Default)]
 pub(crate) struct RowSet {
-    partitions: RoaringTreemap,
+    partitions: PartitionSet,
     others: BTreeSet<RowKey>,
 }
 
 impl RowSet {
-    pub(crate) fn insert(&mut self, key: RowKey) {
+    pub(crate) fn insert(&mut self, key: &RowKey) {
         match key {
-            RowKey::Partition(id) => {
-                self.partitions.insert(id.0);
-            }
+            RowKey::Partition(id) => self.partitions.insert(*id),
             other => {
-                self.others.insert(other);
+                self.others.insert(other.clone());
             }
         }
     }
 
     pub(crate) fn remove(&mut self, key: &RowKey) -> bool {
         match key {
-            RowKey::Partition(id) => self.partitions.remove(id.0),
+            RowKey::Partition(id) => self.partitions.remove(*id),
             other => self.others.remove(other),
         }
     }
 
     pub(crate) fn contains(&self, key: &RowKey) -> bool {
         match key {
-            RowKey::Partition(id) => self.partitions.contains(id.0),
+            RowKey::Partition(id) => self.partitions.contains(*id),
             other => self.others.contains(other),
         }
     }
 
     /// The first row in stored order, taken out.
     pub(crate) fn pop(&mut self) -> Option<RowKey> {
-        let partition = self.partitions.min().map(|id| RowKey::Partition(PartitionId(id)));
+        let partition = self.partitions.first().map(RowKey::Partition);
         match (self.others.first(), partition) {
             (Some(other), Some(partition)) if partition < *other => self.take(partition),
             (None, Some(partition)) => self.take(partition),

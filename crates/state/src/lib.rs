@@ -31,6 +31,7 @@ mod letters;
 mod link;
 mod matches;
 mod partition;
+mod partition_set;
 mod passed;
 mod pauses;
 mod queue;

@@ -131,6 +131,15 @@ impl Names {
         found.or_else(|| self.loaded.iter().find(same)).copied().map(PartitionId)
     }
 
+    /// The first partition whose hash resembles that of the name.
+    pub(crate) fn guess(&self, name: &str) -> Option<PartitionId> {
+        self.table.find(hash(name.as_bytes()), |_| true).copied().map(PartitionId)
+    }
+
+    pub(crate) fn byte_at(&self, at: u32) -> u8 {
+        self.arena.get(at as usize).copied().unwrap_or(0)
+    }
+
     pub(crate) fn index(&mut self, id: PartitionId, name: &str, partitions: &PartitionTable) {
         self.index_loaded(partitions);
         let Self { arena, table, .. } = self;

@@ -216,6 +216,20 @@ impl State {
         queue.names.find(name, &self.partitions)
     }
 
+    /// Loads what [`State::partition_named`] reads for these names into the CPU's caches, and returns the partition that each
+    /// probably names. A lookup is a chain of cache misses. Here each step is taken for all names, so that the misses overlap.
+    pub fn warm_partitions<'a>(
+        &self,
+        queue: &Queue,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Vec<Option<PartitionId>> {
+        let ids: Vec<_> = names.map(|name| queue.names.guess(name)).collect();
+        let rows = || ids.iter().flatten().filter_map(|id| self.partitions.get(*id));
+        std::hint::black_box(rows().fold(0, |seen, row| seen | row.last_offset | i64::from(row.name_at)));
+        std::hint::black_box(rows().fold(0, |seen, row| seen | queue.names.byte_at(row.name_at)));
+        ids
+    }
+
     /// The partition of this number, unless it or its queue is deleted.
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
         let row = self.partitions.get(id)?;
@@ -297,14 +311,18 @@ impl State {
 
     /// Marks a row as changing. Must be called before the change: a cut or a digest under way still needs the old value.
     pub(crate) fn touch(&mut self, key: &RowKey) {
-        self.count_before(key);
-        if let Some(mut cut) = self.cut.take() {
-            if cut.pending.remove(key) {
-                cut.saved.insert(key.clone(), self.encode(key));
-            }
-            self.cut = Some(cut);
+        // An entry may name a partition that was never created. It is refused, and must not size a table first.
+        if matches!(key, RowKey::Partition(id) if *id > self.next_partition()) {
+            return;
         }
-        self.dirty.insert(key.clone());
+        self.count_before(key);
+        if self.cut.as_mut().is_some_and(|cut| cut.pending.remove(key)) {
+            let value = self.encode(key);
+            if let Some(cut) = &mut self.cut {
+                cut.saved.insert(key.clone(), value);
+            }
+        }
+        self.dirty.insert(key);
     }
 
     pub(crate) fn is_dirty(&self, key: &RowKey) -> bool {

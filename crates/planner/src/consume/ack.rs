@@ -5,6 +5,7 @@ use hashbrown::HashMap;
 use queen_model::{Lease, Refusal, Released};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::{Partition, Selection, State};
+use smallvec::SmallVec;
 
 use super::failures::{FailureRules, Settlement};
 use super::filtered::{count_between, skip_unmatched};
@@ -386,7 +387,7 @@ pub(super) fn judge(
         retry_limit: if rules.holds { u32::MAX } else { part.retry_limit(queue) },
         files_exhausted: queue.files_dead_letters,
     };
-    let verdicts: Vec<_> =
+    let verdicts: SmallVec<[_; 4]> =
         places.iter().copied().zip(call.items.iter().map(|item| item.verdict)).collect();
     let skip = |position| skip_unmatched(selection, position, end);
     let mut decision = decide_counted(&cursor, part.failure_counts(), &verdicts, skip);
@@ -470,9 +471,9 @@ fn places(
     (call, facts): (&PartitionAcks, &AckFacts),
     (known_from, end): (Offset, i64),
     (conflated, selection): (bool, Option<Selection<'_>>),
-) -> Result<Vec<Place>, AckQuestion> {
+) -> Result<SmallVec<[Place; 4]>, AckQuestion> {
     let keys = part.keys.as_deref().unwrap_or_default();
-    let mut places = Vec::with_capacity(call.items.len());
+    let mut places = SmallVec::with_capacity(call.items.len());
     let mut unknown = Vec::new();
     let done = match &part.offsets {
         Some(offsets) => offsets.partition_point(|offset| *offset < part.wanted()),

@@ -166,13 +166,14 @@ impl Engine {
         if self.is_group_paused(state, group) {
             return claims;
         }
+        let start = self.start(state, overlay, group, request.pinned_start);
         let (mut left, mut sorted) = (request.messages_max, 0);
         while left > 0
             && claims.len() < request.partitions_max as usize
             && let Some(partition) = self.take_ready(state, group, &mut sorted)
         {
-            let claim =
-                self.reserve(state, overlay, (partition, group), request, left.min(per_partition));
+            let (key, wanted) = ((partition, group), (start, left.min(per_partition)));
+            let claim = self.reserve(state, overlay, key, request, wanted);
             let Some(claim) = claim else { continue };
             if self.is_isolated(state, (partition, group)) {
                 if claims.is_empty() {
@@ -199,11 +200,11 @@ impl Engine {
         request: &ClaimRequest,
     ) -> Option<Claim> {
         self.load_group(state, overlay, group);
-        let (_, is_unregistered) = self.start(state, overlay, group, request.pinned_start);
+        let start @ (_, is_unregistered) = self.start(state, overlay, group, request.pinned_start);
         if is_unregistered {
             self.polls.note(partition);
         }
-        self.reserve(state, overlay, (partition, group), request, request.messages_max)
+        self.reserve(state, overlay, (partition, group), request, (start, request.messages_max))
     }
 
     /// Reserves messages that this same plan appends behind everything that is applied, for a pop that waits for them.
@@ -260,10 +261,9 @@ impl Engine {
         overlay: &Overlay,
         key: PartKey,
         request: &ClaimRequest,
-        left: u32,
+        (start, left): ((Start, bool), u32),
     ) -> Option<Claim> {
         let row = state.partition(key.0).filter(|_| !overlay.is_partition_gone(key.0))?;
-        let start = self.start(state, overlay, key.1, request.pinned_start);
         let QueueView { route, delay_us, window_us, .. } = request.queue;
         let (from, messages_max, probe_window_us) = match self
             .readiness(state, row, key, request, start)

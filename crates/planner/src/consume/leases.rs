@@ -62,9 +62,8 @@ impl Engine {
 
     pub(super) fn forget_lease(&mut self, lease: Uuid, key: PartKey) {
         if let Some(keys) = self.leases.get_mut(&lease) {
-            let before = keys.len();
-            keys.retain(|held| *held != key);
-            let was_last = keys.len() < before && keys.iter().all(|held| held.1 != key.1);
+            let removed = keys.iter().position(|held| *held == key).map(|at| keys.remove(at));
+            let was_last = removed.is_some() && keys.iter().all(|held| held.1 != key.1);
             if was_last && let Some(group) = self.groups.get_mut(key.1.0 as usize) {
                 group.holders -= 1;
             }

@@ -179,8 +179,8 @@ impl Engine {
         if !self.parts.contains_key(&key) {
             let row = state.partition(id)?;
             let queue = state.queue_by_number(row.queue)?;
-            let name = self.state_of(group).name.clone();
-            let stored = queue.group(&name).and_then(|group| state.cursor(id, group.number));
+            let known = queue.group(&self.state_of(group).name);
+            let stored = known.and_then(|group| state.cursor(id, group.number));
             let gone = self.fresh.contains_key(&group) || self.forgotten.contains_key(&key);
             let stored = stored.filter(|_| !gone);
             let route = queue.route;
@@ -189,11 +189,10 @@ impl Engine {
                     retry: cursor.retry_state(),
                     failures: cursor.failures().cloned(),
                     holder: cursor.holder().cloned(),
-                    ..from_row(&cursor.to_effect(id, &name), route)
+                    ..from_row(&cursor.to_effect(id, ""), route)
                 }
             } else {
-                let known = queue.group(&name).filter(|_| !gone);
-                fresh(row, subscribed(known, start), route)
+                fresh(row, subscribed(known.filter(|_| !gone), start), route)
             };
             if let Some(lease) = part.lease {
                 self.note_lease(lease.worker, key);

@@ -1,0 +1,23 @@
+//! Keys by which a table with shared names is searched without copying a name. Each hashes like the tuple that it stands for.
+
+use std::sync::Arc;
+
+use hashbrown::Equivalent;
+
+#[derive(Hash)]
+pub(crate) struct Name<'a, K>(pub(crate) K, pub(crate) &'a str);
+
+#[derive(Hash)]
+pub(crate) struct Names<'a, K>(pub(crate) K, pub(crate) &'a str, pub(crate) &'a str);
+
+impl<K: PartialEq> Equivalent<(K, Arc<str>)> for Name<'_, K> {
+    fn equivalent(&self, key: &(K, Arc<str>)) -> bool {
+        self.0 == key.0 && self.1 == &*key.1
+    }
+}
+
+impl<K: PartialEq> Equivalent<(K, Arc<str>, Arc<str>)> for Names<'_, K> {
+    fn equivalent(&self, key: &(K, Arc<str>, Arc<str>)) -> bool {
+        self.0 == key.0 && self.1 == &*key.1 && self.2 == &*key.2
+    }
+}
